@@ -62,7 +62,7 @@ type jsonToken struct {
 	LastUsed    string           `json:"last_used"`
 }
 
-// token converts w to a [kv.AccessToken]. now is the cluster time of the response.
+// token converts a JSON access token. now is the cluster time in the response that contained it.
 func (w *jsonToken) token(now kv.Time) (kv.AccessToken, error) {
 	t := kv.AccessToken{Name: w.Name, Roles: w.Roles, Created: now - w.AgeMillis}
 	if id, err := hex.DecodeString(w.SHA256); err != nil || copy(t.ID[:], id) != len(t.ID) || len(id) != len(t.ID) {

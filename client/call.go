@@ -22,7 +22,7 @@ type retryPolicy uint8
 const (
 	// neverRetry is for writes without a request ID.
 	neverRetry retryPolicy = iota
-	// retryOnConcord is for writes with a request ID: Concord detects repetitions of them, etcd does not.
+	// retryOnConcord is for writes with a request ID: Concord deduplicates them, etcd does not.
 	retryOnConcord
 	// alwaysRetry is for reads and idempotent writes.
 	alwaysRetry
@@ -31,8 +31,8 @@ const (
 // request is a function that sends one gRPC request over conn and returns the response.
 type request[R any] func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (R, error)
 
-// call makes the request f at one endpoint after another. It returns the first result, an error
-// that every endpoint would return, or an error when the time limit has passed.
+// call sends a request to one endpoint after another, until the request succeeds, fails with an
+// error that cannot be retried, or times out.
 func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
@@ -70,14 +70,13 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 	}
 }
 
-// callEndpoint makes the request f at the endpoint e. If the login token has expired, callEndpoint
-// logs in and repeats the request. sent reports whether the server may have received the request.
+// callEndpoint sends a request to one endpoint, with a new login if the login token has expired.
+// sent reports whether the server may have received the request.
 func callEndpoint[R any](ctx context.Context, e *endpoint, f request[R]) (res R, sent bool, err error) {
 	return withSession(ctx, e, func() (R, bool, error) { return callOnce(ctx, e, f) })
 }
 
-// withSession logs in if necessary, and calls the function do, which sends a request. If the
-// login token has expired, withSession logs in again and calls do again.
+// withSession calls do after a login, if needed. If the login token has expired, it repeats both.
 func withSession[R any](ctx context.Context, e *endpoint, do func() (R, bool, error)) (res R, sent bool, err error) {
 	if err := e.session.ensureLogin(ctx, e); err != nil {
 		return res, false, err
@@ -94,7 +93,7 @@ func withSession[R any](ctx context.Context, e *endpoint, do func() (R, bool, er
 	}
 }
 
-// callOnce makes the request f once. It does not log in.
+// callOnce sends the request to one endpoint, without a login or a retry.
 func callOnce[R any](ctx context.Context, e *endpoint, f request[R]) (res R, sent bool, err error) {
 	var p peer.Peer // stays empty if there was no connection for the call
 	e.callsInProgress.Add(1)
@@ -113,7 +112,6 @@ func callOnce[R any](ctx context.Context, e *endpoint, f request[R]) (res R, sen
 	return res, sent, err
 }
 
-// withTimeout applies [Config.Timeout] to a context without a deadline.
 func (c *Client) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
@@ -156,8 +154,7 @@ func (c *Client) outcomeUnknown(err error) bool {
 	return errors.Is(err, kv.ErrClosed) && serverKind(c.server.Load()) != concordServer
 }
 
-// retriable reports whether a call that the server has not executed can succeed later or at another
-// endpoint. err is the error of the call.
+// retriable reports whether a rejected call can succeed later or at another endpoint.
 func retriable(err error) bool {
 	return errors.Is(err, errNotSent) || errors.Is(err, kv.ErrNoLeader) || errors.Is(err, kv.ErrClosed)
 }
@@ -167,9 +164,9 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	return again == alwaysRetry || again == retryOnConcord && c.isConcord(ctx)
 }
 
-// keepUnknownOutcome returns the error for the caller after the last attempt of a call has failed
-// with err. unknown is the error of an earlier attempt that the server may have executed, or nil.
-// The returned error reports an unknown outcome, unless err shows the result of that attempt.
+// keepUnknownOutcome returns the error of a call whose last attempt failed with err. If an earlier
+// attempt may have been executed, unknown is its error. The outcome is then reported as unknown,
+// unless err also applies to the earlier attempt.
 func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	if unknown == nil || again == alwaysRetry || errors.Is(err, kv.ErrUnavailable) {
 		return err
@@ -182,8 +179,8 @@ func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	return &kv.Error{Code: kv.Unavailable, Message: fmt.Sprintf("%v; an earlier attempt of the same call failed: %v", err, unknown), Err: unknown}
 }
 
-// finalError returns the error for the caller after the last attempt of a call has failed with the
-// error last. unknown is the latest error that left the outcome unknown, or nil.
+// finalError returns the error of a call that is not retried any more. last is the error of the
+// last attempt, and unknown the error of the last attempt that may have been executed, or nil.
 func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 	switch {
 	case c.ctx.Err() != nil && unknown == nil:

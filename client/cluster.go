@@ -157,7 +157,6 @@ func toMember(m *pb.Member) kv.Member {
 	}
 }
 
-// toAddrs converts URLs to addresses without a scheme.
 func toAddrs(urls []string) []string {
 	addrs := make([]string, len(urls))
 	for i, u := range urls {

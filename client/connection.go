@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// streamPeriod is the time for which a connection uses a stream. Proxies can end older streams.
+	// streamPeriod is the lifetime of a reusable stream. Proxies can close long-lived streams.
 	streamPeriod = 5 * time.Second
-	// minCallsForStreams is the number of calls per streamPeriod after which a connection opens streams.
+	// A connection opens reusable streams only after minCallsForStreams calls in one streamPeriod.
 	minCallsForStreams = 16
 	// maxStreams is the maximum number of reusable streams per connection. HTTP/2 proxies usually allow at least 100
 	// streams, and the other calls need some of them.
@@ -39,15 +39,15 @@ type connection struct {
 	closed bool
 }
 
-// streamPool contains the streams of one period. The mutex of the connection guards it.
+// streamPool contains the reusable streams of one streamPeriod. connection.mu guards it.
 type streamPool struct {
 	end         *time.Timer
 	credentials *map[string]string       // the streams have sent this token
 	idle        map[string][]*callStream // by the name of the unary method
 	unaryCalls  int
-	// streams is the number of streams that are idle, busy or being opened, or that the server has rejected.
+	// streams counts the idle, busy, opening and rejected streams of this pool.
 	streams int
-	// accepted is true if the server has accepted a stream. Until then, the pool has at most one stream.
+	// accepted is true once the server has accepted a stream. Until then, only one is opened.
 	accepted bool
 }
 
@@ -91,8 +91,8 @@ func (c *connection) Invoke(ctx context.Context, method string, request, respons
 	return err
 }
 
-// take returns an idle stream for a call of the unary method, or nil. If it returns nil for a frequent call, it opens
-// a stream for later calls.
+// take returns an idle stream for a gRPC method, or nil. If calls are frequent and no stream is
+// idle, take opens a stream in the background.
 func (c *connection) take(ctx context.Context, method string) *callStream {
 	if _, ok := extension.KVStreamMethods[method]; !ok || ctx.Err() != nil {
 		return nil
@@ -151,7 +151,7 @@ func (c *connection) closePool() {
 	c.pool = nil
 }
 
-// open opens a stream for the unary method, and adds it to p when the server has accepted it.
+// open opens a reusable stream for a gRPC method, and adds it to p if the server accepts it.
 func (c *connection) open(p *streamPool, method string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	timeout := time.AfterFunc(streamPeriod, cancel)
@@ -169,7 +169,7 @@ func (c *connection) open(p *streamPool, method string) {
 	c.put(s, true)
 }
 
-// put returns s to its pool if s is usable and the period of the pool has not ended. Otherwise it closes s.
+// put returns a stream to its pool, or closes the stream if it is unusable or its pool has expired.
 func (c *connection) put(s *callStream, usable bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

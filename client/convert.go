@@ -40,7 +40,6 @@ func fromPut(op *kv.Op, ext *extension.WriteRequest) *pb.PutRequest {
 	return r
 }
 
-// milliseconds returns d in milliseconds, rounded up.
 func milliseconds(d time.Duration) uint64 {
 	return uint64((d-1)/time.Millisecond) + 1
 }

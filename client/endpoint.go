@@ -34,8 +34,7 @@ type endpoint struct {
 	dial    func() (*connection, error)
 	http    httpEndpoint // for Concord's HTTP API
 
-	// watchStalls uses callsInProgress and answeredCalls to detect an endpoint that does not
-	// respond.
+	// Call counters, with which watchStalls detects an unresponsive endpoint.
 	callsInProgress atomic.Int64
 	answeredCalls   atomic.Uint64
 
@@ -50,8 +49,8 @@ type endpoint struct {
 	conn   atomic.Pointer[connection]
 }
 
-// Sizes in bytes of the flow-control windows. Without fixed sizes, gRPC sends a ping after most responses to
-// estimate the bandwidth, which doubles the packets of a call. gRPC's estimate is at most connWindow.
+// Sizes in bytes of the HTTP/2 flow-control windows. Fixed sizes disable gRPC's bandwidth
+// estimation, whose pings double the packets per call. connWindow is the maximum of that estimate.
 const (
 	streamWindow = 4 << 20
 	connWindow   = 16 << 20
@@ -152,7 +151,6 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, c
 // Clone implements [credentials.TransportCredentials].
 func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
-// notSent returns the error for a call that was not sent, because there was no connection.
 func (e *endpoint) notSent(err error) error {
 	why := strings.TrimPrefix(err.Error(), "connection lost: ")
 	refused := e.dialError.Load()
@@ -173,7 +171,6 @@ func (e *endpoint) notSent(err error) error {
 	return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: " + why, Err: errNotSent}
 }
 
-// connect opens a connection to target. It stores the error, or nil, in e.dialError.
 func (e *endpoint) connect(ctx context.Context, target string) (net.Conn, error) {
 	conn, err := dial(ctx, target)
 	switch {
@@ -204,8 +201,7 @@ func (e *endpoint) close() error {
 	return e.conn.Load().Close()
 }
 
-// reconnect replaces conn by a new connection. All calls on conn fail. It has no effect
-// if conn was already replaced.
+// reconnect replaces conn, unless it was already replaced. All calls on conn then fail.
 func (e *endpoint) reconnect(conn *connection) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -252,8 +248,7 @@ func (c *Client) probe(ctx context.Context, e *endpoint) {
 	}
 }
 
-// responds requests the health of an endpoint. It returns false if there is no response, not even an
-// error, within the time limit.
+// responds reports whether a health check receives any response, even an error, within the limit.
 func responds(ctx context.Context, conn *connection, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -108,7 +108,6 @@ const grpcTooLarge = "grpc: received message larger than max"
 // grpcEncoding is the beginning of gRPC's error for a request that it cannot encode.
 const grpcEncoding = "grpc: error while marshaling"
 
-// tooLarge converts gRPC's message for a request above the size limit to a clear message.
 func tooLarge(message string) string {
 	var size, limit int64
 	if _, err := fmt.Sscanf(strings.TrimPrefix(message, grpcTooLarge), " (%d vs. %d)", &size, &limit); err != nil {
@@ -168,8 +167,7 @@ func detailOf(st *status.Status) *errdetails.ErrorInfo {
 	return nil
 }
 
-// withMessage returns an error that wraps e and has the message that the member sent. If the member
-// sent no message, it returns e.
+// withMessage wraps e with the member's error message from info, if info contains a message.
 func withMessage(e *kv.Error, info *errdetails.ErrorInfo) error {
 	if msg := info.GetMetadata()["message"]; msg != "" {
 		return &kv.Error{Code: e.Code, Message: msg, Err: e}

@@ -16,8 +16,8 @@ import (
 
 // FindResult is the result of [Client.Find].
 type FindResult struct {
-	// RangeResult contains the matching keys. Count is their number, at least Limit+1 if More is
-	// true.
+	// RangeResult contains the matching keys. If More is true, Count is only a lower bound of their
+	// number, and is greater than the limit of the request.
 	kv.RangeResult
 	// Scanned is the number of keys that were read.
 	Scanned int64
@@ -77,7 +77,7 @@ func (c *Client) find(ctx context.Context, r *kv.Range, where string) (res FindR
 // FilteredWatch selects the changes that [Client.WatchFiltered] yields.
 type FilteredWatch struct {
 	kv.WatchRequest
-	// Where is a condition, see [Client.Find]. An empty condition selects all keys.
+	// Where is a condition on values (see [Client.Find]). If it is empty, all keys match.
 	Where string
 	// Changed excludes puts that do not change the value.
 	Changed bool
@@ -126,12 +126,12 @@ type eventFilter struct {
 	where     string
 	prev      bool // the caller requested the previous state of keys
 	selection filter.Selection
-	// applied is true if the server of the current stream selects the events.
+	// applied is true if the current server filters the events, so that the client need not.
 	applied bool
 }
 
-// setFields adds Concord's fields to the request for a watch. It requests the previous state of keys,
-// which the client needs if the server ignores the filter.
+// setFields adds Concord's extension fields to a watch request. It also sets PrevKv, which the
+// client needs to filter events itself if the server ignores the filter.
 func (f *eventFilter) setFields(r *pb.WatchCreateRequest) {
 	x := &extension.WatchCreateRequest{Wanted: true}
 	if f != nil {
@@ -141,7 +141,7 @@ func (f *eventFilter) setFields(r *pb.WatchCreateRequest) {
 	extension.Set(r, x)
 }
 
-// created processes the confirmation of a watch, which shows whether the server applies the filter.
+// created records whether the server applies the filter. r is the "watch created" response.
 func (f *eventFilter) created(r *pb.WatchResponse) {
 	if f != nil {
 		x, _ := extension.Get[extension.WatchResponse](r)
@@ -149,7 +149,7 @@ func (f *eventFilter) created(r *pb.WatchResponse) {
 	}
 }
 
-// apply returns the selected events of one revision.
+// apply filters the events of one revision, unless the server has already filtered them.
 func (f *eventFilter) apply(events []kv.Event) []kv.Event {
 	if f == nil || f.applied {
 		return events

@@ -21,7 +21,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxHTTPResponse is the maximum size of a response that the client reads.
 const maxHTTPResponse = 16 << 20
 
 // CallHTTP calls Concord's HTTP API, which api/openapi.yaml describes. path begins with
@@ -75,8 +74,8 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 	return noEndpointAnswered(missed)
 }
 
-// responsiveFirst yields the indexes of all endpoints, beginning with the current one. Endpoints that
-// do not respond to a health check are last, because a request could use its whole time limit there.
+// responsiveFirst yields the indexes of all endpoints, starting at the current endpoint. Endpoints
+// that fail a health check are last, because a request to them could block until its timeout.
 func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[int64] {
 	return func(yield func(int64) bool) {
 		start, n := c.current.Load(), int64(len(c.endpoints))
@@ -98,8 +97,7 @@ func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[int64] {
 	}
 }
 
-// noEndpointAnswered returns the error of a request that failed at all endpoints.
-// missed contains the error of each endpoint.
+// noEndpointAnswered combines the errors of a request that failed at all endpoints.
 func noEndpointAnswered(missed []error) error {
 	var why []string
 	for _, err := range missed {
@@ -197,7 +195,6 @@ func dialReason(err error) error {
 	return err
 }
 
-// decodeHTTPError returns the error in the response of a member.
 func decodeHTTPError(address string, text []byte, status int) error {
 	var e struct{ Code, Message, Next string }
 	if err := json.Unmarshal(text, &e); err != nil || e.Code == "" {
@@ -215,8 +212,7 @@ func decodeHTTPError(address string, text []byte, status int) error {
 	return kv.WithNextStep(err, e.Next)
 }
 
-// releasedMessages maps error messages that only earlier versions of Concord send to
-// errors.
+// releasedMessages maps the error messages of earlier Concord releases to errors of package kv.
 var releasedMessages = map[string]*kv.Error{
 	"no memory left for what makes the state larger; delete keys or raise the memory limit; nothing was done":  kv.ErrNoMemory,
 	"the change would endanger the majority; nothing was done":                                                 kv.ErrUnhealthyCluster,
@@ -225,11 +221,11 @@ var releasedMessages = map[string]*kv.Error{
 	"this member's state differs from the others' and it does not serve; nothing was done, ask another member": kv.ErrQuarantined,
 }
 
-// tokenErrors are the errors that only the HTTP API returns.
+// tokenErrors are the errors about access tokens. Only the HTTP API returns them.
 var tokenErrors = []*kv.Error{kv.ErrTokenExists, kv.ErrTokenNotFound, kv.ErrTooManyTokens, kv.ErrLastRoot}
 
-// knownError returns the error of package kv that has the same message as err. The message of err
-// may continue after a colon. Without such an error, knownError returns nil.
+// knownError finds the error of package kv with the message of err, or returns nil. It ignores
+// additional text after a colon.
 func knownError(err *kv.Error) *kv.Error {
 	says := func(known *kv.Error) bool {
 		return known.Code == err.Code && (err.Message == known.Message || strings.HasPrefix(err.Message, known.Message+": "))
@@ -255,7 +251,6 @@ func knownError(err *kv.Error) *kv.Error {
 	return nil
 }
 
-// notConcord is the error of a response that does not come from a Concord member.
 func notConcord(address string, status int) error {
 	return kv.WithNextStep(kv.Errorf(kv.Unsupported, "%s responded with %d %s, which is not a response of a Concord member", address, status, http.StatusText(status)),
 		"check --endpoints; etcd and older versions of Concord do not have this function")

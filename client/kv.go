@@ -76,7 +76,7 @@ func (c *Client) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return toTxn(&t, resp, c.header(resp.Header)), nil
 }
 
-// put executes a transaction that consists of one put. A Put request costs less than a Txn request.
+// put executes a transaction with a single put as a Put request, which is cheaper.
 func (c *Client) put(ctx context.Context, op *kv.Op, id kv.RequestID, again retryPolicy) (kv.TxnResult, error) {
 	req := fromPut(op, writeFields(id))
 	resp, err := call(ctx, c, again, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.PutResponse, error) {
@@ -91,8 +91,7 @@ func (c *Client) put(ctx context.Context, op *kv.Op, id kv.RequestID, again retr
 	}, nil
 }
 
-// delete executes a transaction that contains only the delete op. It sends a DeleteRange request,
-// which costs less than a Txn request.
+// delete executes a transaction with a single delete as a DeleteRange request, which is cheaper.
 func (c *Client) delete(ctx context.Context, op *kv.Op, id kv.RequestID, again retryPolicy) (kv.TxnResult, error) {
 	req := fromDelete(op)
 	extension.Set(req, writeFields(id))
@@ -132,8 +131,8 @@ func (c *Client) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error
 	return c.header(resp.Header), nil
 }
 
-// RevisionAgo returns the revision that the store had the duration ago before now. The revision can be
-// a few seconds older. If the store has not retained this state, the error has the code [kv.OutOfRange].
+// RevisionAgo returns the revision of the store at the time now minus ago, or up to a few seconds
+// earlier. If that revision is no longer retained, the error has the code [kv.OutOfRange].
 func (c *Client) RevisionAgo(ctx context.Context, ago time.Duration) (kv.Revision, error) {
 	if ago < 0 {
 		return 0, kv.Errorf(kv.InvalidArgument, "invalid duration %v: must not be negative", ago)

@@ -38,7 +38,7 @@ func (c *Client) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 		switch {
 		case errors.Is(err, kv.ErrLeaseExists):
 		case errors.Is(err, kv.ErrUnavailable) && ctx.Err() == nil:
-			// If a lease with this random ID exists, this call has created it.
+			// The ID is random, so a lease with this ID exists only if the failed request created it.
 			if found, ferr := c.TimeToLive(ctx, g.ID, false); ferr == nil {
 				return found, nil
 			}
@@ -92,7 +92,7 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		limit = 2 * c.cfg.Stall
-		// A stream with one request and one response is a unary call, which needs fewer packets.
+		// Call the streaming method KeepAlive as a unary method, which needs fewer packets.
 		resp := new(pb.LeaseKeepAliveResponse)
 		return resp, conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
 	})

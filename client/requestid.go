@@ -11,9 +11,9 @@ import (
 // whose result it no longer has.
 const resultWindow = 64
 
-// requestIDs generates request IDs. The store can detect a retry only while its sequence number is
-// among the newest resultWindow numbers of its client ID. If a new number would make a request
-// in progress too old, requestIDs uses another client ID.
+// requestIDs generates request IDs: a client ID and a sequence number. The store detects retries
+// only for the last resultWindow numbers of a client ID. requestIDs switches to another client ID
+// before a pending request would leave this window.
 type requestIDs struct {
 	random func() [16]byte
 
@@ -21,12 +21,11 @@ type requestIDs struct {
 	clients []*clientIDs
 }
 
-// clientIDs is a client ID with the sequence numbers of its requests in progress.
+// clientIDs tracks the sequence numbers of the pending requests of one client ID.
 type clientIDs struct {
 	client [16]byte
-	// next is the next sequence number, and base the lowest one in progress. If no request is in
-	// progress, base is equal to next. Bit i of inProgress is set while the request base+i is in
-	// progress.
+	// base is the lowest pending sequence number (or next, if no request is pending); next is the
+	// first unused number. Bit i of inProgress is set while request base+i is pending.
 	base, next uint64
 	inProgress uint64
 }
@@ -45,8 +44,7 @@ func (s *requestIDs) next() (id kv.RequestID, done func()) {
 	return s.nextOf(l)
 }
 
-// nextOf returns the next request ID with the client ID of l. l must have fewer than
-// resultWindow numbers from base to next. The caller holds s.mu.
+// nextOf allocates the next request ID of l. It requires s.mu and l.next-l.base < resultWindow.
 func (s *requestIDs) nextOf(l *clientIDs) (kv.RequestID, func()) {
 	seq := l.next
 	l.next++

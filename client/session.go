@@ -18,7 +18,7 @@ import (
 // session contains the credentials of a client: a configured token, or a user name and password
 // with the login token. It is shared by all endpoints. A nil session has no credentials.
 type session struct {
-	// user and password never change. user is empty if a token was configured.
+	// user and password are immutable. user is empty if [Config.Token] is set.
 	user, password string
 
 	// metadata contains the token for gRPC. It is nil before the first login, and empty
@@ -76,7 +76,7 @@ func (s *session) GetRequestMetadata(context.Context, ...string) (map[string]str
 // determine whether a connection uses TLS.
 func (s *session) RequireTransportSecurity() bool { return false }
 
-// current returns the metadata with the token for new calls.
+// current returns the gRPC metadata that contains the current authentication token.
 func (s *session) current() *map[string]string {
 	if s == nil {
 		return nil
@@ -84,7 +84,6 @@ func (s *session) current() *map[string]string {
 	return s.metadata.Load()
 }
 
-// ensureLogin logs in if the client has not logged in yet.
 func (s *session) ensureLogin(ctx context.Context, e *endpoint) error {
 	if s == nil || s.metadata.Load() != nil {
 		return nil
@@ -92,14 +91,13 @@ func (s *session) ensureLogin(ctx context.Context, e *endpoint) error {
 	return s.login(ctx, e, nil)
 }
 
-// login requests a new login token. had is the metadata with the old token. If another call has
-// already replaced the old token, login does nothing.
+// login requests a new login token, unless another call has already replaced the metadata had.
 func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string) error {
 	select {
 	case s.loginLock <- struct{}{}:
 		defer func() { <-s.loginLock }()
 	case <-ctx.Done(): // the login of another call can take longer than the time limit of this one
-		return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: timeout while waiting for a login that another call had started", Err: context.Cause(ctx)}
+		return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: timeout while waiting for the login of a concurrent call", Err: context.Cause(ctx)}
 	}
 	if s.metadata.Load() != had {
 		return nil
@@ -125,9 +123,8 @@ func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string
 // the new token, so without this limit a call might never end.
 const maxLogins = 5
 
-// retryAfterLogin checks whether a call that failed with err can succeed with a new token, and
-// requests this token. had is the metadata of the failed call. again reports whether to repeat the
-// call. If again is false, failed is the error for the caller.
+// retryAfterLogin logs in again if a new token can fix err. had is the metadata of the failed call.
+// The result is either true (repeat the call) or the error for the caller.
 func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, had *map[string]string, err error) (again bool, failed error) {
 	switch {
 	case s == nil:

@@ -11,29 +11,28 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// statePage is the maximum number of keys in one batch of a state.
+// statePage is the maximum number of keys per batch when a stateWatch reads the current keys.
 const statePage = 1000
 
-// stateWatch is a filtered watch with [FilteredWatch.Initial]. It yields the matching keys and then their
-// changes. After a compaction, it yields the difference between the keys that it has yielded and the current keys.
+// stateWatch implements [FilteredWatch.Initial]: it yields the matching keys, then their changes.
+// After a compaction, it reads the keys again and yields only the differences.
 type stateWatch struct {
 	client *Client
 	req    FilteredWatch
 	yield  func(kv.WatchBatch, error) bool
 
-	// known contains the keys that match according to the yielded events.
+	// known contains the matching keys as they were last yielded to the caller.
 	known map[string]knownKey
-	// started is true after the complete initial state was yielded.
+	// started is true after all initially matching keys were yielded.
 	started bool
 }
 
-// knownKey identifies a version of a key. With [FilteredWatch.Changed], versions with the same value are equal.
+// knownKey identifies a key's version: by revision or, with [FilteredWatch.Changed], by value.
 type knownKey struct {
 	revision kv.Revision
 	value    [sha256.Size]byte
 }
 
-// watchState runs a filtered watch with [FilteredWatch.Initial].
 func (c *Client) watchState(ctx context.Context, w FilteredWatch, f *eventFilter, yield func(kv.WatchBatch, error) bool) {
 	if w.Start != 0 {
 		yield(kv.WatchBatch{}, kv.Errorf(kv.InvalidArgument, "a watch cannot start with the current state and at revision %d; omit one of them", w.Start))
@@ -59,7 +58,7 @@ func (c *Client) watchState(ctx context.Context, w FilteredWatch, f *eventFilter
 	}
 }
 
-// follow yields the changes from the revision start on.
+// follow watches from the given revision and yields the events.
 func (s *stateWatch) follow(ctx context.Context, start kv.Revision, f *eventFilter) error {
 	w := s.req.WatchRequest
 	w.Start, w.NoPut, w.NoDelete = start, false, false // known needs all events
@@ -74,8 +73,7 @@ func (s *stateWatch) follow(ctx context.Context, start kv.Revision, f *eventFilt
 	return nil
 }
 
-// deliver records the events of a batch in known, and yields the batch. It returns errStopped if the caller has
-// left the loop.
+// deliver updates s.known and yields b. It returns errStopped if the caller stops iterating.
 func (s *stateWatch) deliver(b kv.WatchBatch) error {
 	for i := range b.Events {
 		if ev := &b.Events[i]; ev.Type == kv.DeleteEvent || ev.Match == kv.MatchLeave {
@@ -100,8 +98,7 @@ func (s *stateWatch) versionOf(k *kv.KeyValue) knownKey {
 	return knownKey{revision: k.ModRevision}
 }
 
-// readState reads the matching keys at one revision, and yields their difference from known. It returns this
-// revision.
+// readState reads the matching keys at one revision, and yields their differences from s.known.
 func (s *stateWatch) readState(ctx context.Context) (kv.Revision, error) {
 	missing := make(map[string]bool, len(s.known))
 	for key := range s.known { // the order does not matter
@@ -141,7 +138,7 @@ func (s *stateWatch) readPage(ctx context.Context, r kv.Range) (kv.RangeResult, 
 	return res.RangeResult, err
 }
 
-// effect returns the effect of a matching key on known, or 0 if known contains this version of the key.
+// effect returns whether a matching key is initial, new or changed, or 0 if it was already yielded.
 func (s *stateWatch) effect(k *kv.KeyValue) kv.Match {
 	switch old, exists := s.known[string(k.Key)]; {
 	case exists && old == s.versionOf(k):
@@ -154,8 +151,8 @@ func (s *stateWatch) effect(k *kv.KeyValue) kv.Match {
 	return kv.MatchInitial
 }
 
-// yieldLeaves yields the events for keys that do not match at the revision rev: a put if the key still exists,
-// otherwise a delete.
+// yieldLeaves yields an event for each key that no longer matches the filter at revision rev: a put
+// if the key still exists, otherwise a delete.
 func (s *stateWatch) yieldLeaves(ctx context.Context, rev kv.Revision, keys []string) error {
 	for page := range slices.Chunk(keys, statePage) {
 		res, err := kv.GetKeys(ctx, s.client, rev, page...)

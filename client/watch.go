@@ -56,15 +56,14 @@ type watch struct {
 	filter *eventFilter // nil without a filter
 	yield  func(kv.WatchBatch, error) bool
 
-	// Only the goroutine that iterates over the watch uses the fields from next to parts.
+	// Only the goroutine that iterates over the watch uses the following five fields.
 	next         kv.Revision // next revision to request; 0 means the next revision of the store
 	lastRevision kv.Revision // highest yielded revision
 	opened       bool        // the first batch was yielded
 	stopped      bool        // the loop has ended
 	parts        []kv.Event  // fragments of one response
 
-	// yielded receives a value for each yielded batch, which restarts the timer of
-	// [kv.WatchRequest.Progress].
+	// yielded is signaled after each batch, to restart the timer of [kv.WatchRequest.Progress].
 	yielded chan struct{}
 	running sync.WaitGroup
 
@@ -77,7 +76,6 @@ type watch struct {
 // errStopped ends the stream of a watch after the caller has left the loop over the watch.
 var errStopped = errors.New("the watch cannot be used any more: the loop over its events has ended")
 
-// run opens one stream after another until the watch ends.
 func (f *watch) run(ctx context.Context) error {
 	c := f.client
 	pause, logins := c.cfg.Backoff, 0
@@ -109,13 +107,11 @@ func (f *watch) run(ctx context.Context) error {
 	return nil
 }
 
-// resumable reports whether a watch whose stream failed with err can continue later or
-// at another endpoint.
+// resumable reports whether a failed watch can continue later or at another endpoint.
 func resumable(err error) bool {
 	return errors.Is(err, io.EOF) || kv.CodeOf(err) == kv.Unavailable || kv.CodeOf(err) == kv.Canceled
 }
 
-// runStream opens a stream and yields its batches until the stream ends.
 func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	// With this metadata, a member ends the stream when it has no leader.
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
@@ -156,7 +152,6 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	}
 }
 
-// start sends the request for the watch on a new stream.
 func (f *watch) start(stream pb.Watch_WatchClient) error {
 	create := &pb.WatchCreateRequest{
 		Key: f.req.Key, RangeEnd: f.req.End, StartRevision: int64(f.next), PrevKv: f.req.PrevKV, Fragment: true,
@@ -189,11 +184,10 @@ func progressRequest() *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: new(pb.WatchProgressRequest)}}
 }
 
-// wholeStream is the watch ID in responses that concern the whole stream. Their headers never contain
-// Concord's fields, so they do not show whether the server is Concord.
+// wholeStream is the watch ID in responses for all watches of a gRPC stream. These responses never
+// contain Concord's header fields, so they cannot distinguish Concord from etcd.
 const wholeStream = -1
 
-// receive processes one response that the server has sent on the stream.
 func (f *watch) receive(r *pb.WatchResponse) error {
 	h := kv.Header{Revision: kv.Revision(r.Header.GetRevision())}
 	if r.WatchId != wholeStream {
@@ -235,8 +229,7 @@ func (f *watch) receive(r *pb.WatchResponse) error {
 	return nil
 }
 
-// created processes the server's confirmation that the watch exists. After the first
-// confirmation, it yields a batch without events.
+// created handles the server's "watch created" response. The first one yields an empty batch.
 func (f *watch) created(now kv.Revision) error {
 	if f.opened {
 		return nil
@@ -251,8 +244,7 @@ func (f *watch) created(now kv.Revision) error {
 	return f.yieldBatch(kv.WatchBatch{Revision: first})
 }
 
-// progress yields a progress notification. The yielded revision never decreases, even if the watch
-// has moved to a member with an older state.
+// progress yields a progress notification. Its revision never decreases, even on a lagging member.
 func (f *watch) progress(r *pb.WatchResponse, rev kv.Revision) error {
 	if r.WatchId == wholeStream {
 		f.mu.Lock()
@@ -316,8 +308,7 @@ func toEvent(p *mvccpb.Event) kv.Event {
 	return e
 }
 
-// startProgress starts a goroutine that requests progress notifications, as configured by
-// [kv.WatchRequest.Progress] and [kv.WatchRequest.ProgressRequests].
+// startProgress requests progress notifications in the background; see [kv.WatchRequest.Progress].
 func (f *watch) startProgress(ctx context.Context) {
 	f.yielded = make(chan struct{}, 1)
 	if f.req.Progress <= 0 && f.req.ProgressRequests == nil {
@@ -360,11 +351,9 @@ func (f *watch) startProgress(ctx context.Context) {
 	})
 }
 
-// progressRetryInterval is the interval at which unanswered progress requests are repeated.
 const progressRetryInterval = 250 * time.Millisecond
 
-// repeatProgressRequest repeats an unanswered progress request. It does nothing for Concord, which
-// answers each request.
+// repeatProgressRequest repeats an unanswered progress request. Only etcd needs this.
 func (f *watch) repeatProgressRequest() {
 	f.mu.Lock()
 	asked := f.progressPending

@@ -59,8 +59,7 @@ const (
 	election  = 500 * time.Millisecond
 )
 
-// Methods that wait for a cluster state fail the test after waitTimeout. pollInterval is the
-// time between two checks of the state.
+// Methods that wait for a cluster state check it every pollInterval, and fail after waitTimeout.
 const (
 	waitTimeout  = time.Minute
 	pollInterval = 2 * time.Millisecond
@@ -132,7 +131,6 @@ func (c *Cluster) nodeOf(m *member) (*concord.Node, bool) {
 	return m.node, m.running
 }
 
-// running returns the nodes of all running members by member number.
 func (c *Cluster) running() map[int]*concord.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,7 +168,7 @@ func (c *Cluster) leader(ctx context.Context) (int, error) {
 			claims, terms[i] = append(claims, i), s.Term
 		}
 	}
-	// Sort by term, newest first, because the order of a map is random.
+	// Try the member with the highest term first. Map iteration returns the members in random order.
 	slices.SortFunc(claims, func(a, b int) int { return cmp.Compare(terms[b], terms[a]) })
 	for _, i := range claims {
 		ctx, cancel := context.WithTimeout(ctx, leaderProbeTimeout)
@@ -185,7 +183,7 @@ func (c *Cluster) leader(ctx context.Context) (int, error) {
 
 var (
 	errNoLeader = errors.New("no member is a leader that a majority of the voters follows")
-	errNoVote   = errors.New("the member lost its data and is not a voter yet")
+	errNoVote   = errors.New("the member lost its data and has not become a voter again")
 	errStopped  = errors.New("the member is not running")
 	errChanging = errors.New("a membership change is in progress")
 )

@@ -24,7 +24,7 @@ type member struct {
 	name, addr string
 
 	disk *disk
-	// empty is true if the disk is empty and the member must join the cluster again.
+	// empty is true if the member has no data, and must join the cluster at its next start.
 	empty bool
 
 	// The current or last run.
@@ -34,7 +34,7 @@ type member struct {
 	log     *logWriter
 }
 
-// disk is a file system in memory. While removed is true, all operations fail.
+// disk is an in-memory file system. While removed is true, all file operations fail.
 type disk struct {
 	vfs.Mem
 	removed atomic.Bool
@@ -58,8 +58,7 @@ func (d *disk) crash() {
 	d.removed.Store(false)
 }
 
-// logWriter writes the log of a member to the output of the test, until the field
-// stopped is true.
+// logWriter writes a member's log to the test output until stopped is set.
 type logWriter struct {
 	t       testing.TB
 	stopped atomic.Bool

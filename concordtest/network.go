@@ -171,7 +171,6 @@ func (n *network) forget(l *link) {
 	delete(n.links, l)
 }
 
-// describe returns the group of addr in the current partition as text, for failure messages.
 func (n *network) describe(addr string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()

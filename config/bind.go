@@ -63,7 +63,7 @@ func validate(value any) error {
 	return nil
 }
 
-// bind starts a binding, and waits for its first value. The parameters prefix and single are those of follow.
+// bind starts a binding and waits for its first value. See follow for prefix and single.
 func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, decode func(*View) (T, error)) (*Binding[T], error) {
 	ctx, cancel := context.WithCancel(ctx)
 	b := &Binding[T]{cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
@@ -88,7 +88,7 @@ func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, de
 	return b, nil
 }
 
-// set stores a new state. It retains the last value if err is not nil.
+// set stores the result of an update of the binding. After an error, the previous value remains.
 func (b *Binding[T]) set(value *T, revision kv.Revision, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

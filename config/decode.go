@@ -13,13 +13,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clone returns a copy of value that shares no maps and slices with it, except those behind pointers.
+// clone copies value with its maps and slices. It does not follow pointers.
 func clone[T any](value T) T {
 	copyContainers(reflect.ValueOf(&value).Elem(), false)
 	return value
 }
 
-// copyContainers replaces maps and slices in v by copies, and with pointers also the targets of pointers.
+// copyContainers replaces the maps and slices in v, and optionally pointed-to values, by copies.
 func copyContainers(v reflect.Value, pointers bool) {
 	switch v.Kind() {
 	case reflect.Struct:
@@ -53,7 +53,7 @@ func copyContainers(v reflect.Value, pointers bool) {
 	}
 }
 
-// unmarshal decodes JSON into v. It does not change the targets of pointers in v, which other values can share.
+// unmarshal decodes JSON into v. It first copies pointed-to values, because they can be shared.
 func unmarshal(data []byte, v reflect.Value) error {
 	if v.Kind() == reflect.Slice {
 		v.SetZero() // package json would retain fields of the earlier elements
@@ -71,7 +71,7 @@ func fill(target any, prefix string, keys map[string]kv.KeyValue) error {
 	return fillStruct(v, prefix, "", keys)
 }
 
-// fillStruct sets the fields of v. path is the part of the keys between prefix and the name of a field.
+// fillStruct sets each field of the struct v from the key prefix + path + field name.
 func fillStruct(v reflect.Value, prefix, path string, keys map[string]kv.KeyValue) error {
 	var errs []error
 	for i := range v.NumField() {
@@ -112,7 +112,7 @@ func decodesText(v reflect.Value) bool {
 	return ok
 }
 
-// withoutMark removes the byte-order mark with which Windows programs start a file.
+// withoutMark removes a leading UTF-8 byte-order mark, which some Windows programs write.
 func withoutMark(value []byte) []byte { return bytes.TrimPrefix(value, []byte("\uFEFF")) }
 
 // setField sets a field to the value of a key.
@@ -171,7 +171,7 @@ func decodeJSON(key string, data []byte, target any) error {
 	return nil
 }
 
-// errDuration does not contain the value, unlike the error of package time.
+// errDuration replaces the error of time.ParseDuration, which would reveal the invalid value.
 var errDuration = errors.New("not a duration such as 1m30s")
 
 // invalidValue returns an error for a value. The error does not contain the value, which can be a secret.

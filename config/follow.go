@@ -28,7 +28,6 @@ const (
 	maxPause   = 2 * time.Second
 )
 
-// listPage is the maximum number of keys that one request reads.
 const listPage = 5000
 
 // Follow yields a view of the keys that start with prefix, and then a new view after each change. An
@@ -42,7 +41,7 @@ func Follow(ctx context.Context, s kv.Store, prefix string) iter.Seq2[*View, err
 	return follow(ctx, s, prefix, false)
 }
 
-// follow is like [Follow]. If single is true, it follows only the key prefix, whose name in the views is "".
+// follow is like [Follow]. If single is true, prefix is one exact key, named "" in each [View].
 func follow(ctx context.Context, s kv.Store, prefix string, single bool) iter.Seq2[*View, error] {
 	return func(yield func(*View, error) bool) {
 		f := follower{store: s, prefix: prefix, single: single, yield: yield, pause: firstPause}
@@ -103,7 +102,7 @@ func (f *follower) bounds() (key, end []byte) {
 	return []byte(f.prefix), kv.Prefix([]byte(f.prefix))
 }
 
-// list reads all keys at one revision, and yields a view if they have changed.
+// list reads all followed keys at one revision, and yields a [View] if any key has changed.
 func (f *follower) list(ctx context.Context) error {
 	next := &View{Keys: map[string]kv.KeyValue{}}
 	r := kv.Range{Limit: listPage, NoCount: true}
@@ -153,12 +152,11 @@ func (f *follower) show() {
 	f.stopped = !f.yield(f.view, nil)
 }
 
-// watchProgress is the interval of progress notifications. They move the start of a later watch forward,
-// so that it seldom starts at a compacted revision.
+// watchProgress is the interval of progress notifications. They advance the revision at which a
+// failed watch resumes, so that this revision is rarely compacted.
 const watchProgress = 10 * time.Second
 
-// watch applies the changes after the revision of the view until the watch fails. It continues after errors
-// that are temporary.
+// watch updates f.view from a watch until a permanent error occurs.
 func (f *follower) watch(ctx context.Context) error {
 	w := kv.WatchRequest{Progress: watchProgress, RequireLeader: true}
 	w.Key, w.End = f.bounds()
@@ -172,7 +170,7 @@ func (f *follower) watch(ctx context.Context) error {
 	}
 }
 
-// apply applies the changes of one watch to the view.
+// apply runs one watch, and updates f.view with its events.
 func (f *follower) apply(ctx context.Context, w kv.WatchRequest) error {
 	for batch, err := range f.store.Watch(ctx, w) {
 		if err != nil {

@@ -52,7 +52,7 @@ func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) err
 	}
 }
 
-// changed returns the new value of a key, or nil if the value does not change.
+// changed applies change to a key's JSON value. It returns the result, or nil if it is the same.
 func changed[T any](key string, current *kv.KeyValue, change func(*T) error) ([]byte, error) {
 	exists := current.ModRevision != 0
 	var value T
@@ -78,8 +78,8 @@ func changed[T any](key string, current *kv.KeyValue, change func(*T) error) ([]
 	return merge(withoutMark(current.Value), before, after), nil
 }
 
-// merge returns the JSON value stored with the changes from before to after. before and after contain only
-// the fields of the Go type. Fields of stored that the Go type does not have remain unchanged.
+// merge applies the differences between before and after to the JSON value stored. Fields that
+// exist only in stored are unknown to the Go type, and remain unchanged.
 func merge(stored, before, after json.RawMessage) json.RawMessage {
 	if bytes.Equal(before, after) {
 		return stored
@@ -112,8 +112,8 @@ func merge(stored, before, after json.RawMessage) json.RawMessage {
 	return out
 }
 
-// storedName returns the name in fields that package json decodes as the field name. It can differ from name in
-// upper and lower case, unless old contains it as another field. If there are several, the last one counts.
+// storedName returns the JSON key in fields that matches name, ignoring case like package json. It
+// skips the other keys of old. If several keys match, it returns the last in sort order.
 func storedName(fields, old map[string]json.RawMessage, name string) string {
 	found, exists := name, fields[name] != nil
 	for other := range fields { // the order does not matter

@@ -54,8 +54,7 @@ type DoubleBarrier struct {
 	size  int
 	opts  options
 
-	// lock contains the key of this participant between Enter and Leave. group identifies its group:
-	// the keys of all participants of the group have this value.
+	// Between Enter and Leave, lock owns this participant's key, and group is the ID of its group.
 	lock  *Lock
 	group string
 }
@@ -94,12 +93,11 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (context.Context, error) {
 	return l.ctx, nil
 }
 
-// participant is the part of a participant's key between the name of the barrier and the lease ID. It
-// ensures that the key is not a key of a lock.
+// participant precedes the lease ID in a double barrier's keys, to distinguish them from lock keys.
 const participant = "/participant-"
 
-// enter creates the key of a participant with an empty value, and waits until the key has another
-// value, which is the group. The last participant of a group sets this value for all.
+// enter creates a participant's key with an empty value, and waits until the value is a group ID.
+// The last participant of a group writes this ID to the keys of the whole group.
 func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err error) {
 	ctx, cancel := joined(ctx, l.ctx)
 	defer cancel()
@@ -121,8 +119,8 @@ func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err e
 	return group, err
 }
 
-// tryComplete returns the group of l, or an empty string if the group is incomplete. If enough
-// participants wait, it completes the group.
+// tryComplete forms a group if enough participants are waiting. It returns the group ID of the
+// participant l, or "" if l is not in a group yet.
 func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string, at kv.Revision, err error) {
 	for {
 		res, err := b.store.Range(ctx, b.participants())
@@ -158,8 +156,7 @@ func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string,
 	}
 }
 
-// participants returns the request for the keys of all participants in the order in which they
-// entered.
+// participants returns a range request for the keys of all participants, oldest first.
 func (b *DoubleBarrier) participants() kv.Range {
 	prefix := []byte(b.name + participant)
 	return kv.Range{Key: prefix, End: kv.Prefix(prefix), Sort: kv.Sort{By: kv.SortByCreate, Order: kv.Ascending}}

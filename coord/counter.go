@@ -16,9 +16,8 @@ type Counter struct {
 	store kv.KV
 	key   []byte
 
-	// mu guards last, which is the last known state of the key. The next call of Add then needs only
-	// one request if no other process has changed the counter. Add holds mu during its requests, so
-	// that calls in one process do not conflict.
+	// last caches the counter's key, so that Add needs only one request if the key is unchanged. Add
+	// holds mu during its requests, to avoid conflicts within this process.
 	mu   sync.Mutex
 	last kv.KeyValue
 }

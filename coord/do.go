@@ -34,7 +34,7 @@ func (l *Lock) run(ctx context.Context, work func(context.Context) error) error 
 	return err
 }
 
-// lockInContext is the key of the lock in the context of work.
+// lockInContext is the context key for [FromContext].
 type lockInContext struct{}
 
 // FromContext returns the lock that [Do] or [Lead] holds while it calls the function work. ctx is the
@@ -45,7 +45,7 @@ func FromContext(ctx context.Context) *Lock {
 	return l
 }
 
-// leadPause is the time between two calls of work by one process after an error.
+// leadPause is the time that [Lead] waits after an error before it requests the lock again.
 const leadPause = time.Second
 
 // Lead calls work in only one process at a time: in the process that holds the lock with the given
@@ -72,7 +72,7 @@ func Lead(ctx context.Context, s kv.Store, name string, work func(context.Contex
 		if o.lease != nil && o.lease.ctx.Err() != nil {
 			return err // a lost lease cannot be used again
 		}
-		o.log.WarnContext(ctx, "leader stopped, trying again", "lock", name, "err", err)
+		o.log.WarnContext(ctx, "failed to run as the leader; requesting the lock again", "lock", name, "err", err)
 		if !pause(ctx, leadPause) {
 			return context.Cause(ctx)
 		}
@@ -98,7 +98,7 @@ func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option
 		if !temporary(err) && !errors.Is(err, ErrLost) {
 			return err
 		}
-		o.log.WarnContext(ctx, "registration lost, trying again", "key", key, "err", err)
+		o.log.WarnContext(ctx, "failed to keep the key registered; registering it again", "key", key, "err", err)
 		if !pause(ctx, retryPause) {
 			return nil
 		}

@@ -138,7 +138,7 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	}
 }
 
-// oldest returns the leader and the revision of the read.
+// oldest returns the leader, which is the candidate with the oldest key, and the current revision.
 func (e *Election) oldest(ctx context.Context) (Leader, kv.Revision, error) {
 	prefix := []byte(e.name + "/")
 	r := kv.Range{Key: prefix, End: kv.Prefix(prefix), Limit: 1, Sort: kv.Sort{By: kv.SortByCreate, Order: kv.Ascending}}
@@ -160,8 +160,7 @@ func (e *Election) oldest(ctx context.Context) (Leader, kv.Revision, error) {
 	}
 }
 
-// waitChange returns when the leader has changed after the revision at. Without a leader, it
-// returns after the first put of a candidate.
+// waitChange waits for a change of the leader's key or, without a leader, for a new candidate.
 func (e *Election) waitChange(ctx context.Context, leader Leader, at kv.Revision) error {
 	w := kv.WatchRequest{Key: []byte(leader.Key), Start: at + 1, RequireLeader: true}
 	if leader.Key == "" {

@@ -18,11 +18,9 @@ var (
 	ErrReleased = &kv.Error{Code: kv.FailedPrecondition, Message: "the lock or the lease was released by this process"}
 )
 
-// retryPause is the pause before a failed request is repeated.
 const retryPause = 100 * time.Millisecond
 
-// cleanupTimeout limits a request that releases a lock after the context of the caller has
-// ended. If the request fails, the lock is released when its lease expires.
+// cleanupTimeout limits the release of a lock after the caller's context has ended.
 const cleanupTimeout = 5 * time.Second
 
 // temporary reports whether a request that failed with err can succeed later.
@@ -71,8 +69,7 @@ func joined(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// forCleanup returns the context for a request that releases a lock. If ctx has already
-// ended, the request has a time limit of its own.
+// forCleanup returns ctx or, if ctx has ended, a new context that is limited by cleanupTimeout.
 func forCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() == nil {
 		return context.WithCancel(ctx)

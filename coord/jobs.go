@@ -31,9 +31,9 @@ func NewQueue(s kv.Store, name string, opts ...Option) *Queue {
 	return &Queue{store: s, name: name, opts: newOptions(opts)}
 }
 
-// The keys of a queue are NAME/jobs/ENTRY and, while a worker processes the job, NAME/claims/ENTRY
-// with the lease of the worker. ENTRY is TIME-ID-DELIVERIES: the time at which the job was added or
-// returned, its ID, and the number of deliveries before this time. Workers that wait for jobs use the lock NAME/waiting.
+// A job has the key NAME/jobs/ENTRY. A worker claims the job with the leased key NAME/claims/ENTRY.
+// ENTRY is TIME-ID-DELIVERIES: the time at which the job was added or returned, the job ID, and the
+// number of earlier deliveries. Idle workers wait for the lock NAME/waiting.
 const (
 	jobKeys    = "/jobs/"
 	claimKeys  = "/claims/"
@@ -117,7 +117,7 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 	if j, _, err := q.claim(ctx); j != nil || err != nil {
 		return j, err
 	}
-	// Only one worker waits for changes, so that a new job does not wake all workers.
+	// Only the worker that holds this lock watches the queue, so a new job wakes only one worker.
 	var j *Job
 	l, err := Acquire(ctx, q.store, q.name+waiterLock, TTL(q.opts.ttl))
 	if err != nil {
@@ -141,11 +141,10 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 	return j, err
 }
 
-// claimPage is the number of jobs that a worker reads at once.
 const claimPage = 64
 
-// claim returns the first job that no worker processes. It returns nil if there was none. A job that
-// becomes available while claim reads the jobs changes after the revision at.
+// claim claims an available job. If no job is available, it returns nil and the revision after
+// which the caller must watch for new jobs.
 func (q *Queue) claim(ctx context.Context) (j *Job, at kv.Revision, err error) {
 	jobs, claims := []byte(q.name+jobKeys), []byte(q.name+claimKeys)
 	r := kv.Range{Key: jobs, End: kv.Prefix(jobs), Limit: claimPage, KeysOnly: true, NoCount: true}
@@ -187,7 +186,7 @@ func (q *Queue) claim(ctx context.Context) (j *Job, at kv.Revision, err error) {
 	}
 }
 
-// tryClaim returns the job with this entry, or nil if another worker has received or finished it.
+// tryClaim claims a job. It returns nil if another worker has claimed or finished the job.
 func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	o := q.opts
 	o.lease = nil
@@ -207,8 +206,8 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 
 func (j *Job) key() []byte { return []byte(j.queue.name + jobKeys + j.entry) }
 
-// claim creates the claim of this worker and reads the job. The create revision of the claim remains
-// 0 if another worker has received or finished the job. claim can be repeated after an error.
+// claim creates this worker's claim key and reads the job; a retry is safe. j.lock.place.created
+// remains 0 if another worker has claimed or finished the job.
 func (j *Job) claim(ctx context.Context) error {
 	l, job := j.lock, kv.Range{Key: j.key()}
 	res, err := j.queue.store.Txn(ctx, kv.Txn{
@@ -246,7 +245,7 @@ func (j *Job) claim(ctx context.Context) error {
 	return nil
 }
 
-// waitChange returns when a job was added or became available after the revision at.
+// waitChange waits until a job is added or becomes available again after the given revision.
 func (q *Queue) waitChange(ctx context.Context, at kv.Revision) error {
 	jobs, claims := q.name+jobKeys, q.name+claimKeys
 	w := kv.WatchRequest{Key: []byte(claims), End: kv.Prefix([]byte(jobs)), Start: at + 1, RequireLeader: true}
@@ -281,7 +280,7 @@ func (j *Job) Return(ctx context.Context) error {
 	return j.end(ctx, kv.Op{Kind: kv.OpPut, Key: []byte(j.queue.name + jobKeys + entry), Value: j.Data})
 }
 
-// end deletes the job and its claim and executes more.
+// end deletes the job's key and its claim key, in one transaction with the given operations.
 func (j *Job) end(ctx context.Context, more ...kv.Op) error {
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// keepers contains the keeper of each store with leases of this process. It is a package
-// variable because [NewLease] has no other place for state that belongs to a store.
+// keepers contains the lease keeper of each store. It is global because [NewLease] has no other
+// place for per-store state.
 var keepers = keeperTable{byStore: map[kv.Leaser]*keeper{}}
 
 type keeperTable struct {
@@ -17,8 +17,7 @@ type keeperTable struct {
 	byStore map[kv.Leaser]*keeper
 }
 
-// keeper renews all leases of this process in one store. It has one timer and no goroutine
-// while it waits.
+// keeper renews all leases of this process in one store. It needs no goroutine between renewals.
 type keeper struct {
 	// Set when the keeper is created, then read only.
 	store   kv.Leaser
@@ -52,11 +51,11 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 	k.wakeAt(l.nextRenewal)
 }
 
-// maxTried is the number of leases that borrow examines before the caller creates a new one.
+// maxTried is the maximum number of existing leases that a new lock tries to share.
 const maxTried = 16
 
-// borrow returns a shared lease with this TTL, for which it has reserved the key that keyOf returns.
-// It returns nil if there is none. The caller ends the reservation with [Lease.free].
+// borrow finds a shared lease with this TTL and reserves the lock key keyOf(lease ID) until
+// [Lease.free]. It returns nil if no lease is suitable.
 func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) *Lease {
 	t.mu.Lock()
 	k := t.byStore[s]
@@ -105,7 +104,7 @@ func (t *keeperTable) removeIdle(k *keeper) {
 	}
 }
 
-// wakeAt makes the keeper run at t or earlier. The caller holds k.mu.
+// wakeAt schedules the next call of k.run no later than t. The caller holds k.mu.
 func (k *keeper) wakeAt(t time.Time) {
 	switch {
 	case k.timer == nil:
@@ -128,10 +127,8 @@ func (k *keeper) run() {
 	keepers.removeIdle(k)
 }
 
-// renewDue ends the leases whose deadline has passed and renews the leases that are due. It also
-// renews the leases that are due soon, so that leases with the same TTL are renewed together.
-// Shared leases without locks are not renewed.
-// It returns false if there are no leases left.
+// renewDue renews the leases that are due now or soon, so that renewals are batched. It drops
+// leases that are past their deadline or shared but unused, and reports whether any leases remain.
 func (k *keeper) renewDue() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -33,8 +33,7 @@ type Lease struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	keeper *keeper
-	// shared is true if the locks of this process with different names share the lease.
-	// requested is the TTL with which it was requested.
+	// shared is true if several locks can use the lease. requested is the requested TTL.
 	shared    bool
 	requested time.Duration
 
@@ -45,14 +44,14 @@ type Lease struct {
 	// The mutex of the keeper guards the following fields.
 
 	ttl time.Duration
-	// expires is the earliest time at which the store can delete the lease: the time at which
-	// the last acknowledged renewal was sent, plus the TTL. deadline is the end of ctx.
+	// expires is the earliest expiry in the store: the send time of the last acknowledged renewal plus
+	// the TTL. deadline is the time at which l.ctx is canceled.
 	expires, deadline time.Time
 	nextRenewal       time.Time
-	// keys contains the keys of the locks that use the lease. The value is nil, or the store if the
-	// lock was released, but the store may still create the key: the result of a request is unknown.
+	// keys contains the lock keys that use the lease. A non-nil value is the store from which the key
+	// of a released lock must still be deleted; see free.
 	keys map[string]kv.KV
-	// retired is true if a shared lease must not be used for new locks, see free.
+	// retired is true if this shared lease accepts no new locks; see [Lease.free].
 	retired bool
 }
 
@@ -68,8 +67,8 @@ func NewLease(ctx context.Context, s kv.Leaser, ttl time.Duration) (*Lease, erro
 	return l, nil
 }
 
-// leaseFor returns a shared lease and reserves the key that keyOf returns for the lease. Locks with
-// the same name have the same key for one lease, so they receive different leases.
+// leaseFor returns a shared lease, and reserves the lock key keyOf(lease ID). Two locks with the
+// same name receive different leases, because their keys would otherwise be equal.
 func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) (*Lease, error) {
 	ttl = cmp.Or(ttl, DefaultTTL)
 	if l := keepers.borrow(s, ttl, keyOf); l != nil {
@@ -82,8 +81,7 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	return l, nil
 }
 
-// start creates the lease in the store, reserves the key that keyOf returns, and starts the renewal
-// of the lease. keyOf can be nil.
+// start grants the lease and starts renewing it. If keyOf is not nil, it reserves keyOf(lease ID).
 func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error {
 	sent, res, err := grant(ctx, l.store, l.requested)
 	if err != nil {
@@ -102,8 +100,8 @@ func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error 
 	return nil
 }
 
-// reserve records that a lock of this process uses the lease and the key. It returns false if the key
-// is already in use. The caller holds the mutex of the keeper, unless the lease is new.
+// reserve marks a lock key as used with this lease, or returns false if it is already used. The
+// caller holds l.keeper.mu, unless the lease is new.
 func (l *Lease) reserve(key string) bool {
 	if _, used := l.keys[key]; used {
 		return false
@@ -112,16 +110,16 @@ func (l *Lease) reserve(key string) bool {
 	return true
 }
 
-// use is like reserve for a caller that does not hold the mutex.
+// use calls reserve with the keeper's mutex held.
 func (l *Lease) use(key string) bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
 	return l.reserve(key)
 }
 
-// free ends the reservation of the key of a released lock. If the store may still create the key, s is
-// the store; otherwise it is nil. The key then stays reserved, each renewal deletes it, and no other lock
-// uses a shared lease. When no lock needs such a shared lease any more, free revokes it.
+// free ends the reservation of a released lock's key. If the key may still exist or be created
+// later, s is its store: the key stays reserved, and each renewal tries to delete it. A shared
+// lease then accepts no new locks, and is revoked after its last lock is released.
 func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 	l.keeper.mu.Lock()
 	if s == nil {
@@ -201,8 +199,7 @@ func (l *Lease) Expires() time.Time {
 	return l.expires
 }
 
-// extend records a successful renewal that was sent at the given time. The caller holds
-// the mutex of the keeper, unless the lease is new.
+// extend updates the expiry after a renewal. It requires l.keeper.mu, unless the lease is new.
 func (l *Lease) extend(sent time.Time, ttl time.Duration) {
 	if expires := sent.Add(ttl); expires.After(l.expires) {
 		l.ttl, l.expires = ttl, expires
@@ -211,8 +208,7 @@ func (l *Lease) extend(sent time.Time, ttl time.Duration) {
 	}
 }
 
-// renew sends one renewal. If there is no response, the keeper sends the next one after a
-// third of the TTL, without waiting for this one.
+// renew sends one keep-alive request. A missing response does not delay the next renewal.
 func (l *Lease) renew(sent time.Time) {
 	l.keeper.mu.Lock()
 	deadline := l.deadline
@@ -241,8 +237,7 @@ func (l *Lease) setRevoked() {
 	keepers.remove(l)
 }
 
-// deleteAbandoned starts to delete the keys of locks whose release failed. The caller holds the
-// mutex of the keeper.
+// deleteAbandoned deletes the keys of failed releases in the background. It requires l.keeper.mu.
 func (l *Lease) deleteAbandoned() {
 	for key, s := range l.keys { // the order has no effect
 		if s != nil {

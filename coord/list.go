@@ -25,7 +25,7 @@ type LockInfo struct {
 	Mode string `json:"mode"`
 	// Slots is the number of slots if Mode is slots.
 	Slots int `json:"slots,omitempty"`
-	// Key is the key of the client in the store, and Token its create revision, see [Lock.Token].
+	// Key is the client's lock key. Token is the fencing token, see [Lock.Token].
 	Key   string      `json:"key"`
 	Token kv.Revision `json:"token"`
 	Lease kv.LeaseID  `json:"lease"`
@@ -42,7 +42,6 @@ type LockInfo struct {
 	Value string `json:"value,omitempty"`
 }
 
-// listPage is the number of keys that [List] reads at once.
 const listPage = 10_000
 
 // List returns the holders and waiters of all locks and elections whose name starts with prefix.
@@ -128,8 +127,8 @@ func Break(ctx context.Context, s kv.KV, name string) error {
 	return nil
 }
 
-// Break releases the lock of this client by force, see the function [Break]. It returns [ErrNotHeld],
-// and changes nothing, if the client has released the lock in the meantime.
+// Break deletes this client's lock key; see the function [Break]. If the client has already
+// released the lock, Break changes nothing and returns [ErrNotHeld].
 func (l *LockInfo) Break(ctx context.Context, s kv.KV) error {
 	key := []byte(l.Key)
 	res, err := s.Txn(ctx, kv.Txn{

@@ -17,26 +17,26 @@ type Lock struct {
 	// Set by Acquire, then read only.
 	place place
 	lease *Lease
-	// owned is true if no other lock can use the lease. Release then closes it.
+	// owned is true if the lease belongs only to this lock. Release then revokes the lease.
 	owned  bool
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	forget func() bool // ends the connection of ctx with the context of the lease
 
-	// guardTimer starts the goroutine guard. It is nil before the lock is held.
+	// guardTimer starts [Lock.guard] after guardDelay. It is nil until the lock is acquired.
 	guardTimer *time.Timer
 	guards     sync.WaitGroup
-	// unknown is true if the store may create the key later: a request has no result, also if a later
-	// request was successful.
+	// unknown is true if any request to create the lock's key had an unknown outcome. The store may
+	// still execute that request later.
 	unknown bool
-	// deleted is true if the key was deleted before Release.
+	// deleted is true if the lock's key is already deleted, so that Release need not delete it.
 	deleted  bool
 	release  sync.Once
 	released error // the result of Release
 }
 
-// guardDelay is the time after which a holder starts to watch its own key. Locks that are held
-// for a shorter time need no watch.
+// guardDelay is the time after which a lock holder starts to watch its key for deletion. Locks that
+// are released earlier need no watch.
 const guardDelay = 200 * time.Millisecond
 
 // Acquire waits until this process holds the lock with the given name. ctx limits only the wait; the
@@ -56,7 +56,7 @@ func Acquire(ctx context.Context, s kv.Store, name string, opts ...Option) (*Loc
 	return acquire(ctx, s, name, r.encode, &o)
 }
 
-// acquire waits for the lock with the given name. value returns the value of the key.
+// acquire waits for the named lock. The function value builds the value of the lock's key.
 func acquire(ctx context.Context, s kv.Store, name string, value func(*process) []byte, o *options) (*Lock, error) {
 	for tries := 1; ; tries++ {
 		l, err := newLock(ctx, s, o, func(id kv.LeaseID) string { return lockKey(name, id) })
@@ -75,7 +75,7 @@ func acquire(ctx context.Context, s kv.Store, name string, value func(*process) 
 		if o.lease != nil || l.place.created != 0 || !errors.Is(err, errRevoked) || tries == maxTried {
 			return nil, err
 		}
-		// The shared lease of this process was revoked before this call. Use another lease.
+		// The shared lease was already revoked. Retry with another lease.
 	}
 }
 
@@ -88,7 +88,7 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 			return nil, kv.Errorf(kv.Exists, "lease %v is already in use for the key %q; use another lease", l.lease.id, keyOf(l.lease.id))
 		}
 	case kv.CallerOf(ctx) != nil || !reflect.ValueOf(s).Comparable():
-		// Callers with different permissions cannot share a lease.
+		// Use a separate lease: callers with different permissions cannot share a lease.
 		l.owned = true
 		l.lease, err = NewLease(ctx, s, o.ttl)
 	default:
@@ -103,8 +103,7 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 	return l, nil
 }
 
-// create calls put, which creates the key of the lock and sets its create revision. put can be
-// repeated after an error.
+// create calls put with retries. put must create the lock's key and set l.place.created.
 func (l *Lock) create(ctx context.Context, put func() error) error {
 	return l.retry(ctx, func() error {
 		err := put()
@@ -116,13 +115,12 @@ func (l *Lock) create(ctx context.Context, put func() error) error {
 	})
 }
 
-// startGuard starts the goroutine guard after guardDelay.
 func (l *Lock) startGuard() {
 	l.guards.Add(1)
 	l.guardTimer = time.AfterFunc(guardDelay, l.guard)
 }
 
-// queue adds the client to the queue and waits until it holds the lock.
+// queue adds this client to the lock's wait queue, and waits until the client holds the lock.
 func (l *Lock) queue(ctx context.Context, value []byte, try bool) error {
 	ctx, cancel := joined(ctx, l.ctx)
 	defer cancel()
@@ -158,7 +156,7 @@ func (l *Lock) retry(ctx context.Context, f func() error) error {
 	return err
 }
 
-// guard ends the context of the lock if its key is deleted while the lease exists.
+// guard watches the lock's key, and cancels the lock's context if the key is deleted.
 func (l *Lock) guard() {
 	defer l.guards.Done()
 	at, err := l.place.created, error(nil)

@@ -45,8 +45,8 @@ func (o *options) check(name string) error {
 func Shared() Option { return func(o *options) { o.slots = shared } }
 
 // Slots allows up to n clients to hold the lock at the same time. If clients use different values
-// of n, the lowest value applies to a client: its own value, and those of all clients that hold the
-// lock or are before it in the queue. A client that already holds the lock does not lose it.
+// of n, each client uses the minimum of its own n and those of all holders and earlier waiters. A
+// holder never loses the lock because of a later client.
 func Slots(n int) Option {
 	return func(o *options) {
 		if o.slots = n; n < 1 {

@@ -26,8 +26,8 @@ type place struct {
 	created kv.Revision
 }
 
-// before returns the request for the newest keys up to the create revision last. An exclusive
-// lock needs only the newest key before its own, a lock with n slots the newest n keys.
+// before returns a range request for the lock's keys with a create revision of at most last, newest
+// first. The request is limited to p.limit + more keys.
 func (p *place) before(last kv.Revision, more int) *kv.Range {
 	prefix := []byte(p.name + "/")
 	r := &kv.Range{
@@ -40,12 +40,9 @@ func (p *place) before(last kv.Revision, more int) *kv.Range {
 	return r
 }
 
-// enter adds the client to the queue and returns the keys that block it. It can be repeated
-// after an error. If try is true and other keys block the client, enter does not add it and
-// returns [ErrHeld].
-//
-// A free lock needs one small transaction. No transaction reads the queue, because that would delay all writes
-// of the store if many clients wait.
+// enter adds this client to the lock's wait queue and returns the keys that block it; a retry is
+// safe. With try, enter returns [ErrHeld] instead of adding a blocked client. The queue is read
+// outside of transactions, because a long queue would delay all writes of the store.
 func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try bool) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	prefix := []byte(p.name + "/")
 	t := kv.Txn{
@@ -73,14 +70,12 @@ func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try b
 	return p.read(ctx)
 }
 
-// read returns the keys that block the client, and the revision of the read. It returns
-// [ErrLost] if the key of the client was deleted.
+// read returns the keys that block this waiter, or [ErrLost] if its own key was deleted.
 func (p *place) read(ctx context.Context) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	return p.list(ctx, p.before(p.created, 1))
 }
 
-// list reads the queue with the request r and returns the keys that block the client. If the client is
-// in the queue, its own key must be the first key in the result.
+// list returns the keys that block this waiter. r must return the waiter's own key first, if any.
 func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	for {
 		res, err := p.store.Range(ctx, *r)
@@ -100,7 +95,7 @@ func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, 
 	}
 }
 
-// put creates the key of the client if it does not exist. It does not read the queue.
+// put creates this client's lock key if it does not exist, without reading the other keys.
 func (p *place) put(ctx context.Context, lease kv.LeaseID, value []byte) error {
 	res, err := p.store.Txn(ctx, kv.Txn{
 		Compare: []kv.Compare{{Key: p.key, Target: kv.CompareCreate}},
@@ -116,8 +111,7 @@ func (p *place) put(ctx context.Context, lease kv.LeaseID, value []byte) error {
 	return nil
 }
 
-// check returns the revision of a read at which the key of the client existed. It returns [ErrLost]
-// if the key was deleted.
+// check returns the current revision, or [ErrLost] if this client's lock key was deleted.
 func (p *place) check(ctx context.Context) (at kv.Revision, err error) {
 	res, err := p.store.Range(ctx, kv.Range{Key: p.key, KeysOnly: true})
 	if err == nil && (len(res.KVs) == 0 || res.KVs[0].CreateRevision != p.created) {
@@ -126,8 +120,8 @@ func (p *place) check(ctx context.Context) (at kv.Revision, err error) {
 	return res.Revision, err
 }
 
-// ofLock returns the keys in res that belong to the lock, not to a lock whose name starts with
-// the name of this lock. complete is true if res contains all keys before the client.
+// ofLock removes the keys of other locks whose names start with this lock's name. complete is false
+// if the range limit truncated res.
 func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) {
 	keys = slices.DeleteFunc(res.KVs, func(k kv.KeyValue) bool {
 		name, ok := lockOf(&k)
@@ -136,9 +130,8 @@ func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) 
 	return keys, !res.More
 }
 
-// blocking returns keys of which at least one must be deleted before the client can hold the
-// lock, or nil if it holds the lock. keys are the keys before the client, newest first; if
-// there are more than p.limit, the others may be missing.
+// blocking returns nil if this client holds the lock. Otherwise, one of the returned keys must be
+// deleted first. keys are the earlier keys in the queue, newest first; p.limit of them suffice.
 func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	if len(keys) >= p.limit {
 		return keys[:p.limit]
@@ -148,7 +141,7 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The key i allows n clients. It and n-1 other keys are in the queue.
+		// keys[i] allows only n holders, so wait for keys[i] and n-1 other keys.
 		if i < n {
 			return keys[:n]
 		}
@@ -157,8 +150,8 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	return nil
 }
 
-// wait returns when one of the keys has been deleted after revision at, or when the keys must
-// be read again. Each key has its own watch, so that no other change wakes the client.
+// wait waits until one of the keys is deleted after the given revision, or must be read again. Each
+// key has its own watch, so that changes of other keys do not wake the waiter.
 func (p *place) wait(ctx context.Context, keys []kv.KeyValue, at kv.Revision) error {
 	if len(keys) == 1 {
 		return p.waitDelete(ctx, keys[0].Key, at)
@@ -181,8 +174,7 @@ func (p *place) waitDelete(ctx context.Context, key []byte, at kv.Revision) erro
 	return waitEvent(ctx, p.store, kv.WatchRequest{Key: key, Start: at + 1, NoPut: true, RequireLeader: true})
 }
 
-// waitEvent returns after the first event of a watch. It also returns if the history of the watch
-// was compacted.
+// waitEvent waits for the first event of a watch, or for a compaction error.
 func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
 	return waitBatch(ctx, s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
 }

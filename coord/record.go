@@ -13,11 +13,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// shared is the number of slots of a shared lock in the type options.
+// shared is the value of options.slots for a shared lock.
 const shared = 0
 
-// record is the value of a lock's key, as JSON. A key with any other value is an exclusive
-// lock of another client or an election.
+// record is the JSON value of a lock's key. Keys with other values (elections, other clients'
+// locks) are treated as exclusive locks.
 type record struct {
 	// Lock is exclusive, shared or slots.
 	Lock string `json:"concord_lock"`
@@ -28,7 +28,7 @@ type record struct {
 	Info json.RawMessage `json:"info,omitempty"`
 }
 
-// process describes this process to the users of [List].
+// process identifies the process of a lock holder or waiter in the results of [List].
 type process struct {
 	Host    string `json:"host,omitempty"`
 	Address string `json:"address,omitempty"`
@@ -71,8 +71,7 @@ func thisProcess() process {
 	return p
 }
 
-// hostAddress returns the first address of this host that is not a loopback or link-local
-// address, or an empty string.
+// hostAddress returns the host's first address that is neither loopback nor link-local, or "".
 func hostAddress() string {
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
@@ -99,8 +98,7 @@ func parseRecord(value []byte) (r record, ok bool) {
 	return record{}, false
 }
 
-// limit returns how many clients, including the owner of this value, may hold the lock at the
-// same time.
+// limit returns the maximum number of concurrent holders that the value of a lock key allows.
 func limit(value []byte) int {
 	r, _ := parseRecord(value)
 	switch r.Lock {
@@ -112,15 +110,13 @@ func limit(value []byte) int {
 	return 1
 }
 
-// lockKey returns the key of a lease in the queue of a lock. The format is that of etcd's
-// package concurrency.
+// lockKey returns the key NAME/LEASE of a lock holder or waiter, as in etcd's package concurrency.
 func lockKey(name string, lease kv.LeaseID) string {
 	return name + "/" + strconv.FormatInt(int64(lease), 16)
 }
 
-// lockOf returns the name of the lock to which a key belongs. ok is false if the key is not a
-// key of a lock. It compares the key with the lease, so that keys of the lock a/b are not
-// keys of the lock a.
+// lockOf returns the lock name in a key of the form NAME/LEASE, where LEASE must be the key's lease
+// ID. This check distinguishes the keys of the lock a/b from the keys of the lock a.
 func lockOf(k *kv.KeyValue) (name string, ok bool) {
 	key := string(k.Key)
 	i := strings.LastIndexByte(key, '/')

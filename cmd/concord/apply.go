@@ -96,7 +96,6 @@ func runApply(ctx context.Context, g *globals, o *applyOptions) error {
 	})
 }
 
-// readConfiguration reads the directory, file or standard input of the flag --file.
 func (g *globals) readConfiguration(o *applyOptions) ([]configfile.Entry, error) {
 	entries, err := g.readEntries(o)
 	if err == nil && len(entries) == 0 {
@@ -148,7 +147,6 @@ func (g *globals) readEntries(o *applyOptions) ([]configfile.Entry, error) {
 	return entries, nil
 }
 
-// explainPlan prints the reasons why --prune does not delete some keys.
 func (g *globals) explainPlan(p *apply.Plan) {
 	for _, key := range p.Retained {
 		fmt.Fprintf(g.std.err, "not deleted: %s, because another client has changed it\n", printable([]byte(key)))
@@ -210,7 +208,7 @@ func planSummary(p *apply.Plan) string {
 	return fmt.Sprintf("%d new, %d changed, %d deleted, %d unchanged", created, len(p.Changes)-created-deleted, deleted, p.Unchanged)
 }
 
-// commitPlan displays the differences, asks on a terminal, and makes the changes.
+// commitPlan prints the planned changes, prompts for confirmation on a terminal, and writes them.
 func (g *globals) commitPlan(ctx context.Context, s kv.Store, p *apply.Plan) error {
 	if g.output != "json" {
 		if err := g.printChanges(p, 0); err != nil {
@@ -239,8 +237,7 @@ func (g *globals) commitPlan(ctx context.Context, s kv.Store, p *apply.Plan) err
 	return nil
 }
 
-// warnOfMarks prints a warning if files start with a byte-order mark. Editors do not display the mark, and few
-// programs expect it in a value.
+// warnOfMarks warns of byte-order marks: editors hide them, and few programs expect them in values.
 func (g *globals) warnOfMarks(files []configfile.Entry) {
 	var marked []string
 	for _, f := range files {

@@ -62,8 +62,7 @@ func newAuthStatusCommand(g *globals) *cobra.Command {
 	})
 }
 
-// changeAuth passes a connected client to the function change, and prints the message
-// done if change succeeds.
+// changeAuth calls change with a connected client, and prints the message done after a success.
 func (g *globals) changeAuth(ctx context.Context, done string, change func(context.Context, *client.Client) (kv.Header, error)) error {
 	return g.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		h, err := change(ctx, c)
@@ -74,8 +73,7 @@ func (g *globals) changeAuth(ctx context.Context, done string, change func(conte
 	})
 }
 
-// printNames prints the names that the function list returns, one per line. As JSON, it
-// prints them as an array in the field whose name is the argument field.
+// printNames prints the result of list, one name per line, or as a JSON array in the given field.
 func (g *globals) printNames(ctx context.Context, field string, list func(context.Context, *client.Client) ([]string, kv.Header, error)) error {
 	return g.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		names, h, err := list(ctx, c)

@@ -17,12 +17,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// rootTokenFileName is the name of the file in the data directory to which a member
-// writes a generated root token.
+// rootTokenFileName is the file in the data directory that receives a generated root token.
 const rootTokenFileName = "root.token"
 
-// readRootToken returns the ID of the token in a file. It returns an error if other users
-// can read the file.
+// readRootToken returns the ID of the token in a file. It fails if other users can read the file.
 func readRootToken(path string) (id kv.TokenID, err error) {
 	if err := certs.CheckSecretFile(path); err != nil {
 		return id, usagef("root token: %w", err)
@@ -49,8 +47,7 @@ type authBootstrap struct {
 
 const authRetryInterval = 100 * time.Millisecond
 
-// run calls the method step until authentication is enabled and the token in f.file is
-// valid. It returns early if ctx is canceled or the member stops.
+// run retries until authentication is enabled and the root token is valid, or the member stops.
 func (f *authBootstrap) run(ctx context.Context) {
 	tick := time.NewTicker(authRetryInterval)
 	defer tick.Stop()
@@ -72,8 +69,7 @@ func (f *authBootstrap) run(ctx context.Context) {
 	}
 }
 
-// step enables authentication if this member is the leader. done means that no further
-// call is necessary.
+// step makes one attempt to enable authentication. Only the leader can enable it.
 func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	if err := f.node.Ready(ctx); err != nil {
 		return false, nil // no quorum
@@ -92,8 +88,8 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Check the token, not the result of Bootstrap: an earlier call can have enabled
-	// authentication although its response was lost.
+	// Check the token instead of the result of Bootstrap: an earlier call whose response was lost may
+	// have enabled authentication.
 	_, unknown := f.node.TokenCaller(ctx, id)
 	switch {
 	case unknown == nil && path == f.generatedFile:
@@ -147,8 +143,7 @@ func (f *authBootstrap) rootToken() (id kv.TokenID, path string, created bool, e
 	return id, f.generatedFile, true, err
 }
 
-// startAuthBootstrap enables authentication in the background if --env is prod. stop
-// cancels the attempts and waits until they have ended.
+// startAuthBootstrap enables authentication in the background, with --env prod, until stop returns.
 func (s *serveSettings) startAuthBootstrap(ctx context.Context, node *concord.Node, log *slog.Logger) (stop func()) {
 	if !s.prod() {
 		return func() {}

@@ -112,8 +112,7 @@ func openBackup(file string) (*os.File, int64, error) {
 	return f, info.Size(), nil
 }
 
-// explainDamage adds the file name and a hint to an error about damage in a backup. It returns
-// other errors unchanged.
+// explainDamage adds the file name and a hint to err if err reports a damaged backup.
 func explainDamage(file string, err error) error {
 	if damage := backup.Damage(err, file); damage != nil {
 		text := strings.TrimPrefix(damage.Error(), "snapshot: ") // name of a package

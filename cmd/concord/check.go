@@ -32,8 +32,7 @@ func newCheckCommand(g *globals) *cobra.Command {
 	})
 }
 
-// dataDirCommand lets the user specify the data directory of cmd as the argument DIR or
-// with --data-dir. The command then calls the function run with this directory.
+// dataDirCommand makes cmd call run with the data directory from the argument DIR or --data-dir.
 func (g *globals) dataDirCommand(cmd *cobra.Command, run func(dir string) error) *cobra.Command {
 	var dir string
 	cmd.Args = cobra.MaximumNArgs(1)

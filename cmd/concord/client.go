@@ -40,8 +40,6 @@ var (
 	tableFormats  = []string{"table", "json", "jsonl", "value"}
 )
 
-// clientCommand adds the client flags and --output to cmd, and makes cmd call run with
-// the arguments.
 func (g *globals) clientCommand(cmd *cobra.Command, formats []string, run func(ctx context.Context, args []string) error) *cobra.Command {
 	g.addClientFlags(cmd.Flags())
 	g.addOutputFlag(cmd, formats...)
@@ -49,7 +47,6 @@ func (g *globals) clientCommand(cmd *cobra.Command, formats []string, run func(c
 	return cmd
 }
 
-// addClientFlags adds the flags for the connection to a member.
 func (g *globals) addClientFlags(flags *pflag.FlagSet) {
 	endpoints := os.Getenv("CONCORD_ENDPOINTS")
 	if endpoints == "" {
@@ -109,7 +106,6 @@ func (g *globals) connect() (*client.Client, error) {
 	return client.New(cfg)
 }
 
-// withClient connects a client, calls f with it, and closes it.
 func (g *globals) withClient(ctx context.Context, f func(context.Context, *client.Client) error) error {
 	c, err := g.connect()
 	if err != nil {
@@ -119,12 +115,10 @@ func (g *globals) withClient(ctx context.Context, f func(context.Context, *clien
 	return f(ctx, c)
 }
 
-// withStore does the same as withClient, for functions that need only a [kv.Store].
 func (g *globals) withStore(ctx context.Context, f func(context.Context, kv.Store) error) error {
 	return g.withClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c) })
 }
 
-// callAPI sends a request to Concord's HTTP API and returns the decoded response.
 func callAPI[R any](ctx context.Context, g *globals, method, path string, request any) (response R, err error) {
 	err = g.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		return c.CallHTTP(ctx, method, path, request, &response)

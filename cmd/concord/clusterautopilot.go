@@ -67,7 +67,6 @@ func milliseconds(d time.Duration) int64 {
 	return n
 }
 
-// valueIfSet returns the value of a flag, or nil if the flag was not specified.
 func valueIfSet[T any](cmd *cobra.Command, flag string, value T) *T {
 	if !cmd.Flags().Changed(flag) {
 		return nil

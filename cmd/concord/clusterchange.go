@@ -11,8 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/restapi"
 )
 
-// changeMember sends a request to the API route /v1/cluster/path and prints the message
-// done. In done, %s is replaced by the name of the changed member.
+// changeMember posts request to /v1/cluster/PATH. done formats the member's name for the output.
 func (g *globals) changeMember(ctx context.Context, path string, request any, done string) error {
 	c, err := callAPI[restapi.MemberChange](ctx, g, http.MethodPost, "/v1/cluster/"+path, request)
 	if err != nil {

@@ -80,7 +80,6 @@ func runClusterDiscover(ctx context.Context, g *globals, c *clusterSettings, tim
 	return nil
 }
 
-// jsonProcess is the JSON format of a discovered process.
 type jsonProcess struct {
 	Cluster     string   `json:"cluster"`
 	Belongs     bool     `json:"belongs"`
@@ -139,8 +138,7 @@ func (g *globals) printProcesses(s *concord.DiscoveryResult) error {
 		}
 		return nil
 	}
-	// Remove identical rows: processes of another cluster do not send their member IDs, so several
-	// of them at one address look the same.
+	// Remove duplicates: processes of other clusters send no member ID, so rows can be equal.
 	rows = slices.CompactFunc(rows, slices.Equal)
 	if len(rows) > 0 {
 		if err := printTable(g.std.out, []string{"CLUSTER", "NAME", "STATE", "ADDRESS"}, rows); err != nil {

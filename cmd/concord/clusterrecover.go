@@ -38,8 +38,7 @@ func newClusterRecoverCommand(g *globals) *cobra.Command {
 	})
 }
 
-// recoveryResult describes an inspected data directory. done is true if the directory was also
-// recovered.
+// recoveryResult describes a data directory. done is false if it was inspected but not recovered.
 type recoveryResult struct {
 	backup.Salvaged
 	done bool

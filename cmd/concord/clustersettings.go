@@ -13,7 +13,6 @@ import (
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
-// clusterSettings configures a cluster whose members discover each other.
 type clusterSettings struct {
 	Name        string   `set:"cluster" usage:"name of the cluster to form or join; members with the same name and secret discover each other"`
 	Secret      string   `set:"secret" usage:"cluster secret, the same on all members (see 'concord secret'); with --env prod use --secret-file or CONCORD_SECRET"`
@@ -28,13 +27,13 @@ type clusterSettings struct {
 
 	WaitAfterRemoval bool `set:"wait-after-removal" usage:"do not exit when this member is removed from the cluster; use this flag if the process is restarted automatically, because a restarted member joins again"`
 
-	// findMember and findPorts are set if the member must select its data directory or its ports.
+	// findMember and findPorts enable the automatic selection of the data directory and the ports.
 	findMember, findPorts bool
 	listener              net.Listener // for other members; set by findPorts
 	secretExposed         error        // set if other users can read SecretFile
 }
 
-// check returns an error for invalid settings, and sets the defaults that depend on other settings.
+// check validates the settings, and sets the defaults that depend on other settings.
 func (c *clusterSettings) check(s *serveSettings) error {
 	if c.Name == "" {
 		for flag, isSet := range map[string]bool{
@@ -81,7 +80,6 @@ func checkClusterName(name string) error {
 	return nil
 }
 
-// readSecret reads the secret from the file SecretFile, if this field is set.
 func (c *clusterSettings) readSecret(env string) error {
 	switch {
 	case c.SecretFile != "" && c.Secret != "":

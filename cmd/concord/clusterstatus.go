@@ -111,8 +111,7 @@ func statusRow(s *restapi.Status, m *restapi.MemberStatus) []string {
 	return row
 }
 
-// silenceText describes how long a member has not responded. millis is the time since
-// its last message, or 0 if it is unknown.
+// silenceText describes the time since a member's last message. 0 means that the time is unknown.
 func silenceText(millis int64) string {
 	if silent := time.Duration(millis) * time.Millisecond; silent >= time.Second {
 		return "no response for " + kv.FormatDuration(silent)

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// upgradeAdvice describes the next step of a rolling upgrade. The command computes the advice and not
-// the member, so that a new program can describe a cluster of older members before the upgrade.
+// upgradeAdvice describes the next step of a rolling upgrade. It is computed in the client, so that
+// a new concord binary can check a cluster that still runs an older version.
 type upgradeAdvice struct {
 	// CanReplace is true if any one member can be stopped now without an interruption of the service.
 	// Otherwise, Reason contains the cause.
@@ -20,8 +20,7 @@ type upgradeAdvice struct {
 	// ClusterLevel is the lowest feature level of the members, ProgramLevel the level of this program.
 	ClusterLevel uint32 `json:"cluster_level"`
 	ProgramLevel uint32 `json:"program_level"`
-	// Reversible is true if the members can return to their current programs after all of them have
-	// run this program.
+	// Reversible is true if a downgrade remains possible after all members run this version.
 	Reversible bool `json:"reversible"`
 }
 
@@ -32,7 +31,6 @@ const (
 	maxLagEntries = 1000
 )
 
-// adviseUpgrade returns the advice for an upgrade of the cluster to a program with the given feature level.
 func adviseUpgrade(s *restapi.Status, programLevel uint32) upgradeAdvice {
 	a := upgradeAdvice{Reason: reasonNotToReplace(s), ProgramLevel: programLevel}
 	for i := range s.Members {
@@ -47,9 +45,9 @@ func adviseUpgrade(s *restapi.Status, programLevel uint32) upgradeAdvice {
 	return a
 }
 
-// reasonNotToReplace returns the reason why no member should be stopped now, or "". It requires all
-// members to be healthy even if the cluster survives two failures, because the unhealthy member may be
-// the first one that fails with the new program.
+// reasonNotToReplace returns the reason why stopping a member is unsafe now, or "". All members
+// must be healthy, even if the cluster tolerates two failures: an unhealthy member may be the first
+// sign of a fault in the new version.
 func reasonNotToReplace(s *restapi.Status) string {
 	if !s.Health.Serving {
 		return "the cluster has no leader"

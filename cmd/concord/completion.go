@@ -10,14 +10,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// flagValues contains the shell completions of flags with a fixed set of values.
 var flagValues = map[string][]string{
 	"consistency": {"strong", "leader", "eventual"}, "order": {"asc", "desc"}, "sort": {"key", "version", "create", "mod", "value"},
 	"env": {"dev", "prod"}, "log-level": {"debug", "info", "warn", "error"}, "log-format": {"text", "json"},
 }
 
-// addCompletion enables shell completion of keys and flag values for cmd and all its
-// subcommands.
 func (g *globals) addCompletion(cmd *cobra.Command) {
 	if words := strings.Fields(cmd.Use); len(words) > 1 && (words[1] == "KEY" || words[1] == "[PREFIX]") {
 		cmd.ValidArgsFunction = g.completeKey
@@ -32,7 +29,6 @@ func (g *globals) addCompletion(cmd *cobra.Command) {
 	}
 }
 
-// completeValues registers values as the shell completions of a flag, which must exist.
 func completeValues(cmd *cobra.Command, flag string, values []string) {
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)) // fails only for unknown flags
 }

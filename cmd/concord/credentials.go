@@ -59,9 +59,8 @@ func (g *globals) setCredentials(cfg *client.Config) (err error) {
 	return err
 }
 
-// password splits user, which is NAME:PASSWORD or NAME. For NAME, the password comes
-// from the environment variable whose name is in variable, or from a prompt on the
-// terminal. The prompt displays NAME and suffix.
+// password parses NAME:PASSWORD or NAME. A missing password is read from the given environment
+// variable, or from a terminal prompt that displays NAME followed by suffix.
 func (g *globals) password(user, variable, suffix string) (name, password string, err error) {
 	name, password, found := strings.Cut(user, ":")
 	if found {
@@ -78,8 +77,7 @@ func (g *globals) password(user, variable, suffix string) (name, password string
 	return name, password, err
 }
 
-// readTokenFile returns the first line of a file. It returns an error if other users
-// can read the file.
+// readTokenFile returns the first line of a file. It fails if other users can read the file.
 func readTokenFile(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -98,8 +96,7 @@ func readTokenFile(path string) (string, error) {
 	return readFirstLine(f, "token file "+path+" is empty")
 }
 
-// readFirstLine returns the first line of r that is neither blank nor a comment. If there is no
-// such line, it returns an error whose text is the argument empty.
+// readFirstLine skips blank lines and comments. empty is the error text if no line remains.
 func readFirstLine(r io.Reader, empty string) (string, error) {
 	line, err := textfile.FirstLine(r, textfile.Content)
 	if err != nil {
@@ -157,7 +154,6 @@ func missingPassword(text string) error {
 	return &usageError{errors.New(text), "Enter the password at the prompt, or read it from a file: 'concord user add NAME < password-file'. 'concord user add NAME --no-password' adds a user without a password."}
 }
 
-// asTerminal returns in if it is a terminal, otherwise nil.
 func asTerminal(in io.Reader) *os.File {
 	if f, ok := in.(*os.File); ok && isTerminal(f) {
 		return f
@@ -165,7 +161,6 @@ func asTerminal(in io.Reader) *os.File {
 	return nil
 }
 
-// errInterrupted is returned if the user interrupts a prompt.
 var errInterrupted = errors.New("interrupted")
 
 // promptPassword reads a line that the terminal does not display. An interrupt ends the

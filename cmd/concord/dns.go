@@ -15,7 +15,7 @@ import (
 // resolver is a DNS resolver that can forward the queries for some domains to a member.
 type resolver struct {
 	name string
-	// place describes where the configuration belongs, and reload is the command that applies it.
+	// place is the location of the resolver's configuration; the command reload activates it.
 	place, reload string
 	config        func(servers []netip.AddrPort, domains []string) string
 }

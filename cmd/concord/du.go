@@ -35,20 +35,20 @@ func newUsageCommand(g *globals) *cobra.Command {
 	})
 }
 
-// usage is the memory use of the keys below one name, in bytes.
+// usage is the number of keys with one prefix, and their memory use in bytes.
 type usage struct {
 	Keys    int64 `json:"keys"`
 	Current int64 `json:"current_bytes"`
 	History int64 `json:"history_bytes"`
 }
 
-// usageTable contains the usage of each name of a level.
+// usageTable contains the memory use of each direct child of a prefix.
 type usageTable struct {
 	prefix string
 	names  map[string]*usage
 }
 
-// of returns the usage of the name that contains a key.
+// of returns the table entry of the child of t.prefix to which key belongs.
 func (t *usageTable) of(key []byte) *usage {
 	name := string(key)
 	if i := strings.IndexByte(name[len(t.prefix):], '/'); i >= 0 {
@@ -61,10 +61,9 @@ func (t *usageTable) of(key []byte) *usage {
 }
 
 const (
-	// keyOverhead and versionOverhead are the approximate sizes in bytes of the records and index entries
-	// of a key and of a value, see package internal/state/mvcc.
+	// Approximate memory overhead in bytes per key and per version; see internal/state/mvcc.
 	keyOverhead, versionOverhead = 40, 40
-	// historyProgress is the time after which the cluster confirms that a watch has returned all changes.
+	// historyProgress is the progress notification interval of the watch that reads the history.
 	historyProgress = 100 * time.Millisecond
 )
 
@@ -99,8 +98,7 @@ func runUsage(ctx context.Context, g *globals, s kv.Store, prefix string) error 
 	return g.printUsage(&table)
 }
 
-// addHistory adds the size of all values that were replaced since the last compaction. A watch returns each
-// replaced value together with its change.
+// addHistory adds the sizes of old key versions, which it reads with a watch with PrevKV.
 func (t *usageTable) addHistory(ctx context.Context, s kv.Store, r *prefixReader, count *progress) error {
 	w := kv.WatchRequest{Key: r.start(), End: r.last, Start: 1, PrevKV: true, Progress: historyProgress}
 	for {

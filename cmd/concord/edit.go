@@ -161,7 +161,6 @@ func documentFormat(value []byte) string {
 	return ""
 }
 
-// checkDocument returns an error, with the line, if value is not a document in the format.
 func checkDocument(format, value string) error {
 	var document any
 	var err error

@@ -79,10 +79,9 @@ func newElectCommand(g *globals) *cobra.Command {
 	})
 }
 
-// campaignPause is the time between two attempts to become the leader after an error.
 const campaignPause = time.Second
 
-// lead runs the program each time this process becomes the leader, until the program ends by itself.
+// lead runs the user's program whenever this process is the leader, until the program exits.
 func lead(ctx context.Context, g *globals, e *coord.Election, opts *electOptions, name string, program []string) error {
 	what := "election " + printable([]byte(name))
 	for {

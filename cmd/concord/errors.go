@@ -79,8 +79,7 @@ func usagef(format string, args ...any) error {
 	return &usageError{err: fmt.Errorf(format, args...)}
 }
 
-// exitCodeError ends the program with an exit code and without an error message,
-// because the command has already printed its result.
+// exitCodeError sets the exit code without an error message: the command has printed its result.
 type exitCodeError struct{ code int }
 
 func (e *exitCodeError) Error() string { return fmt.Sprintf("exit code %d", e.code) }

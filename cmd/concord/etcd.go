@@ -24,8 +24,7 @@ import (
 // etcdVersion is the version of etcd whose flags are supported.
 const etcdVersion = "3.7.3"
 
-// commandArgs returns the arguments of the program. If the file name of the program is etcd, it
-// adds the command etcd.
+// commandArgs returns args without the program name. A program named etcd runs 'concord etcd'.
 func commandArgs(args []string) []string {
 	if len(args) > 0 && filepath.Base(args[0]) == "etcd" {
 		return append([]string{"etcd"}, args[1:]...)
@@ -137,20 +136,17 @@ func (v etcdValues) readEnv(env map[string]string) (notes []startupWarning, err 
 	return notes, nil
 }
 
-// etcdFileSections maps each section of etcd's settings file to a prefix. This prefix and a key of
-// the section together are the name of a flag.
+// etcdFileSections maps each section of etcd's settings file to the prefix of its flag names.
 var etcdFileSections = map[string]string{"client-transport-security": "", "peer-transport-security": "peer-", "socket-options": "socket-"}
 
-// sectionKeys maps a key in a section of etcd's settings file to the name of the flag, if the names
-// differ. readFile adds the prefix client-, peer- or socket- to this name.
+// sectionKeys maps keys in sections of etcd's settings file to flag names without their prefix.
 var sectionKeys = map[string]string{
 	"allowed-cn": "cert-allowed-cn", "allowed-hostname": "cert-allowed-hostname",
 	"skip-client-san-verification": "skip-client-san-verification",
 	"reuse-port":                   "reuse-port", "reuse-address": "reuse-address",
 }
 
-// readFile reads etcd's settings file. It is YAML with the names of flags as keys, and with
-// sections for TLS settings.
+// readFile reads etcd's YAML settings file, which contains flag names and sections for TLS.
 func (v etcdValues) readFile(path string) (notes []startupWarning, err error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -207,8 +203,7 @@ func (v etcdValues) setKey(notes []startupWarning, name string, value *yaml.Node
 	return notes, nil
 }
 
-// complete sets the defaults that depend on other settings, and checks all settings. It returns a
-// warning for each flag that Concord ignores.
+// complete sets dependent defaults and validates the settings. notes lists the ignored flags.
 func (v etcdValues) complete() (notes []startupWarning, err error) {
 	for _, f := range slices.Concat(etcdFlags, removedEtcdFlags) {
 		value := v[f.name]

@@ -180,8 +180,7 @@ func (v etcdValues) nodeOptions(log *slog.Logger, started bool) ([]concord.Optio
 	return opts, nil
 }
 
-// certFiles returns the TLS settings for client connections if prefix is "", and for connections
-// between members if prefix is "peer-".
+// certFiles returns the TLS files for clients (prefix "") or for other members (prefix "peer-").
 func (v etcdValues) certFiles(prefix string, log *slog.Logger) (certs.Files, error) {
 	suites, err := cipherSuites(v.list("cipher-suites"), log)
 	return certs.Files{
@@ -284,8 +283,7 @@ var logLevels = map[string]slog.Level{
 	"panic": slog.LevelError + 4, "fatal": slog.LevelError + 8,
 }
 
-// logger returns a logger with the format of etcd's log. The caller can change the log level with
-// level, and closes the log files with close.
+// logger returns a logger in etcd's log format, and a function that closes the log files.
 func (v etcdValues) logger(g *globals, level *slog.LevelVar) (log *slog.Logger, close func() error, err error) {
 	initial, ok := logLevels[v.text("log-level")]
 	if !ok {

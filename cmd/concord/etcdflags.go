@@ -32,8 +32,7 @@ const (
 	listFlag              // separated by commas
 )
 
-// Reasons why Concord ignores or rejects a flag of etcd. Each is the reason for several flags.
-// docs/COMPATIBILITY.md explains them.
+// Reasons why Concord ignores or rejects flags of etcd; see docs/COMPATIBILITY.md.
 const (
 	noBolt          = "Concord has no bbolt file; it stores the data in memory, and a log and snapshots on disk"
 	noDiscovery     = "Concord does not use a discovery service; list the members with --initial-cluster"
@@ -314,7 +313,7 @@ func (v etcdValues) addTo(fs *flag.FlagSet) {
 	}
 }
 
-// commandLine returns the names of all flags except those that only a settings file can contain.
+// commandLine returns the names of the flags that are allowed on the command line.
 func (v etcdValues) commandLine() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(v)), func(name string) bool {
 		return slices.ContainsFunc(etcdFileOnlyFlags, func(f etcdFlag) bool { return f.name == name })
@@ -356,7 +355,6 @@ func (v etcdValues) urls(name string) []url.URL {
 
 func (v etcdValues) list(name string) []string { return splitList(v.text(name)) }
 
-// helpText returns the description of the flag in the help.
 func (f *etcdFlag) helpText() string {
 	switch {
 	case f.rejected != "":

@@ -23,8 +23,7 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// runEtcd runs a member with the settings v. warnings are logged first. read reads the settings again
-// after SIGHUP.
+// runEtcd runs a member with etcd's settings v. It calls read to reload the settings after SIGHUP.
 func runEtcd(ctx context.Context, g *globals, v etcdValues, warnings []startupWarning, read func() (etcdValues, error)) (err error) {
 	level := new(slog.LevelVar)
 	log, closeLog, err := v.logger(g, level)
@@ -102,7 +101,7 @@ func etcdLimits() (l limitSettings, err error) {
 	return l, l.check()
 }
 
-// etcdCluster is a member that applies etcd's flags --strict-reconfig-check and --max-learners.
+// etcdCluster adds the values of --strict-reconfig-check and --max-learners to a Node.
 type etcdCluster struct {
 	*concord.Node
 	values etcdValues
@@ -183,14 +182,12 @@ func (l *etcdListeners) openPeers() error {
 	return nil
 }
 
-// peerListener is the listener for connections from other members.
 type peerListener struct {
 	net.Listener
 	listeners *etcdListeners
 }
 
-// Again listens on the peer URLs again, after the member has closed the first listener. See
-// [concord.PeerListener].
+// Again reopens the peer listeners after the member has closed them. See [concord.PeerListener].
 func (p peerListener) Again() (net.Listener, error) {
 	if err := p.listeners.openPeers(); err != nil {
 		return nil, err

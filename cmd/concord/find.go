@@ -51,8 +51,7 @@ func newFindCommand(g *globals) *cobra.Command {
 	})
 }
 
-// searched converts the optional argument KEY and the flags to the Key and End of a [kv.Range]. Without
-// KEY, it returns the range of all keys.
+// searched returns the key range that 'concord find' searches: all keys if KEY is omitted.
 func (f *keysFlags) searched(args []string) (key, end []byte, err error) {
 	if len(args) == 0 {
 		if f.prefix || f.fromKey || f.to != "" {
@@ -67,7 +66,6 @@ func (f *keysFlags) searched(args []string) (key, end []byte, err error) {
 	return keyRange([]byte(args[0]), []byte(f.to), f.prefix, f.fromKey)
 }
 
-// find prints the keys in the range r that match a condition.
 func (g *globals) find(ctx context.Context, r kv.Range, where string) error {
 	return g.withState(ctx, &r.Revision, func(ctx context.Context, c *client.Client) error {
 		res, err := c.Find(ctx, r, where)
@@ -90,7 +88,6 @@ func (g *globals) find(ctx context.Context, r kv.Range, where string) error {
 	})
 }
 
-// foundKeys is the result of 'concord find' in the format json.
 type foundKeys struct {
 	KVs      []jsonKV `json:"kvs"`
 	More     bool     `json:"more"`

@@ -15,9 +15,9 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 )
 
-// findMember selects the data directory and the name of a member that was started without --name and
-// --data-dir. It finds existing data even if the host name has changed, or if another cluster uses
-// the member's ports. s.DataDir is the directory that contains the data directories of the cluster.
+// findMember selects the name and the data directory of a member that has neither --name nor
+// --data-dir. It searches below s.DataDir, and finds the data even after a change of the host name,
+// or if another cluster uses the member's ports.
 func (s *serveSettings) findMember(log *slog.Logger) error {
 	if !s.Cluster.findMember {
 		return nil
@@ -58,9 +58,8 @@ const (
 	localPortStep   = 100
 )
 
-// findPorts selects a member and opens the listeners for its ports. It first tries each stopped member
-// with the ports for its name: processes that start at the same time then select different members. If
-// all these ports are in use, a stopped member gets other ports.
+// findPorts selects a local member and listens on its ports. It first tries each stopped member
+// with its usual ports (see localPort), so that concurrent processes select different members.
 func (s *serveSettings) findPorts(host string, members, stopped []backup.FoundMember) error {
 	type choice struct {
 		backup.FoundMember
@@ -91,7 +90,7 @@ func (s *serveSettings) findPorts(host string, members, stopped []backup.FoundMe
 	return usagef("all ports for %d members on this machine are in use (2380, 2480, …): specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 }
 
-// localPort returns the index of the port pair for the member name: 0 for host, 1 for host-2, …
+// localPort returns the index of a local member's port pair: 0 for HOST, 1 for HOST-2, and so on.
 func localPort(host, name string) int {
 	number := strings.TrimPrefix(name, host)
 	number = number[strings.LastIndex(number, "-")+1:]

@@ -22,7 +22,6 @@ const (
 
 var flagGroups = []string{commandFlags, clusterFlags, accessFlags, serviceFlags, limitFlags, telemetryFlags, clientFlags}
 
-// groupKey is the flag annotation that contains the title of the flag's group.
 const groupKey = "group"
 
 const helpWidth = 100
@@ -37,8 +36,8 @@ func setSettingsGroup(flags *pflag.FlagSet, group string, settings ...any) {
 	}
 }
 
-// usageFunc returns a function that prints the flags of a command in groups, and the
-// exit codes. For a command with subcommands, the function calls standard instead.
+// usageFunc returns a help function that prints grouped flags and the exit codes. Commands with
+// subcommands use the help function standard.
 func usageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 	return func(cmd *cobra.Command) error {
 		if cmd.HasAvailableSubCommands() {

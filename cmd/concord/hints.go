@@ -119,7 +119,6 @@ func hintFor(err error) string {
 	return ""
 }
 
-// toSentence capitalizes the first letter of text and adds a full stop.
 func toSentence(text string) string {
 	text = strings.TrimSuffix(text, ".") + "."
 	return strings.ToUpper(text[:1]) + text[1:]

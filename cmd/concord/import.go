@@ -200,8 +200,7 @@ func checkDifferentClusters(ctx context.Context, a, b *client.Client) error {
 	return nil
 }
 
-// copyKeys copies the keys that start with o.prefix from source to target. On a
-// terminal it displays the number of compared keys.
+// copyKeys copies the keys with the prefix o.prefix, and displays the progress on a terminal.
 func (o *importOptions) copyKeys(ctx context.Context, g *globals, source migrate.Source, target kv.Store) (*migrate.Copier, error) {
 	key, end := []byte(o.prefix), kv.Prefix([]byte(o.prefix))
 	if o.prefix == "" {

@@ -28,7 +28,6 @@ type initOptions struct {
 	clientAddr, peerAddr, dataDir string
 }
 
-// Names of the created files, except the files of the certificate authority.
 const (
 	secretFileName = "secret"
 	serverCertName = "server"

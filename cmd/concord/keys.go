@@ -17,7 +17,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// keysFlags contains the flags that select several keys.
 type keysFlags struct {
 	prefix, fromKey bool
 	to              string
@@ -74,8 +73,8 @@ var errEmptyPrefix = &usageError{
 	"Check that the variable in the command is set. To delete all keys, specify --all.",
 }
 
-// checkWritePrefix returns an error if the flag --prefix is set to an invalid or empty value. An empty value
-// often comes from a shell variable that is not set, and the command would overwrite other keys.
+// checkWritePrefix rejects an invalid or empty --prefix. An empty value often comes from an unset
+// shell variable, and the command would overwrite other keys.
 func checkWritePrefix(flags *pflag.FlagSet, prefix string) error {
 	if flags.Changed("prefix") && prefix == "" {
 		return &usageError{errors.New("--prefix is empty; nothing was written"), "Check that the variable in the command is set. To write keys without a prefix, omit --prefix."}
@@ -83,7 +82,6 @@ func checkWritePrefix(flags *pflag.FlagSet, prefix string) error {
 	return checkKey("value of --prefix", prefix)
 }
 
-// emptyPrefixGrant is the warning for a permission with an empty prefix.
 const emptyPrefixGrant = "warning: an empty --prefix grants access to all keys"
 
 // keyRange converts KEY and END and the flags --prefix and --from-key to the Key and End of a
@@ -150,7 +148,7 @@ func checkKey(what, key string) error {
 	}
 }
 
-// checkNotEmpty returns an error if an argument is empty, which often comes from a shell variable that is not set.
+// checkNotEmpty rejects empty arguments, which often come from unset shell variables.
 func checkNotEmpty(name string, args []string) error {
 	if slices.Contains(args, "") {
 		return &usageError{fmt.Errorf("invalid argument %s: it is empty; nothing was done", name), "Check that the variable in the command is set."}
@@ -158,8 +156,7 @@ func checkNotEmpty(name string, args []string) error {
 	return nil
 }
 
-// checkFlagsNotEmpty returns an error if one of the named flags is set to an empty value. The value often comes from a
-// shell variable that is not set.
+// checkFlagsNotEmpty rejects empty flag values, which often come from unset shell variables.
 func checkFlagsNotEmpty(flags *pflag.FlagSet, names ...string) error {
 	for _, name := range names {
 		if f := flags.Lookup(name); f.Changed && strings.Trim(f.Value.String(), "[]") == "" {
@@ -233,7 +230,7 @@ func (g *globals) interactive() bool { return !g.yes && isTerminal(g.std.in) }
 
 var errNotConfirmed = errors.New("not confirmed; nothing was done")
 
-// confirm prints text and asks the user whether to continue. Without a terminal, it only prints text.
+// confirm prints text and, on a terminal, prompts the user for confirmation.
 func (g *globals) confirm(ctx context.Context, text string) error {
 	fmt.Fprintln(g.std.err, text)
 	if !g.interactive() {

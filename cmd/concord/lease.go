@@ -97,8 +97,8 @@ func (g *globals) renewLease(ctx context.Context, c *client.Client, id kv.LeaseI
 	return res.TTL, g.printLease(res, fmt.Sprintf("lease %s renewed for %v", res.ID, res.TTL))
 }
 
-// keepAlive renews the lease three times per TTL, until ctx is canceled or the lease no
-// longer exists. It retries while the cluster is unavailable.
+// keepAlive renews a lease three times per TTL until ctx ends or the lease no longer exists. It
+// retries while the cluster is unavailable.
 func (g *globals) keepAlive(ctx context.Context, c *client.Client, id kv.LeaseID) error {
 	pause := time.Second
 	for {

@@ -37,8 +37,7 @@ const (
 	defaultMemoryLimit = "75%"
 )
 
-// check returns an error for invalid settings. It also sets the fields memory, rate and burst,
-// which are calculated from the settings.
+// check validates the settings, and computes the fields memory, rate and burst.
 func (l *limitSettings) check() error {
 	for flag, n := range map[string]int{
 		"--max-connections": l.Connections, "--max-connections-per-address": l.PerAddress,
@@ -103,7 +102,7 @@ func (l *limitSettings) checkMemory(root fs.FS) error {
 	return nil
 }
 
-// Concurrent requests of 64 KiB or more can together use 1/inFlightShare of the memory limit.
+// Concurrent requests of at least 64 KiB can use 1/inFlightShare of the memory limit in total.
 const inFlightShare = 4
 
 // options returns the options for concord.Open.
@@ -123,10 +122,10 @@ func (l *limitSettings) apply(cfg *server.Config) {
 	}
 }
 
-// The idle goroutines of package stack can use 1/stackShare of the memory limit.
+// The goroutines of stack.RaiseInitialSize can use 1/stackShare of the memory limit.
 const stackShare = 128
 
-// adjustRuntime adjusts the heap limit and the initial size of stacks for node, until stop is called.
+// adjustRuntime tunes Go's heap limit and initial goroutine stack size until stop is called.
 func (l *limitSettings) adjustRuntime(node *concord.Node) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

@@ -103,11 +103,11 @@ func (g *globals) listRange(ctx context.Context, r kv.Range, prefix []byte) erro
 type jsonChild struct {
 	Key       *string `json:"key,omitempty"`
 	KeyBase64 string  `json:"key_base64,omitempty"`
-	// Keys is the number of keys below a name that ends with /. It is absent for a key.
+	// Keys is the number of keys with this prefix. It is omitted if the child is a single key.
 	Keys int64 `json:"keys,omitempty"`
 }
 
-// listLevel lists one level of the keys with a prefix.
+// listLevel lists the direct children of a prefix, like the entries of a directory.
 func (g *globals) listLevel(ctx context.Context, r kv.Range, prefix []byte) error {
 	request := kv.ChildrenRequest{Prefix: prefix, Level: r.Level}
 	if r.Limit > 0 {
@@ -159,7 +159,6 @@ func (g *globals) printChildren(res kv.ChildrenResult) error {
 	return printTable(g.std.out, []string{"KEY", "KEYS"}, rows)
 }
 
-// printTree prints all keys with a prefix as a tree.
 func (g *globals) printTree(ctx context.Context, s kv.KV, prefix []byte, revision kv.Revision) error {
 	r := newReader(s, prefix, revision)
 	r.keysOnly = true
@@ -182,7 +181,7 @@ func (g *globals) printTree(ctx context.Context, s kv.KV, prefix []byte, revisio
 	return err
 }
 
-// writeTree writes the names of sorted keys, which have the same first start bytes.
+// writeTree writes sorted keys as a tree. start is the length of their common prefix.
 func writeTree(b *strings.Builder, keys []string, start int, indent string) {
 	for len(keys) > 0 {
 		name := keys[0][start:]

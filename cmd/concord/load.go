@@ -111,7 +111,7 @@ func (g *globals) printLoad(sum *load.Summary) error {
 	return nil
 }
 
-// loadError adds the name of the file and a hint to an error. An error about a line is an invalid argument.
+// loadError adds the file name and a hint to err. An invalid line in the file is a usage error.
 func loadError(name string, err error, hint string) error {
 	if name == "-" {
 		name = "standard input"

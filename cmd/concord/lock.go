@@ -124,7 +124,6 @@ func runLock(ctx context.Context, g *globals, opts *lockOptions, name string, pr
 	})
 }
 
-// lockResult is the JSON output of commands that hold a lock without a program.
 type lockResult struct {
 	Name  string `json:"name"`
 	Key   string `json:"key"`
@@ -132,8 +131,7 @@ type lockResult struct {
 	Lease string `json:"lease"`
 }
 
-// checkConnection returns an error if no member responds. Package coord would retry until the TTL has
-// passed.
+// checkConnection fails early if no member responds. Package coord would retry for a whole TTL.
 func checkConnection(ctx context.Context, s kv.Store, name string) error {
 	_, err := s.Range(ctx, kv.Range{Key: []byte(name + "/"), CountOnly: true, Level: kv.Eventual})
 	return err
@@ -158,7 +156,7 @@ func acquireLock(ctx context.Context, g *globals, s kv.Store, opts *lockOptions,
 	case ctx.Err() != nil:
 		return nil, &exitCodeError{exitInterrupted}
 	case limited.Err() != nil:
-		err = fmt.Errorf("not acquired within %v: %w", opts.wait, coord.ErrHeld)
+		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, coord.ErrHeld)
 	}
 	if errors.Is(err, coord.ErrHeld) {
 		err = &hintedError{err, "'concord lock ls " + shellQuote(name) + "' shows the holder."}

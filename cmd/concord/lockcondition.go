@@ -48,7 +48,7 @@ func (c *lockCondition) String() string { return c.name }
 // Type implements [pflag.Value].
 func (c *lockCondition) Type() string { return "NAME" }
 
-// store returns s, or a store that adds the condition to each transaction if the flag is set.
+// store returns s. With --with-lock, transactions of the result require that the lock is held.
 func (c *lockCondition) store(s kv.Store) (kv.Store, error) {
 	if !c.set {
 		return s, nil
@@ -67,7 +67,7 @@ func (c *lockCondition) store(s kv.Store) (kv.Store, error) {
 		}
 	case name != c.name || lease == "":
 		return nil, &usageError{
-			fmt.Errorf("this process does not hold the lock %s, but %s; nothing was written", printable([]byte(c.name)), printable([]byte(name))),
+			fmt.Errorf("this process does not hold the lock %s; it holds the lock %s; nothing was written", printable([]byte(c.name)), printable([]byte(name))),
 			lockVariable + " contains the key of the lock that was acquired last.",
 		}
 	case err != nil || token <= 0:

@@ -15,7 +15,6 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess"
 )
 
-// programOptions contains the flags of commands that run a program while they hold a lock.
 type programOptions struct {
 	ttl    ttl
 	onLost string
@@ -37,7 +36,7 @@ func (o *programOptions) check() error {
 	return nil
 }
 
-// programInfo is stored in the key of a lock. It contains no arguments, because they can be secrets.
+// programInfo names the lock holder's program. It omits the arguments, which can be secrets.
 type programInfo struct {
 	Program string `json:"program"`
 }
@@ -78,14 +77,14 @@ func (g *globals) programResult(ctx context.Context, program string, status chil
 	return &exitCodeError{status.Code}
 }
 
-// killTime returns the time at which the program is killed if it still runs after the end of the lock's
-// context. A quarter of the time until the lease expires remains for the processes to end.
+// killTime returns the time at which the user's program is killed if the lease is not renewed:
+// after three quarters of the time from the lease's deadline to its expiry.
 func (h *holder) killTime() time.Time {
 	deadline, expires := h.lock.Lease().Deadline(), h.lock.Lease().Expires()
 	return deadline.Add(expires.Sub(deadline) * 3 / 4)
 }
 
-// untilInterrupted prints the lock and holds it until ctx ends.
+// untilInterrupted prints result and holds the lock until ctx ends or the lock is lost.
 func (h *holder) untilInterrupted(ctx context.Context, result any, value string) error {
 	err := h.g.printValue(result, value)
 	if err == nil {
@@ -97,8 +96,7 @@ func (h *holder) untilInterrupted(ctx context.Context, result any, value string)
 	return errors.Join(h.end(ctx), err)
 }
 
-// releaseTimeout limits the time to release a lock. The lock of a process that ends without this is
-// released when its lease expires.
+// releaseTimeout limits the release of a lock. After a timeout, the lock expires with its lease.
 const releaseTimeout = 5 * time.Second
 
 // end releases the lock. If the lock was lost, end runs the command of --on-lost and returns an error.
@@ -135,7 +133,7 @@ func (h *holder) runOnLost(ctx context.Context) {
 	}
 }
 
-// command returns a command with the lock in its environment.
+// command returns a command whose environment contains the lock's key and fencing token.
 func (h *holder) command(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
 	cmd.Env = append(os.Environ(), lockVariable+"="+h.lock.Key(), fenceVariable+"="+strconv.FormatInt(int64(h.lock.Token()), 10))

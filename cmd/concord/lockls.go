@@ -20,7 +20,6 @@ import (
 // errReservedName means that the first argument of 'concord lock' is the name of a subcommand.
 var errReservedName = errors.New("a lock cannot have the name of a subcommand (ls, break); nothing was done")
 
-// jsonLock is the JSON format of a client that holds a lock or waits for it.
 type jsonLock struct {
 	coord.LockInfo
 	Lease string `json:"lease"`
@@ -85,8 +84,7 @@ func (g *globals) printLocks(all []coord.LockInfo) error {
 	return printTable(g.std.out, []string{"NAME", "STATE", "MODE", "LEASE", "REQUESTED", "HOST", "ADDRESS", "PROGRAM"}, rows)
 }
 
-// lockProgram returns the program and the process ID of a client. For other clients than Concord's, it
-// returns the value of the key.
+// lockProgram returns a lock client's program and PID or, if they are unknown, its key's value.
 func lockProgram(l *coord.LockInfo) string {
 	var info programInfo
 	_ = json.Unmarshal(l.Info, &info) // other programs can store any value

@@ -13,7 +13,6 @@ import (
 	"github.com/concord-kv/concord/internal/api/restapi"
 )
 
-// endpointLogLevel is the log level of the member at an endpoint, for --all.
 type endpointLogLevel struct {
 	Endpoint string `json:"endpoint"`
 	restapi.LogLevel
@@ -49,8 +48,7 @@ func newLogLevelCommand(g *globals) *cobra.Command {
 	})
 }
 
-// allLogLevels sends the request to all endpoints and prints the log level of each member. If one
-// endpoint fails, it continues with the next one.
+// allLogLevels sends the request to every endpoint, even if some fail, and prints the log levels.
 func (g *globals) allLogLevels(ctx context.Context, method string, request restapi.LogLevel) error {
 	levels, errs := []endpointLogLevel{}, []error(nil)
 	for endpoint := range strings.SplitSeq(g.endpoints, ",") {

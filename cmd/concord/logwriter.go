@@ -11,7 +11,6 @@ import (
 	"time"
 )
 
-// logBuffer is the maximum number of bytes that a logWriter buffers.
 const logBuffer = 1 << 20
 
 // logWriter writes the output of a member in the background. Write never waits and never fails,
@@ -94,7 +93,6 @@ func (w *logWriter) writeLines(b []byte) (unwritten int) {
 	return countLines(b[n:])
 }
 
-// wait waits until all lines are written, but not longer than timeout.
 func (w *logWriter) wait(timeout time.Duration) {
 	w.mu.Lock()
 	done := w.done

@@ -63,7 +63,6 @@ type jsonAlarm struct {
 	Alarm  string `json:"alarm"`
 }
 
-// label returns the name of the member, or its ID if it has no name.
 func (a *jsonAlarm) label() string {
 	if a.Name != "" {
 		return a.Name

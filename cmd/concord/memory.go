@@ -37,16 +37,16 @@ func tuneRuntime() {
 }
 
 const (
-	// heapLimitInterval is the time between two updates of the heap limit while much memory is free. Otherwise the
-	// time is shorter, down to minHeapLimitInterval, because the state can grow by maxStateGrowth bytes per second.
+	// The interval between updates of the heap limit shrinks from heapLimitInterval to
+	// minHeapLimitInterval as memory fills: stored data can grow by maxStateGrowth bytes per second.
 	heapLimitInterval    = time.Second
 	minHeapLimitInterval = 10 * time.Millisecond
 	maxStateGrowth       = 1 << 30
-	// The heap limit is at least the memory limit divided by minHeapShare. With a smaller heap the
-	// process would do little except collect garbage.
+	// The heap limit is at least 1/minHeapShare of the memory limit. With a smaller heap, garbage
+	// collection would use most of the CPU time.
 	minHeapShare = 8
-	// Changes of the heap limit by less than the memory limit divided by heapLimitStep are not
-	// applied, because each change stops the program for a moment.
+	// The heap limit changes only in steps of at least 1/heapLimitStep of the memory limit, because
+	// each change briefly pauses all goroutines.
 	heapLimitStep = 64
 )
 
@@ -79,8 +79,8 @@ func adjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 	}
 }
 
-// nextHeapLimit returns the time until the next update of the heap limit. The process can use margin more bytes before it
-// exceeds its memory limit by a quarter.
+// nextHeapLimit returns the time until the next update of the heap limit. margin is the number of
+// bytes that remain until the process uses 125% of its memory limit.
 func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
 }
@@ -92,13 +92,12 @@ func runtimeBytes() int64 {
 	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
-// minGarbage is the number of bytes that a member may allocate between two garbage collections, unless gcPercent
-// allows fewer.
+// GOGC is lowered only if at least minGarbage bytes can be allocated between garbage collections.
 const minGarbage = 32 << 20
 
-// gcPercentFor returns GOGC for a heap of which the given bytes are in use: 100, 200 or gcPercent. allocated is the
-// number of bytes that were allocated in the last heapLimitInterval. A lower GOGC is used only if it causes at most
-// one collection per interval. With gcPercent, many idle connections would use five times their memory.
+// gcPercentFor returns the lowest GOGC of 100, 200 and gcPercent that causes at most one garbage
+// collection per heapLimitInterval. allocated is the number of bytes allocated in the last
+// interval. With a constant gcPercent, many idle connections would use five times their memory.
 func gcPercentFor(inUse, allocated uint64) int {
 	for _, percent := range [...]uint64{100, 200} {
 		if inUse*percent/100 >= max(allocated, minGarbage) {
@@ -108,8 +107,8 @@ func gcPercentFor(inUse, allocated uint64) int {
 	return gcPercent
 }
 
-// gcPercentAdjuster returns a function that sets GOGC as gcPercentFor defines it. The caller calls the function once
-// per heapLimitInterval. GOGC in the environment takes precedence.
+// gcPercentAdjuster returns a function that updates GOGC with gcPercentFor. Call that function once
+// per heapLimitInterval. The environment variable GOGC takes precedence.
 func gcPercentAdjuster() func() {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
@@ -160,8 +159,8 @@ func availableMemory(root fs.FS) int64 {
 			}
 			base, files = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes"}
 		}
-		// Read the limits of the control group and of all its parents. In a container, the directory of the
-		// group may exist only on the host. The limits are then in the directory base.
+		// Read the limits of the cgroup and of all its parents. In a container, the cgroup's directory
+		// may not exist; the limits are then at the root of the cgroup file system.
 		for dir := path.Clean("/" + group); ; dir = path.Dir(dir) {
 			for _, file := range files {
 				addLimit(path.Join(base, dir, file))

@@ -12,7 +12,7 @@ import (
 // ignoreOutputSignals does nothing, because writing output causes no signals on this system.
 func ignoreOutputSignals() {}
 
-// crashSafeStderr returns standard error. On this system, a crash can wait for its reader.
+// crashSafeStderr returns os.Stderr. On this OS, a panic blocks if standard error is blocked.
 func crashSafeStderr() io.Writer { return os.Stderr }
 
 func reuseSocket(_ uintptr, port, address bool) error {

@@ -14,7 +14,6 @@ import (
 // write to a terminal from the background stops it.
 func ignoreOutputSignals() { signal.Ignore(syscall.SIGPIPE, syscall.SIGTTOU) }
 
-// reuseSocket sets SO_REUSEPORT and SO_REUSEADDR on a socket.
 func reuseSocket(fd uintptr, port, address bool) (err error) {
 	if port {
 		err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1)

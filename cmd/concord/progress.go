@@ -41,7 +41,6 @@ func (p *progress) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// end starts a new line on the terminal if a count was printed.
 func (p *progress) end() {
 	if p.printed {
 		fmt.Fprintln(p.terminal)

@@ -12,12 +12,12 @@ const (
 	// A process is idle if it allocates less than idleBytes during idleInterval.
 	idleInterval = 5 * time.Second
 	idleBytes    = 2 << 20
-	// minReleaseBytes is the minimum size of the allocations between two releases of memory.
+	// minReleaseBytes must be allocated before unused memory is returned to the OS again.
 	minReleaseBytes = 16 << 20
 )
 
-// releaseIdleMemory returns unused memory to the system whenever a load has ended, until ctx ends. The Go runtime
-// would retain up to five times the size of the live objects; see gcPercent.
+// releaseIdleMemory returns unused memory to the OS whenever the process becomes idle. The Go
+// runtime would retain up to five times the live heap size; see gcPercent.
 func releaseIdleMemory(ctx context.Context) {
 	tick := time.NewTicker(idleInterval)
 	defer tick.Stop()
@@ -35,11 +35,11 @@ func releaseIdleMemory(ctx context.Context) {
 	}
 }
 
-// idleDetector finds the end of a load. Its fields are total sizes of all allocations of the process.
+// idleDetector detects when a busy process becomes idle. Its fields count allocated bytes.
 type idleDetector struct{ atLastCall, atLastEnd uint64 }
 
-// loadEnded reports whether the process was idle since the last call, after it has allocated much memory. The cost of
-// a collection grows with live, the size of the live objects, so a large heap requires more allocations.
+// loadEnded reports whether the process has become idle after allocating much memory. The threshold
+// grows with the live heap size, because the cost of a garbage collection also does.
 func (d *idleDetector) loadEnded(allocated, live uint64) bool {
 	ended := allocated-d.atLastCall < idleBytes && allocated-d.atLastEnd >= max(minReleaseBytes, live)
 	if d.atLastCall = allocated; ended {

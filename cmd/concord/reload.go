@@ -40,8 +40,7 @@ func (s *serveSettings) reload(level *slog.LevelVar) error {
 	return errors.Join(err, clients, peers, files.readSecret(s.Env))
 }
 
-// reload sets level to the log level in the settings file, and checks the certificates as the method
-// reload of serveSettings does. read returns the current settings.
+// reload updates the log level from the settings that read returns, and validates the certificates.
 func (v etcdValues) reload(level *slog.LevelVar, read func() (etcdValues, error)) error {
 	current, err := read()
 	if err == nil {

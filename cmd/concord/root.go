@@ -23,8 +23,7 @@ configuration and service discovery. It supports the etcd v3 API.
 
 ` + exitCodesHelp
 
-// renamedFlags maps old names of flags and settings to the current names. The old names
-// still work, but the help does not list them.
+// renamedFlags maps old flag names, which still work but are not in the help, to the current names.
 var renamedFlags = map[string]string{
 	"expect": "bootstrap-expect", "level": "consistency", "slow-reader": "slow-reader-timeout", "slow-request": "slow-request-threshold",
 }
@@ -98,11 +97,9 @@ func (g *globals) addOutputFlag(cmd *cobra.Command, formats ...string) {
 	completeValues(cmd, "output", formats)
 }
 
-// formatsKey is the key of the annotation of --output that contains the supported formats.
 const formatsKey = "formats"
 
-// setOutput checks the value of --output. All commands share g.output, so setOutput
-// first sets it to the default of cmd.
+// setOutput validates --output. All commands share g.output, so it also applies the default of cmd.
 func (g *globals) setOutput(cmd *cobra.Command) error {
 	f := cmd.Flags().Lookup("output")
 	if f == nil {

@@ -114,9 +114,8 @@ func runProgram(ctx context.Context, g *globals, o *runOptions, program []string
 type runner struct {
 	*globals
 	*runOptions
-	store   kv.Store
-	program []string
-	// sendSignal sends the signal of --signal to the program.
+	store      kv.Store
+	program    []string
 	sendSignal func() error
 
 	// entries is the current configuration, and revision the revision at which it was read.
@@ -124,10 +123,10 @@ type runner struct {
 	revision kv.Revision
 }
 
-// errRestart is the cause of the end of a program that is restarted.
+// errRestart is the cancellation cause when 'concord run' restarts the user's program.
 var errRestart = errors.New("the configuration has changed")
 
-// run starts the program until it ends without a change of the configuration.
+// run runs the user's program until it exits, and restarts it when the configuration changes.
 func (r *runner) run(ctx context.Context) error {
 	var working []configfile.Entry // the configuration of the last start
 	for {
@@ -200,8 +199,7 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 	return entries, keys.revision, nil
 }
 
-// follow waits for changes of the keys. It then ends the program with stop, or sends the signal. It returns when
-// ctx ends, or after it has called stop.
+// follow restarts (by calling stop) or signals the user's program when the watched keys change.
 func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 	for ctx.Err() == nil {
 		r.waitForChange(ctx)
@@ -243,11 +241,9 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 	}
 }
 
-// readPause is the time between two attempts to read the keys after a change.
 const readPause = time.Second
 
-// readAgain reads the keys after a change. It repeats a failed read until ctx ends, because no further change
-// could follow.
+// readAgain reads the changed keys. It retries until ctx ends: the change may be the last one.
 func (r *runner) readAgain(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, err error) {
 	for attempt := 0; ; attempt++ {
 		entries, revision, err = r.read(ctx)
@@ -285,8 +281,8 @@ func (r *runner) waitForChange(ctx context.Context) {
 	}
 }
 
-// environment returns the variables of the program, sorted by name. With --files, there are none, and the error
-// names a key that cannot be a file.
+// environment converts entries to sorted environment variables. With --files, it only checks that
+// the keys are valid file names.
 func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	if r.files != "" {
 		return nil, configfile.CheckNames(entries)

@@ -91,7 +91,7 @@ func runServe(ctx context.Context, g *globals, s serveSettings) error {
 	}
 }
 
-// memberProcess contains what all runs of a member in this process share.
+// memberProcess contains the state that is kept when a member restarts within this process.
 type memberProcess struct {
 	*globals
 	log     *slog.Logger
@@ -161,7 +161,6 @@ func (s *systemd) open(ctx context.Context, dir string, cfg server.Config, opts 
 	return nil, nil, err
 }
 
-// serverConfig returns the configuration of the server for clients, and opens its listeners.
 func (s *serveSettings) serverConfig(p *memberProcess) (cfg server.Config, err error) {
 	if s.clients == nil {
 		if s.clients, err = net.Listen("tcp", s.ClientAddr); err != nil {
@@ -246,7 +245,6 @@ func waitUntilReady(ctx context.Context, node *concord.Node) {
 	_ = node.Ready(ctx) // serveCluster handles a failure of node
 }
 
-// newLogger returns a logger, and a variable that changes its level.
 func newLogger(g *globals, level, name string) (*slog.Logger, *slog.LevelVar, error) {
 	l := new(slog.LevelVar)
 	if err := l.UnmarshalText([]byte(level)); err != nil {

@@ -72,7 +72,6 @@ type timingSettings struct {
 	ElectionTimeout time.Duration `set:"election-timeout" usage:"time without a heartbeat after which a member starts an election"`
 }
 
-// logSettings configures the log output of a member.
 type logSettings struct {
 	Level  string        `set:"log-level" usage:"debug, info, warn or error (default info); no level logs every request"`
 	Format string        `set:"log-format" usage:"log format: text or json"`
@@ -93,7 +92,7 @@ func defaultServeSettings() serveSettings {
 	}
 }
 
-// check returns an error for invalid settings, and sets the defaults that depend on other settings.
+// check validates the settings, and sets the defaults that depend on other settings.
 func (s *serveSettings) check() error {
 	if s.Name == "" && s.Cluster.Name == "" {
 		s.Name = "n1"
@@ -129,7 +128,6 @@ func (s *serveSettings) check() error {
 	return s.checkAddrs()
 }
 
-// checkAddrs checks the addresses, and the TLS settings that they require.
 func (s *serveSettings) checkAddrs() error {
 	for flag, addrs := range map[string][]string{"--client-advertise": s.Advertise, "--peer-advertise": s.Cluster.Advertise} {
 		for _, addr := range addrs {

@@ -26,7 +26,6 @@ func newServiceCommand(g *globals) *cobra.Command {
 		newServiceRunCommand(g), newServiceRegisterCommand(g), newServiceDeregisterCommand(g), newServiceListCommand(g), newServiceWatchCommand(g))
 }
 
-// instanceOptions contains the flags that describe an instance.
 type instanceOptions struct {
 	instance service.Instance
 	check    service.Check
@@ -67,7 +66,7 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 	case o.check.URL != "":
 		in.Check = &o.check
 	case o.check != service.Check{}:
-		return in, &usageError{errors.New("the flags --check-… need the flag --check"), "Specify the type of the health check, for example --check tcp."}
+		return in, &usageError{errors.New("flags that start with --check- need the flag --check"), "Specify the type of the health check, for example --check tcp."}
 	}
 	for _, entry := range o.meta {
 		key, value, ok := strings.Cut(entry, "=")

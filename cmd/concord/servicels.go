@@ -128,7 +128,6 @@ Each line contains an event, the ID and the address of the instance, and the rea
   changed            the address, the tags or the metadata have changed
   removed            the instance was deregistered, or its TTL has passed`
 
-// serviceEvent is one line of 'concord service watch'.
 type serviceEvent struct {
 	Event string `json:"event"`
 	service.Instance
@@ -167,7 +166,6 @@ func newServiceWatchCommand(g *globals) *cobra.Command {
 	})
 }
 
-// serviceEvents returns the differences between two lists of instances.
 func serviceEvents(before, after []service.Instance) (events []serviceEvent) {
 	missing := make(map[string]service.Instance, len(before))
 	for _, in := range before {

@@ -75,7 +75,7 @@ func newServiceRunCommand(g *globals) *cobra.Command {
 	return cmd
 }
 
-// serviceProcess is the program of 'concord service run'.
+// serviceProcess runs and registers the user's program for 'concord service run'.
 type serviceProcess struct {
 	g        *globals
 	store    kv.Store
@@ -83,8 +83,8 @@ type serviceProcess struct {
 	ttl      time.Duration
 }
 
-// run runs the program. If ctx ends before the start, the program does not start. A later end of ctx does not stop
-// the program, because SIGHUP also ends ctx, and many programs continue after SIGHUP.
+// run runs the user's program, unless ctx is already canceled. A later cancellation does not stop
+// the program: SIGHUP also cancels ctx, and many programs continue after SIGHUP.
 func (s *serviceProcess) run(ctx context.Context, program []string, drain time.Duration) error {
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
@@ -122,7 +122,6 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	return cmd
 }
 
-// accepts reports whether the port of the instance accepts a connection.
 func (s *serviceProcess) accepts(ctx context.Context) bool {
 	d := net.Dialer{Timeout: time.Second}
 	conn, err := d.DialContext(ctx, "tcp", s.instance.HostPort())
@@ -134,10 +133,10 @@ func (s *serviceProcess) accepts(ctx context.Context) bool {
 
 const (
 	portPoll = 25 * time.Millisecond
-	// portHint is the time after which the command reports that the port accepts no connections.
+	// portHint is the delay before the warning that the service's port accepts no connections.
 	portHint = 5 * time.Second
-	// bindTime delays the registration if another process already uses the port. The program usually fails within
-	// this time. An earlier registration could replace the instance of the other process.
+	// bindTime delays the registration if the port is already in use: the user's program usually fails
+	// within this time. Registering earlier could replace the instance that owns the port.
 	bindTime = 500 * time.Millisecond
 )
 
@@ -157,8 +156,8 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 			}
 			continue
 		}
-		// The end of ctx does not interrupt the call. An interrupted call could write the instance, and return
-		// no Registration with which this function can delete the instance.
+		// Ignore the cancellation of ctx: a canceled call could register the instance without returning
+		// the Registration that is needed to deregister it.
 		r, err := s.g.register(context.WithoutCancel(ctx), s.store, s.instance, s.ttl)
 		switch {
 		case err == nil:

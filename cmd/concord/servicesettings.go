@@ -9,7 +9,6 @@ import (
 
 const defaultDNSAddr = "127.0.0.1:8600"
 
-// serviceSettings configures the DNS server and the health checks of a member.
 type serviceSettings struct {
 	DNSAddr    string        `set:"dns-addr" usage:"address of the DNS server for UDP and TCP, or off; if the port is in use, the member runs without a DNS server"`
 	DNSDomains []string      `set:"dns-domain" usage:"domains of the DNS server, for example concord,consul (default concord)"`

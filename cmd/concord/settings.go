@@ -114,8 +114,7 @@ func settingNames(name string) []string {
 	return names
 }
 
-// findSetting returns the value of a setting, and a description of where it was found. values
-// contains the settings of the file at path.
+// findSetting returns a setting's value and origin. values contains the parsed settings file.
 func findSetting(name string, values map[string]string, path string) (value, source string) {
 	for _, key := range settingNames(name) {
 		if value := os.Getenv(envName(key)); value != "" {
@@ -154,8 +153,7 @@ func checkLiteral(value, source string) error {
 	return usagef("invalid value %s for %s: %s", strings.TrimSpace(value), source, next)
 }
 
-// unknownSetting returns an error for an unknown setting. If a known name differs only in upper
-// case, hyphens or underscores, the error contains it as a hint.
+// unknownSetting returns an error that suggests a setting with similar spelling, if one exists.
 func unknownSetting(text, unknown string, names map[string]bool) error {
 	letters := func(s string) string { return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s)) }
 	hint := "'concord serve --help' lists the flags. Each flag is also a setting."
@@ -176,8 +174,7 @@ var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
 	`([A-Z0-9_]+_)?PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?`,
 }, "|") + `)$`)
 
-// checkEnv returns an error for an unknown variable with the prefix CONCORD_. Otherwise, a
-// member would ignore a misspelled variable and use a default.
+// checkEnv rejects unknown CONCORD_ variables, so that a misspelled name is not silently ignored.
 func checkEnv(environ []string, names map[string]bool) error {
 	known := map[string]bool{}
 	for name := range names {

@@ -15,7 +15,6 @@ var reloadSignals = map[string]syscall.Signal{
 	"USR1": syscall.SIGUSR1, "USR2": syscall.SIGUSR2, "WINCH": syscall.SIGWINCH,
 }
 
-// parseSignal converts the name of a signal, with or without SIG.
 func parseSignal(name string) (syscall.Signal, error) {
 	s, ok := reloadSignals[strings.TrimPrefix(strings.ToUpper(name), "SIG")]
 	if !ok {
@@ -24,8 +23,8 @@ func parseSignal(name string) (syscall.Signal, error) {
 	return s, nil
 }
 
-// signalSender returns a function that sends the signal to the program of childprocess.Run, which forwards
-// the signals that this process receives. After the call of signalSender, the signal does not end this process.
+// signalSender returns a function that signals this process; childprocess.Run forwards the signal
+// to the child. signalSender also prevents the signal from terminating this process.
 func signalSender(name string) (send func() error, err error) {
 	s, err := parseSignal(name)
 	if err != nil {

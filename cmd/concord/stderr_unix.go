@@ -10,12 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// blockedOutput is the duration of a write after which its reader counts as blocked.
+// blockedOutput is the time after which a write to standard error is considered blocked.
 const blockedOutput = time.Second
 
-// stderrGuard writes to a copy of the file descriptor of standard error. While a write is blocked, the original
-// descriptor refers to the null device. The Go runtime writes the report of a panic to the original descriptor. It
-// would otherwise wait for the reader, and the crashed process would keep its ports and its data directory.
+// stderrGuard writes to a duplicate of file descriptor 2. While a write is blocked, it redirects
+// descriptor 2 to /dev/null. Otherwise a panic would block while printing its stack trace, and the
+// crashed process would keep its ports and its data directory.
 type stderrGuard struct {
 	out            *os.File
 	outFD, discard int

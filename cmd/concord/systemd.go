@@ -30,7 +30,7 @@ type systemd struct {
 	started  bool // the member was ready
 }
 
-// memberState contains the object that checks whether the member is live and ready.
+// memberState contains the liveness and readiness checks of the member.
 type memberState struct {
 	checks interface {
 		Live(ctx context.Context) error
@@ -61,11 +61,10 @@ type runningMember struct {
 	node *concord.Node
 }
 
-// progressTimeout limits how long the Raft loop of a member can take to respond.
 const progressTimeout = 5 * time.Second
 
-// Live returns an error if the member does not serve local reads, or if its Raft loop does not
-// respond. Both work without other members, so a restart can solve the problem.
+// Live returns an error if local reads fail or the Raft loop does not respond. Neither check
+// depends on other members, so restarting this member can solve the problem.
 func (m runningMember) Live(ctx context.Context) error {
 	if err := m.Server.Live(ctx); err != nil {
 		return err
@@ -76,7 +75,7 @@ func (m runningMember) Live(ctx context.Context) error {
 }
 
 const (
-	// startExtension is the additional time that systemd grants to a member that is not ready yet.
+	// startExtension extends systemd's start timeout while the member is not ready.
 	startExtension = time.Minute
 	// reportInterval is the time between two reports to systemd once the member is ready.
 	reportInterval = 10 * time.Second
@@ -160,8 +159,7 @@ func (s *systemd) handleReload(log *slog.Logger) {
 	}
 }
 
-// Ready returns the reason why the member is not ready. Without a leader, the reason contains the names of
-// the members that are missing.
+// Ready returns the reason why the member is not ready, such as the missing members of a quorum.
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
 	if err == nil {

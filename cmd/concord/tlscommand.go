@@ -11,7 +11,6 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 )
 
-// certificateOptions contains the flags of the commands that create certificates.
 type certificateOptions struct {
 	dir      string
 	hosts    []string

@@ -13,7 +13,6 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 )
 
-// tlsVersions maps the names of TLS versions in etcd's flags to the versions in package tls.
 var tlsVersions = map[string]uint16{"TLS1.2": tls.VersionTLS12, "TLS1.3": tls.VersionTLS13}
 
 // cipherSuites returns the IDs of TLS 1.2 cipher suites. It logs and ignores suites that Go
@@ -48,7 +47,6 @@ type tlsSettings struct {
 	MinVersion string `set:"tls-min-version" usage:"minimum TLS version of clients: 1.3, or 1.2, which permits only cipher suites with forward secrecy"`
 }
 
-// minVersions maps the values of --tls-min-version to the versions in package tls.
 var minVersions = map[string]uint16{"1.2": tls.VersionTLS12, "1.3": tls.VersionTLS13}
 
 // check returns an error for contradictory TLS settings. hasPeers is true if other members are
@@ -98,7 +96,6 @@ func (s *tlsSettings) peers(log *slog.Logger) ([]concord.Option, error) {
 	return []concord.Option{concord.PeerTLS(cfg, source.Client)}, err
 }
 
-// clientTLS contains the TLS flags of commands that send requests to members.
 type clientTLS struct{ ca, cert, key, serverName string }
 
 func (c *clientTLS) addFlags(flags *pflag.FlagSet) {

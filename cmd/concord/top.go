@@ -98,8 +98,6 @@ func runTop(ctx context.Context, g *globals, opts topOptions) error {
 	return t.print(ctx, opts.once)
 }
 
-// addSample stores the latest cluster status and computes the changes since the
-// previous one.
 func (t *top) addSample(next statusSample) {
 	t.previous, t.current, t.lastError = t.current, next, ""
 	t.view = compareSamples(&t.previous, &t.current)

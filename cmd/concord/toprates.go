@@ -9,8 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// topView contains the data of one screen: the state of the cluster and its rates since
-// the previous sample.
+// topView contains the cluster state and request rates for one screen of 'concord top'.
 type topView struct {
 	Time time.Time `json:"time"`
 	// Without a previous sample, IntervalMillis and all rates are 0.
@@ -26,7 +25,6 @@ type topView struct {
 	Members   []topMember `json:"members"`
 }
 
-// topMember describes a member and the requests of its clients.
 type topMember struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
@@ -45,7 +43,6 @@ type topMember struct {
 	topGauges
 }
 
-// topGauges contains the current values of a member, such as its replication lag.
 type topGauges struct {
 	LagEntries    uint64  `json:"lag_entries"`
 	LagMillis     int64   `json:"lag_ms"`
@@ -74,14 +71,12 @@ func timesOf(d *kv.DurationHistogram) topTimes {
 	return topTimes{d.Quantile(0.5).Microseconds(), d.Quantile(0.99).Microseconds()}
 }
 
-// statusSample is the status of a cluster, with the time at which it was requested.
 type statusSample struct {
 	status restapi.Status
 	at     time.Time
 }
 
-// compareSamples returns the state of the cluster and the rates between two samples. If
-// the sample before is the zero value, all rates are 0.
+// compareSamples computes the rates between two samples. They are 0 if before is the zero value.
 func compareSamples(before, now *statusSample) topView {
 	s := &now.status
 	v := topView{Time: now.at, Cluster: s.Cluster, Term: s.Term, Health: s.Health, Members: []topMember{}}
@@ -158,8 +153,7 @@ func quantiles(now, before *restapi.Latencies) topTimes {
 	return timesOf(&d)
 }
 
-// topOrder is a sort order for members: by value, highest first, and then by name. If
-// the function value is nil, it sorts only by name.
+// topOrder sorts members by value (if not nil), highest first, and then by name.
 type topOrder struct {
 	name  string
 	value func(*topMember) float64

@@ -56,7 +56,7 @@ func roleText(m *topMember) string {
 	return silenceText(m.SilentMillis)
 }
 
-// A replication lag below minShownLag is displayed as a number of log entries, without a time.
+// minShownLag is the smallest replication lag that is displayed as a duration.
 const minShownLag = 100 * time.Millisecond
 
 func lagText(m *topMember) string {
@@ -154,7 +154,6 @@ func (s *topScreen) lines(v *topView) []string {
 	return append(out, s.paint(dim, s.truncate(s.footer, 0)))
 }
 
-// table returns a header and one line per member, with the columns that fit the width.
 func (s *topScreen) table(members []topMember) []string {
 	cells, widths := make([][]string, len(members)), make([]int, len(topColumns))
 	for i := range members {
@@ -203,7 +202,6 @@ func (s *topScreen) table(members []topMember) []string {
 	return out
 }
 
-// visibleColumns returns the indexes of the columns that fit the width of the screen.
 func (s *topScreen) visibleColumns(widths []int) (shown []int) {
 	for maxRank := 9; ; maxRank-- {
 		shown = shown[:0]
@@ -220,8 +218,7 @@ func (s *topScreen) visibleColumns(widths []int) (shown []int) {
 	}
 }
 
-// sparkline returns a bar chart of the write rates, or "" if there were no writes or
-// the locale does not use UTF-8.
+// sparkline returns a bar chart of the write rates, or "" without writes or a UTF-8 locale.
 func (s *topScreen) sparkline() string {
 	top := 0.0
 	for _, r := range s.rates {
@@ -253,8 +250,7 @@ func (s *topScreen) truncate(text string, reserved int) string {
 	return string([]rune(text)[:room-utf8.RuneCountInString(mark)]) + mark
 }
 
-// replaceUnprintable replaces control characters by ?, because member names and errors
-// could otherwise control the terminal.
+// replaceUnprintable replaces control characters by ?, so that text cannot control the terminal.
 func replaceUnprintable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {

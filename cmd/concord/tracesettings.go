@@ -11,7 +11,6 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// traceSettings configures the traces of sampled requests.
 type traceSettings struct {
 	Endpoint string `set:"trace-endpoint" usage:"OpenTelemetry collector that receives traces (OTLP), for example http://127.0.0.1:4317 (default: OTEL_EXPORTER_OTLP_ENDPOINT; if it is not set, no traces are recorded)"`
 	Protocol string `set:"trace-protocol" usage:"protocol for traces: grpc or http (default: OTEL_EXPORTER_OTLP_PROTOCOL, or grpc)"`

@@ -31,7 +31,7 @@ func parseTxn(text string) (kv.Txn, error) {
 			block, lines = block+1, 0
 		case block == 2 && doubled > 0:
 			return t, fmt.Errorf("line %d: after a second blank line, %q would run only if the comparisons are false; "+
-				"delete the blank line, or write a comment between the two", doubled, line)
+				"delete the blank line, or write a comment between the two blank lines", doubled, line)
 		default:
 			if err := parseTxnLine(&t, block, line); err != nil {
 				return t, fmt.Errorf("line %d: %w", n+1, err)

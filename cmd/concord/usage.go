@@ -13,7 +13,6 @@ import (
 	"github.com/concord-kv/concord/internal/spelling"
 )
 
-// checkArgs converts the argument errors of cmd and its subcommands to usage errors.
 func checkArgs(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -57,8 +56,7 @@ func argumentError(cmd *cobra.Command, args []string, err error) error {
 	return &usageError{err, hint}
 }
 
-// rejectUnknownTopics makes 'concord help' and 'concord completion' return an error for
-// an unknown command or shell.
+// rejectUnknownTopics makes 'concord help' and 'concord completion' reject unknown arguments.
 func rejectUnknownTopics(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
@@ -111,8 +109,6 @@ func negativeArgument(cmd *cobra.Command, arg string) error {
 	}
 }
 
-// valueFormats maps the flag types of package pflag to a description of their valid
-// values.
 var valueFormats = map[string]string{
 	"duration": "a duration, for example 500ms, 30s or 5m", "int": "a whole number", "int64": "a whole number", "bool": "true or false",
 }
@@ -138,8 +134,7 @@ func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 	return similar[:min(len(similar), maxSuggestions)]
 }
 
-// similarCommands returns the subcommands of cmd whose names are similar to name. It
-// also returns the subcommands of subcommands that have exactly this name.
+// similarCommands returns the subcommands with a similar name, and nested ones with the exact name.
 func similarCommands(cmd *cobra.Command, name string) (similar []string) {
 	for _, sub := range cmd.Commands() {
 		part := strings.HasPrefix(sub.Name(), name) || strings.HasPrefix(name, sub.Name())
@@ -155,8 +150,7 @@ func similarCommands(cmd *cobra.Command, name string) (similar []string) {
 	return similar[:min(len(similar), maxSuggestions)]
 }
 
-// isSimilar reports whether typed could be a misspelling of name: they differ in at
-// most two letters, or in the order of the letters.
+// isSimilar reports whether two names differ in at most two letters, or only in letter order.
 func isSimilar(name, typed string) bool {
 	return spelling.Distance(name, typed) <= min(2, len(typed)/3) || sortedLetters(name) == sortedLetters(typed)
 }

@@ -109,8 +109,8 @@ func newUserRevokeCommand(g *globals) *cobra.Command {
 	return g.userRoleCommand(cmd, "role %[2]s revoked from user %[1]s", (*client.Client).RevokeRole)
 }
 
-// userRoleCommand returns cmd with the arguments USER and ROLE. The command calls the function
-// change, and then prints the text done, in which %[1]s is the user and %[2]s the role.
+// userRoleCommand makes cmd call change with the arguments USER and ROLE. done is the format of the
+// success message: %[1]s is the user, %[2]s the role.
 func (g *globals) userRoleCommand(cmd *cobra.Command, done string, change func(c *client.Client, ctx context.Context, user, role string) (kv.Header, error)) *cobra.Command {
 	cmd.Args = cobra.ExactArgs(2)
 	return g.clientCommand(cmd, resultFormats, func(ctx context.Context, args []string) error {

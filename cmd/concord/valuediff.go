@@ -53,7 +53,6 @@ func valueDiff(key string, before, after []byte) string {
 	return b.String()
 }
 
-// orQuotes returns a value for display, with quotes if it is empty.
 func orQuotes(value []byte) string {
 	if len(value) == 0 {
 		return `""`
@@ -61,7 +60,7 @@ func orQuotes(value []byte) string {
 	return printable(value)
 }
 
-// change returns the text of the old and new value that sign requires.
+// change formats a changed value for a diff. sign is "+ " for a new key, "- " for a deleted key.
 func change(sign, before, after string) string {
 	switch sign {
 	case "+ ":
@@ -87,7 +86,7 @@ func sizeText(value []byte) string {
 	return fmt.Sprintf("%d bytes", len(value))
 }
 
-// differentPart removes the common start of two long values, except its end.
+// differentPart replaces the common prefix of two long values by "…" and about 20 bytes of context.
 func differentPart(a, b []byte) (restA, restB []byte) {
 	const limit, context = 80, 20 // as in printable
 	if len(a) == 0 || len(b) == 0 || max(len(a), len(b)) <= limit {

@@ -43,8 +43,7 @@ func (n *nonNegative) Set(text string) error {
 func (n nonNegative) String() string { return strconv.FormatInt(int64(n), 10) }
 func (n nonNegative) Type() string   { return "number" }
 
-// revisionCondition is the value of --if-rev, the expected revision of a key. Revision
-// 0 means that the key must not exist. isSet is false without the flag.
+// revisionCondition is the value of --if-rev. Revision 0 means that the key must not exist.
 type revisionCondition struct {
 	isSet    bool
 	revision nonNegative

@@ -65,7 +65,7 @@ func runWait(ctx context.Context, g *globals, opts *waitOptions, key []byte, lim
 		k, err := awaitKey(waiting, c, opts, key)
 		switch {
 		case errors.Is(context.Cause(waiting), errNotMet):
-			return &kv.Error{Code: kv.FailedPrecondition, Message: fmt.Sprintf("the key %s has not reached the state within %v", printable(key), limit)}
+			return &kv.Error{Code: kv.FailedPrecondition, Message: fmt.Sprintf("the key %s has not reached the requested state within %v", printable(key), limit)}
 		case err != nil || opts.deleted:
 			return err
 		}
@@ -73,7 +73,6 @@ func runWait(ctx context.Context, g *globals, opts *waitOptions, key []byte, lim
 	})
 }
 
-// awaitKey returns the key when it has reached the state that opts describes.
 func awaitKey(ctx context.Context, c *client.Client, opts *waitOptions, key []byte) (kv.KeyValue, error) {
 	exists := false
 	for batch, err := range c.WatchFiltered(ctx, client.FilteredWatch{WatchRequest: kv.WatchRequest{Key: key}, Where: opts.until, Initial: true}) {

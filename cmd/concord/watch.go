@@ -59,8 +59,8 @@ func newWatchCommand(g *globals) *cobra.Command {
 	return cmd
 }
 
-// watchSilence is the time without a response from the cluster after which 'concord watch' prints that
-// it waits. The cluster responds more often, because the watch requests progress notifications.
+// watchSilence is the time without a response after which 'concord watch' prints a warning. A
+// healthy cluster sends progress notifications more often.
 const watchSilence = 4 * time.Second
 
 func runWatch(ctx context.Context, g *globals, opts *watchOptions, args []string) error {
@@ -118,7 +118,6 @@ func runWatch(ctx context.Context, g *globals, opts *watchOptions, args []string
 	return nil
 }
 
-// handleEvent prints an event, or runs the command of --exec for it.
 func (g *globals) handleEvent(ctx context.Context, command string, rev kv.Revision, ev *kv.Event) error {
 	if command == "" {
 		return g.printEvent(rev, ev)
@@ -128,7 +127,7 @@ func (g *globals) handleEvent(ctx context.Context, command string, rev kv.Revisi
 
 type jsonEvent struct {
 	Type string `json:"type"`
-	// Change is the effect of the event on the selected keys: initial, enter, change or leave.
+	// Change is the event's effect on the set of matching keys: initial, enter, change or leave.
 	Change   string  `json:"change,omitempty"`
 	Revision int64   `json:"revision"`
 	KV       jsonKV  `json:"kv"`

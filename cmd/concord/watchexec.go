@@ -30,7 +30,6 @@ If the command fails, the watch prints the exit code and continues.`
 // maxEnvValue is the maximum length of a value in the environment. Linux limits a variable to 128 KiB.
 const maxEnvValue = 64 << 10
 
-// shellCommand returns the program and the arguments that execute a command in a shell.
 func shellCommand(command string) (name string, args []string) {
 	if runtime.GOOS == "windows" {
 		return "cmd", []string{"/c", command}
@@ -38,7 +37,6 @@ func shellCommand(command string) (name string, args []string) {
 	return "sh", []string{"-c", command}
 }
 
-// runForEvent runs the command of --exec for an event, and waits until it has ended.
 func (g *globals) runForEvent(ctx context.Context, command string, rev kv.Revision, ev *kv.Event) error {
 	name, args := shellCommand(command)
 	cmd := exec.Command(name, args...)
@@ -78,7 +76,7 @@ func eventEnv(rev kv.Revision, ev *kv.Event) []string {
 	}
 }
 
-// envText returns data for the environment, or "" if it is too long or not a text.
+// envText returns data as a string, or "" if an environment variable cannot contain the data.
 func envText(data []byte) string {
 	text := string(data)
 	if len(text) > maxEnvValue || !utf8.ValidString(text) || strings.ContainsRune(text, 0) {
