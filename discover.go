@@ -12,9 +12,8 @@ import (
 type DiscoveredProcess struct {
 	// Cluster is the name of the cluster that the process belongs to.
 	Cluster string
-	// Stranger is the reason why the process does not belong to the requested cluster.
-	// It is empty for a process of that cluster. If it is set, only Cluster, From and
-	// Source are known.
+	// Stranger is empty if the process belongs to the cluster that Discover searched for. Otherwise it
+	// is the reason for the mismatch, and only Cluster, From and Source are set.
 	Stranger string
 	// Member and Name identify the process. ClusterID is 0 until the process belongs to
 	// a cluster.

@@ -51,7 +51,6 @@ func Create(ctx context.Context, w io.Writer, s Source) (snapshot.Meta, error) {
 	}
 }
 
-// contextWriter is a writer that returns an error after its context has ended.
 type contextWriter struct {
 	ctx      context.Context
 	w        io.Writer
@@ -105,7 +104,6 @@ func Damage(err error, file string) error {
 	return &d
 }
 
-// setCorruptFile adds path to err if err is a [*snapshot.CorruptError] without a path.
 func setCorruptFile(err error, path string) error {
 	var c *snapshot.CorruptError
 	if errors.As(err, &c) && c.File == "" {
@@ -126,7 +124,7 @@ func fileReader(f vfs.File) (io.Reader, error) {
 // only after it is complete, verified and durable. Its mode is 0600.
 func Save(path string, write func(io.Writer) error) (m snapshot.Meta, err error) {
 	fsys := vfs.OS()
-	// Do not open path: a named pipe would block, and a symbolic link without a target would be replaced.
+	// Lstat, because opening a named pipe would block, and a dangling symlink must not be replaced.
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		if err == nil {
 			err = fmt.Errorf("backup file %s: %w; choose another name", path, fs.ErrExist)

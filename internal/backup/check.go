@@ -68,7 +68,7 @@ func Check(dir string) (r Report, err error) {
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
 	if names, _ := fsys.ReadDir(dir); slices.Contains(names, completeDir) || slices.Contains(names, installingDir) {
-		return r, kv.Errorf(kv.FailedPrecondition, "check %s: an interrupted command has not moved all files; start the member, or run 'concord cluster recover %[1]s'", dir)
+		return r, kv.Errorf(kv.FailedPrecondition, "check %s: a replacement of the data was interrupted before all files were moved; start the member, or run 'concord cluster recover %[1]s'", dir)
 	}
 	o := newOverlay(fsys)
 	defer func() { err = errors.Join(err, o.close()) }()

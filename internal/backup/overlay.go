@@ -184,7 +184,6 @@ func (n *overlayFile) ReadAt(b []byte, off int64) (int, error) {
 	return len(b), end
 }
 
-// readBase reads from the unchanged file and fills the rest of b with zeros.
 func (n *overlayFile) readBase(b []byte, off int64) error {
 	k := int(max(min(n.baseSize-off, int64(len(b))), 0))
 	clear(b[k:])

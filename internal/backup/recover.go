@@ -87,8 +87,8 @@ func recoverFrom(fsys vfs.FS, dir string) (done Recovered, err error) {
 	return done, r.run()
 }
 
-// recovery recovers one data directory. It writes the new snapshot to tempDir first, because a
-// member must not load this snapshot before the log is reset to it.
+// recovery is the recovery of one data directory. The new snapshot stays in tempDir until the Raft
+// log is reset to its index, because a member must not load the snapshot earlier.
 type recovery struct {
 	fs   vfs.FS
 	dir  string
@@ -128,7 +128,6 @@ func (r *recovery) finishPending() error {
 	return r.fs.SyncDir(r.dir)
 }
 
-// copySnapshot copies a snapshot to the snapshot directory of the member.
 func (r *recovery) copySnapshot(from *snapshot.Store, index uint64) error {
 	snaps, err := snapshot.Open(r.fs, filepath.Join(r.dir, "snap"), snapshot.Options{})
 	if err != nil {
@@ -214,7 +213,6 @@ func (r *recovery) replay(m *machine.Machine) (now int64, err error) {
 	return 0, fmt.Errorf("no valid snapshot in the index range of the log, %d to %d: %w", r.log.FirstIndex(), r.log.LastIndex(), errors.Join(failed, kv.ErrCorrupt))
 }
 
-// removeOtherMembers removes all members except this one, and makes it a voter.
 func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) error {
 	self := kv.MemberID(r.done.Member.ID)
 	var changes, first []machine.MemberChange

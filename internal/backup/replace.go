@@ -14,9 +14,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A data directory itself is never replaced, because it can be a mount point or a symbolic link, and
-// its parent can be read-only. New data is created in a subdirectory and then moved up. The name of
-// the subdirectory shows the progress, so that [FinishReplace] can continue after a crash.
+// New data is built in a subdirectory of the data directory and then moved up. The subdirectory's
+// name records the current step, so that [FinishReplace] can continue after a crash. The data
+// directory is never renamed: it can be a mount point, a symlink, or in a read-only parent.
 const (
 	buildingDir   = "new.building"   // The new data is incomplete. The existing data is still valid.
 	completeDir   = "new.complete"   // The existing data is being moved to replacedDir.
@@ -24,7 +24,6 @@ const (
 	replacedDir   = "replaced"
 )
 
-// dataNames returns the names in dir that belong to the member's data.
 func dataNames(fsys vfs.FS, dir string) ([]string, error) {
 	names, err := fsys.ReadDir(dir)
 	return slices.DeleteFunc(names, func(name string) bool {
@@ -45,8 +44,8 @@ func replaceData(fsys vfs.FS, dir string) (aside string, err error) {
 	return FinishReplace(fsys, dir)
 }
 
-// renameStage durably renames the subdirectory with the new data. Files may be moved only afterwards:
-// if a power failure undid the new name but not the moves, FinishReplace would continue at the wrong step.
+// renameStage durably renames the subdirectory with the new data. Call it before moving files:
+// otherwise a power failure could undo only the rename, and FinishReplace would run the wrong step.
 func renameStage(fsys vfs.FS, dir, from, to string) error {
 	if err := fsys.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
 		return err
@@ -159,8 +158,8 @@ func SetAside(fsys vfs.FS, dir string) (string, error) {
 	return aside, errors.Join(err, unlock.Close())
 }
 
-// CheckInterrupted returns an error if a command of an earlier release was interrupted before it
-// renamed the new data directory to dir. In this case dir is missing or empty.
+// CheckInterrupted returns an error if dir is missing or empty because a command was interrupted.
+// Only earlier Concord releases cause this: they built the data next to dir and then renamed it.
 func CheckInterrupted(fsys vfs.FS, dir string) error {
 	if names, err := fsys.ReadDir(dir); len(names) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil // in use or not readable; other code reports errors

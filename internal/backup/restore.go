@@ -40,8 +40,8 @@ type Plan struct {
 	Bump kv.Revision
 }
 
-// DefaultBump is the value that the etcd documentation recommends for [Plan].Bump, the increase of all
-// revisions. At 1,000 writes per second, a cluster needs more than eleven days for so many revisions.
+// DefaultBump is the value for [Plan].Bump that the etcd documentation recommends. It equals more
+// than eleven days of revisions at 1,000 writes per second.
 const DefaultBump kv.Revision = 1_000_000_000
 
 // Restored is the result of [Restore].
@@ -64,8 +64,8 @@ func Restore(dir string, backup io.Reader, p Plan) (Restored, error) {
 	return done, copyDirOwner(dir, err, "")
 }
 
-// copyDirOwner makes the owner of dir the owner of all files in the directories dir and aside, so that the
-// member can use files that root has created. It returns err, or its own error if err is nil.
+// copyDirOwner changes the owner of all files in dir and aside to the owner of dir, so that the
+// member can use files that root created. A non-nil err has priority over the function's own error.
 func copyDirOwner(dir string, err error, aside string) error {
 	info, statErr := os.Stat(dir)
 	if statErr != nil {
@@ -146,7 +146,6 @@ func randomID() uint64 {
 	return max(binary.LittleEndian.Uint64(b[:]), 1)
 }
 
-// checkEmpty returns an error if dir contains data of a member, or other files.
 func checkEmpty(fsys vfs.FS, dir string) error {
 	names, err := fsys.ReadDir(dir)
 	switch {
@@ -239,7 +238,6 @@ func loadBackup(fsys vfs.FS, dir string, backup io.Reader, m *machine.Machine) (
 	return meta, removeAll(fsys, dir)
 }
 
-// checkStateHash returns an error if the state of m does not match the snapshot metadata.
 func checkStateHash(meta snapshot.Meta, m *machine.Machine) error {
 	if index, hash := m.Hash(); index != meta.Index || hash != meta.Hash {
 		return fmt.Errorf("the restored state has index %d and hash %x, but the snapshot specifies index %d and hash %x: %w", index, hash, meta.Index, meta.Hash, kv.ErrCorrupt)

@@ -16,7 +16,7 @@ import (
 
 // Salvaged is the result of [Inspect] and [Salvage].
 type Salvaged struct {
-	// Member contains the readable fields of the damaged directory's member file.
+	// Member contains the fields that could be read from the member file in the damaged directory.
 	Member memberfile.File
 	// Others are the other members of the damaged member's cluster.
 	Others []kv.Member
@@ -62,8 +62,6 @@ type salvage struct {
 	done Salvaged
 }
 
-// run reads the recoverable state into the state machine s.m. If replace is true, it then
-// replaces the data in the directory.
 func (s *salvage) run(replace bool) (_ Salvaged, err error) {
 	defer func() {
 		if err != nil {
@@ -157,7 +155,6 @@ func (s *salvage) load(snaps *snapshot.Store, log *wal.Log) error {
 	return fmt.Errorf("no valid snapshot; restore a backup with 'concord backup restore': %w", errors.Join(append(s.done.Damage, kv.ErrCorrupt)...))
 }
 
-// replace replaces the data in the directory by that of a new member, which has the state in s.m.
 func (s *salvage) replace() (err error) {
 	name := s.done.Member.Name
 	if name == "" {

@@ -193,7 +193,6 @@ func (a *Authority) sign(public crypto.PublicKey, c Certificate) ([]byte, error)
 	return der, nil
 }
 
-// addHosts adds host names and IP addresses as subject alternative names.
 func addHosts(template *x509.Certificate, hosts []string) error {
 	for _, host := range hosts {
 		if ip := net.ParseIP(host); ip != nil {

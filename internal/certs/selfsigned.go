@@ -43,7 +43,7 @@ func SelfSigned(dir string, hosts []string, validity time.Duration) (cert, key s
 		NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(validity),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		// With these fields, clients can trust this certificate as an authority.
+		// IsCA lets clients use this certificate as a trusted root.
 		BasicConstraintsValid: true, IsCA: true,
 	}
 	for _, host := range hosts {

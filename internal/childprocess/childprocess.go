@@ -17,22 +17,21 @@ import (
 type Options struct {
 	// Grace is the time from SIGTERM to SIGKILL after the context has ended; 0 means 5 seconds.
 	Grace time.Duration
-	// Deadline, if not nil, returns the time at which Run sends SIGKILL at the latest, even if Grace
-	// has not passed. The returned time can change until the context has ended. If this process was
-	// suspended, Run also calls Deadline when this process resumes. If the deadline has passed, Run
-	// kills the program instead of resuming it.
+	// Deadline, if not nil, returns the latest time for SIGKILL; it has priority over Grace. The
+	// result may change until the context ends. After a suspension (Ctrl-Z), Run checks Deadline
+	// again, and kills the program instead of resuming it if the deadline has passed.
 	Deadline func() time.Time
 	// WholeGroup means that Run returns only after all processes in the process group have ended.
 	// Otherwise, Run returns when the program has ended, and its background processes continue.
 	WholeGroup bool
-	// OnRemaining, if not nil, is called if the program has ended, and Run waits for other processes.
+	// OnRemaining, if not nil, is called when the program has ended but its process group has not.
 	OnRemaining func()
 	// Interrupted, if not nil, is a context that ends when this process receives a signal such as
 	// SIGINT. If the context ends before the start of the program, Run does not start the program.
 	// Later signals are forwarded to the program.
 	Interrupted context.Context
-	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT. This process then
-	// remains in the foreground of the terminal and receives Ctrl-C, until the program reads from the terminal.
+	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT. If it is set,
+	// Ctrl-C goes to this process and not to the program, until the program reads from the terminal.
 	BeforeStop func()
 }
 
@@ -71,17 +70,16 @@ func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	return run(ctx, cmd, o)
 }
 
-// Prepare makes later calls of [Run] start and return faster. A process calls it before it waits for a lock, so
-// that the lock is not held during this work.
+// Prepare performs the one-time initialization of [Run], so that Run starts and returns faster.
+// Call it before acquiring a lock, so that the lock is held for a shorter time.
 func Prepare() {
-	// At its first use, package os starts a process to test the features of the kernel.
+	// The first use of os.Process is slow: it starts a process to detect kernel features.
 	if p, err := os.FindProcess(os.Getpid()); err == nil {
 		_ = p.Release() // only closes a descriptor
 	}
 	prepareSignals()
 }
 
-// startStatus returns the status for an error of [exec.Cmd.Start].
 func startStatus(err error) Status {
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		return Status{Code: 127}

@@ -22,7 +22,7 @@ var forwarded = []os.Signal{
 const (
 	// firstPoll and maxPoll limit the time between two checks whether the process group has ended.
 	firstPoll, maxPoll = time.Millisecond, 100 * time.Millisecond
-	// outputTime is the time to read the remaining output if another process has the pipe open.
+	// outputTime limits the wait for output after the program ends, if another process holds the pipe.
 	outputTime = time.Second
 )
 
@@ -39,12 +39,12 @@ type process struct {
 	delay   time.Duration    // until the next poll
 	status  Status           // valid if ended
 	ended   bool             // whether the program has ended; other processes can still run
-	// foreground is true if the program receives the terminal while this process is in the foreground.
+	// foreground is true if the program owns the terminal whenever this job is in the foreground.
 	foreground bool
 }
 
-// prepareSignals enables the forwarded signals that have no effect on a Go program. The runtime needs two thread
-// switches to enable or disable a signal, and none if the signal remains enabled.
+// prepareSignals permanently subscribes to the forwarded signals that Go ignores by default. Each
+// change of a signal handler costs the runtime two thread switches, which Run then avoids.
 func prepareSignals() {
 	for _, s := range []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT} {
 		if !signal.Ignored(s) {
@@ -190,7 +190,6 @@ func (p *process) terminate() {
 	p.signal(syscall.SIGCONT) // a stopped process does not receive SIGTERM
 }
 
-// forward sends a signal that this process received to the program.
 func (p *process) forward(ctx context.Context, s syscall.Signal) {
 	switch {
 	case s == syscall.SIGCONT:
@@ -205,7 +204,7 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 	}
 }
 
-// suspend suspends this process after the program was stopped, so that the shell continues.
+// suspend suspends this process after the program was stopped, so that the shell gets the terminal.
 func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	if p.terminal == nil || p.kill != nil {
 		return // SIGCONT to the program continues it
@@ -213,8 +212,8 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	background := by == syscall.SIGTTIN || by == syscall.SIGTTOU
 	p.foreground = p.foreground || background
 	if background && p.terminal.isForeground() || !p.terminal.hasShell() {
-		// The shell has moved this process to the foreground without SIGCONT, or no process could
-		// continue this process.
+		// Do not suspend this process: either it is already in the foreground (the shell sent no
+		// SIGCONT), or there is no shell that could resume it.
 		p.continueProgram(ctx)
 		return
 	}

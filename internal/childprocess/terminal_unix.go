@@ -31,7 +31,6 @@ func (t *terminal) close() {
 	}
 }
 
-// isForeground reports whether the process group of this process is in the foreground.
 func (t *terminal) isForeground() bool {
 	if t == nil {
 		return false
@@ -40,8 +39,8 @@ func (t *terminal) isForeground() bool {
 	return err == nil && group == t.own
 }
 
-// hasShell reports whether a shell with job control started this process. Otherwise, for example in a
-// container, the process group is that of the session leader, and no process continues it after Ctrl-Z.
+// hasShell reports whether a shell with job control started this process. Without such a shell, for
+// example in a container, nothing would resume this process after Ctrl-Z.
 func (t *terminal) hasShell() bool {
 	session, err := unix.Getsid(0)
 	return err == nil && session != t.own
@@ -49,13 +48,11 @@ func (t *terminal) hasShell() bool {
 
 func (t *terminal) isLent() bool { return t != nil && t.lent }
 
-// lend moves the process group of the program to the foreground.
 func (t *terminal) lend(group int) {
 	t.setForeground(group)
 	t.lent = true
 }
 
-// reclaim moves this process to the foreground if lend moved the program there.
 func (t *terminal) reclaim() {
 	if t.isLent() {
 		t.setForeground(t.own)
@@ -63,7 +60,7 @@ func (t *terminal) reclaim() {
 	}
 }
 
-// setForeground fails if the terminal was closed; the processes then receive SIGHUP.
+// setForeground ignores errors: if the terminal was closed, the processes receive SIGHUP anyway.
 func (t *terminal) setForeground(group int) {
 	if !signal.Ignored(syscall.SIGTTOU) { // the default action stops a background process
 		signal.Ignore(syscall.SIGTTOU)

@@ -8,7 +8,6 @@ import (
 	"github.com/miekg/dns"
 )
 
-// answer sets the response code and the records for the question of r.
 func (s *Server) answer(r *response) {
 	question := r.Question[0]
 	if r.Rcode = checkQuestion(question); r.Rcode != dns.RcodeSuccess {
@@ -33,7 +32,6 @@ func (s *Server) answer(r *response) {
 	}
 }
 
-// checkQuestion returns the response code for the class and the type of a question.
 func checkQuestion(q dns.Question) int {
 	switch q.Qtype {
 	case dns.TypeOPT, dns.TypeTSIG:
@@ -60,9 +58,9 @@ func (s *Server) findDomain(labels []string) (rest []string, domain string) {
 	return rest, domain
 }
 
-// answerInDomain adds the records for the labels before domain, and reports whether the name
-// exists. A name also exists if it only has names below it. After NXDOMAIN for such a name,
-// resolvers would not query the names below it (RFC 8020, RFC 9156).
+// answerInDomain adds the records for a name in domain, and reports whether the name exists. A name
+// that has only subdomains exists too: after NXDOMAIN, resolvers would not query these subdomains
+// (RFC 8020, RFC 9156).
 func (s *Server) answerInDomain(r *response, labels []string, domain string) (exists bool) {
 	if len(labels) == 0 {
 		s.answerApex(r, domain)
@@ -86,15 +84,14 @@ func (s *Server) answerInDomain(r *response, labels []string, domain string) (ex
 	return false
 }
 
-// answerService answers for the labels before "service". Every tag of a service exists, because
-// the instances with a tag can all be down.
+// answerService answers a query for [TAG.]NAME.service.DOMAIN. An unknown tag does not cause
+// NXDOMAIN, because all instances with this tag may be down.
 func (s *Server) answerService(r *response, labels []string, domain string) (exists bool) {
 	tag, name := cutLast(labels)
 	return s.addService(r, name, strings.Join(tag, "."), domain) ||
 		strings.HasPrefix(labels[0], "_") && s.answerRFC2782(r, labels, domain)
 }
 
-// answerRFC2782 answers for labels that start with an underscore.
 func (s *Server) answerRFC2782(r *response, labels []string, domain string) (exists bool) {
 	name, tag, ok := parseRFC2782(labels)
 	return len(labels) == 1 || ok && s.addService(r, name, tag, domain)
@@ -157,8 +154,7 @@ func (s *Server) answerApex(r *response, domain string) {
 	}
 }
 
-// answerReverse answers for the reverse name of an address. The name of each known address is a
-// separate zone.
+// answerReverse answers a reverse DNS query. Each known address forms its own DNS zone.
 func (s *Server) answerReverse(r *response, addr netip.Addr) {
 	q, domain := r.Question[0], s.cfg.Domains[0]
 	var members []string

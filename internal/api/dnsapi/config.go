@@ -20,7 +20,7 @@ const (
 
 	// maxName is the length of the longest DNS name in text form, without the final dot.
 	maxName = 253
-	// maxDomain leaves space for the longest label of a service or member, and for ".service.".
+	// maxDomain is the longest domain that still fits after a 63-byte label and ".service.".
 	maxDomain = maxName - 63 - len(".service.")
 )
 

@@ -31,9 +31,10 @@ type Endpoint struct {
 // returned it. The server builds an index for each Service, so a Source should return the
 // same pointer until the service changes.
 type Service struct {
-	// Endpoints contains only the endpoints for responses. It is empty if all instances are down.
+	// Endpoints are the addresses that DNS responses contain; empty if all instances are down.
 	Endpoints []Endpoint
-	// MassFailure means that Endpoints is the last healthy set before a mass failure.
+	// MassFailure means that most instances failed within seconds. Endpoints then contains the
+	// instances that were healthy before.
 	MassFailure bool
 }
 

@@ -18,7 +18,7 @@ type target struct {
 	port, weight uint16
 }
 
-// recordSet contains the data of the records of one name, without duplicates.
+// recordSet contains the data for the A, AAAA and SRV records of one DNS name, without duplicates.
 type recordSet struct {
 	v4, v6  []netip.Addr
 	targets []target
@@ -60,7 +60,7 @@ type index struct {
 	endpoints []Endpoint
 
 	mu sync.Mutex
-	// tagged maps a tag in lower case to positions in endpoints. It is nil until a query has a tag.
+	// tagged maps a lower-case tag to indexes in endpoints. The first query with a tag builds it.
 	tagged map[string][]int
 	// sets maps a tag to its records. The empty tag selects all endpoints.
 	sets map[string]*recordSet

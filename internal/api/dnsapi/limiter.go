@@ -7,13 +7,12 @@ import (
 	"time"
 )
 
-// verdict is the decision of the limiter about one response.
 type verdict int
 
 const (
 	send verdict = iota
-	// slip sends an empty response with the flag TC. A real client then repeats its query over
-	// TCP, and the victim of a forged query receives no more bytes than the attacker sent.
+	// slip means an empty response with the truncation flag (TC). A real client then retries over TCP,
+	// and a query with a forged source address causes no traffic amplification.
 	slip
 	drop
 )
@@ -40,7 +39,7 @@ func newLimiter(rate int) *limiter {
 	return l
 }
 
-// admit decides about a response to client. The time now is monotonic and not negative.
+// admit applies the rate limit to one response. now must be monotonic and not negative.
 func (l *limiter) admit(client netip.Addr, now time.Duration) verdict {
 	client = client.Unmap()
 	if l.interval == 0 || client.IsLoopback() {

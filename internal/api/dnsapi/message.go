@@ -50,7 +50,7 @@ func (s *Server) respond(packet, buf []byte, via delivery) []byte {
 	if r.opt != nil {
 		r.Extra = append(r.Extra, r.opt)
 	}
-	// RFC 1035 defines TC for UDP. Over TCP, a client has no way to request the other records.
+	// The truncation flag (TC) makes a client retry over TCP (RFC 1035), so it is useless over TCP.
 	r.Truncated = r.Truncated && via != overTCP
 	response, err := r.PackBuffer(buf)
 	if err != nil {
@@ -60,8 +60,8 @@ func (s *Server) respond(packet, buf []byte, via delivery) []byte {
 	return response
 }
 
-// decodeQuery decodes a packet that has a complete header. If the packet is not well-formed,
-// the query contains only the parts that a response can repeat.
+// decodeQuery decodes a DNS packet that has a complete header. For a malformed packet, query
+// contains only the parts that can be copied to the error response.
 func decodeQuery(packet []byte) (query *dns.Msg, opt *dns.OPT, wellFormed bool) {
 	count := func(section int) int { return int(binary.BigEndian.Uint16(packet[4+2*section:])) }
 	questions, records := count(0), count(1)+count(2)+count(3)
@@ -70,7 +70,7 @@ func decodeQuery(packet []byte) (query *dns.Msg, opt *dns.OPT, wellFormed bool) 
 	}
 	query = new(dns.Msg)
 	wellFormed = query.Unpack(packet) == nil && len(query.Answer)+len(query.Ns)+len(query.Extra) == records
-	// Unpack accepts a question that ends before its class.
+	// Unpack accepts a truncated question without QCLASS, so check the class here.
 	if len(query.Question) != 1 || query.Question[0].Qclass == 0 {
 		query.Question, wellFormed = nil, false
 	}

@@ -6,10 +6,9 @@ import (
 	"github.com/miekg/dns"
 )
 
-// massFailureText is the text of the TXT record and of the Extended DNS Error after a mass failure.
+// massFailureText is sent in a TXT record and an Extended DNS Error if Service.MassFailure is set.
 const massFailureText = "mass failure: last healthy set"
 
-// refuse rejects a question about a name outside the domains.
 func (r *response) refuse() {
 	r.Rcode = dns.RcodeRefused
 	r.explain(dns.ExtendedErrorCodeNotAuthoritative, "")
@@ -116,7 +115,6 @@ func (r *response) addTargets(targets []target, domain string) {
 	}
 }
 
-// targetsFit reports whether the SRV records of all targets fit into space bytes.
 func targetsFit(targets []target, domain string, space int) bool {
 	const fixedSize = 19 // name pointer, record header, priority, weight, port, and the end of the target
 	for _, t := range targets {
@@ -131,8 +129,8 @@ func targetsFit(targets []target, domain string, space int) bool {
 	return true
 }
 
-// additionalSize returns an upper bound for the size of the address record of an SRV target. The
-// name of the record is a pointer to the target, but a pointer can address only the first 16 KiB.
+// additionalSize returns the maximum size of the address record for an SRV target. DNS name
+// compression can point only to the first 16 KiB of a message, so later records can be larger.
 func (r *response) additionalSize(record dns.RR) int {
 	if r.size < 1<<14-maxName {
 		return recordSize(record)

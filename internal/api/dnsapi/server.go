@@ -109,13 +109,11 @@ func (s *Server) Run(ctx context.Context) error {
 	return errors.Join(s.udp.conn.Close(), s.tcp.Close())
 }
 
-// allows reports whether a client may receive responses.
 func (s *Server) allows(client netip.Addr) bool {
 	client = client.Unmap().WithZone("")
 	return slices.ContainsFunc(s.cfg.Allow, func(network netip.Prefix) bool { return network.Contains(client) })
 }
 
-// pauseAfter logs an error of a socket and waits for retryDelay, unless ctx has ended.
 func (s *Server) pauseAfter(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return

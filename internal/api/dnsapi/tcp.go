@@ -36,7 +36,6 @@ func (c *connections) add(conn net.Conn) {
 	c.open = append(c.open, conn)
 }
 
-// markUsed records that a query has arrived on conn.
 func (c *connections) markUsed(conn net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -35,7 +35,6 @@ func listenUDP(network string, addr *net.UDPAddr) (*udpSocket, error) {
 	return u, nil
 }
 
-// read receives one packet into buf, and its control messages into control.
 func (u *udpSocket) read(buf, control []byte) (n, controlLen int, client netip.AddrPort, err error) {
 	if u.wildcard {
 		n, controlLen, _, client, err = u.conn.ReadMsgUDPAddrPort(buf, control)
@@ -45,13 +44,12 @@ func (u *udpSocket) read(buf, control []byte) (n, controlLen int, client netip.A
 	return n, controlLen, client, err
 }
 
-// write sends the response to a query that arrived with the control messages in control.
 func (u *udpSocket) write(response, control []byte, client netip.AddrPort) {
 	if len(control) > 0 {
 		if _, _, err := u.conn.WriteMsgUDPAddrPort(response, sourceMessage(control), client); err == nil {
 			return
 		}
-		// The system rejects some source addresses, for example a broadcast address.
+		// The kernel rejects some source addresses, such as broadcast. Retry with the default one.
 	}
 	_, _ = u.conn.WriteToUDPAddrPort(response, client) // the client repeats its query
 }
@@ -73,7 +71,7 @@ func sourceMessage(control []byte) []byte {
 }
 
 func (s *Server) serveUDP(ctx context.Context) {
-	// Windows reports an error for a packet that is larger than the buffer.
+	// The input buffer fits any UDP packet, because Windows reports an error for a truncated packet.
 	in, out, control := make([]byte, 1<<16), make([]byte, 1<<14), make([]byte, 128)
 	for ctx.Err() == nil {
 		n, controlLen, client, err := s.udp.read(in, control)

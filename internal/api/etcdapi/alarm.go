@@ -20,8 +20,7 @@ func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 	resp := new(pb.AlarmResponse)
 	switch r.Action {
 	case pb.AlarmRequest_GET:
-		// Like etcd, make a linearizable read first, so that this member knows all
-		// earlier changes of alarms. Members is such a read.
+		// As in etcd, the result must include all earlier alarm changes. Members is a linearizable read.
 		if _, err := s.cluster.Members(ctx); err != nil {
 			return nil, toStatus(err)
 		}
@@ -44,8 +43,6 @@ func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 		if err != nil {
 			return nil, toStatus(err)
 		}
-		// The response contains the alarm if it is now active, or if this
-		// request cleared it.
 		if changed || raised && asked.Type != kv.AlarmAny {
 			resp.Alarms = []*pb.AlarmMember{fromAlarm(asked)}
 		}
@@ -61,8 +58,6 @@ func fromAlarm(a kv.Alarm) *pb.AlarmMember {
 	return &pb.AlarmMember{MemberID: uint64(a.Member), Alarm: pb.AlarmType(a.Type)}
 }
 
-// alarmTexts returns the active alarms as strings, for the field errors of etcd's
-// Status response.
 func (a *API) alarmTexts() (texts []string) {
 	if a.caps.Alarms != nil {
 		for _, alarm := range a.caps.Alarms.Alarms() {
@@ -72,8 +67,7 @@ func (a *API) alarmTexts() (texts []string) {
 	return texts
 }
 
-// Bytes that a put and a new lease add to the quota usage, in addition to key and
-// value. Source: etcd, server/storage/quota.go.
+// The overhead in bytes that a put or a lease adds to the quota (etcd: server/storage/quota.go).
 const (
 	putCost   = 256
 	grantCost = 64
@@ -86,14 +80,11 @@ type quotaStore struct {
 	api *API
 	max int64
 
-	// unchecked is the number of bytes that this member may write before it checks the
-	// store size again. It is an eighth of the free quota, because the other members
-	// write, too.
+	// unchecked is the number of bytes that this member may write before the next quota check. It is
+	// only 1/8 of the free quota, because other members also write.
 	unchecked atomic.Int64
 }
 
-// withQuota returns a store that enforces the configured quota. If there is no
-// quota, withQuota returns store itself.
 func (a *API) withQuota(store kv.Store) kv.Store {
 	if a.opts.Quota <= 0 || a.caps.Alarms == nil {
 		return store
@@ -141,8 +132,6 @@ func (q *quotaStore) reserve(ctx context.Context, cost int64) error {
 	return kv.ErrNoSpace
 }
 
-// checkUser returns an error if authentication is on and the caller is not a user. If caps.Auth is
-// nil, it calls the method Members, which performs the same check.
 func (q *quotaStore) checkUser(ctx context.Context) error {
 	if q.api.caps.Auth != nil {
 		return q.api.caps.Auth.Authorize(ctx, kv.AnyUser)

@@ -62,8 +62,8 @@ type Options struct {
 	Tokens Tokens
 	// Capabilities describes what the member supports; see [kv.CapabilitiesOf].
 	Capabilities kv.Capabilities
-	// AuthRequired rejects all calls until authentication is on, and rejects calls that
-	// would turn it off.
+	// AuthRequired makes the API reject all calls until authentication is enabled. The API also
+	// rejects calls that would disable authentication.
 	AuthRequired bool
 }
 
@@ -111,10 +111,9 @@ type API struct {
 	filters  filter.Set
 	inFlight byteLimit
 	leader   leaderMonitor
-	// lastBatch lets watches share the encoding of several events.
+	// lastBatch caches encoded events, so that watches of the same key can share them.
 	lastBatch lastBatch
-	// responses contains the responses that reserve memory until they are sent. The key is the
-	// response. The value is the function that releases its memory.
+	// responses maps each unsent response to the function that releases its reserved memory.
 	responses sync.Map
 }
 
@@ -159,7 +158,7 @@ func (a *API) Close() { a.stop() }
 // Stopping returns a context that ends when Close is called.
 func (a *API) Stopping() context.Context { return a.stopped }
 
-// header converts h to a response header. If wanted is true, the result has Concord's fields.
+// header converts h to etcd's response header, with Concord's extension fields if wanted is true.
 func (a *API) header(h kv.Header, wanted bool) *pb.ResponseHeader {
 	p := new(pb.ResponseHeader)
 	a.fillHeader(p, h, wanted)

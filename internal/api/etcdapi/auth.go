@@ -74,8 +74,8 @@ func (s *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest
 	}
 }
 
-// accessToken checks an access token that a client sent as its password, with any user
-// name. This supports clients without a field for access tokens.
+// accessToken verifies an access token that a client sent as a password; the user name is ignored.
+// This supports clients that can send only a user name and a password.
 func (s *authServer) accessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
 	st, err := s.caps.Auth.AuthStatus(kv.WithoutCaller(ctx))
 	switch {
@@ -91,7 +91,6 @@ func (s *authServer) accessToken(ctx context.Context, id kv.TokenID) (kv.Header,
 	return st.Header, err
 }
 
-// change calls the function do with the rights of the caller of request r, and returns the response header.
 func (s *authServer) change(ctx context.Context, r protoreflect.ProtoMessage, do func(context.Context, kv.AuthStore) (kv.Header, error)) (*pb.ResponseHeader, error) {
 	x, err := fieldsOf[extension.Request](r)
 	if err != nil {

@@ -7,16 +7,14 @@ import (
 )
 
 const (
-	// byteLimit ignores requests that are smaller than smallRequest bytes. The limit on
-	// concurrent streams restricts the number of these small requests.
+	// byteLimit ignores requests below smallRequest bytes: the stream limit restricts their number.
 	smallRequest = 64 << 10
-	// byteLimit also ignores requests from largeRequest bytes on. The server delays them until there
-	// is memory.
+	// byteLimit ignores requests of largeRequest bytes or more: the server delays those until memory
+	// is available.
 	largeRequest = 256 << 10
 )
 
-// byteLimit limits the total size of the running requests of at least
-// smallRequest and less than largeRequest bytes.
+// byteLimit limits the total size of running requests with smallRequest <= size < largeRequest.
 type byteLimit struct {
 	max  int64
 	held atomic.Int64
@@ -35,7 +33,7 @@ func (a *byteLimit) acquire(n int) error {
 	return nil
 }
 
-// InFlightBytes returns the total size of the running requests from 64 KiB to 256 KiB.
+// InFlightBytes returns the total size of running requests whose size is between 64 and 256 KiB.
 func (a *API) InFlightBytes() int64 { return a.inFlight.held.Load() }
 
 func (a *byteLimit) release(n int) {

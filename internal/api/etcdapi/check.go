@@ -35,8 +35,7 @@ func checkPut(r *pb.PutRequest) error {
 	return nil
 }
 
-// tooLarge returns etcd's error for a request of n bytes. Concord's clients
-// also receive both sizes.
+// tooLarge returns etcd's "request is too large" error, with n and limit in the error details.
 func tooLarge(n int, limit int64) error {
 	return toStatus(&kv.Error{
 		Code:    kv.InvalidArgument,
@@ -45,9 +44,8 @@ func tooLarge(n int, limit int64) error {
 	})
 }
 
-// checkTxn validates a transaction. The list of comparisons and the list of operations in each
-// branch may have at most maxOps elements. For a nested transaction, the limit is maxOps minus the
-// length of the longest list of the outer transaction.
+// checkTxn validates a transaction. maxOps limits the number of comparisons and of operations per
+// branch. Nested transactions may use only the part of maxOps that the longest list leaves unused.
 func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	most := max(len(r.Compare), len(r.Success), len(r.Failure))
 	if most > maxOps {

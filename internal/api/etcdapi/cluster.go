@@ -14,7 +14,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clusterServer implements the service etcdserverpb.Cluster.
 type clusterServer struct {
 	*API
 	pb.UnsafeClusterServer

@@ -47,7 +47,6 @@ func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
 		r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision == 0
 }
 
-// If limitsBeforeSort is true, finishRange sorts the keys in res and retains only the first r.Limit.
 func finishRange(r *pb.RangeRequest, res *kv.RangeResult, wanted bool) {
 	if !limitsBeforeSort(r, wanted) {
 		return
@@ -63,7 +62,6 @@ func finishRange(r *pb.RangeRequest, res *kv.RangeResult, wanted bool) {
 	}
 }
 
-// ascending contains, for each sort target except the key, the function that compares two keys.
 var ascending = map[pb.RangeRequest_SortTarget]func(a, b kv.KeyValue) int{
 	pb.RangeRequest_VERSION: func(a, b kv.KeyValue) int { return cmp.Compare(a.Version, b.Version) },
 	pb.RangeRequest_CREATE:  func(a, b kv.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) },
@@ -71,8 +69,6 @@ var ascending = map[pb.RangeRequest_SortTarget]func(a, b kv.KeyValue) int{
 	pb.RangeRequest_VALUE:   func(a, b kv.KeyValue) int { return bytes.Compare(a.Value, b.Value) },
 }
 
-// setPut sets the fields of op, which must be empty, for the put r. x contains the fields of r that
-// etcd does not have.
 func setPut(op *kv.Op, r *pb.PutRequest, x *extension.WriteRequest) {
 	op.Kind, op.Key, op.Value, op.Lease, op.TTL = kv.OpPut, r.Key, r.Value, kv.LeaseID(r.Lease), ttlOf(x)
 	op.PrevKV, op.IgnoreValue, op.IgnoreLease = r.PrevKv, r.IgnoreValue, r.IgnoreLease
@@ -126,8 +122,8 @@ func toOps(ops []*pb.RequestOp, wanted bool) ([]kv.Op, error) {
 	return out, nil
 }
 
-// toCompare converts a comparison to a [kv.Compare]. As in etcd, the value counts as 0 if it is
-// missing or belongs to another target.
+// toCompare converts c to a [kv.Compare]. As in etcd, the operand is 0 if it is missing or if its
+// type does not match c.Target.
 func toCompare(c *pb.Compare) kv.Compare {
 	if uint32(c.Target) > uint32(pb.Compare_LEASE) || uint32(c.Result) > uint32(pb.Compare_NOT_EQUAL) {
 		return unknownCompare(c)

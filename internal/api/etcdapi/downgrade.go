@@ -50,8 +50,6 @@ func (s *maintenanceServer) Downgrade(ctx context.Context, r *pb.DowngradeReques
 	return &pb.DowngradeResponse{Header: s.header(s.currentHeader(), false), Version: strings.TrimSuffix(minorVersion(), ".0")}, nil
 }
 
-// downgradeInfo returns whether a downgrade is enabled, and its target version,
-// for the response of Status.
 func (a *API) downgradeInfo() *pb.DowngradeInfo {
 	info := &pb.DowngradeInfo{}
 	if a.caps.Alarms != nil {

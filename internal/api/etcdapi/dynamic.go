@@ -14,7 +14,6 @@ import (
 // unaryCall executes request r and fills resp.
 type unaryCall func(ctx context.Context, r, resp lockpb.Message) error
 
-// registerLockAndElection registers the services Lock and Election.
 func (a *API) registerLockAndElection(s grpc.ServiceRegistrar) {
 	schema := lockpb.New()
 	l := lockServer{a}
@@ -39,7 +38,6 @@ func (a *API) registerLockAndElection(s grpc.ServiceRegistrar) {
 	s.RegisterService(desc, nil)
 }
 
-// registerDynamic registers a service that has only unary methods.
 func (a *API) registerDynamic(s grpc.ServiceRegistrar, d protoreflect.ServiceDescriptor, calls map[protoreflect.Name]unaryCall) {
 	s.RegisterService(a.describe(d, calls), nil)
 }

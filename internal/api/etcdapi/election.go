@@ -55,8 +55,6 @@ func (s electionServer) campaign(ctx context.Context, r, resp lockpb.Message) er
 	return nil
 }
 
-// write executes put if the key of put still has the create revision rev. Otherwise it
-// returns an error.
 func (s electionServer) write(ctx context.Context, rev kv.Revision, put kv.Op) (kv.Header, error) {
 	res, err := s.store.Txn(ctx, kv.Txn{
 		Compare: []kv.Compare{{Key: put.Key, Target: kv.CompareCreate, Number: int64(rev)}},
@@ -117,7 +115,6 @@ func (s electionServer) leader(ctx context.Context, r, resp lockpb.Message) erro
 	return nil
 }
 
-// fillLeader sets the header and the leader's key in resp, which is a LeaderResponse.
 func (s electionServer) fillLeader(resp lockpb.Message, at kv.Header, leader *kv.KeyValue) {
 	resp.With("header", s.header(at, false).ProtoReflect())
 	resp.With("kv", fromKV(new(mvccpb.KeyValue), leader, false).ProtoReflect())
@@ -168,8 +165,8 @@ func first(kvs []kv.KeyValue) kv.KeyValue {
 	return kvs[0]
 }
 
-// follow sends each change of the leader's key after revision rev, until the key is
-// deleted. It updates leader to the last key that it sent.
+// follow sends each change of the leader's key after revision rev, until the key is deleted. It
+// stores the last version that it sent in *leader.
 func (s electionServer) follow(ctx context.Context, rev kv.Revision, leader *kv.KeyValue, send func(kv.Header, *kv.KeyValue) error) error {
 	for batch, err := range s.store.Watch(ctx, kv.WatchRequest{Key: leader.Key, Start: rev + 1}) {
 		if err != nil {

@@ -23,7 +23,6 @@ var (
 	errEmptyRange = errors.New("mvcc: watcher range is empty")
 )
 
-// errorDomain is the domain of Concord's error details.
 const errorDomain = "concord"
 
 // errorRow maps an error of package kv to etcd's gRPC status. If several errors have
@@ -136,8 +135,6 @@ func toStatus(err error) error {
 	})
 }
 
-// detail returns the gRPC status of the row. If err contains more information than the
-// status, detail adds it as error details.
 func (r *errorRow) detail(err error) error {
 	info := &errdetails.ErrorInfo{Reason: r.reason}
 	var compacted *kv.CompactedError

@@ -34,8 +34,8 @@ func writeFields(request proto.Message) (x *extension.WriteRequest, id kv.Reques
 	return x, id, nil
 }
 
-// ttlOf returns the TTL in x. If the TTL is longer than [kv.MaxTTL], ttlOf returns a
-// TTL that the member rejects, so that no integer overflows.
+// ttlOf returns the TTL in x. To avoid an overflow, any TTL above [kv.MaxTTL] becomes the smallest
+// TTL that the store rejects.
 func ttlOf(x *extension.WriteRequest) time.Duration {
 	if x.GetTtlMs() > uint64(kv.MaxTTL/time.Millisecond) {
 		return kv.MaxTTL + time.Millisecond

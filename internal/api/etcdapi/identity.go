@@ -40,8 +40,8 @@ func (a *API) withCaller(ctx context.Context) (context.Context, error) {
 
 // caller returns the authenticated user of a request, or an anonymous caller.
 func (a *API) caller(ctx context.Context) (kv.Caller, error) {
-	// Read the auth revision first. If the users change after that, this revision is too old, and
-	// the member rejects the call.
+	// Read the auth revision first: after a concurrent change of users, the store then rejects the
+	// call as outdated.
 	auth := a.caps.Auth.Auth()
 	if !auth.Enabled {
 		if a.opts.AuthRequired {
@@ -58,9 +58,8 @@ func (a *API) caller(ctx context.Context) (kv.Caller, error) {
 	return kv.Caller{}, nil
 }
 
-// callerWhileDisabled returns the caller of a request while authentication is off on
-// this member. If another member has already enabled authentication and issued the
-// token, the lookup of the token also updates this member.
+// callerWhileDisabled returns the caller of a request while authentication is off on this member.
+// The member may lag behind the cluster; the lookup of a newer token then makes it up to date.
 func (a *API) callerWhileDisabled(ctx context.Context) (kv.Caller, error) {
 	token, ok := tokenOf(ctx)
 	if !ok || !a.mayBeNewer(token) {
@@ -122,17 +121,15 @@ func certificateName(ctx context.Context) string {
 	return ""
 }
 
-// Admit returns an error if the owner of the access token in the header Authorization
-// lacks the required right, need. It ignores client certificates.
+// Admit is like [API.Authorize], but ignores client certificates and returns only the error.
 func (a *API) Admit(ctx context.Context, authorization []string, need kv.Right) error {
 	_, err := a.Authorize(ctx, authorization, nil, need)
 	return err
 }
 
-// Authorize returns an error if the caller of an HTTP request lacks the required right,
-// need. Otherwise it returns ctx with the caller. The caller is identified by the
-// values of the header Authorization or, without a token, by the client certificate in
-// state, if state is not nil.
+// Authorize authenticates an HTTP request, checks the required right, and returns ctx with the
+// caller. It uses the token in the Authorization header or, without a token, the client certificate
+// in state. state may be nil.
 func (a *API) Authorize(ctx context.Context, authorization []string, state *tls.ConnectionState, need kv.Right) (context.Context, error) {
 	if a.caps.Auth == nil {
 		return kv.WithCaller(ctx, kv.Caller{}), nil
@@ -153,7 +150,6 @@ func (a *API) Authorize(ctx context.Context, authorization []string, state *tls.
 	return ctx, a.caps.Auth.Authorize(ctx, need)
 }
 
-// authorize checks the right of a gRPC call, and returns ctx with the caller.
 func (a *API) authorize(ctx context.Context, need right) (context.Context, error) {
 	if need < firstRight {
 		return ctx, errMethodWithoutRight
@@ -165,8 +161,8 @@ func (a *API) authorize(ctx context.Context, need right) (context.Context, error
 	return ctx, toStatus(err)
 }
 
-// callerStore adds the caller to the context of each store call. It authenticates the
-// caller for each call, because the caller of a long stream can lose its rights.
+// callerStore adds the authenticated user to the context of each store call. It authenticates again
+// for every call, because a user can lose rights during a long stream.
 type callerStore struct {
 	store kv.Store
 	api   *API
@@ -190,8 +186,8 @@ func (s *callerStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.store.Txn(ctx, t)
 }
 
-// rejection returns the error for a transaction whose caller is invalid. As in etcd, an error in
-// the transaction itself has priority.
+// rejection returns the error for an unauthenticated transaction. As in etcd, a validation error
+// has priority over the authentication error.
 func (s *callerStore) rejection(t *kv.Txn, unknown error) error {
 	_, wrong := s.api.opts.Limits.CheckTxn(t)
 	return cmp.Or(wrong, unknown)

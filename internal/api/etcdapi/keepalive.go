@@ -28,8 +28,8 @@ func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	}
 	k := &keepAliveStream{server: s, stream: stream, ctx: ctx, cancel: cancel, requests: make(chan *pb.LeaseKeepAliveRequest, streamRenewals)}
 	go k.receive()
-	// Many streams contain only one request, so the goroutine of the call answers the first one. Flow control cannot
-	// block the first response of a stream.
+	// Many streams have only one request, so answer the first request without a new goroutine. gRPC
+	// flow control cannot block the first response of a stream.
 	if r := k.next(); r != nil {
 		k.answer([]*pb.LeaseKeepAliveRequest{r})
 	}
@@ -56,7 +56,6 @@ type keepAliveStream struct {
 	requests chan *pb.LeaseKeepAliveRequest // closed after the last request of the client
 }
 
-// receive passes the requests of the client to k.requests until the stream ends.
 func (k *keepAliveStream) receive() {
 	for {
 		r, err := k.stream.Recv()
@@ -89,7 +88,7 @@ func (k *keepAliveStream) next() *pb.LeaseKeepAliveRequest {
 	}
 }
 
-// answerAll answers r and all later requests. It answers the requests that are waiting together.
+// answerAll answers r and all later requests. Queued requests are answered as one batch.
 func (k *keepAliveStream) answerAll(r *pb.LeaseKeepAliveRequest) {
 	for ; r != nil; r = k.next() {
 		batch := append(make([]*pb.LeaseKeepAliveRequest, 0, 1+len(k.requests)), r)

@@ -38,8 +38,6 @@ func (m *leaderMonitor) watch(cancel context.CancelCauseFunc) (done func()) {
 	}
 }
 
-// run checks ten times per grace period whether there is a leader. It returns when no
-// monitored stream is open.
 func (m *leaderMonitor) run() {
 	tick := time.NewTicker(m.grace / 10)
 	defer tick.Stop()

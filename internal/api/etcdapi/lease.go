@@ -16,12 +16,11 @@ import (
 // maxTTL is the maximum TTL of a lease in seconds, etcd's MaxLeaseTTL.
 const maxTTL = 9_000_000_000
 
-// leaseServer implements the service etcdserverpb.Lease.
 type leaseServer struct {
 	*API
 	pb.UnsafeLeaseServer
 	renewing renewingConns
-	// renewals contains one value for each goroutine that renews a lease.
+	// renewals is a semaphore that limits the goroutines that renew leases.
 	renewals chan struct{}
 }
 

@@ -11,25 +11,24 @@ import (
 )
 
 const (
-	// renewalPeriod is the time for which renewingConns remembers a connection, at least.
+	// renewalPeriod is the minimum time for which renewingConns stores a connection.
 	renewalPeriod = time.Second
-	// minRenewingConns is the number of connections per renewalPeriod from which delayed renewals share log entries.
+	// Renewals are delayed only if at least minRenewingConns connections renew per renewalPeriod.
 	minRenewingConns = 40
 )
 
-// renewingConns records the client connections that have recently renewed a lease. It selects the renewals that
-// can wait for other renewals; see [kv.AllowDelay]. The zero value is ready for use.
+// renewingConns tracks the connections that recently renewed a lease, to decide which renewals may
+// be delayed and batched; see [kv.AllowDelay]. The zero value is ready for use.
 type renewingConns struct {
 	mu sync.Mutex
-	// current contains the connections of the period that began at the time since, previous those of the
-	// period before.
+	// The connections that renewed in the current period (which began at since) and in the one before.
 	current, previous map[netip.AddrPort]struct{}
 	since             time.Time
 }
 
-// add records a renewal on a connection, and reports whether the renewal can wait. A connection that renews often
-// never waits, because its client may send the next renewal only after the response. On a member with few
-// renewals, no renewal waits, because the wait would save nothing.
+// add records a lease renewal on conn, and reports whether the renewal may be delayed. Frequent
+// renewals on one connection are not delayed, because the client may send them sequentially. If few
+// connections renew, a delay would save no log entries.
 func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

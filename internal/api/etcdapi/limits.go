@@ -16,19 +16,18 @@ type CallerLimits interface {
 	// ReserveResult reserves memory for the result of a read. It returns [kv.ErrOverloaded] if there is
 	// too little memory now and wait is false. The API calls release after the response was sent.
 	ReserveResult(ctx context.Context, bytes int64, wait bool) (release func(), err error)
-	// StreamMemory returns the memory for the watches of the call ctx. The result does not refer to ctx.
+	// StreamMemory returns the memory limiter for the watches of one call. It does not retain ctx.
 	StreamMemory(ctx context.Context) StreamMemory
 }
 
 // StreamMemory limits the memory of the watches of one stream. All methods are safe for concurrent use.
 type StreamMemory interface {
-	// Add counts memory that the client uses until the call of remove. It does not wait. It returns
+	// Add adds bytes to the client's memory usage until remove is called. It never blocks, and returns
 	// [kv.ErrTooManyWatches] if clients use too much memory.
 	Add(bytes int64) (remove func(), err error)
 	// ReserveEvents implements [kv.WatchRequest.Reserve].
 	ReserveEvents(ctx context.Context, bytes int64) (release func(), err error)
-	// AfterDelivery calls f as soon as a response uses no more memory. The caller calls AfterDelivery after
-	// gRPC has sent the response.
+	// AfterDelivery calls f when the memory of a response is free. Call it after gRPC's send.
 	AfterDelivery(f func())
 }
 

@@ -27,8 +27,8 @@ const (
 	// sessionTTL is the TTL of the lease for a call without a lease, as in
 	// etcd's client/v3/concurrency/session.go.
 	sessionTTL = 60 * time.Second
-	// releaseTimeout limits the attempt to delete the key of a canceled call. After a
-	// failure, the key exists until its lease expires.
+	// releaseTimeout is the timeout for deleting the lock key of a canceled call. If the deletion
+	// fails, the key remains until its lease expires.
 	releaseTimeout = 5 * time.Second
 )
 
@@ -68,7 +68,6 @@ func (s lockServer) unlock(ctx context.Context, r, resp lockpb.Message) error {
 	return nil
 }
 
-// session returns lease, or a new lease if lease is 0.
 func (a *API) session(ctx context.Context, lease int64) (kv.LeaseID, error) {
 	if lease != 0 {
 		return kv.LeaseID(lease), nil
@@ -83,8 +82,7 @@ type candidate struct {
 	created     kv.Revision
 	// oldest is true if no candidate has an older key: this key owns the lock or leads the election.
 	oldest bool
-	// The field at is the header of the transaction that found or created the key. old is the
-	// existing key, or nil if the transaction created it.
+	// The header of the transaction that found or created the key, and the key if it already existed.
 	at  kv.Header
 	old *kv.KeyValue
 }
@@ -96,8 +94,7 @@ func candidateKey(name []byte, lease kv.LeaseID) (prefix, key []byte) {
 	return prefix, fmt.Appendf(nil, "%s%x", prefix, int64(lease))
 }
 
-// enqueue creates the candidate key for put.Lease with the value put.Value, unless the
-// key exists. name is the name of the lock or election.
+// enqueue creates the key of put.Lease in the queue of a lock or election, unless the key exists.
 func (a *API) enqueue(ctx context.Context, name []byte, put kv.Op) (candidate, error) {
 	var c candidate
 	c.prefix, c.key = candidateKey(name, put.Lease)
@@ -120,8 +117,6 @@ func (a *API) enqueue(ctx context.Context, name []byte, put kv.Op) (candidate, e
 	return c, nil
 }
 
-// oldestKey returns a range that selects the key with the lowest create revision among
-// all keys with prefix.
 func oldestKey(prefix []byte) kv.Range {
 	return kv.Range{
 		Key: prefix, End: kv.Prefix(prefix), Limit: 1,
@@ -167,8 +162,6 @@ func (a *API) awaitOlder(ctx context.Context, prefix []byte, rev kv.Revision) er
 	}
 }
 
-// firstEvent starts a watch, waits for its first event, and returns the key of
-// that event.
 func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, error) {
 	for batch, err := range a.store.Watch(ctx, w) {
 		if err != nil {

@@ -11,11 +11,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maintenanceServer implements the service etcdserverpb.Maintenance.
 type maintenanceServer struct {
 	*API
-	// writingFile contains an element while an etcd database file is written. Only one file is written at a time,
-	// because each needs several times the memory of the largest value.
+	// writingFile is a semaphore that allows only one etcd database file to be written at a time.
+	// Writing a file needs several times the memory of the largest value.
 	writingFile chan struct{}
 	pb.UnimplementedMaintenanceServer
 }

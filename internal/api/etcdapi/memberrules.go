@@ -18,7 +18,7 @@ func (s *clusterServer) rules() (strict bool, maxLearners int) {
 	return s.caps.MemberRules()
 }
 
-// errNotEnoughStarted has the code that etcd sends, unlike the error in etcd's package rpctypes.
+// errNotEnoughStarted has the gRPC code Unknown, as on an etcd server; rpctypes uses another code.
 var errNotEnoughStarted = status.Error(codes.Unknown, rpctypes.ErrorDesc(rpctypes.ErrGRPCMemberNotEnoughStarted))
 
 // started returns the number of voters, of voters that have started at least once, and of learners.
@@ -54,10 +54,10 @@ func (s *clusterServer) checkAdd(ctx context.Context, all []*pb.Member, learner 
 	return s.checkQuorum(ctx, 0, 1)
 }
 
-// checkQuorum returns an error if the healthy voters would not form a quorum after a
-// member change. gone is the removed member, or 0. more is the number of added voters,
-// which have not started yet. etcd counts only voters that have been connected for five
-// seconds (server/etcdserver/server.go, mayAddMember and mayRemoveMember).
+// checkQuorum returns an error if the healthy voters would not form a quorum after a member change.
+// The argument gone is the removed member, or 0. The argument more is the number of new voters,
+// which count as down. etcd counts only voters that have been connected for five seconds
+// (server/etcdserver/server.go, mayAddMember and mayRemoveMember).
 func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more int) error {
 	if s.caps.ClusterAdmin == nil {
 		return nil

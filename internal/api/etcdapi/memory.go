@@ -10,12 +10,12 @@ import (
 )
 
 // errReserve ends a read whose result needs more memory than was reserved. The read is then repeated.
-var errReserve = errors.New("not enough memory reserved")
+var errReserve = errors.New("not enough memory is reserved for the result of the read")
 
 // unreservedBytes is the maximum size of a result that needs no reservation, as in [kv.Range.Reserve].
 const unreservedBytes = 16 << 10
 
-// resultMemory reserves memory for the result of a call; see [kv.Range.Reserve].
+// resultMemory reserves memory for the result of one store call; see [kv.Range.Reserve].
 type resultMemory struct {
 	api *API
 	ctx context.Context
@@ -24,8 +24,8 @@ type resultMemory struct {
 	release          func() // nil if nothing is reserved
 }
 
-// reserve implements [kv.Range.Reserve]. It does not wait for memory, because the store cannot delete
-// old versions during the call. A transaction calls reserve again when its result grows.
+// reserve implements [kv.Range.Reserve]. It must not wait for memory, because the store cannot
+// delete old versions in the meantime. A transaction calls reserve again when its result grows.
 func (m *resultMemory) reserve(bytes int64) error {
 	m.needed = bytes
 	if bytes <= max(m.reserved, unreservedBytes) {
@@ -53,8 +53,8 @@ func readResult[R any](m *resultMemory, read func() (R, error)) (R, error) {
 	return res, toStatus(err)
 }
 
-// retryRead calls the function read, which must pass m.reserve to the store. If there is not enough
-// memory for the result, it waits for memory and repeats the read.
+// retryRead calls the function read, and repeats the call when enough memory for its result is
+// reserved. The function read must pass m.reserve to the store.
 func retryRead[R any](m *resultMemory, read func() (R, error)) (R, error) {
 	for {
 		res, err := read()
@@ -81,8 +81,8 @@ func (m *resultMemory) cancel() {
 	m.release, m.reserved = nil, 0
 }
 
-// releaseAfter releases the memory after response was sent. For a part of a stream, response is its
-// field RangeResponse.
+// releaseAfter releases the memory after gRPC has sent response. For a chunk of RangeStream, pass
+// the RangeResponse in the chunk.
 func (m *resultMemory) releaseAfter(response any) {
 	if m.release != nil {
 		m.api.responses.Store(response, m.release)

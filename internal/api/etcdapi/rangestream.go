@@ -73,8 +73,7 @@ func (s *kvServer) rangeChunks(stream pb.KV_RangeStreamServer, q kv.Range, wante
 			return err
 		}
 		if first.Revision == 0 {
-			// This member has now applied the revision that all chunks use. Therefore,
-			// the reads of the next chunks do not need to be linearizable.
+			// All chunks use one revision, which this member has now applied: later reads can be local.
 			first = kv.RangeResult{Header: res.Header, Count: res.Count}
 			q.Level, q.NoCount = kv.Eventual, true
 			if q.Revision == 0 {
@@ -96,9 +95,6 @@ func (s *kvServer) rangeChunks(stream pb.KV_RangeStreamServer, q kv.Range, wante
 	}
 }
 
-// nextLimit returns the maximum number of keys in the next chunk. limit is this number
-// for the previous chunk, and size is the size of the previous chunk in bytes. If size
-// is below half of maxChunk, the number doubles; above twice maxChunk, it halves.
 func nextLimit(limit int64, size int) int64 {
 	switch {
 	case size < maxChunk/2:

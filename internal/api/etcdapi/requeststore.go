@@ -53,8 +53,8 @@ func (s *RequestStore) Feed(ctx context.Context, w kv.WatchRequest, to kv.WatchH
 	return s.memory.api.feeder.Feed(ctx, w, to)
 }
 
-// Reserve reserves memory for results that a handler collects from several calls. bytes is their total
-// size. Reserve does not wait for memory, because the caller already holds some.
+// Reserve reserves memory for the results of several store calls; bytes is their total size. It
+// fails instead of waiting for memory, because the request already holds some.
 func (s *RequestStore) Reserve(bytes int64) error {
 	if bytes <= max(s.collected, unreservedBytes) {
 		return nil
@@ -84,13 +84,12 @@ func (a *API) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return a.leader.watch(cancel)
 }
 
-// EventMemory returns the function that reserves memory for the events of an HTTP request, see
-// [StreamMemory.ReserveEvents].
+// EventMemory returns [StreamMemory.ReserveEvents] for the client of an HTTP request.
 func (a *API) EventMemory(request context.Context) func(context.Context, int64) (release func(), err error) {
 	return a.opts.CallerLimits.StreamMemory(request).ReserveEvents
 }
 
-// AddMemory counts memory of the client of an HTTP request until the call of remove, see [StreamMemory.Add].
+// AddMemory adds bytes to the memory usage of an HTTP client; see [StreamMemory.Add].
 func (a *API) AddMemory(ctx context.Context, bytes int64) (remove func(), err error) {
 	return a.opts.CallerLimits.StreamMemory(ctx).Add(bytes)
 }

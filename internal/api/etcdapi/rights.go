@@ -14,16 +14,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// right is the right that the caller of a gRPC method needs while authentication is on.
+// right is the permission that a gRPC method requires while authentication is enabled.
 type right uint8
 
 const (
 	// public means that the caller needs no right: the response contains no protected data.
 	public right = iota + 1
-	// checkedByStore means that the required right depends on the keys or users in the
-	// request. The member checks the right when it executes the call.
+	// checkedByStore means that the store checks the permissions, because they depend on the keys or
+	// users in the request.
 	checkedByStore
-	// A value v above firstRight means that the method needs the [kv.Right] v-firstRight.
+	// A [kv.Right] r is stored as firstRight + r.
 	firstRight
 )
 
@@ -46,7 +46,7 @@ var rights = map[string]right{
 
 	"/etcdserverpb.Watch/Watch": checkedByStore,
 
-	// If the lease has keys, the member also checks the caller's access to these keys.
+	// If keys are attached to a lease, the store also checks the user's permissions for them.
 	"/etcdserverpb.Lease/LeaseGrant":      anyUser,
 	"/etcdserverpb.Lease/LeaseRevoke":     anyUser,
 	"/etcdserverpb.Lease/LeaseKeepAlive":  checkedByStore,
@@ -102,8 +102,6 @@ var rights = map[string]right{
 	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": public,
 }
 
-// requestRights contains functions for the gRPC methods whose right depends on the
-// request.
 var requestRights = map[string]func(request any) right{
 	"/etcdserverpb.Maintenance/Alarm": func(request any) right {
 		if r, ok := request.(*pb.AlarmRequest); ok && r.Action == pb.AlarmRequest_GET {
@@ -190,8 +188,8 @@ type authorizedStream struct {
 	sent    int // messages sent, by one goroutine
 }
 
-// recheckEvery is the number of messages between two checks of the caller's right. These messages
-// contain 8 MiB of an etcd snapshot or 64 MiB of a backup. Each check is a linearizable read.
+// recheckEvery is the number of stream messages between two permission checks: 8 MiB of an etcd
+// snapshot, or 64 MiB of a backup. Each check costs a linearizable read.
 const recheckEvery = 256
 
 // SendMsg sends m unless the caller has lost its right.

@@ -103,7 +103,6 @@ func sendFile(stream pb.Maintenance_SnapshotServer, f *os.File) error {
 	return stream.Send(resp)
 }
 
-// blobWriter is an [io.Writer] that sends each write as one snapshot message.
 type blobWriter struct{ stream pb.Maintenance_SnapshotServer }
 
 func (w blobWriter) Write(b []byte) (int, error) {

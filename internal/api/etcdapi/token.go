@@ -89,9 +89,8 @@ func (a *API) tokenCaller(ctx context.Context, token string) (kv.Caller, error) 
 	return a.caps.Auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
 }
 
-// mayBeNewer reports whether another member may have issued the token after it enabled
-// authentication, while this member has not yet applied that change. A simple token
-// contains the applied index at the login.
+// mayBeNewer reports whether the token may be newer than the state of this member: another member
+// may already have enabled authentication. A simple token contains the applied index at login.
 func (a *API) mayBeNewer(token string) bool {
 	if strings.HasPrefix(token, kv.TokenPrefix) || a.opts.Tokens.jwt != nil && strings.Count(token, ".") == 2 {
 		return true

@@ -113,8 +113,6 @@ func keysFor(method jwt.SigningMethod, private, public []byte) (sign, verify any
 	return nil, nil, fmt.Errorf("invalid sign-method %s: it does not sign tokens", method.Alg())
 }
 
-// keyParser parses PEM keys of one type, such as RSA. The function other returns the
-// public key for a private key.
 type keyParser[S any, V interface{ Equal(crypto.PublicKey) bool }] struct {
 	private func(pem []byte) (S, error)
 	public  func(pem []byte) (V, error)
@@ -199,7 +197,6 @@ func (t *jwtTokens) lookup(token string) (user string, revision uint64, ok bool)
 	return r.user, r.revision, true
 }
 
-// maxVerified is the maximum number of tokens in the cache [verifiedTokens].
 const maxVerified = 4096
 
 // verifiedTokens is a cache of tokens with a valid signature. Clients send the same
@@ -209,7 +206,6 @@ type verifiedTokens struct {
 	tokens map[string]verifiedToken
 }
 
-// verifiedToken contains the claims of a token with a valid signature.
 type verifiedToken struct {
 	user     string
 	revision uint64

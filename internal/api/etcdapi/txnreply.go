@@ -6,13 +6,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// txnReply converts the result of a transaction to etcd's response, in which each
-// operation has a header with a revision. As in etcd, this revision is the old one
-// before the first operation that changes data, and the new one from this operation on.
+// txnReply converts a transaction result to etcd's response. As in etcd, operations before the
+// first change report the old revision, and all other operations report the new revision.
 type txnReply struct {
 	wanted bool // see extension.Request
-	// revision is the revision for the header of the next operation. The first operation that
-	// changes data increments it before that.
+	// revision is the store revision after the operations that were converted so far.
 	revision kv.Revision
 	changed  bool
 }
@@ -27,7 +25,6 @@ func fromTxn(r *pb.TxnRequest, t *kv.TxnResult, wanted bool) *pb.TxnResponse {
 	return reply.txn(r, t)
 }
 
-// changes reports whether an operation of t changed data.
 func changes(t *kv.TxnResult) bool {
 	for i := range t.Ops {
 		switch o := &t.Ops[i]; o.Kind {

@@ -23,7 +23,6 @@ import (
 // watch.
 const invalidWatch = -1
 
-// watchServer implements the service etcdserverpb.Watch.
 type watchServer struct {
 	*API
 	pb.UnsafeWatchServer
@@ -72,8 +71,7 @@ type watch struct {
 	created bool
 	id      int64
 	synced  kv.Revision // w has sent all events up to this revision
-	// progressRequests is the number of empty batches that the watch has requested and
-	// not yet received.
+	// progressRequests is the number of calls of requestProgress that the store has not answered yet.
 	progressRequests int
 }
 
@@ -98,8 +96,8 @@ func (s *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	ws.memory.init(s.opts.CallerLimits.StreamMemory(ctx))
 	go ws.receive()
 	<-ctx.Done()
-	// Do not wait until close returns: close needs a lock, and a watch may hold this lock
-	// in Send until this function returns.
+	// close must run asynchronously: it needs ws.mu, which a watch that is blocked in Send can hold
+	// until this handler returns.
 	go ws.close()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
@@ -183,7 +181,6 @@ func (ws *watchStream) create(r *pb.WatchCreateRequest) error {
 	return nil
 }
 
-// startFeed subscribes w to the events that match r and the filter in x.
 func (ws *watchStream) startFeed(w *watch, r kv.WatchRequest, x *extension.WatchCreateRequest) {
 	handler, err := ws.api.withFilter(w, &r, x)
 	if err == nil {
@@ -215,7 +212,7 @@ func (ws *watchStream) callerContext() (context.Context, error) {
 	return ws.callerCtx, nil
 }
 
-// signalCreateDone makes the method create return. The caller holds mu.
+// signalCreateDone unblocks watchStream.create. The caller holds mu.
 func (ws *watchStream) signalCreateDone() {
 	select {
 	case ws.createDone <- struct{}{}:
@@ -246,9 +243,8 @@ func (ws *watchStream) request(r *pb.WatchCreateRequest, w *watch) kv.WatchReque
 	return req
 }
 
-// assignID assigns an ID to w, unless the client chose one, and reports whether w is
-// valid. It is called after the store has accepted the watch, so that a client without
-// permission receives only the permission error. The caller holds mu.
+// assignID adds w to the stream with a unique ID, or rejects w and returns false. It runs after the
+// store has accepted the watch, so that a permission error has priority. The caller holds mu.
 func (ws *watchStream) assignID(w *watch) bool {
 	if w.empty {
 		ws.signalCreateDone()
@@ -274,7 +270,7 @@ func (ws *watchStream) assignID(w *watch) bool {
 	return true
 }
 
-// watchFeeder implements [kv.CallbackWatcher] for a store that implements only [kv.Watcher].
+// watchFeeder adapts a [kv.Watcher] to the interface [kv.CallbackWatcher].
 type watchFeeder struct{ kv.Store }
 
 // watchFeed is a watch with its own goroutine.
@@ -379,9 +375,8 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 	return out
 }
 
-// deliverEvents sends events, which are complete up to revision last. While a progress request is pending, it first
-// sends the events up to the revision that the response may contain. It returns false if the watch has ended. The
-// caller holds mu.
+// deliverEvents sends all events of w up to revision last, and returns false if w has ended. Events
+// above progress.minRevision wait for a pending progress response. The caller holds mu.
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {
 	for len(events) > 0 {
 		n := len(events)
@@ -482,8 +477,8 @@ func (ws *watchStream) fail(w *watch, err error) {
 	ws.send(r)
 }
 
-// drop removes w from the stream. It also requests an empty batch, because the store
-// stops a watch only when it delivers a batch. The caller holds mu.
+// drop removes w from the stream. It also requests progress, because the store can stop a watch
+// only while it delivers a batch. The caller holds mu.
 func (ws *watchStream) drop(w *watch) {
 	delete(ws.watches, w.id)
 	w.requestProgress()

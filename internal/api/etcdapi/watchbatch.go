@@ -9,7 +9,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// eventEncoding is a way to encode the events of a watch response.
 type eventEncoding struct {
 	id     int // for [kv.SharedEvent.Encoded]
 	encode func(*kv.Event) []byte
@@ -22,14 +21,14 @@ type encodedBatch struct {
 	data     []byte
 }
 
-// lastBatch finds the batch of events that was encoded last. The watches of a key usually send the same batch, so they
-// share its bytes. The garbage collector can free the batch at any time. The zero value is ready for use.
+// lastBatch caches the most recently encoded batch of events, because all watches of a key usually
+// send the same batch. The garbage collector may clear the cache. The zero value is ready for use.
 type lastBatch struct {
 	mu    sync.Mutex
 	batch weak.Pointer[encodedBatch]
 }
 
-// encode returns the joined encodings of events. The caller must not change the result.
+// encode encodes the events and concatenates them. The caller must not modify the result.
 func (l *lastBatch) encode(events []*kv.SharedEvent, how eventEncoding) []byte {
 	if len(events) == 1 {
 		return events[0].Encoded(how.id, how.encode)

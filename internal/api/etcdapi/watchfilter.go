@@ -19,7 +19,6 @@ type filteredWatch struct {
 	notified time.Time
 }
 
-// withFilter returns the handler for the events of w: w itself, or a filteredWatch if x contains a filter.
 func (a *API) withFilter(w *watch, r *kv.WatchRequest, x *extension.WatchCreateRequest) (_ kv.WatchHandler, err error) {
 	if x.GetWhere() == "" && !x.GetChanged() {
 		return w, nil
@@ -55,8 +54,8 @@ func (f *filteredWatch) Take(b kv.WatchBatch, err error) (more bool) {
 	return f.to.Take(b, nil)
 }
 
-// notificationDue reports whether the watch must send a progress notification. The store sends
-// notifications only if it delivers no events.
+// notificationDue reports whether the watch must send a progress notification itself. The store
+// sends none while it delivers events, even if the filter discards all of them.
 func (f *filteredWatch) notificationDue() bool {
 	return f.to.notify && time.Since(f.notified) >= f.to.stream.api.opts.Progress
 }

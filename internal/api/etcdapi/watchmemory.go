@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// blockedWatchBytes is the approximate memory of a watch that waits until it can send: its goroutine and its
-	// events. The stream counts this memory for blockedBatch watches at once.
+	// blockedWatchBytes is the approximate memory (goroutine and events) of a watch that waits to
+	// send. A stream reserves this memory in steps of blockedBatch watches.
 	blockedWatchBytes = 12 << 10
 	blockedBatch      = 64
-	// smallWatchBytes is the memory for the keys of a watch that [CallerLimits.AddWatch] includes.
+	// smallWatchBytes is the key size that [CallerLimits.AddWatch] already reserves for each watch.
 	smallWatchBytes = 256
 )
 
@@ -26,14 +26,14 @@ type watchMemory struct {
 
 	// blocked is the number of watches that wait for the mutex of the stream.
 	blocked atomic.Int64
-	// delivered is a context that ends when the last large response uses no more memory; nil before the first one.
+	// delivered ends when the memory of the latest large response is free. It is initially nil.
 	delivered atomic.Pointer[context.Context]
 }
 
 func (m *watchMemory) init(limits StreamMemory) { m.limits, m.reserve = limits, m.reserveEvents }
 
-// reserveEvents implements [kv.WatchRequest.Reserve]. gRPC queues a response and returns, so the memory remains
-// reserved until the response has left this queue.
+// reserveEvents implements [kv.WatchRequest.Reserve]. gRPC's Send only queues a response, so the
+// memory is released after the response has left that queue.
 func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), error) {
 	release, err := m.limits.ReserveEvents(ctx, bytes)
 	if err != nil {
@@ -76,7 +76,7 @@ func (ws *watchStream) lockForWatch() {
 	ws.mu.Lock()
 }
 
-// addMemory counts the memory of the keys and the filter of w until w ends.
+// addMemory adds bytes to the client's memory usage until the watch ends.
 func (w *watch) addMemory(bytes int64) error {
 	if bytes <= smallWatchBytes {
 		return nil

@@ -13,20 +13,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxFragment is the size in bytes above which events are sent in several messages, if
-// the client accepts fragments: etcd's request limit plus its gRPC overhead.
+// maxFragment is the size in bytes above which a watch response is split, if the client accepts
+// fragments. The value is etcd's request limit plus its gRPC overhead.
 const maxFragment = 1 << 21
 
 // progress is the state of a client's progress request. The response contains a
 // revision up to which all watches of the stream have sent their events.
 type progress struct {
 	pending bool
-	// again is true if the client requested progress again before the response was
-	// sent.
+	// again is true if a second progress request arrived while the first was pending.
 	again bool
-	// minRevision is the lowest revision that the response to a progress request may
-	// contain. Watches delay events with a higher revision until the response was sent,
-	// because clients expect this order.
+	// minRevision is the lowest revision that the progress response may report. Events with a higher
+	// revision are delayed until after that response, because clients expect this order.
 	minRevision kv.Revision
 	wake        sync.Cond
 }
@@ -64,12 +62,12 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether w starts at a future revision, if at is the current one. As in
-// etcd, such a watch sends no progress notifications. It is always false for Concord's clients.
+// startsAfter reports whether w, a watch of an etcd client, starts later than revision at+1. As in
+// etcd, such a watch sends no progress notifications.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
-// finishProgress sends the response to a progress request if all watches have sent
-// their events up to minRevision. The caller holds mu.
+// finishProgress answers the pending progress request if all watches have sent their events up to
+// progress.minRevision. The caller holds mu.
 func (ws *watchStream) finishProgress() {
 	p := &ws.progress
 	if !p.pending {
@@ -95,8 +93,8 @@ func (ws *watchStream) finishProgress() {
 	}
 }
 
-// waitForProgress delays the events of w at the revision rev until a pending progress response
-// with a lower revision was sent. It returns false if w has ended. The caller holds mu.
+// waitForProgress blocks w until the pending progress response is sent, if rev is above
+// progress.minRevision. It returns false if w has ended. The caller holds mu.
 func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	p := &ws.progress
 	for p.pending && rev > p.minRevision {
@@ -143,7 +141,6 @@ func (ws *watchStream) sendEncoded(r *pb.WatchResponse, events []byte) {
 	}
 }
 
-// eventsField is the number of the field events in etcdserverpb.WatchResponse.
 const eventsField protowire.Number = 11
 
 func encodeEvent(e *kv.Event) []byte         { return marshalEvent(e, false) }

@@ -13,8 +13,7 @@ type Error struct {
 	// Code is a [kv.Code] in snake_case.
 	Code    string `json:"code"`
 	Message string `json:"message"`
-	// Next is the next step for the user. It is empty if Message already contains the
-	// next step, or if there is none.
+	// Next is advice on how to fix the error. It is empty if Message contains it, or if there is none.
 	Next string `json:"next"`
 }
 
@@ -35,7 +34,7 @@ var httpStatus = map[kv.Code]int{
 	kv.Unsupported:        http.StatusNotImplemented,
 }
 
-// nextSteps contains the next step for errors without one. The first matching entry is used.
+// nextSteps provides Error.Next for errors that contain no advice. The first match is used.
 var nextSteps = []struct {
 	is   error
 	next string

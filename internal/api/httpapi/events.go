@@ -31,7 +31,7 @@ type Streams struct {
 	// Admit is called before a stream starts. It returns an error if the client has reached a limit.
 	// The stream calls release when it has ended. Default: no limit.
 	Admit func(r *Request) (release func(), err error)
-	// AddMemory counts [Hooks.Memory] towards the limit of the client. Default: no limit.
+	// AddMemory adds [Hooks.Memory] to the client's memory usage, or fails. Default: no limit.
 	AddMemory func(ctx context.Context, bytes int64) (remove func(), err error)
 
 	mu     sync.Mutex
@@ -93,14 +93,14 @@ type Stream struct {
 	ended bool
 }
 
-// Hooks contains functions that a stream calls, and the memory that they need.
+// Hooks contains the callbacks of an event stream, and their memory usage.
 type Hooks struct {
-	// KeepAlive is called after each interval without data. It must send data immediately or soon after.
-	// Default: the stream sends a comment, which browsers ignore.
+	// KeepAlive is called when the stream was idle for the keep-alive interval, and must send data
+	// soon. Default: the stream sends a comment line, which browsers ignore.
 	KeepAlive func()
 	// End is called once when the stream has ended. It may be nil.
 	End func()
-	// Memory is the number of bytes that the handler needs for the stream, in addition to a simple watch.
+	// Memory is the number of bytes that this stream needs beyond those of a simple watch.
 	Memory int64
 }
 
@@ -109,7 +109,7 @@ type Event struct {
 	// ID is the ID that a browser sends in the header Last-Event-ID when it reconnects. If ID is
 	// empty, the last ID remains valid.
 	ID string
-	// Type is the name of the event in the browser; default message.
+	// Type is the event type that the browser reports; default "message".
 	Type string
 	// Data is the content, usually JSON. If it is empty, the browser only stores the ID.
 	Data []byte
@@ -144,7 +144,7 @@ func (r *Request) NewStream(h Hooks) (*Stream, error) {
 		release := s.release
 		s.release = func() { remove(); release() }
 	}
-	// The context of the request ends when its handler returns, and uses memory.
+	// Do not derive from the request context: it ends with the handler, and would retain memory.
 	ctx := context.Background()
 	if caller := kv.CallerOf(r.ctx); caller != nil {
 		ctx = kv.WithCaller(ctx, *caller)
@@ -158,8 +158,8 @@ func (r *Request) NewStream(h Hooks) (*Stream, error) {
 	return s, nil
 }
 
-// interval returns the time until the next keep-alive of a stream. It is random, from half of the
-// interval, because thousands of keep-alives at once use much memory.
+// interval returns the time until the next keep-alive: a random 50 to 100 % of the configured
+// interval, because thousands of simultaneous keep-alives use much memory.
 func (s *Streams) interval() time.Duration {
 	most := s.Interval
 	if most == 0 {
@@ -202,7 +202,6 @@ func (s *Stream) Start(w http.ResponseWriter) error {
 	return nil
 }
 
-// waitForEnd waits until the client disconnects or the stream is closed.
 func (s *Stream) waitForEnd(conn net.Conn) {
 	_, _ = conn.Read(make([]byte, 1)) // clients send nothing
 	s.cancel()
@@ -210,7 +209,6 @@ func (s *Stream) waitForEnd(conn net.Conn) {
 	s.end()
 }
 
-// end releases the resources of the stream after its context has ended.
 func (s *Stream) end() {
 	s.mu.Lock()
 	first := !s.ended
@@ -232,9 +230,9 @@ func (s *Stream) end() {
 // retryMillis is the time after which a browser reconnects.
 const retryMillis = 1000
 
-// WriteStreamError sends err as the response to a request for an event stream. After any other status
-// than 200, a browser never reconnects. If a retry may succeed, a browser therefore receives a stream
-// that ends after the error.
+// WriteStreamError responds with err to a request for an event stream. Browsers reconnect only
+// after the status 200. For a retryable error, a browser therefore receives the status 200 and a
+// stream that contains only the error.
 func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 	if kv.CodeOf(err) != kv.Unavailable || !AcceptsEvents(r) {
 		WriteError(w, err)
@@ -250,7 +248,6 @@ func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 // AcceptsEvents reports whether the client requests an event stream, as the EventSource of a browser does.
 func AcceptsEvents(r *http.Request) bool { return strings.Contains(r.Header.Get("Accept"), eventType) }
 
-// failedEvent returns the last event of a stream that ends with an error.
 func failedEvent(err error) Event {
 	body, _ := ErrorOf(err)
 	data, _ := EncodeJSON(body) // possible for all errors
@@ -277,8 +274,8 @@ func (s *Stream) Close() {
 // closed.
 func (s *Stream) Send(e Event) error { return s.write(e.encode()) }
 
-// SendParts is like Send for an event with long data. encode must pass the start of the data to send, and return
-// the rest. The rest must not be empty.
+// SendParts is like Send for an event with long data. The function encode passes the data to its
+// argument send in parts, and returns the last part, which must not be empty.
 func (s *Stream) SendParts(id string, encode func(send Parts) (rest []byte)) (err error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -322,7 +319,6 @@ func (s *Stream) writeLocked(b []byte) error {
 	return nil
 }
 
-// resetIdle starts the time until the next keep-alive again, unless the stream has ended.
 func (s *Stream) resetIdle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -342,7 +338,6 @@ func (s *Stream) onIdle() {
 	}
 }
 
-// encode returns the event in the format text/event-stream.
 func (e *Event) encode() []byte {
 	out := e.appendHeader(make([]byte, 0, len(e.Data)+len(e.ID)+len(e.Type)+32))
 	if len(e.Data) == 0 {
@@ -351,7 +346,6 @@ func (e *Event) encode() []byte {
 	return appendLastData(append(out, "data: "...), e.Data)
 }
 
-// appendHeader appends the lines with the ID and the type of the event.
 func (e *Event) appendHeader(out []byte) []byte {
 	if e.ID != "" {
 		out = append(append(append(out, "id: "...), e.ID...), '\n')
@@ -362,7 +356,6 @@ func (e *Event) appendHeader(out []byte) []byte {
 	return out
 }
 
-// appendData continues a line with data of an event.
 func appendData(out, data []byte) []byte {
 	for line := range bytes.Lines(data) {
 		if out = append(out, line...); line[len(line)-1] == '\n' {
@@ -372,7 +365,6 @@ func appendData(out, data []byte) []byte {
 	return out
 }
 
-// appendLastData appends the end of the data of an event, and ends the event.
 func appendLastData(out, data []byte) []byte {
 	return append(appendData(out, bytes.TrimSuffix(data, []byte("\n"))), '\n', '\n')
 }

@@ -48,7 +48,7 @@ func setJSONHeader(w http.ResponseWriter) {
 	h["Cache-Control"] = noStore
 }
 
-// Header values that are not allocated for each response.
+// These header values are shared, to avoid allocations for each response.
 var (
 	jsonType = []string{"application/json"}
 	noStore  = []string{"no-store"}
@@ -89,7 +89,7 @@ func ReadJSON(body io.Reader, into any) error {
 	case errors.Is(err, encoding.ErrInvalidUTF8):
 		err = errors.New("the text is not valid UTF-8")
 	case errors.As(err, &wrongType) && wrongType.Field != "":
-		err = fmt.Errorf("the field %s must not contain this %s", wrongType.Field, wrongType.Value)
+		err = fmt.Errorf("the field %s has a JSON value of the wrong type or range: %s", wrongType.Field, wrongType.Value)
 	}
 	return kv.Errorf(kv.InvalidArgument, "invalid request body: %s", strings.TrimPrefix(err.Error(), "json: "))
 }
@@ -166,14 +166,14 @@ func AppendText(out []byte, name string, b []byte) []byte {
 // AppendString appends valid UTF-8 as a JSON string.
 func AppendString(out, text []byte) []byte { return append(appendEscaped(append(out, '"'), text), '"') }
 
-// PartBytes is the size in bytes above which a part of a long response is sent.
+// PartBytes is the buffer size in bytes at which a long response is flushed to the client.
 const PartBytes = 32 << 10
 
-// Parts sends the start of a long JSON response while the rest is encoded. The JSON of a value can be six times as
-// long as the value. A part does not end with a line break.
+// Parts sends one part of a long JSON response, so that the response is never completely in memory:
+// JSON can be six times as long as the value that it encodes. A part does not end with a newline.
 type Parts func(part []byte)
 
-// Flush sends out if it is long. It returns the bytes that were not sent.
+// Flush sends the buffer out if it has at least PartBytes bytes, and returns the unsent bytes.
 func (send Parts) Flush(out []byte) []byte {
 	if len(out) < PartBytes {
 		return out
@@ -182,7 +182,7 @@ func (send Parts) Flush(out []byte) []byte {
 	return out[:0]
 }
 
-// AppendText is like the function [AppendText], but sends a long text in parts.
+// AppendText is like the package-level [AppendText], but flushes the buffer within a long text.
 func (send Parts) AppendText(out []byte, name string, b []byte) []byte {
 	out = append(append(out, '"'), name...)
 	start, encode := `":"`, appendEscaped
@@ -196,7 +196,6 @@ func (send Parts) AppendText(out []byte, name string, b []byte) []byte {
 	return append(out, '"')
 }
 
-// appendEscaped appends text as the content of a JSON string.
 func appendEscaped(out, text []byte) []byte {
 	const digits = "0123456789abcdef"
 	start := 0

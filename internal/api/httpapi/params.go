@@ -19,7 +19,6 @@ type Params struct {
 	err    error
 }
 
-// parseParams parses the query of a request, and rejects parameters that the route does not have.
 func parseParams(query string, route *Route) (p Params, err error) {
 	if query == "" {
 		return p, nil

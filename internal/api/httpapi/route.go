@@ -32,7 +32,7 @@ var consulPaths = []string{"/v1/kv", "/v1/session", "/v1/catalog", "/v1/health",
 const (
 	// defaultBody is the maximum size in bytes of a request body, unless [Route.Body] is set.
 	defaultBody = 64 << 10
-	// firstRead is the maximum size in bytes of the buffer for a body before any data has arrived.
+	// firstRead limits the initial size in bytes of the buffer for a request body.
 	firstRead = 64 << 10
 	// CallTimeout is the timeout of a request, except for event streams.
 	CallTimeout = 10 * time.Second
@@ -56,8 +56,8 @@ type Route struct {
 	// Params contains the names of all query parameters that the route accepts. The server rejects
 	// a request with an unknown parameter.
 	Params []string
-	// Lenient is true for the routes of the first release. They ignore unknown parameters, and accept
-	// a client certificate only with the header Content-Type: application/json.
+	// Lenient is true for the routes of Concord's first release. They ignore unknown query parameters,
+	// and ignore the client certificate unless the request has Content-Type: application/json.
 	Lenient bool
 	// Body is the maximum size of the request body in bytes; default 64 KiB.
 	Body int64
@@ -66,7 +66,7 @@ type Route struct {
 	Events bool
 }
 
-// TakesRest reports whether the wildcard of the path matches the rest of the path.
+// TakesRest reports whether r.Path ends with a multi-segment wildcard, such as {key...}.
 func (r *Route) TakesRest() bool { return strings.HasSuffix(r.Path, "...}") }
 
 // Store is a store for one request, with the caller and the limits of the request.
@@ -88,7 +88,7 @@ type Request struct {
 	Params Params
 	// Name is the value of the wildcard in the path, percent-decoded.
 	Name string
-	// Store is nil in tests of routes that do not use it.
+	// Store is the store for this request. It may be nil in tests of routes that do not use it.
 	Store Store
 
 	ctx     context.Context

@@ -11,7 +11,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// revision responds with the revision that the store had at a time.
 func (a *api) revision(w http.ResponseWriter, r *httpapi.Request) error {
 	rev, err := a.revisionAt(r.Context(), &r.Params)
 	if err == nil {
@@ -24,16 +23,16 @@ func (a *api) revision(w http.ResponseWriter, r *httpapi.Request) error {
 // the format of RFC 3339.
 func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, error) {
 	if a.Capabilities.RevisionAt == nil {
-		return 0, kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member does not support the parameter at"), "use rev")
+		return 0, kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member does not support the parameter \"at\""), "use rev")
 	}
 	var ago time.Duration
 	// In a query, the + of a time zone means a space unless the client has percent-encoded it.
 	if t, err := time.Parse(time.RFC3339, strings.ReplaceAll(p.Text("at"), " ", "+")); err == nil {
 		if ago = time.Since(t); ago < 0 {
-			return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the time of the parameter at is in the future"), "use an earlier time")
+			return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the time of the parameter \"at\" is in the future"), "use an earlier time")
 		}
 	} else if ago = p.Duration("at"); p.Err() != nil || ago == 0 {
-		return 0, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "missing or invalid value of the parameter at"), "write a duration before now, as in at=90s, or a time, as in at=2026-01-31T12:00:00Z")
+		return 0, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "missing or invalid value of the parameter \"at\""), "write a duration before now, as in at=90s, or a time, as in at=2026-01-31T12:00:00Z")
 	}
 	now, err := a.clock.now(ctx, a.Store)
 	if err != nil {
@@ -41,27 +40,26 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	}
 	rev := a.Capabilities.RevisionAt(now - kv.Time(ago.Milliseconds()))
 	if rev == 0 {
-		return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the store has no state from this time"), "use a later time; 'concord cluster reads' shows how long old states are retained")
+		return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the store has no state from this time (parameter \"at\")"), "use a later time; 'concord cluster reads' shows how long old states are retained")
 	}
 	return rev, nil
 }
 
-// clockInterval is the time for which a clock continues without a new log entry.
+// clockInterval is how long a clock extrapolates from local time before it writes a new log entry.
 const clockInterval = time.Second
 
-// clock returns the current cluster time. A member knows only the time of its last log entry, which can be
-// hours old in an idle cluster.
+// clock provides the current cluster time. The timestamp of the last log entry is not sufficient:
+// in an idle cluster, it can be hours old.
 type clock struct {
 	last atomic.Pointer[clockReading]
 }
 
-// clockReading is a cluster time and the local time at which the member has received it.
 type clockReading struct {
 	cluster kv.Time
 	local   time.Time
 }
 
-// now returns the cluster time. If its last reading is old, it adds a transaction without effect to the log.
+// now returns the cluster time. If the cached time is too old, it commits a no-op transaction.
 func (c *clock) now(ctx context.Context, s kv.KV) (kv.Time, error) {
 	if r := c.last.Load(); r != nil && time.Since(r.local) < clockInterval {
 		return r.cluster + kv.Time(time.Since(r.local).Milliseconds()), nil
@@ -75,7 +73,7 @@ func (c *clock) now(ctx context.Context, s kv.KV) (kv.Time, error) {
 		Success: []kv.Op{{Kind: kv.OpDelete, Key: key}},
 	})
 	if err != nil {
-		return 0, kv.Errorf(kv.CodeOf(err), "get the cluster time for the parameter at: %w", err)
+		return 0, kv.Errorf(kv.CodeOf(err), "get the cluster time for the parameter \"at\": %w", err)
 	}
 	c.last.Store(&clockReading{res.Time, time.Now()})
 	return res.Time, nil

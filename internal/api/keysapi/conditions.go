@@ -18,7 +18,7 @@ type conditions struct{ ifMatch, ifNoneMatch etags }
 type etags struct {
 	set bool // the request has this header
 	any bool // *
-	// revisions contains the revisions in the list. An ETag that Concord has not created matches no key.
+	// revisions contains the ETags that are revisions. Other ETags match no key.
 	revisions []kv.Revision
 }
 
@@ -82,7 +82,6 @@ func errETag(name string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid header %s; nothing was done", name), "write the ETag of a response, as in "+name+`: "17", or *`)
 }
 
-// contains reports whether an existing key with this revision is in the list.
 func (t *etags) contains(rev kv.Revision) bool { return t.any || slices.Contains(t.revisions, rev) }
 
 // allow reports whether the conditions are true for the current state of a key; nil means that the key
@@ -94,8 +93,8 @@ func (c *conditions) allow(k *kv.KeyValue) bool {
 	return (!c.ifMatch.set || c.ifMatch.contains(k.ModRevision)) && !c.ifNoneMatch.contains(k.ModRevision)
 }
 
-// compares returns the conditions in the form of a transaction. single is false if If-Match contains
-// several revisions, which a transaction cannot express.
+// compares converts the conditions to the comparisons of a transaction. single is false if If-Match
+// lists several revisions, because a transaction has no OR.
 func (c *conditions) compares(key []byte) (out []kv.Compare, single bool) {
 	mod := func(relation kv.Relation, rev kv.Revision) {
 		out = append(out, kv.Compare{Key: key, Target: kv.CompareMod, Relation: relation, Number: int64(rev)})
@@ -155,7 +154,6 @@ func (c *conditions) write(w http.ResponseWriter, r *httpapi.Request, op kv.Op) 
 	}
 }
 
-// unchanged returns the condition that the key has not changed since it was read as k.
 func unchanged(key []byte, k *kv.KeyValue) []kv.Compare {
 	var rev kv.Revision
 	if k != nil {

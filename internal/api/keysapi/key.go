@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Header values that are not allocated for each response.
+// These header values are shared, to avoid allocations for each response.
 var (
 	textType   = []string{"text/plain; charset=utf-8"}
 	jsonType   = []string{"application/json"}
@@ -22,7 +22,6 @@ var (
 	revalidate = []string{"no-cache"} // caches must ask the member whether the ETag is still valid
 )
 
-// get responds with the value of a key, or with a JSON object if the client requests JSON.
 func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	key, err := keyOf(r)
 	if err != nil {
@@ -56,8 +55,8 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	h["Vary"] = append(h["Vary"], "Accept")
 	accept := r.Header["Accept"]
 	asJSON := len(accept) > 0 && wantsJSON(accept)
-	// The value and the JSON object have the same ETag. A cache must not use one instead of the other. Therefore
-	// caches do not store the JSON object, and its response is never 304.
+	// The raw value and its JSON form have the same ETag, so an HTTP cache could confuse them.
+	// Therefore the JSON form is not cacheable and never has the status 304.
 	if !asJSON && conditions.ifNoneMatch.contains(k.ModRevision) {
 		w.WriteHeader(http.StatusNotModified)
 		return nil
@@ -94,8 +93,7 @@ func shown(key []byte) string {
 	return strconv.Quote(string(key))
 }
 
-// wantsJSON reports whether the header Accept names JSON. Clients that accept every type receive the
-// value.
+// wantsJSON reports whether the Accept header lists application/json. Wildcards do not count.
 func wantsJSON(accept []string) bool {
 	for _, line := range accept {
 		for part := range strings.SplitSeq(line, ",") {
@@ -120,7 +118,6 @@ func contentType(value []byte) []string {
 	return binaryType
 }
 
-// put stores the request body as the value of a key.
 func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
 	key, err := keyOf(r)
 	if err != nil {
@@ -149,14 +146,13 @@ func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
 	return nil
 }
 
-// createdAt reports whether the write at the revision rev has created the key. The result is false if this
-// revision is already compacted. A read in the transaction would require the permission to read the key.
+// createdAt reports whether revision rev created the key; false if rev is compacted. It is a
+// separate read, because a read in the write transaction would require read permission.
 func (a *api) createdAt(key []byte, rev kv.Revision) bool {
 	res, err := a.Store.Range(context.Background(), kv.Range{Key: key, Revision: rev, Level: kv.Eventual, KeysOnly: true, NoCount: true})
 	return err == nil && len(res.KVs) == 1 && res.KVs[0].CreateRevision == rev
 }
 
-// putOp returns the put of a request without its value.
 func putOp(r *httpapi.Request, key []byte) (op kv.Op, err error) {
 	op = kv.Op{Kind: kv.OpPut, Key: key, TTL: r.Params.Duration("ttl")}
 	if text := r.Params.Text("lease"); text != "" {
@@ -175,7 +171,7 @@ func parseLease(text string) (kv.LeaseID, error) {
 	return kv.LeaseID(id), nil
 }
 
-// writeRevision sends the response to a write of one key. Source of the status: RFC 9110, section 9.3.4.
+// writeRevision responds to a write of one key, with the status from RFC 9110, section 9.3.4.
 func writeRevision(w http.ResponseWriter, created bool, rev kv.Revision) {
 	status := http.StatusOK
 	if created {
@@ -207,7 +203,6 @@ func (a *api) delete(w http.ResponseWriter, r *httpapi.Request) error {
 	return nil
 }
 
-// deleteOrClear deletes one key, or all keys with a prefix.
 func (a *api) deleteOrClear(w http.ResponseWriter, r *httpapi.Request) error {
 	if !r.Params.Has("prefix") {
 		return a.delete(w, r)
@@ -221,7 +216,7 @@ func (a *api) deleteOrClear(w http.ResponseWriter, r *httpapi.Request) error {
 	case len(prefix) == 0:
 		return errEmptyPrefix()
 	case r.Header.Get("If-Match") != "" || r.Header.Get("If-None-Match") != "":
-		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "a condition applies to one key, not to a prefix; nothing was deleted"), "use POST /v1/txn")
+		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "If-Match and If-None-Match apply to one key, not to a prefix; nothing was deleted"), "use POST /v1/txn")
 	}
 	res, err := r.Store.Txn(r.Context(), kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: prefix, End: kv.Prefix(prefix)}}})
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 
 // Config contains the member that the routes use.
 type Config struct {
-	// Store is the store without the permissions and limits of a caller. The routes use it to find out
-	// whether a write has created a key, and to get the cluster time.
+	// Store is the key-value store without permission checks and per-user limits. The routes use it to
+	// check whether a write has created a key, and to read the cluster time.
 	Store        kv.KV
 	Capabilities kv.Capabilities
 	// Limits contains the limits for requests; zero fields mean the defaults.
@@ -33,9 +33,8 @@ type api struct {
 	clock   clock
 }
 
-// singlePath is the path of a key, and allPath the path of all keys. Each request for a key is
-// possible on both paths: the parameter key of allPath accepts keys that clients or proxies would
-// change in a path.
+// A request can specify a key in the URL path (singlePath) or in the query parameter "key"
+// (allPath). The parameter is for keys that clients or proxies would modify in a path.
 const (
 	singlePath = "/v1/keys/{key...}"
 	allPath    = "/v1/keys"
@@ -82,7 +81,6 @@ func keyOf(r *httpapi.Request) ([]byte, error) {
 	return nil, kv.ErrEmptyKey
 }
 
-// readParams contains the parameters that select the state to read.
 func (a *api) readParams(ctx context.Context, p *httpapi.Params) (rev kv.Revision, level kv.ReadLevel, err error) {
 	rev = kv.Revision(p.Number("rev"))
 	if p.Has("consistency") {
@@ -133,7 +131,6 @@ func appendNumber(out []byte, name string, n int64) []byte {
 	return strconv.AppendInt(append(append(append(out, `,"`...), name...), `":`...), n, 10)
 }
 
-// appendRevision appends the end of a JSON object: the revision of the store and a line break.
 func appendRevision(out []byte, rev kv.Revision) []byte {
 	return append(appendNumber(out, "revision", int64(rev)), '}', '\n')
 }

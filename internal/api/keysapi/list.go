@@ -21,7 +21,6 @@ type list struct {
 	where     string
 }
 
-// getOrList responds with one key, or with a list if the request does not contain a key.
 func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	p := &r.Params
 	if p.Has("key") {
@@ -86,9 +85,9 @@ func (l *list) keys(out *listWriter, end []byte) error {
 	}
 }
 
-// levels writes one level of the keys. Keys without a delimiter after the prefix are written as usual. All
-// other keys are grouped by their start up to the delimiter: levels writes this start and the number of
-// keys, and reads only one key of each group.
+// levels lists the keys like one directory level. Keys that contain the delimiter after the prefix
+// are grouped, and each group is written as its common prefix and its key count. Only one key per
+// group is read.
 func (l *list) levels(out *listWriter) error {
 	end := l.read.End
 	for {
@@ -123,8 +122,8 @@ func (l *list) levels(out *listWriter) error {
 	}
 }
 
-// listWriter writes a list as JSON while it is read. The status is sent with the first part, so that a
-// client detects a later error only by the incomplete JSON.
+// listWriter streams a list of keys as JSON. The HTTP status is sent with the first part of the
+// body, so a client can detect a later error only by the incomplete JSON.
 type listWriter struct {
 	w    http.ResponseWriter
 	list *list
@@ -133,15 +132,15 @@ type listWriter struct {
 	items int64
 	last  []byte // last key or level
 	more  bool   // there are more items than the limit
-	// hint reports a field name in the filter that occurs in no value. skipped is the number of keys whose value
-	// the filter cannot evaluate.
+	// hint reports a field of the filter that no value contains. skipped counts the values that the
+	// filter cannot evaluate.
 	hint    string
 	skipped int64
 	sent    bool // a part of the response was sent
 	failed  bool // the client has closed the connection
 }
 
-// isFull reports whether the list has reached its limit, and another item follows.
+// isFull is called before an item is added. It reports whether the limit is reached, and sets more.
 func (o *listWriter) isFull() bool {
 	o.more = o.list.limit > 0 && o.items >= o.list.limit
 	return o.more
@@ -157,7 +156,7 @@ func (o *listWriter) begin() {
 	o.buf = append(o.buf, '\n')
 }
 
-// key writes a key. It returns false if the list is complete.
+// key adds a key to the response. It returns false at the limit, or if the client has disconnected.
 func (o *listWriter) key(k *kv.KeyValue) bool {
 	if o.isFull() {
 		return false
@@ -168,7 +167,6 @@ func (o *listWriter) key(k *kv.KeyValue) bool {
 	return !o.failed
 }
 
-// level writes the start of several keys and their number.
 func (o *listWriter) level(prefix []byte, count int64) {
 	o.begin()
 	o.buf = append(appendNumber(httpapi.AppendText(append(o.buf, '{'), "prefix", prefix), "count", count), '}')
@@ -187,7 +185,6 @@ func (o *listWriter) send(part []byte) {
 	o.failed = err != nil
 }
 
-// finish ends the response after an error or after the last item.
 func (o *listWriter) finish(err error) error {
 	if err != nil && o.sent {
 		panic(http.ErrAbortHandler) // closes the connection, so that the client detects the error
@@ -218,7 +215,7 @@ func (o *listWriter) finish(err error) error {
 	return nil
 }
 
-// nextPage returns the query of the request for the items after last, at the same revision.
+// nextPage returns the URL query for the page that starts after the key last, at the same revision.
 func (l *list) nextPage(last []byte) string {
 	q := url.Values{}
 	set := func(name, value string) {

@@ -2,9 +2,8 @@ package keysapi
 
 import "github.com/concord-kv/concord/kv"
 
-// merge takes the next batch of one of several sources. It delivers the changes of all sources in the
-// order of their revisions, and changes of the same revision together. A source with changes waits
-// until the other sources have delivered their changes up to the same revision. Therefore at most one
+// merge delivers batch b of source s in revision order with the batches of the other sources.
+// Changes of the same revision form one event. merge blocks until b is delivered, so at most one
 // batch per source is in memory. The caller holds mu.
 func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	if len(b.Events) == 0 {
@@ -34,10 +33,9 @@ func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	return true
 }
 
-// deliverPending delivers the pending batches of each revision for which no source can have further
-// changes. If there is no such batch and progress is true, it sends the revision up to which the stream is
-// complete. It returns false
-// if the stream has ended.
+// deliverPending delivers the pending batches of all revisions that every source has reached. If
+// there are none and progress is true, it sends a progress event. It returns false if the stream
+// has ended.
 func (ws *watch) deliverPending(progress bool) bool {
 	for {
 		rev, complete := ws.nextRevision()
@@ -63,8 +61,8 @@ func (ws *watch) deliverPending(progress bool) bool {
 	return true
 }
 
-// nextRevision returns the lowest revision at which a source can still deliver changes. complete is true
-// if the changes of all sources at this revision are pending.
+// nextRevision returns the next revision to deliver. complete is true if every source has either a
+// pending batch or no changes at that revision.
 func (ws *watch) nextRevision() (rev kv.Revision, complete bool) {
 	rev = ws.synced() + 1
 	for _, s := range ws.parts {

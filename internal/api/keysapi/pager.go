@@ -23,7 +23,7 @@ var errLargePage = errors.New("page is too large")
 type pager struct {
 	ctx   context.Context
 	store httpapi.Store
-	// read contains the revision, the read level and KeysOnly. Its key is the start of the next page.
+	// read is the request for the next page; read.Key is the first key of that page.
 	read kv.Range
 	// header is that of the first read.
 	header kv.Header

@@ -5,7 +5,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// sendFields is like appendFields, but sends out as soon as it is long, also within a value.
+// sendFields is like appendFields, but flushes the buffer when it is full, even within a value.
 func sendFields(send httpapi.Parts, out []byte, k *kv.KeyValue, now kv.Time, value bool) []byte {
 	if value && len(k.Value) > httpapi.PartBytes {
 		out, value = append(send.AppendText(out, "value", k.Value), ','), false
@@ -13,7 +13,6 @@ func sendFields(send httpapi.Parts, out []byte, k *kv.KeyValue, now kv.Time, val
 	return send.Flush(appendFields(out, k, now, value))
 }
 
-// sendKey is like sendFields, but appends a complete JSON object.
 func sendKey(send httpapi.Parts, out []byte, k *kv.KeyValue, now kv.Time, value bool) []byte {
 	if len(k.Value) <= httpapi.PartBytes {
 		return send.Flush(appendKey(out, k, now, value))

@@ -71,7 +71,6 @@ func (a *api) patch(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 }
 
-// readPatch returns the request body. It rejects other patch formats.
 func readPatch(r *httpapi.Request) ([]byte, error) {
 	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // an invalid type is empty
 	switch kind {
@@ -89,8 +88,8 @@ func readPatch(r *httpapi.Request) ([]byte, error) {
 	return bytes.TrimSpace(change), nil
 }
 
-// mergeMemory returns the approximate memory in bytes for the merge of a patch into the value of k, which can be nil.
-// Each field needs memory in addition to its text.
+// mergeMemory estimates the bytes needed to merge a JSON patch into the value of k, which may be
+// nil. The estimate includes an overhead per JSON field.
 func mergeMemory(k *kv.KeyValue, change []byte) int64 {
 	size := func(text []byte) int64 { return 2*int64(len(text)) + 96*int64(bytes.Count(text, []byte{':'})) }
 	if k == nil {
@@ -99,8 +98,8 @@ func mergeMemory(k *kv.KeyValue, change []byte) int64 {
 	return size(change) + size(k.Value)
 }
 
-// merged sets the value of op to the value of k with the patch. Unless the request contains a TTL or a
-// lease, op retains those of k.
+// merged sets op.Value to the value of k with the patch applied. op keeps the TTL and lease of k,
+// unless the request sets one of them.
 func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []byte) (err error) {
 	var old []byte
 	if k != nil {

@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// beginWithState starts the response with the current keys, followed by all later changes. The first
-// event has the field reset: the client then discards the keys that it already has. All events except
-// the last one have the field more and no ID. The caller holds mu.
+// beginWithState sends the current keys, and then watches for changes. The first event has "reset":
+// true, so that the client discards its old keys. All events with current keys except the last have
+// "more": true and no ID. The caller holds mu.
 func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange) error {
 	p := pager{ctx: r.Context(), store: r.Store, read: kv.Range{NoCount: true}}
 	started := false
@@ -44,7 +44,6 @@ func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, range
 	return nil
 }
 
-// sendState sends the event for a part of the current keys.
 func (ws *watch) sendState(res *kv.RangeResult, reset, more bool) error {
 	selected := res.KVs[:0]
 	for _, k := range res.KVs {

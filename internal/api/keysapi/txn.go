@@ -19,8 +19,7 @@ type transaction struct {
 	Else []operation `json:"else"`
 }
 
-// condition is true if the key has all the properties that are set. The names are those of a key in a
-// response.
+// condition is one element of "if" in a transaction. It is true if all set fields match the key.
 type condition struct {
 	Key            *string         `json:"key"`
 	KeyBase64      string          `json:"key_base64"`
@@ -32,8 +31,8 @@ type condition struct {
 	Version        *int64          `json:"version"`
 }
 
-// operation is one operation. Exactly one of the first fields is set: it contains the key or prefix. A
-// field with the suffix _base64 is for keys that are not valid UTF-8.
+// operation is one operation of a transaction. Exactly one of the Put, Get and Delete fields is
+// set, to the key or prefix. The Base64 fields are for data that is not valid UTF-8.
 type operation struct {
 	Put                *string         `json:"put"`
 	PutBase64          string          `json:"put_base64"`
@@ -103,28 +102,28 @@ func appendResult(send httpapi.Parts, out []byte, res *kv.OpResult, op *kv.Op, n
 	return append(out, '{', '}')
 }
 
-// txn converts the request. If it has no operations for false conditions, the transaction reads the
-// current state of the keys, so that the error can name the false condition.
+// txn converts the request to a [kv.Txn]. If "else" is empty, the failure branch reads the compared
+// keys, so that the error can report which condition is false.
 func (t *transaction) txn() (out kv.Txn, err error) {
 	if len(t.Then) == 0 && len(t.Else) == 0 {
 		return out, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the transaction has no operations"), `add the field "then", as in "then": [{"put": "a", "value": "1"}]`)
 	}
 	for i := range t.If {
 		if out.Compare, err = t.If[i].compares(out.Compare); err != nil {
-			return out, fmt.Errorf("condition %d: %w; nothing was done", i+1, err)
+			return out, fmt.Errorf("condition %d in the field \"if\": %w; nothing was done", i+1, err)
 		}
 	}
 	for i := range t.Then {
 		op, err := t.Then[i].op()
 		if err != nil {
-			return out, fmt.Errorf("operation %d of then: %w; nothing was done", i+1, err)
+			return out, fmt.Errorf("operation %d in the field \"then\": %w; nothing was done", i+1, err)
 		}
 		out.Success = append(out.Success, op)
 	}
 	for i := range t.Else {
 		op, err := t.Else[i].op()
 		if err != nil {
-			return out, fmt.Errorf("operation %d of else: %w; nothing was done", i+1, err)
+			return out, fmt.Errorf("operation %d in the field \"else\": %w; nothing was done", i+1, err)
 		}
 		out.Failure = append(out.Failure, op)
 	}
@@ -162,7 +161,6 @@ func (c *condition) key() ([]byte, error) {
 	return key, err
 }
 
-// compares appends the comparisons of the condition to out.
 func (c *condition) compares(out []kv.Compare) ([]kv.Compare, error) {
 	key, err := c.key()
 	if err != nil {
@@ -192,7 +190,7 @@ func (c *condition) compares(out []kv.Compare) ([]kv.Compare, error) {
 		out = append(out, kv.Compare{Key: key, Target: kv.CompareValue, Relation: kv.Equal, Value: value})
 	}
 	if len(out) == before {
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the condition compares nothing"), "add exists, value, mod_revision, create_revision or version")
+		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the condition has a key but no comparison"), "add exists, value, mod_revision, create_revision or version")
 	}
 	return out, nil
 }
@@ -282,7 +280,7 @@ func (o *operation) setPut(op *kv.Op) (err error) {
 		return err
 	}
 	if op.Value == nil {
-		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the value of the put is missing"), `add the field "value"; it can be empty`)
+		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the put operation has no value"), `add the field "value"; it can be empty`)
 	}
 	if o.TTL != "" {
 		if op.TTL, err = time.ParseDuration(o.TTL); err != nil || op.TTL < time.Millisecond {

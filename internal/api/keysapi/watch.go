@@ -82,7 +82,7 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 // rangeBytes is the approximate memory of the watch of one range.
 const rangeBytes = 1 << 10
 
-// memory returns the approximate memory of the ranges and the filter in bytes, or 0 if it is very small.
+// memory estimates the bytes that the key ranges and the filter use; 0 if below rangeBytes.
 func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	n := int64((len(ranges)-1)*rangeBytes + 3*len(r.URL.RawQuery)) // the keys are copied
 	if ws.selection.Where != nil {
@@ -94,9 +94,9 @@ func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	return n
 }
 
-// open starts the response with the current state, or with the changes after a revision. If the client
-// requested the state and continues after a revision that is compacted or does not exist, the state is sent
-// again. The caller holds mu.
+// open starts the event stream: with the current keys if initial is true, or with the changes since
+// revision after if resumed is true. If both are true, open sends the current keys only if that
+// revision is compacted or in the future. The caller holds mu.
 func (ws *watch) open(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange, initial, resumed bool, after kv.Revision) error {
 	if initial && !resumed {
 		return ws.beginWithState(w, r, ranges)
@@ -147,8 +147,7 @@ func (ws *watch) synced() kv.Revision {
 	return least
 }
 
-// follow starts the watches of all ranges, and waits until the store has accepted them. The caller
-// holds mu.
+// follow starts one store watch per range, all at the same revision. The caller holds mu.
 func (ws *watch) follow(r *httpapi.Request, ranges []keyRange, start kv.Revision) (err error) {
 	defer func() {
 		for _, s := range ws.parts {
@@ -182,7 +181,7 @@ func (ws *watch) follow(r *httpapi.Request, ranges []keyRange, start kv.Revision
 	return nil
 }
 
-// openSources starts the watches of ranges, and waits until the store has accepted them. The caller holds mu.
+// openSources starts one store watch per range and waits for the result. The caller holds mu.
 func (ws *watch) openSources(r *httpapi.Request, ranges []keyRange, start kv.Revision) error {
 	ctx := ws.stream.Context()
 	opened := make(chan error, len(ranges))
@@ -234,7 +233,7 @@ func (s *source) Take(b kv.WatchBatch, err error) (more bool) {
 	return ws.merge(s, &b)
 }
 
-// requestProgress makes the stream send the current revision, which also keeps the connection open.
+// requestProgress sends the current revision to the client; this also serves as a keep-alive.
 func (ws *watch) requestProgress() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -249,8 +248,8 @@ const eventBytes = 4 << 10
 // eventBuffers contains buffers for the data of events, so that thousands of streams produce little garbage.
 var eventBuffers = sync.Pool{New: func() any { return new([eventBytes]byte) }}
 
-// deliver sends the selected changes of one revision. Without changes, it sends only the ID if progress
-// is true.
+// deliver sends the changes of rev that match the filter. If none match and progress is true, it
+// sends an event that has only an ID.
 func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) error {
 	if ws.selection != (filter.Selection{}) {
 		events = ws.selection.Select(events)
@@ -269,7 +268,6 @@ func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) erro
 	return nil
 }
 
-// appendEvents appends the field events with n events, one per line.
 func appendEvents(out []byte, n int, appendOne func(out []byte, i int) []byte) []byte {
 	out = append(out, `"events":[`...)
 	for i := range n {
@@ -336,8 +334,7 @@ func rangesOf(p *httpapi.Params) (out []keyRange, err error) {
 	return merged, nil
 }
 
-// firstOf returns the first key of the range of all keys with a prefix. The key of a range must not be
-// empty.
+// firstOf returns the start key of the range for prefix. A start key must not be empty.
 func firstOf(prefix []byte) []byte {
 	if len(prefix) == 0 {
 		return []byte{0}

@@ -13,16 +13,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clientStore is the store with which this member acquires a lock for a client. Package coord describes
-// the process that acquires a lock, which is this member. clientStore stores a description of the client
-// instead.
+// clientStore is the store through which this member acquires a lock for an HTTP client. Package
+// coord records the local process as the lock holder; clientStore records the client instead.
 type clientStore struct {
 	kv.Store
 	client map[string]any
 	retain atomic.Bool // do not revoke the lease, because the client holds the lock
 }
 
-// describeClient returns fields of [coord.LockInfo].
 func describeClient(r *httpapi.Request, owner string) map[string]any {
 	address, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {

@@ -14,7 +14,6 @@ type client struct {
 	Lease string `json:"lease"`
 }
 
-// list responds with the clients of all locks whose name starts with the parameter prefix.
 func list(w http.ResponseWriter, r *httpapi.Request) error {
 	prefix := r.Params.Text("prefix")
 	if err := r.Params.Err(); err != nil {

@@ -55,7 +55,6 @@ type held struct {
 	TTL   int64       `json:"ttl_ms"`
 }
 
-// request contains the parameters of a request to acquire a lock.
 type request struct {
 	ttl, wait time.Duration
 	options   []coord.Option
@@ -124,7 +123,7 @@ func (a *api) acquire(w http.ResponseWriter, r *httpapi.Request) error {
 	uncanceled := context.WithoutCancel(ctx)
 	renewed, err := r.Store.KeepAlive(uncanceled, lease.ID())
 	if err != nil {
-		// Without the lease ID, the client could not release the lock.
+		// The error response has no lease ID, so the client could not release the lock itself.
 		_, _ = r.Store.Revoke(uncanceled, lease.ID()) // if this fails, the lease expires
 		return lost(err)
 	}
@@ -133,10 +132,8 @@ func (a *api) acquire(w http.ResponseWriter, r *httpapi.Request) error {
 }
 
 // errWaited means that the time in the parameter wait has passed.
-var errWaited = errors.New("the time to wait has passed")
+var errWaited = errors.New("timeout while waiting for the lock")
 
-// waitContext returns the context to wait for a lock. It ends after the time in the parameter wait, when
-// the client disconnects, and when the server stops.
 func (a *api) waitContext(r *httpapi.Request, wait time.Duration) (context.Context, context.CancelFunc) {
 	if wait == 0 {
 		return context.WithCancel(r.Context())
@@ -164,7 +161,6 @@ func acquireError(ctx context.Context, err error, wait time.Duration) error {
 	return err
 }
 
-// renew renews the lease of a lock that the client holds.
 func renew(w http.ResponseWriter, r *httpapi.Request) error {
 	h, lease, err := heldBy(r)
 	if err != nil {
@@ -220,7 +216,6 @@ func heldBy(r *httpapi.Request) (h held, lease kv.LeaseID, err error) {
 	return held{Name: r.Name, Key: key, Token: res.KVs[0].CreateRevision, Lease: lease.String()}, lease, nil
 }
 
-// lost returns [coord.ErrLost] if the lease does not exist, otherwise err.
 func lost(err error) error {
 	if errors.Is(err, kv.ErrLeaseNotFound) {
 		return kv.WithNextStep(coord.ErrLost, "stop the work that needs the lock, and acquire it again")

@@ -20,9 +20,8 @@ type Load struct {
 	Watches int64  `json:"watches"`
 	// WatchLag is the number of revisions by which the slowest watch is behind the store.
 	WatchLag int64 `json:"watch_lag"`
-	// Waiting is the number of calls that wait for a quorum. Queued is the number of
-	// bytes in the send queues to other members. Under is the number of running calls
-	// and streams.
+	// Waiting counts the calls that wait for a quorum, and Under all running calls and streams. Queued
+	// is the number of bytes in the send queues to other members.
 	Waiting     int64     `json:"waiting_calls"`
 	Queued      int64     `json:"peer_queue_bytes"`
 	Under       int64     `json:"calls_under_way"`
@@ -112,7 +111,7 @@ type Condition struct {
 	Name   string `json:"name"`
 	Reason string `json:"reason"`
 	Next   string `json:"next"`
-	// Minor is true if the member serves requests in spite of the condition.
+	// Minor is true if the member still serves requests while it has this problem.
 	Minor bool `json:"minor"`
 }
 

@@ -24,8 +24,7 @@ type Health struct {
 	Notes    []string `json:"notes"`
 	Voters   int      `json:"voters"`
 	VotersUp int      `json:"voters_up"`
-	// Survives is the number of voters that can still fail without the loss of the
-	// quorum; -1 without a leader.
+	// Survives is the number of further voter failures that the quorum tolerates; -1 without a leader.
 	Survives int  `json:"survives"`
 	Serving  bool `json:"serving"`
 }
@@ -50,15 +49,13 @@ type MemberStatus struct {
 	Member
 	// FeatureLevel is the highest feature level that the program of the member supports; 0 if unknown.
 	FeatureLevel uint32 `json:"feature_level"`
-	// Answered is true if the member responded. The response then contains the fields
-	// of Report. Otherwise, Error is the reason, and SilentMillis is the time since
-	// another member last received a message from it.
+	// Answered is true if the member responded; Report is then set. If not, Error is the reason, and
+	// SilentMillis is the time since any other member received a message from this member.
 	Answered     bool   `json:"answered"`
 	Error        string `json:"error,omitempty"`
 	SilentMillis int64  `json:"silent_ms"`
 	Connected    bool   `json:"connected"`
-	// How far the member is behind the leader, and the round-trip time between them; 0
-	// if unknown.
+	// The replication lag of the member, and its round-trip time to the leader; 0 if unknown.
 	LagEntries      uint64 `json:"lag_entries"`
 	LagMillis       int64  `json:"lag_ms"`
 	RoundTripMicros int64  `json:"round_trip_us"`
@@ -154,8 +151,7 @@ type NewMember struct {
 	PeerAddrs []string `json:"peer_addrs"`
 }
 
-// MemberRef is the request of the POST routes below /v1/cluster/ except add. Member is
-// a name or ID.
+// MemberRef selects a member by name or ID, for POST requests below /v1/cluster/ (except "add").
 type MemberRef struct {
 	Member string `json:"member"`
 }

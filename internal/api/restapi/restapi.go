@@ -50,7 +50,6 @@ func hex(n uint64) string { return strconv.FormatUint(n, 16) }
 // noBody is a request without fields.
 type noBody struct{}
 
-// supported returns capability, or an error if capability is nil.
 func supported[T any](capability T) (T, error) {
 	if any(capability) == nil {
 		return capability, kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member does not support it")
@@ -121,7 +120,6 @@ func (a *api) add(ctx context.Context, p *NewMember) (MemberChange, error) {
 	return MemberChange{fromMember(&m)}, err
 }
 
-// isAddr reports whether addr is host:port with a host and a valid port.
 func isAddr(addr string) bool {
 	host, port, ok := cutPort(addr)
 	n, err := strconv.ParseUint(port, 10, 16)
@@ -158,7 +156,6 @@ func (a *api) remove(ctx context.Context, which *MemberRef) (MemberChange, error
 	return MemberChange{fromMember(&m)}, kv.Retire(ctx, a.cluster, m.ID)
 }
 
-// checkSeveralVoters returns an error if the cluster has only one voter.
 func (a *api) checkSeveralVoters(ctx context.Context) error {
 	all, err := a.cluster.Members(ctx)
 	if voters := slices.DeleteFunc(slices.Clone(all), func(m kv.Member) bool { return m.Learner }); err == nil && len(voters) == 1 {
@@ -167,7 +164,6 @@ func (a *api) checkSeveralVoters(ctx context.Context) error {
 	return err
 }
 
-// moveLeader transfers leadership to another member and returns the new leader.
 func (a *api) moveLeader(ctx context.Context, which *MemberRef) (MemberChange, error) {
 	var to kv.Member
 	if which.Member != "" {

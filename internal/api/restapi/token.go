@@ -95,8 +95,8 @@ type RevokedToken struct {
 
 // AccessQuestion is the request of POST /v1/auth/can.
 type AccessQuestion struct {
-	// Who is a user name, or the ID, SHA-256 or name of an access token. The prefix
-	// "user:" or "token:" is necessary if Who matches both a user and a token.
+	// Who is the user or access token to check: a user name, or a token's ID, SHA-256 or name. If the
+	// text is ambiguous, it needs the prefix "user:" or "token:".
 	Who    string `json:"who"`
 	Access string `json:"access"`
 	Keys
@@ -111,11 +111,11 @@ type Rule struct {
 // AccessResult is the response of POST /v1/auth/can.
 type AccessResult struct {
 	Allowed bool `json:"allowed"`
-	// Because is the reason for the result. Rules contains the permissions that allow
-	// the access; several may be needed for a range.
+	// Because is the reason why access is allowed or denied. Rules contains the permissions that allow
+	// the access; a key range can need several permissions.
 	Because string `json:"because"`
 	Rules   []Rule `json:"rules"`
-	// Missing is the first key that the caller must not access.
+	// Missing is the first key for which a permission is missing, with the denied type of access.
 	Missing *Permission `json:"missing"`
 	Header
 }
@@ -265,7 +265,6 @@ func (t *tokens) can(ctx context.Context, r *AccessQuestion) (out AccessResult, 
 	return fromVerdict(&v), nil
 }
 
-// resolveSubject finds the user or access token that the text who identifies, and stores it in q.
 func (t *tokens) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who string, q *kv.AccessQuery) error {
 	if name, ok := strings.CutPrefix(who, "user:"); ok {
 		q.User = name

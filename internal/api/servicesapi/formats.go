@@ -42,7 +42,6 @@ func Encode(format string, services []service.Service, single bool) (out []byte)
 	return out
 }
 
-// appendMassFailure appends a comment line if the service has a mass failure.
 func appendMassFailure(out []byte, s *service.Service) []byte {
 	if !s.MassFailure {
 		return out
@@ -107,7 +106,6 @@ func targetGroups(services []service.Service) []targetGroup {
 	return groups
 }
 
-// labelRune replaces a character that a label name must not contain.
 func labelRune(r rune) rune {
 	if 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' {
 		return r

@@ -77,7 +77,6 @@ func invalid(message, next string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s; nothing was done", message), next)
 }
 
-// selected returns the service with the instances that the query selects.
 func (q *query) selected(s service.Service) service.Service { return Select(s, q.all, q.tags) }
 
 // Select returns the service with only those instances that have every given tag. Unless the argument all is
@@ -89,14 +88,13 @@ func Select(s service.Service, all bool, tags []string) service.Service {
 	return s.WithTags(tags...)
 }
 
-// reservingStore reserves memory for the instances and for the response that result from each read.
+// reservingStore reserves memory for the service instances of each read and for the HTTP response.
 type reservingStore struct {
 	httpapi.Store
 	bytes int64
 }
 
-// bytesPerKey is the approximate memory use of an instance, without the bytes of its key and value. copiesOfText is
-// the number of copies of these bytes in memory.
+// A service instance uses about bytesPerKey bytes, plus copiesOfText copies of its key and value.
 const bytesPerKey, copiesOfText = 1 << 10, 4
 
 func (s *reservingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -164,7 +162,7 @@ func respond(w http.ResponseWriter, format string, body []byte, services ...serv
 	_, _ = w.Write(body) // the client may have closed the connection
 }
 
-// storeWithMembers lets [service.Put] reject a health check whose target is a port of a member.
+// storeWithMembers adds the member list, so that [service.Put] can reject checks of member ports.
 type storeWithMembers struct {
 	kv.Store
 	members func(context.Context) ([]kv.Member, error)

@@ -32,7 +32,7 @@ type feed struct {
 	current *update
 }
 
-// update is one state of a service. In the first update of a feed, the field service is nil.
+// update is one state of a watched service. The field service is nil until the first read.
 type update struct {
 	service  *service.Service
 	bytes    int64 // the approximate size of the longest event
@@ -48,8 +48,7 @@ type encoded struct {
 	hash uint64
 }
 
-// An update caches the encoded events of up to maxEncoded different queries. It stops earlier if the events have about
-// maxEncodedBytes.
+// Limits for the cache of encoded events in an update: number of queries, and approximate bytes.
 const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
 // eventBytes returns the approximate size of an event with all instances of a service.
@@ -67,7 +66,7 @@ func eventBytes(s *service.Service) (n int64) {
 	return n + names*int64(len(s.Invalid))
 }
 
-// join returns the feed of a service. The caller must call the function leave when its stream ends.
+// join returns the shared watch of a service. The caller must call leave when its stream ends.
 func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -98,8 +97,8 @@ func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 
 func (f *feed) run(ctx context.Context, store kv.Store, name string) {
 	defer close(f.ended)
-	// The feed needs no quorum. A stream with a stronger read level starts with its own read at that level, and ends
-	// if the cluster has no leader.
+	// The shared watch needs no quorum. An event stream with a stronger read level first does its own
+	// read at that level, and ends if the cluster has no leader.
 	for s, err := range service.Watch(ctx, store, name, kv.Eventual) {
 		f.mu.Lock()
 		close(f.current.replaced)
@@ -131,7 +130,7 @@ func (f *feed) encode(u *update, q *query) encoded {
 	return e
 }
 
-// streamBytes is the approximate memory of the goroutines of a stream and its feed.
+// streamBytes is the approximate memory of the goroutines that serve one event stream.
 const streamBytes = 32 << 10
 
 // watch starts an event stream. Each event contains all selected instances, so a client that reconnects needs no
@@ -157,7 +156,6 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request, name string, q qu
 	return nil
 }
 
-// authorize returns an error if the caller may not read a service.
 func (a *api) authorize(ctx context.Context, name string, level kv.ReadLevel) error {
 	prefix := []byte(service.Prefix + name + "/")
 	_, err := a.Store.Range(ctx, kv.Range{Key: prefix, End: kv.Prefix(prefix), Limit: 1, KeysOnly: true, NoCount: true, Level: level})
@@ -202,8 +200,8 @@ type sender struct {
 	sent    uint64 // the hash of the last event
 }
 
-// sendLatest sends the newest state of a feed if the selected instances have changed. The returned channel is closed when
-// the feed has a newer state.
+// sendLatest sends the current instances if they differ from those sent last. The returned channel
+// is closed when the service changes again.
 func (s *sender) sendLatest(ctx context.Context, f *feed, authorize func() error) (replaced <-chan struct{}, err error) {
 	if bytes := f.latest().bytes; bytes > httpapi.PartBytes {
 		release, err := s.reserve(ctx, bytes)
@@ -224,7 +222,7 @@ func (s *sender) sendLatest(ctx context.Context, f *feed, authorize func() error
 	return replaced, sendData(s.stream, e.data)
 }
 
-// sendData sends an event. It sends long data in parts, so that a client that does not read holds no copy of the data.
+// sendData sends an event in parts, so that a slow client does not retain a full copy of data.
 func sendData(stream *httpapi.Stream, data []byte) error {
 	return stream.SendParts("", func(send httpapi.Parts) []byte {
 		for ; len(data) > 2*httpapi.PartBytes; data = data[httpapi.PartBytes:] {

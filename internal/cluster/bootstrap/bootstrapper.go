@@ -28,7 +28,7 @@ type Store interface {
 // Config configures a Bootstrapper. Settings, Record, Client and Store are required.
 type Config struct {
 	Settings
-	// Record is the last record in the Store. For a new process it contains only a random ID.
+	// Record is the bootstrap state that Store saved last. For a new process, it has only a random ID.
 	Record Record
 	Client Client
 	Store  Store
@@ -192,8 +192,6 @@ func (b *Bootstrapper) WatchDuplicates(ctx context.Context) error {
 	return nil
 }
 
-// runQueries runs the function query in one goroutine per target until the function
-// wait returns. This includes targets that are added in the meantime.
 func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context), query func(context.Context, *target)) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

@@ -86,14 +86,13 @@ func (s *Settings) check() error {
 	return nil
 }
 
-// ClusterExistsError reports that a cluster exists already and does not include this process. This
-// process can join it as a new member. If the member list of the existing cluster contains the name
-// of this process, it can join as that member.
+// ClusterExistsError reports that the cluster was already formed without this process. The process
+// can join as a new member, or as the listed member with its name if the cluster has one.
 type ClusterExistsError struct {
 	// Name is the name of a process in the existing cluster, Cluster the ID of that cluster.
 	Name    string
 	Cluster uint64
-	// Addrs are the peer addresses of the existing cluster. Those of the process Name are first.
+	// Addrs are the peer addresses of the existing cluster, starting with those of the named process.
 	Addrs []string
 }
 
@@ -106,9 +105,8 @@ func (e *ClusterExistsError) Error() string {
 // processes were started for the value of [Settings].Expect, or after a backup was restored
 // on several machines.
 type DuplicateCluster struct {
-	// Cluster and Addrs are the cluster ID and the peer addresses of this process. Other is the ID
-	// of the other cluster. Name and OtherAddrs are the name and the addresses of a process in that
-	// cluster.
+	// Cluster and Addrs are the cluster ID and the peer addresses of this process. Other, Name and
+	// OtherAddrs are the cluster ID, name and peer addresses of a process in the other cluster.
 	Cluster, Other uint64
 	Name           string
 	Addrs          []string
@@ -127,7 +125,7 @@ type Input struct {
 	// IsResponse is true if Received is the response to a query of this process. This proves that
 	// messages pass in both directions.
 	IsResponse bool
-	// Target is the name of the queried process if there is a member list.
+	// Target is the name that the member list specifies for the queried process; empty without a list.
 	Target string
 }
 
@@ -158,8 +156,7 @@ type Machine struct {
 	rec   Record
 	peers map[string]*peer
 	now   time.Duration
-	// startedAt is the start of this process, and proposedAt the time of its proposal. enoughSince
-	// is when enough processes for a proposal became available.
+	// The times when this process started, made its proposal, and found enough processes to propose.
 	startedAt, proposedAt, enoughSince time.Duration
 	// proposerSeenAt is when the proposer of the accepted proposal was last known to run.
 	proposerSeenAt  time.Duration

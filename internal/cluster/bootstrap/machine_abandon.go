@@ -20,9 +20,9 @@ import (
 // This is the quorum-based termination protocol of Skeen ("A Quorum-Based Commit
 // Protocol", 1982). The quorum is all members except one.
 
-// abandon finds a proposal that this process must never accept again, and records this.
-// It reports whether it found one: the accepted proposal if another process has replaced
-// the proposer, or a proposal that another member has abandoned.
+// abandon marks one proposal as never to be accepted again, and reports whether it found one. This
+// applies to the accepted proposal if a new process has replaced its proposer, and to a proposal
+// that another member has abandoned.
 func (m *Machine) abandon() bool {
 	if len(m.rec.Abandoned) >= maxAbandoned {
 		return false
@@ -63,8 +63,8 @@ func (m *Machine) knownFormed(p *Proposal) bool {
 	return false
 }
 
-// abandonedByAll reports whether all members of p except its proposer have abandoned p or
-// belong to another cluster.
+// abandonedByAll reports whether every member of proposal p, except the proposer, has abandoned p
+// or belongs to another cluster.
 func (m *Machine) abandonedByAll(p *Proposal) bool {
 	for i := range p.Members {
 		x := &p.Members[i]

@@ -8,7 +8,6 @@ import (
 	"strconv"
 )
 
-// maxPeers is the maximum number of other processes in Machine.peers.
 const maxPeers = 3 * MaxMembers
 
 // key returns the key of a process in m.peers: its name if there is a member list,
@@ -88,7 +87,7 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 	case s.ClusterName != m.settings.ClusterName:
 		return fmt.Errorf("the other process belongs to cluster %q, but this member belongs to cluster %q; set the same cluster name on all members", s.ClusterName, m.settings.ClusterName)
 	case in.Target != "" && s.Name != in.Target:
-		return fmt.Errorf("the process at this address has the name %q; correct the member list", s.Name)
+		return fmt.Errorf("the process at this address has the name %q, but the member list has another name for it; correct the member list", s.Name)
 	case s.Record.ID == m.rec.ID:
 		return fmt.Errorf("the process at this address has the same ID as this member: the address belongs to this member itself, or one data directory is a copy of the other")
 	case s.Name == m.settings.Name:
@@ -110,8 +109,8 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 	return nil
 }
 
-// checkPeerConflicts searches for reachable processes with the same ID or name as o. It
-// removes a process with the same name and address as o, because o has replaced it.
+// checkPeerConflicts sets o.problem if another reachable process has the ID or name of o. A process
+// with the same name and address is no conflict: o has replaced it, so it is removed.
 func (m *Machine) checkPeerConflicts(key string, o *peer) {
 	for _, k := range slices.Sorted(maps.Keys(m.peers)) {
 		x := m.peers[k]
@@ -141,8 +140,6 @@ func (m *Machine) reachable(o *peer) bool {
 	return o.responded && m.now-o.respondedAt <= m.settings.Lost
 }
 
-// nameConflict reports whether another process with the name of this process was seen
-// within settings.Lost.
 func (m *Machine) nameConflict() bool { return m.conflictSeen && m.now-m.conflictAt <= m.settings.Lost }
 
 // candidates returns the processes that the proposal of a new cluster can include, ordered by ID.
@@ -174,8 +171,8 @@ func (m *Machine) updateEnough() {
 	m.enough = enough
 }
 
-// findMember returns the process in m.peers with the ID of x, or the process with the
-// same name that has replaced it. It returns nil if there is none.
+// findMember returns the known process with the ID of x or, if a new process has replaced x, that
+// process. It returns nil if neither is known.
 func (m *Machine) findMember(x *Member) *peer {
 	if o := m.peers[m.key(x.ID, x.Name)]; o != nil && o.status != nil || m.names != nil {
 		return o

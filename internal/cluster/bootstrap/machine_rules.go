@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// checkExistingCluster sets out.Err if a cluster exists that does not include this process.
-// This process must first withdraw its own proposal, or wait for the result of the proposal
-// that it has accepted. Otherwise two clusters could count it as a member.
+// checkExistingCluster sets out.Err if a cluster was formed without this process. Before the
+// bootstrap can end, this process must withdraw its own proposal or wait for the result of an
+// accepted one. Otherwise two clusters could count this process as a member.
 func (m *Machine) checkExistingCluster(out *Output) bool {
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
@@ -131,7 +131,7 @@ func (m *Machine) ready(available int) bool {
 	return available == len(m.names) || m.enough && m.now-m.enoughSince >= m.settings.Stragglers
 }
 
-// resolvePromise ends the phase Promised when the accepted proposal has succeeded or failed.
+// resolvePromise leaves the phase Promised once the proposal that was accepted succeeds or fails.
 func (m *Machine) resolvePromise() bool {
 	p := m.rec.Proposal
 	for _, o := range m.peers { // any order: one match is enough
@@ -142,8 +142,7 @@ func (m *Machine) resolvePromise() bool {
 	}
 	for _, o := range m.peers { // any order: one match is enough
 		if m.names != nil && o.status != nil && o.status.Record.Phase == Formed && slices.Equal(o.status.Record.Proposal.memberNames(), m.names) {
-			// Most processes in the accepted proposal belong to another cluster. Therefore,
-			// this proposal can never form a cluster.
+			// Most members of the accepted proposal belong to another cluster, so it cannot succeed.
 			m.rec.Phase, m.rec.Proposal = Free, nil
 			return true
 		}
