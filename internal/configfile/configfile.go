@@ -88,7 +88,6 @@ func Parse(format Format, data []byte) ([]Entry, error) {
 	return out.entries, nil
 }
 
-// checkEncoding returns an error if text is not valid UTF-8, or contains a zero byte.
 func checkEncoding(text string) error {
 	if i := strings.IndexByte(text, 0); i >= 0 {
 		return fmt.Errorf("line %d: the file contains a zero byte; it is not a text file", lineAt(text, i))
@@ -105,7 +104,7 @@ func checkEncoding(text string) error {
 	return nil
 }
 
-// lastWord returns the end of the last line of text, up to 20 bytes.
+// lastWord returns at most the last 20 bytes of the last line of text.
 func lastWord(text string) string {
 	text = text[strings.LastIndexByte(text, '\n')+1:]
 	from := max(0, len(text)-20)
@@ -117,7 +116,6 @@ func lastWord(text string) string {
 
 func lineAt(text string, offset int) int { return 1 + strings.Count(text[:offset], "\n") }
 
-// collector collects entries and rejects duplicate keys.
 type collector struct {
 	entries []Entry
 	index   map[string]int
@@ -171,8 +169,8 @@ func shorten(text string) string {
 	return text
 }
 
-// equalEntries returns an error that names the first entry of want that got does not contain with the same
-// value. It returns another error if got contains additional entries.
+// equalEntries returns an error if the entries differ. The error names the first missing or changed
+// key, if there is one.
 func equalEntries(got, want []Entry) error {
 	values := map[string][]byte{}
 	for _, e := range got {
@@ -189,7 +187,7 @@ func equalEntries(got, want []Entry) error {
 	return nil
 }
 
-var errNotLossless = errors.New("the format cannot store the key and its value without loss")
+var errNotLossless = errors.New("the file format cannot represent the key and its value exactly")
 
 // KeyError is an error about a single key.
 type KeyError struct {

@@ -12,7 +12,7 @@ import (
 // Directory is the content of a directory with one file per key.
 type Directory struct {
 	Entries []Entry
-	// Ignored contains the paths of files and directories that are not part of the configuration.
+	// Ignored contains the paths of skipped files and directories, such as hidden files.
 	Ignored []string
 }
 
@@ -33,8 +33,8 @@ type directoryReader struct {
 	left    int64 // bytes until MaxBytes is reached
 }
 
-// read reads the files in the directory path, which is relative to the root. parents are the
-// directories that contain it, without symbolic links.
+// read reads the directory path, which is relative to r.root. parents contains the resolved paths
+// of the enclosing directories, to detect cycles of symbolic links.
 func (r *directoryReader) read(path string, parents []string) error {
 	dir := filepath.Join(r.root, path)
 	resolved, err := filepath.EvalSymlinks(dir)

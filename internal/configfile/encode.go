@@ -27,8 +27,8 @@ func Encode(format Format, entries []Entry) ([]byte, error) {
 	return nil, firstInvalid(format, entries, err)
 }
 
-// firstInvalid returns the error for the first entry that has no exact representation on its own, or
-// err if there is none.
+// firstInvalid returns a [KeyError] for the first entry that the format cannot represent exactly,
+// even as the only entry of a file. If there is no such entry, the result is err.
 func firstInvalid(format Format, entries []Entry, err error) error {
 	for _, e := range entries {
 		data, invalid := encode(format, []Entry{e})
@@ -68,7 +68,7 @@ func encode(format Format, entries []Entry) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// nested returns the entries as nested maps, with one level per slash where possible.
+// nested converts the entries to nested maps. If possible, key "a/b" becomes {"a": {"b": value}}.
 func nested(entries []Entry) map[string]any {
 	keys := make([]string, len(entries))
 	for i := range entries {

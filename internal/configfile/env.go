@@ -15,7 +15,6 @@ var envName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]*$`)
 // VariableName matches the names of environment variables that every shell accepts.
 var VariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-// envComment matches a comment after a value without quotes.
 var envComment = regexp.MustCompile(`(^|[ \t])#.*$`)
 
 // parseEnv reads lines of the form NAME=VALUE. It does not expand variables such as $HOME.
@@ -53,8 +52,8 @@ func parseEnv(text string) ([]Entry, error) {
 	return out.entries, nil
 }
 
-// envValue returns the value after the equals sign. A value in quotes can continue in rest, the text
-// after the line; lines is the number of these additional lines.
+// envValue parses text, the part of a line after the equals sign. A quoted value can continue in
+// rest, the following lines. The result lines is the number of such continuation lines.
 func envValue(text, rest string, line int) (value string, lines int, err error) {
 	text = strings.TrimLeft(text, " \t")
 	if text == "" || text[0] != '"' && text[0] != '\'' {

@@ -50,7 +50,7 @@ func splitKeys(keys []string) [][]string {
 // and Windows, also if the file system does not distinguish between upper and lower case.
 func fileNames(keys []string) ([]string, error) {
 	paths := splitKeys(keys)
-	// names contains, for each directory and each name in lower case, the names that differ only in case.
+	// names groups the names in each directory that differ only in case.
 	names := map[string]map[string]bool{}
 	each := func(parts []string, f func(name, folded string)) {
 		dir := ""
@@ -94,9 +94,8 @@ func foldCase(r rune) rune {
 // Source: learn.microsoft.com/windows/win32/fileio/naming-a-file.
 var reservedName = regexp.MustCompile(`(?i)^(con|prn|aux|nul|(com|lpt)[0-9¹²³])([. ]|$)`)
 
-// fileName escapes all bytes of a name that a file system could reject or change. foldedTwice is true if
-// the directory contains another name that differs only in case; fileName then also escapes upper-case
-// letters.
+// fileName escapes the bytes of name that a file system could reject or change. foldedTwice also
+// escapes upper-case letters, for a directory with another name that differs only in case.
 func fileName(name string, foldedTwice bool) string {
 	reserved := reservedName.MatchString(name) || ignoredName(name)
 	var b strings.Builder

@@ -25,7 +25,6 @@ func parseJSON(text string) (*node, error) {
 	return p.value()
 }
 
-// jsonError adds the line to the error of an invalid file.
 func jsonError(text string, err error) error {
 	var syntax *json.SyntaxError
 	if !errors.As(err, &syntax) {
@@ -109,15 +108,15 @@ func (p *jsonParser) children(out *node) error {
 	return err
 }
 
-// checkString returns an error if encoding/json has replaced an escape sequence such as \ud800,
-// which is no character. The string starts after the offset from.
+// checkString returns an error if encoding/json has replaced an unpaired UTF-16 surrogate, such as
+// \ud800, in value. The JSON text of value starts after the offset from.
 func (p *jsonParser) checkString(value string, from int64, line int) error {
 	if !strings.ContainsRune(value, utf8.RuneError) {
 		return nil
 	}
 	raw := strings.ToLower(p.text[from:p.dec.InputOffset()])
 	if strings.Count(value, string(utf8.RuneError)) > strings.Count(raw, string(utf8.RuneError))+strings.Count(raw, `\ufffd`) {
-		return fmt.Errorf("line %d: %q contains an incomplete character, written as \\ud800 to \\udfff", line, shorten(value))
+		return fmt.Errorf("line %d: %q contains an incomplete character (an unpaired surrogate, \\ud800 to \\udfff)", line, shorten(value))
 	}
 	return nil
 }

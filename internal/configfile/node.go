@@ -25,18 +25,17 @@ var errTooManyNodes = errors.New("the file contains more than 1,000,000 values")
 type node struct {
 	kind nodeKind
 	line int
-	// text is the value of a scalar. If literal is true, the text is also the value in JSON: a number,
-	// true or false. null is true for a missing value, whose text is empty.
+	// text is the value of a scalar. literal is true if text is a JSON number, true or false. null is
+	// true for a missing value; text is then empty.
 	text          string
 	literal, null bool
-	// children contains the values of a list or map, and names the names in a map. Both are in the
-	// order of the file. index maps each name to its position.
+	// children contains the values of a list or map, in file order. names contains the keys of a map,
+	// in the same order. index maps each key to its position.
 	children []*node
 	names    []string
 	index    map[string]int
 }
 
-// child returns the value with a name in a map, or nil.
 func (n *node) child(name string) *node {
 	if i, ok := n.index[name]; ok {
 		return n.children[i]
@@ -44,7 +43,6 @@ func (n *node) child(name string) *node {
 	return nil
 }
 
-// set adds a value to a map. It returns an error if the map contains the name already.
 func (n *node) set(name string, child *node) error {
 	if first := n.child(name); first != nil {
 		return fmt.Errorf("line %d: the name %q exists already, in line %d", child.line, shorten(name), first.line)
@@ -57,7 +55,6 @@ func (n *node) set(name string, child *node) error {
 	return nil
 }
 
-// flattenMap adds one entry per leaf of a map. The keys start with prefix.
 func (n *node) flattenMap(prefix string, out *collector, budget *int) error {
 	for i, name := range n.names {
 		if err := n.children[i].flatten(prefix+name, out, budget); err != nil {
@@ -129,7 +126,6 @@ func writeString(b *strings.Builder, text string) {
 	b.WriteString(strings.TrimSuffix(line.String(), "\n"))
 }
 
-// isNumber reports whether text is a number in JSON.
 func isNumber(text string) bool {
 	return text != "" && strings.ContainsRune("-0123456789", rune(text[0])) && json.Valid([]byte(text))
 }

@@ -35,8 +35,7 @@ func ReplaceDirectory(dir string, entries []Entry) error {
 	return nil
 }
 
-// ownDirectory creates the directory and its ownerFile if necessary. It returns the path of the directory without
-// symbolic links.
+// ownDirectory creates dir and its marker file if needed. It returns dir with symlinks resolved.
 func ownDirectory(dir string) (string, error) {
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil { // otherwise dir does not exist
 		dir = resolved
@@ -78,7 +77,6 @@ func namesOf(entries []Entry) ([]string, error) {
 	return fileNames(keys)
 }
 
-// deleteOthers deletes all files and directories in dir that are not in names.
 func deleteOthers(dir string, names []string) error {
 	retained := map[string]bool{".": true}
 	files := map[string]bool{}

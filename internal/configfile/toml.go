@@ -11,8 +11,8 @@ import (
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
-// parseTOML returns nil for a file without content. It checks itself that each name is defined once, because
-// toml.Unmarshal needs quadratic time for this check.
+// parseTOML returns nil for a file without content. It has its own check for duplicate names,
+// because the check in toml.Unmarshal needs quadratic time.
 func parseTOML(text string) (*node, error) {
 	t := tomlTree{lines: newLines(text), root: &node{kind: mapNode, line: 1}, origins: map[*node]tomlOrigin{}}
 	t.parser.Reset([]byte(text))
@@ -99,7 +99,7 @@ func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOr
 	return child, parent.set(name.text, child)
 }
 
-// header returns the map for the lines after a header. origin is byHeader or byListHeader.
+// header returns the map that a TOML header, [table] or [[table]], opens for the following lines.
 func (t *tomlTree) header(path []*node, origin tomlOrigin) (n *node, err error) {
 	n, last := t.root, path[len(path)-1]
 	for _, name := range path[:len(path)-1] {
@@ -136,7 +136,7 @@ func (t *tomlTree) keyValue(table *node, e *unstable.Node) (err error) {
 	return table.set(last.text, value)
 }
 
-// value converts a value. The text of numbers and dates is as written.
+// value converts a TOML value to a node. Numbers and dates keep their original text.
 func (t *tomlTree) value(n *unstable.Node, line int) (*node, error) {
 	out := &node{line: line, text: string(n.Data)}
 	switch n.Kind {

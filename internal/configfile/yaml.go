@@ -37,8 +37,8 @@ func parseYAML(text string) (*node, error) {
 
 var yamlLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 
-// yamlError returns the message of err without the name of the library. The library reports no line
-// if the error is in the first one, and sometimes the line after the error.
+// yamlError rewrites an error of the YAML library, without the library's name. The library omits
+// the line number for line 1, and sometimes reports the line after the error.
 func yamlError(text string, err error) error {
 	message := err.Error()
 	prefix := yamlLine.FindStringSubmatch(message)
@@ -61,7 +61,6 @@ func yamlError(text string, err error) error {
 	return fmt.Errorf("line %d: %s", number, message[len(prefix[0]):])
 }
 
-// convertYAML converts n, and the nodes that n contains, and follows aliases.
 func convertYAML(n *yaml.Node, budget *int) (*node, error) {
 	if *budget--; *budget < 0 {
 		return nil, errTooManyNodes
@@ -169,7 +168,7 @@ func yamlScalar(n *yaml.Node) (*node, error) {
 	return out, nil
 }
 
-// checkTag returns an error unless n has one of the tags.
+// checkTag returns an error unless the YAML type of n, such as !!str, is in tags.
 func checkTag(n *yaml.Node, tags ...string) error {
 	tag := n.ShortTag()
 	for _, t := range tags {

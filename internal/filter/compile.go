@@ -32,20 +32,19 @@ const (
 
 var kindNames = map[kind]string{numberKind: "a number", textKind: "a text", listKind: "a list", nilKind: "nil"}
 
-// Approximate memory of a filter in bytes: of each filter, per character of its expression, and per instruction
-// of its regular expressions.
+// Approximate memory use of a filter in bytes: a fixed part, a part per character of the
+// expression, and a part per instruction of its compiled regular expressions.
 const filterBytes, bytesPerCharacter, bytesPerInstruction = 512, 48, 96
 
-// compiler converts the syntax tree of an expression to functions.
 type compiler struct {
 	filter *Filter
 	depth  int // number of enclosing functions with a condition, such as any
-	// instructions is the number of instructions of all regular expressions so far.
+	// instructions is the total size of the regular expressions that were compiled so far.
 	instructions int
 }
 
-// Compile returns the filter for an expression. The error of an invalid expression contains the
-// position, counted in characters from 1, and the next step.
+// Compile returns the filter for an expression. The error for an invalid expression contains the
+// position (in characters, from 1) and advice for a correction.
 func Compile(expression string) (*Filter, error) {
 	if len(expression) > MaxLength {
 		return nil, invalid("it has %d bytes; the limit is %d", len(expression), MaxLength)
@@ -66,7 +65,6 @@ func Compile(expression string) (*Filter, error) {
 	return c.filter, nil
 }
 
-// condition compiles a node whose result must be true or false.
 func (c *compiler) condition(n ast.Node) (term, error) {
 	t, err := c.node(n)
 	if err == nil && t.kind != anyKind && t.kind != boolKind {
@@ -123,7 +121,6 @@ func (c *compiler) node(n ast.Node) (term, error) {
 	return term{}, nodeError{n, "this syntax is not supported in filters"}
 }
 
-// nodes compiles several nodes and returns the sum of their costs.
 func (c *compiler) nodes(list ...ast.Node) (terms []term, cost int64, err error) {
 	for _, n := range list {
 		t, err := c.node(n)
@@ -146,7 +143,7 @@ func (c *compiler) list(n *ast.ArrayNode) (term, error) {
 	}}, err
 }
 
-// names maps the names with a fixed meaning to their terms.
+// names contains the predefined identifiers of a filter expression.
 var names = map[string]term{
 	"null":            {eval: func(*run) any { return nil }, kind: nilKind},
 	"key":             {eval: func(r *run) any { return r.keyText.of(r.key.Key) }, kind: textKind},
@@ -163,7 +160,7 @@ var names = map[string]term{
 	}, kind: textKind, cost: 5},
 }
 
-// name compiles a name with a fixed meaning, or the name of a JSON field.
+// name compiles an identifier: a predefined one, such as key, or the name of a JSON field.
 func (c *compiler) name(n *ast.IdentifierNode) term {
 	f := c.filter
 	f.usesValue = f.usesValue || n.Value == "raw" || n.Value == "value"

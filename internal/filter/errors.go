@@ -33,8 +33,7 @@ func positionError(expression string, err error) error {
 	return at(expression, e.node.Location().From, e.reason)
 }
 
-// at returns an error with a position, which is counted in characters from 0, and with the text at
-// this position.
+// at returns an error that quotes the expression at position, counted in characters from 0.
 func at(expression string, position int, reason string) error {
 	const shown = 20
 	rest := []rune(expression)
@@ -49,16 +48,15 @@ func at(expression string, position int, reason string) error {
 	return invalid("%s at position %d, before %q", reason, position+1, text)
 }
 
-// lastCharacters returns the end of an expression for an error message.
 func lastCharacters(expression string) string {
 	text := []rune(strings.TrimSpace(expression))
 	return string(text[max(0, len(text)-20):])
 }
 
-// unexpected matches the messages of the parser that contain the kind of a token.
+// unexpected matches the parser's "unexpected token" messages, and captures the token's text.
 var unexpected = regexp.MustCompile(`unexpected token (?:EOF|\w+\("(.*)"\))`)
 
-// syntaxError converts an error of the parser. It adds the next step for frequent mistakes.
+// syntaxError converts an error of the parser, and adds advice for common mistakes.
 func syntaxError(expression string, err error) error {
 	var e *file.Error
 	if !errors.As(err, &e) {

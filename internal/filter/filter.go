@@ -38,14 +38,14 @@ const (
 	// maxJSON is the maximum length in bytes of a value that is decoded as JSON. A decoded value can
 	// need 50 times as much memory as its text.
 	maxJSON = 1 << 20
-	// smallJSON is the maximum length in bytes of a value that is decoded without a wait for other evaluations.
+	// smallJSON is the maximum length in bytes of a value that is exempt from [Filter.decoding].
 	smallJSON = 1 << 10
-	// maxCost is the time budget of an evaluation. One unit takes about 10 ns.
+	// maxCost limits the time to evaluate a filter for one key, in units of about 10 ns.
 	maxCost = 2_000_000
-	// maxPattern is the maximum number of instructions of a regular expression.
+	// maxPattern is the maximum number of instructions of one compiled regular expression.
 	maxPattern = 500
-	// maxInstructions is the same for all regular expressions of a filter together, and maxBytes is their maximum
-	// memory. Both limit the time for which a [Set] compiles one filter.
+	// maxInstructions and maxBytes limit the total instructions and memory of all regular expressions
+	// in a filter. They bound the time that a [Set] needs to compile one filter.
 	maxInstructions, maxBytes = 2000, 2 << 20
 )
 
@@ -67,10 +67,10 @@ type Filter struct {
 	usesValue bool
 	// bytes is the approximate memory of the compiled expression.
 	bytes int64
-	// decoding limits the total length of the values that the filters of a [Set] decode at the same time. It is nil
-	// for other filters.
+	// decoding limits the total bytes of JSON that the filters of a [Set] decode concurrently. It is
+	// nil for a filter outside a Set.
 	decoding *semaphore.Weighted
-	// results is nil unless several watches use the filter, see [Set].
+	// results caches match results. It is nil unless several watches share the filter, see [Set].
 	results atomic.Pointer[results]
 }
 
@@ -88,7 +88,7 @@ func (f *Filter) UsesValue() bool { return f.usesValue }
 // match, and the error is [ErrNoFields] or [ErrTooExpensive].
 func (f *Filter) Match(k *kv.KeyValue) (bool, error) { return f.match(k, nil) }
 
-// match is like Match. If seen is not nil, match adds the fields of the value to it.
+// match is like Match. If seen is not nil, match adds the JSON field names of k's value to seen.
 func (f *Filter) match(k *kv.KeyValue, seen *seenFields) (bool, error) {
 	if size := int64(len(k.Value)); size > smallJSON && size <= maxJSON && f.usesValue && f.decoding != nil {
 		_ = f.decoding.Acquire(context.Background(), size) // fails only if the context ends
@@ -116,12 +116,12 @@ type run struct {
 	filter *Filter
 	budget int64 // remaining cost; negative after the budget is exceeded
 	object object
-	// keyText and valueText are the key and its value as text.
+	// keyText and valueText cache the key and its value as strings.
 	keyText, valueText lazyText
 	// whole is the decoded value, if decoded is true.
 	whole   any
 	decoded bool
-	// elements contains the current element of each any, all, none and count, outermost first.
+	// elements contains the current list element of each enclosing loop function, outermost first.
 	elements []any
 }
 

@@ -14,8 +14,8 @@ import (
 
 // Result is the result of [Find].
 type Result struct {
-	// RangeResult contains the matching keys. If More is false, Count is the number of all matching
-	// keys. Otherwise the search may have ended early, and Count is at least Limit+1.
+	// RangeResult contains the matching keys. If its field More is false, Count is the number of all
+	// matching keys. Otherwise Count is only a lower bound, and at least the request's Limit+1.
 	kv.RangeResult
 	// Scanned is the number of keys that were read.
 	Scanned int64
@@ -97,11 +97,11 @@ const PageBytes = 1 << 20
 // maxPageKeys is the maximum number of keys that [Find] reads at once.
 const maxPageKeys = 10_000
 
-// errLargePage ends the read of a page that is larger than PageBytes.
+// errLargePage aborts a range request of [Find] whose result exceeds PageBytes.
 var errLargePage = errors.New("page is too large")
 
-// scan reads the range r in pages, in key order and at one revision. It ends when take returns
-// false. The caller of scan applies the limit, the order and the filter.
+// scan reads the range r in pages, in key order and at one revision. It passes each page to the
+// callback take, until take returns false. The caller applies the limit, sort order and filter.
 func scan(ctx context.Context, s kv.KV, r kv.Range, f *Filter, take func(kv.RangeResult) (bool, error)) error {
 	page := r
 	page.Sort, page.CountOnly, page.NoCount = kv.Sort{}, false, true
@@ -162,7 +162,7 @@ func sortKeys(keys []kv.KeyValue, by kv.Sort) {
 	})
 }
 
-// seenFields collects at most maxSeenNames names of at most maxSeenName bytes.
+// Limits of the collected JSON field names: their number, and the length of each in bytes.
 const maxSeenNames, maxSeenName = 1000, 100
 
 // seenFields collects the names of JSON fields, to detect misspelled names in a filter.
@@ -190,7 +190,7 @@ func (s *seenFields) add(fields []string, object map[string]json.RawMessage) {
 	}
 }
 
-// hint reports the first name in fields that occurs in no value.
+// hint returns a message about the first field of the filter that no scanned JSON value contains.
 func (s *seenFields) hint(fields []string) string {
 	for i, used := range s.used {
 		if used {

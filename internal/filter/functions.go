@@ -9,10 +9,10 @@ import (
 	"github.com/expr-lang/expr/ast"
 )
 
-// loops lists the functions that check a condition for each element of a list.
+// loops lists the filter functions that evaluate a condition for each element of a list.
 var loops = []string{"all", "any", "count", "none"}
 
-// functions maps the functions of one value to their implementations.
+// functions contains the filter functions that have one argument.
 var functions = map[string]struct {
 	f      func(r *run, v any) any
 	result kind

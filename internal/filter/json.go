@@ -13,10 +13,9 @@ type object struct {
 	decoded []bool
 }
 
-// jsonText returns the value of the key without the byte-order mark with which Windows programs start a file.
+// jsonText returns the key's value without a leading byte-order mark, which Windows programs add.
 func (r *run) jsonText() []byte { return bytes.TrimPrefix(r.key.Value, []byte("\uFEFF")) }
 
-// readObject reads the value of the key as a JSON object.
 func (r *run) readObject() error {
 	text := bytes.TrimLeft(r.jsonText(), " \t\r\n")
 	if len(text) == 0 || text[0] != '{' {
@@ -33,7 +32,7 @@ func (r *run) readObject() error {
 	return nil
 }
 
-// field returns a field of the object by its index in [Filter.fields], or nil if it is missing.
+// field returns the JSON field that has index i in [Filter.fields], or nil if it is missing.
 func (r *run) field(i int) any {
 	if !r.object.decoded[i] {
 		r.object.decoded[i] = true
@@ -85,7 +84,7 @@ func normalize(v any) any {
 	return v
 }
 
-// normalize is like the function normalize, but the number can be an element that the expression uses many times.
+// normalize charges the cost of parsing a number, because an expression can parse it many times.
 func (r *run) normalize(v any) any {
 	if n, ok := v.(json.Number); ok {
 		r.spend(int64(len(n)) / 16)

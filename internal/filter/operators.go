@@ -12,7 +12,6 @@ import (
 // operator calculates the result of a binary operator.
 type operator func(r *run, a, b any) any
 
-// operators maps the operators whose result is true or false to their functions.
 var operators = map[string]operator{
 	"==": func(r *run, a, b any) any { return equal(r, a, b) },
 	"!=": func(r *run, a, b any) any { return !equal(r, a, b) },
@@ -123,8 +122,8 @@ func (c *compiler) logical(n *ast.BinaryNode) (term, error) {
 	}}, err
 }
 
-// matches compiles a regular expression. The time of a search is linear in the length of the
-// text, multiplied by the number of instructions.
+// matches compiles the operator "matches". The cost of a search is the length of the text
+// multiplied by the number of instructions of the regular expression.
 func (c *compiler) matches(n *ast.BinaryNode) (term, error) {
 	text, err := c.node(n.Left)
 	if err != nil {

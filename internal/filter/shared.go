@@ -11,9 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Set compiles filters. Watches with equal expressions share one [Filter], which then evaluates
-// each version of a key only once. The filters of a set together decode at most maxJSON bytes at the
-// same time, which limits their memory. The zero value is an empty set. It is safe for concurrent use.
+// Set compiles and shares filters. Watches with equal expressions use one [Filter], which evaluates
+// each revision of a key only once. To limit memory, all filters of a Set together decode at most
+// maxJSON bytes at a time. The zero value is an empty set. A Set is safe for concurrent use.
 type Set struct {
 	mu       sync.Mutex
 	filters  map[string]weak.Pointer[Filter]
@@ -53,8 +53,7 @@ func (s *Set) remove(expression string) {
 	}
 }
 
-// results contains the latest results of a filter. The key and its modification revision identify a
-// result, because they identify the version of the key.
+// results caches the latest results of a filter, by key and modification revision.
 type results struct {
 	seed  maphash.Seed
 	slots [1024]result
@@ -67,7 +66,7 @@ type result struct {
 	match    bool
 }
 
-// matchShared is like [Filter.Match], but uses the result of an earlier call for the same version.
+// matchShared is like [Filter.Match], but uses a cached result for the same key and revision.
 func (f *Filter) matchShared(k *kv.KeyValue) bool {
 	all := f.results.Load()
 	if all == nil {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// exactFloat is the range in which a float64 represents every integer exactly.
+// exactFloat is the magnitude up to which a float64 represents every integer exactly.
 const exactFloat = 1 << 53
 
 // compare returns the order of a and b. ok is false unless both are numbers or both are texts.
@@ -64,7 +64,6 @@ func toBig(v any) *big.Float {
 	return new(big.Float).SetFloat64(toFloat(v))
 }
 
-// equal reports whether a and b have the same type and content.
 func equal(r *run, a, b any) bool {
 	a, b = r.normalize(a), r.normalize(b)
 	switch x := a.(type) {
@@ -119,8 +118,8 @@ func contains(r *run, a, b any) bool {
 	return false
 }
 
-// member returns the field of an object, or the element of a list. A negative index counts from
-// the end. The result is nil if there is no such field or element.
+// member returns a field of a JSON object or an element of a list, or nil if there is none. A
+// negative index counts from the end of the list.
 func member(r *run, v, property any) any {
 	switch x := v.(type) {
 	case map[string]any:

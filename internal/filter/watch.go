@@ -10,12 +10,12 @@ import (
 type Selection struct {
 	// Where selects keys; nil selects all keys.
 	Where *Filter
-	// Changed excludes puts that do not change the value.
+	// If Changed is true, puts that do not change the value are not selected.
 	Changed bool
 }
 
-// Select returns the selected events, and sets their field Match. The events must contain the
-// previous state of each key, see [kv.WatchRequest.PrevKV].
+// Select returns the events that pass the selection, with their Match field set. The events must
+// contain the previous state of each key, see [kv.WatchRequest.PrevKV].
 func (s Selection) Select(events []kv.Event) []kv.Event {
 	var out []kv.Event
 	for i := range events {
@@ -27,7 +27,7 @@ func (s Selection) Select(events []kv.Event) []kv.Event {
 	return out
 }
 
-// effect returns the effect of ev on the matching keys, or 0 if ev is not selected.
+// effect returns whether ev's key starts, stops or continues to match; 0 if ev is not selected.
 func (s Selection) effect(ev *kv.Event) kv.Match {
 	compacted := ev.Prev == nil && (ev.Type == kv.DeleteEvent || ev.KV.Version > 1)
 	before := ev.Prev != nil && s.match(ev.Prev)

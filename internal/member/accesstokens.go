@@ -30,8 +30,8 @@ func (n *Node) caller(ctx context.Context) *kv.Caller {
 	return n.tokenCaller(ctx, c)
 }
 
-// tokenCaller returns the owner of the access token in ctx. If the token is invalid, it returns c, a
-// caller without rights.
+// tokenCaller returns the owner of the access token in ctx. For an invalid token it returns c,
+// which has no permissions.
 func (n *Node) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
 	if id := kv.TokenIDOf(ctx); id != nil {
 		if found, err := n.TokenCaller(ctx, *id); err == nil {

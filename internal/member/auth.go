@@ -31,7 +31,6 @@ func (n *Node) AuthStatus(ctx context.Context) (kv.AuthStatus, error) {
 	return s, nil
 }
 
-// header returns a header with the revision and the cluster time that this member has applied.
 func (n *Node) header() kv.Header {
 	view := n.machine.View()
 	defer view.Close()
@@ -52,9 +51,9 @@ func (n *Node) changeAuth(ctx context.Context, c auth.Change) (kv.Header, error)
 	return n.headerCall(ctx, observe.OpAuth, func(dst []byte) []byte { return machine.EncodeAuth(dst, &c) })
 }
 
-// Authorize implements [kv.Authorizer]. For the rights to manage the cluster and to create backups, it first
-// waits until this member has applied all acknowledged changes. Without a majority, this wait ends after an
-// election timeout, and the rights stored on this member apply, so that backups remain possible.
+// Authorize implements [kv.Authorizer]. Before it checks the right to manage the cluster or to
+// create backups, this member applies all acknowledged changes. Without a majority, Authorize uses
+// the local permissions after an election timeout, so that backups remain possible.
 func (n *Node) Authorize(ctx context.Context, r kv.Right) error {
 	err := n.authorize(ctx, r)
 	if err != nil {
@@ -63,8 +62,7 @@ func (n *Node) Authorize(ctx context.Context, r kv.Right) error {
 	return err
 }
 
-// authorize does the same as Authorize, but does not report an error to observers. Its callers
-// report the error with [events.Events.End].
+// authorize is like Authorize, but the caller must report errors to observers: [events.Events.End].
 func (n *Node) authorize(ctx context.Context, r kv.Right) error {
 	if kv.CallerOf(ctx) == nil {
 		return nil
@@ -157,7 +155,7 @@ func (n *Node) readAuth(ctx context.Context, check func(auth.Subject) error) (*a
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return nil, kv.Header{}, err
 	}
-	// Read the tables before the rights are checked, so that a caller that has lost its rights gets no data.
+	// Read users and roles before the permission check, so that a revoked caller gets no data.
 	t := n.machine.AuthTables()
 	return t, n.header(), check(n.machine.Subject(n.caller(ctx)))
 }

@@ -56,9 +56,8 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 	return id, nil
 }
 
-// answerBootstraps informs processes that try to form this cluster that it already exists. These
-// processes have started late or lost their disk. The returned loop searches for other clusters with the
-// same name.
+// answerBootstraps responds to processes that try to form this cluster, because they started late
+// or lost their disk. The returned loop searches for other clusters with the same name.
 func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(context.Context) error, err error) {
 	b, err := n.newBootstrapper(&bootstrapStore{node: n, file: id}, func(r bootstrap.Record) bootstrap.Record {
 		if r.Phase != bootstrap.Formed {
@@ -72,8 +71,8 @@ func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(c
 	return b.WatchDuplicates, nil
 }
 
-// newBootstrapper returns a Bootstrapper that responds to the queries of other processes. Its first record
-// is the record in store, changed by adapt.
+// newBootstrapper returns a Bootstrapper that responds to the queries of other processes. The
+// function adapt converts the stored bootstrap state to the initial state of the Bootstrapper.
 func (n *Node) newBootstrapper(store *bootstrapStore, adapt func(bootstrap.Record) bootstrap.Record, h *peerHandler) (*bootstrap.Bootstrapper, error) {
 	record, err := loadRecord(store.file)
 	if err != nil {
@@ -157,7 +156,6 @@ func (s *bootstrapStore) SaveRecord(r bootstrap.Record) (err error) {
 	return memberfile.Save(s.node.cfg.Hooks.Files, s.node.cfg.Dir, s.file)
 }
 
-// loadRecord returns the saved bootstrap record, or a new one.
 func loadRecord(f memberfile.File) (bootstrap.Record, error) {
 	r := bootstrap.Record{ID: f.ID}
 	if len(f.Bootstrap) > 0 {

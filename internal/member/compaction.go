@@ -38,7 +38,7 @@ func (n *Node) compactor(l leader) *compaction.Scheduler {
 	return compaction.New(cfg)
 }
 
-// configuredHistory limits the history as the configuration of this member defines it.
+// configuredHistory takes the retention limits of the history from this member's configuration.
 type configuredHistory struct {
 	*machine.Machine
 	retain Compaction
@@ -57,7 +57,7 @@ func (h configuredHistory) RevisionAt(t kv.Time) kv.Revision {
 	return h.Machine.RevisionAt(t)
 }
 
-// limitedHistory limits the history as the cluster settings define it, and more strictly if memory is low.
+// limitedHistory takes the retention limits from the cluster settings. Low memory reduces them.
 type limitedHistory struct {
 	*machine.Machine
 	memory *memlimit.Monitor

@@ -125,10 +125,10 @@ func (c *Config) validate() error {
 	}
 	c.Limits = c.Limits.WithDefaults()
 	if c.Limits.KeyBytes < 1 || c.Limits.KeyBytes > 64<<10 {
-		return kv.Errorf(kv.InvalidArgument, "invalid key limit of %d bytes: must be 1 to 65536", c.Limits.KeyBytes)
+		return kv.Errorf(kv.InvalidArgument, "invalid maximum key size of %d bytes: must be 1 to 65536", c.Limits.KeyBytes)
 	}
 	if c.Limits.Depth > machine.MaxDepth {
-		return kv.Errorf(kv.InvalidArgument, "invalid nesting limit %d: must be 1 to %d", c.Limits.Depth, machine.MaxDepth)
+		return kv.Errorf(kv.InvalidArgument, "invalid maximum nesting depth %d of transactions: must be 1 to %d", c.Limits.Depth, machine.MaxDepth)
 	}
 	if c.MemoryLimit != 0 && c.MemoryLimit < memlimit.Min {
 		return kv.Errorf(kv.InvalidArgument, "invalid memory limit of %d bytes: must be at least %d MiB, or 0 for no limit", c.MemoryLimit, memlimit.Min>>20)

@@ -33,9 +33,8 @@ const conflictExpiry = 10 * time.Minute
 // maxConflicts is the maximum number of conflicting clusters that a member records.
 const maxConflicts = 64
 
-// conflicts contains the clusters that have the name and the secret of this cluster, but other
-// data. A cluster is added only after one of its processes has responded over an authenticated
-// connection, because an announcement can be outdated.
+// conflicts contains other clusters with the name and secret of this cluster. An announcement can
+// be outdated, so a cluster is added only after a response over an authenticated connection.
 type conflicts struct {
 	exist   atomic.Bool   // false if there is certainly no conflict
 	changed chan struct{} // wakes watchConflicts
@@ -61,8 +60,7 @@ func (c *conflicts) change(f func()) {
 	}
 }
 
-// addConflict records the conflicting cluster that d describes. If that cluster runs on a copy of this
-// cluster's data, both have the same ID.
+// addConflict records a conflicting cluster. Its ID equals this cluster's ID if its data is a copy.
 func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	n.conflicts.change(func() {
 		if others := n.conflicts.others; len(others) < maxConflicts || others[d.Other].DuplicateCluster != nil {
@@ -71,7 +69,7 @@ func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	})
 }
 
-// endConflict removes the conflict with the process of m, which has given up its data to join this cluster.
+// endConflict removes the conflict with m, which has discarded its data to join this cluster.
 func (n *Node) endConflict(m kv.Member) {
 	c := &n.conflicts
 	if !c.exist.Load() {
@@ -83,8 +81,8 @@ func (n *Node) endConflict(m kv.Member) {
 	})
 }
 
-// conflict describes the conflicting clusters; reason is "" if there are none. reject is true if this
-// member must reject writes because it is the only voter and no operator has decided to keep its data.
+// conflict describes the conflicting clusters; reason is "" if there are none. reject is true if
+// writes must fail: this member is the only voter, and no operator has chosen to keep its data.
 func (n *Node) conflict() (reason string, reject bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
@@ -169,9 +167,9 @@ func (n *Node) watchConflicts(ctx context.Context) error {
 	}
 }
 
-// saveMismatch saves in member.json whether the data of this member differs from that of a majority, or of
-// another cluster with the same name. The next start with Rejoin then discards the data. If Rejoin is already
-// set, a conflict with another cluster is not saved, so that a restart never discards data because of it.
+// saveMismatch records in member.json whether this member has a data mismatch alarm or a cluster
+// conflict. The next start with Config.Rejoin then discards the data. A conflict is not recorded
+// while Rejoin is set, so that a mere restart never discards data because of a conflict.
 func (n *Node) saveMismatch() error {
 	_, conflict := n.conflict()
 	mismatch := conflict && !n.cfg.Rejoin || slices.Contains(n.machine.Alarms(), kv.Alarm{Member: n.id, Type: kv.AlarmDataMismatch})
@@ -201,8 +199,8 @@ func (n *Node) searchConflict(ctx context.Context) error {
 	}
 }
 
-// checkCopy is called when a process announces the ID of this member. The announcement can be an old one of this
-// member. checkCopy therefore records a conflict only if another process responds with this ID.
+// checkCopy handles an announcement with this member's ID, which can be an old one of this member.
+// A conflict is recorded only if another process responds with this ID.
 func (n *Node) checkCopy(a discovery.Announcement) {
 	ctx, cancel := context.WithTimeout(context.Background(), peerCallTimeout)
 	defer cancel()

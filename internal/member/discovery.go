@@ -34,7 +34,6 @@ type peerDiscovery struct {
 
 var _ discovery.Handler = (*peerDiscovery)(nil)
 
-// startDiscovery publishes this process and searches for the other processes of the cluster.
 func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandler) error {
 	g := &n.cfg.Cluster
 	if len(g.Advertise) == 0 {
@@ -65,7 +64,6 @@ func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandle
 	return nil
 }
 
-// discoveryConfig returns the configuration that a member and [Discover] share.
 func (n *Node) discoveryConfig() discovery.Config {
 	g := &n.cfg.Cluster
 	cfg := discovery.Config{
@@ -79,7 +77,6 @@ func (n *Node) discoveryConfig() discovery.Config {
 	return cfg
 }
 
-// identify requests the announcement of the process at addr.
 func (n *Node) identify(ctx context.Context, addr string) (a discovery.Announcement, err error) {
 	response, err := n.transport.Call(ctx, addr, []byte{callIdentify})
 	if err != nil {
@@ -137,7 +134,6 @@ func (d *peerDiscovery) setCluster(id uint64) {
 	d.Announce()
 }
 
-// addrs returns the addresses of all processes that discovery has found.
 func (d *peerDiscovery) addrs() (addrs []string) {
 	if d == nil {
 		return nil

@@ -67,10 +67,10 @@ func (n *Node) leaderCondition(now time.Time) kv.Condition {
 	return c
 }
 
-// maxApplyDelay is how long a healthy member needs at most to apply an entry. It can delay reads.
+// maxApplyDelay is the longest time that a healthy member needs to apply an entry. A read can wait
+// that long.
 const maxApplyDelay = time.Second
 
-// lagCondition reports whether the member applies committed log entries within maxApplyDelay.
 func lagCondition(commits []stats.CommitSample, applied, committed kv.Index) kv.Condition {
 	c := kv.Condition{Name: "caught_up", Next: "the member catches up automatically; if it does not, check its CPU and disk"}
 	if applied >= committed {
@@ -82,16 +82,16 @@ func lagCondition(commits []stats.CommitSample, applied, committed kv.Index) kv.
 	return c
 }
 
-// A disk is slow if one of ten log writes takes longer than slowWrite. Fewer than minSlowWrites slow writes
-// are ignored, because they can have a temporary cause. The alert ConcordDiskSlow uses the same limit;
+// A disk is slow if 10% of the log writes, and at least minSlowWrites, take longer than slowWrite.
+// Fewer slow writes can have a temporary cause. The alert ConcordDiskSlow uses the same duration;
 // etcd's tuning guide recommends 10 ms.
 const (
 	slowWrite     = 100 * time.Millisecond
 	minSlowWrites = 5
 )
 
-// diskLatencyCondition reports whether the disk is slow. The histogram writes contains only the last 10
-// to 20 seconds, because many earlier fast writes would hide a few slow ones.
+// diskLatencyCondition reports whether the disk is slow. The histogram covers only the last 10 to
+// 20 seconds, because many earlier fast writes would hide a few slow ones.
 func diskLatencyCondition(writes kv.DurationHistogram) kv.Condition {
 	c := kv.Condition{Name: "disk_latency", Minor: true, Next: "use a separate disk with fast fsync for the data directory; every write waits for a majority of the disks"}
 	slow := uint64(0)

@@ -14,7 +14,8 @@ func (n *Node) heapBytes() int64 {
 		return n.cfg.Hooks.Heap()
 	}
 	temporary := func() int64 { return n.loadServerStats().ReservedBytes + n.machine.UploadBytes() }
-	// The last garbage collection may have been before the ballast or the requests. The difference can then be negative.
+	// The difference can be negative: the last garbage collection can precede the allocation of the
+	// ballast or of the requests.
 	return max(0, n.heap.Needed(time.Now(), temporary)-n.cfg.Ballast)
 }
 
@@ -44,8 +45,8 @@ func (h hooks) Settled(ctx context.Context) bool {
 // advancePoll is the interval at which AdvanceTo checks whether everything that was due has expired.
 const advancePoll = time.Millisecond
 
-// AdvanceTo implements [testhooks.MemberHooks]. It writes the new time to the log, so
-// that a later leader continues from it.
+// AdvanceTo implements [testhooks.MemberHooks]. It writes the new cluster time to the Raft log, so
+// that a later leader continues from this time.
 func (h hooks) AdvanceTo(ctx context.Context, ms int64) error {
 	for {
 		lead := h.replica.Leadership()

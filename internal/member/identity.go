@@ -87,7 +87,6 @@ func (n *Node) checkNoData() error {
 	return nil
 }
 
-// memberFileError adds an error code of package kv to err, an error of [memberfile.Load].
 func memberFileError(err error) error {
 	var format *memberfile.FormatError
 	var corrupt *memberfile.CorruptError

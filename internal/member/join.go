@@ -33,8 +33,8 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 	return id, nil
 }
 
-// callAny sends a request to the configured processes and to the processes at addrs, one after the other.
-// It stops when one of them responds without an error, or with an error whose code is in final.
+// callAny sends a request to the configured peer addresses and to addrs, one after the other. It
+// retries until a request succeeds, an error has one of the codes in final, or ctx ends.
 func (n *Node) callAny(ctx context.Context, request, response any, addrs []string, final ...kv.Code) error {
 	logged := map[string]string{} // the last error of each address
 	for {
@@ -46,7 +46,7 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 			}
 			if text := err.Error(); logged[addr] != text {
 				logged[addr] = text
-				n.log.Info("no member has accepted this member yet", "address", addr, "error", err)
+				n.log.Info("the request to join the cluster has failed; retrying", "address", addr, "error", err)
 			}
 			if n.cfg.OnWaiting != nil {
 				n.cfg.OnWaiting(fmt.Sprintf("waiting for the cluster to accept this member: %s: %v", addr, err))
@@ -95,11 +95,10 @@ func sharesAddr(a, b kv.Member) bool {
 	return slices.ContainsFunc(a.PeerAddrs, func(addr string) bool { return slices.Contains(b.PeerAddrs, addr) })
 }
 
-// claimMembership takes the ID of the member that an operator has added for the peer address of this
-// process. It returns all members.
-//
-// The ID is saved before the other members regard it as used. An interrupted claim can therefore be
-// repeated. If the disk is lost later, the ID cannot be claimed again, because its votes are lost, too.
+// claimMembership requests the member ID that an operator has added for the peer address of this
+// process, and returns all members. The ID is saved before the cluster marks it as used, so an
+// interrupted request can be repeated. After a loss of the disk, the ID cannot be used again,
+// because the member's Raft votes are lost.
 func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberfile.File, []kv.Member, error) {
 	for {
 		n.transport = n.newTransport(id, nil, nil) // for calls only

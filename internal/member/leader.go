@@ -60,7 +60,6 @@ func (n *Node) leaderTasks() []func(context.Context) error {
 
 const levelInterval = time.Second
 
-// raiseClusterLevel raises the cluster level to the highest feature level that all members support.
 func (n *Node) raiseClusterLevel(ctx context.Context) error {
 	l := leader{n}
 	ticker := time.NewTicker(levelInterval)
@@ -77,7 +76,7 @@ func (n *Node) raiseClusterLevel(ctx context.Context) error {
 			continue
 		}
 		if _, err := l.ProposeAsLeader(ctx, term, machine.EncodeSettings(nil, machine.SettingsChange{Level: &lowest})); err == nil {
-			n.log.Info("all members support a higher cluster level; it is used from now on", "level", n.machine.ClusterLevel())
+			n.log.Info("raised the cluster level, because all members support the new level", "level", n.machine.ClusterLevel())
 		}
 	}
 }

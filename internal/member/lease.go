@@ -35,8 +35,9 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	}
 }
 
-// If the caller allows a delay, the renewal of a lease with at least minLeftForDelay left waits up to renewalDelay for
-// other commands. A log entry with its writes and messages needs much more CPU time than a command in it.
+// If the caller allows a delay, a lease renewal waits up to renewalDelay to share a log entry with
+// other commands. The lease must have at least minLeftForDelay left. A log entry needs much more
+// CPU time than one command in it.
 const (
 	renewalDelay    = 250 * time.Millisecond
 	minLeftForDelay = 5 * time.Second

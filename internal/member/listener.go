@@ -44,8 +44,8 @@ func listenPeers(addr string) (net.Listener, error) {
 	return net.Listen("tcp", ":0")
 }
 
-// reopenListener replaces the configured listener, which the last attempt to open the member has closed. It
-// calls the listener's method Again if there is one. Otherwise the next attempt listens on the same address.
+// reopenListener replaces c.PeerListener, which a failed attempt to open the member has closed. If
+// the listener has no method Again, the next attempt listens on the same address.
 func (c *Config) reopenListener() (err error) {
 	switch l := c.PeerListener.(type) {
 	case nil:
@@ -81,7 +81,6 @@ func defaultName(listen net.Addr) string {
 // unixPrefix is the start of a peer address that is the path of a Unix socket.
 const unixPrefix = "unix://"
 
-// dialTimeout is the maximum time to open a connection to another member.
 const dialTimeout = 5 * time.Second
 
 func (n *Node) dialPeer(ctx context.Context, addr string) (net.Conn, error) {

@@ -42,8 +42,8 @@ func (n *Node) Identity() (kv.ClusterID, kv.MemberID, kv.Term) {
 
 // Members implements [kv.Cluster].
 func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
-	// The barrier must come first: another member may have enabled authentication, and this member must apply
-	// that before it checks the caller.
+	// Apply all committed entries before the permission check: another member may have enabled
+	// authentication.
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return nil, err
 	}
@@ -81,8 +81,8 @@ func (n *Node) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	if id != n.id {
 		return n.changeMembers(ctx, change)
 	}
-	// This member removes itself, and may never receive the log entry for its removal. Therefore, it
-	// sends the change to the leader and waits for the response, unless it is the leader itself.
+	// This member may never receive the log entry of its own removal. Therefore a follower sends the
+	// change to the leader and waits for the response.
 	if err := n.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
@@ -103,7 +103,6 @@ func (n *Node) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	return mapError(n.replica.TransferLeader(ctx, uint64(to)))
 }
 
-// changeMembers applies all changes of the membership, or none of them.
 func (n *Node) changeMembers(ctx context.Context, changes ...machine.MemberChange) error {
 	c := n.events.Begin(ctx, new(events.Call), observe.OpMember)
 	err := n.authorize(ctx, kv.ManageCluster)
@@ -182,9 +181,9 @@ func (n *Node) changeAsLeader(ctx context.Context, term kv.Term, changes []machi
 	return nil
 }
 
-// proposeConfChange proposes a configuration change. During another such change or an election, it
-// waits, usually for milliseconds. A change by autopilot does not wait, because it is valid only in one
-// term and autopilot repeats it.
+// proposeConfChange proposes a Raft configuration change. It retries while another change or an
+// election is in progress, usually for milliseconds. A change by the autopilot is not retried here:
+// it is valid in only one term, and the autopilot repeats it.
 func (n *Node) proposeConfChange(ctx context.Context, conf replica.ConfChange) (any, error) {
 	timeout := time.After(peerCallTimeout)
 	for {
@@ -249,7 +248,7 @@ func (n *Node) memberEntry() kv.Member {
 	return m
 }
 
-// isPublished reports whether the member list contains entry. It is also true if this member was removed.
+// isPublished reports whether the member list has the data in entry, or this member was removed.
 func (n *Node) isPublished(entry kv.Member) bool {
 	for _, m := range n.machine.Members() {
 		if m.ID == entry.ID {

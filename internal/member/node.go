@@ -45,7 +45,7 @@ type Node struct {
 	watches   *watch.Set
 	memory    *memlimit.Monitor
 	heap      memlimit.Heap
-	// memoryScarce contains an element if the history must be compacted immediately to free memory.
+	// memoryScarce signals that the history must be compacted immediately to free memory.
 	memoryScarce chan struct{}
 	events       *events.Events
 	counters     *stats.Counters
@@ -203,7 +203,6 @@ func (n *Node) Close() error {
 	return n.closing.err
 }
 
-// If this member is the leader, handOverLeadership transfers leadership to another voter, if any.
 func (n *Node) handOverLeadership() {
 	if n.closing.killed.Load() {
 		return
@@ -214,6 +213,6 @@ func (n *Node) handOverLeadership() {
 	ctx, cancel := context.WithTimeout(context.Background(), transferTimeout)
 	defer cancel()
 	if err := n.replica.TransferLeader(ctx, 0); err != nil {
-		n.log.Info("leadership was not handed over", "error", err)
+		n.log.Info("cannot transfer leadership before this member stops", "error", err)
 	}
 }

@@ -55,8 +55,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			}
 			cfg.Logger.Warn("data directory renamed", "from", cfg.Dir, "to", renamed)
 		case errors.As(err, &exists) && !cfg.JoinExisting:
-			// Ask the other members: the cluster was formed without this member, but an operator
-			// may have added this member since then.
+			// The cluster was formed without this member. Try to join, because an operator may have added
+			// this member since then.
 			cfg.JoinExisting = true
 		default:
 			return nil, err
@@ -187,13 +187,11 @@ func (n *Node) lockDir() error {
 	}
 	n.onClose("lock", lock.Close)
 	if _, err := backup.FinishReplace(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
-		return fmt.Errorf("complete an interrupted command: %w", err)
+		return fmt.Errorf("finish an interrupted restore or recovery of the data directory: %w", err)
 	}
 	return nil
 }
 
-// dirError returns an error for a failed action on the data directory, with advice for the operator if
-// there is any.
 func dirError(action string, err error) error {
 	next := ""
 	switch {
@@ -209,12 +207,10 @@ func dirError(action string, err error) error {
 	return fmt.Errorf("%s: %w%s", action, err, next)
 }
 
-// snapshotStore adapts a [snapshot.Store] to the interface that package replica needs.
 type snapshotStore struct{ *snapshot.Store }
 
 func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
 
-// observedLog is the log of a member, extended so that it reports each write to observers.
 type observedLog struct {
 	*wal.Log
 	node *Node
@@ -224,8 +220,6 @@ func (l observedLog) Append(batches ...wal.Batch) error {
 	return l.node.events.AppendLog(l.Log, batches)
 }
 
-// openState opens the log, the snapshots, the state machine and the replica of a member that belongs to a
-// cluster.
 func (n *Node) openState(id memberfile.File) (err error) {
 	files, dir := n.cfg.Hooks.Files, n.cfg.Dir
 	n.id, n.memberFile.file = kv.MemberID(id.ID), id
@@ -271,9 +265,9 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	return nil
 }
 
-// checkComplete returns an error if the log or the snapshots are missing. Without its log, a member does
-// not know its votes and acknowledged entries and must not continue under its ID. A missing snapshot is
-// normal only for a member that has joined and not received data yet: its log contains nothing but a term.
+// checkComplete returns an error if the log or the snapshots are missing. A member without its log
+// has lost its votes and acknowledged entries, and must not continue under its ID. Only a member
+// that has joined and received no data yet has no snapshot: its log contains only a term.
 func checkComplete(log *wal.Log, snaps *snapshot.Store) error {
 	empty := log.State() == wal.State{} && log.LastIndex() == 0
 	switch count := len(snaps.List()); {
@@ -290,7 +284,6 @@ func (n *Node) maxCommandBytes() int {
 	return int(n.cfg.Limits.RequestBytes) + overhead
 }
 
-// corruptionError adds advice for the operator to err if corrupt files have caused it.
 func (n *Node) corruptionError(err error) error {
 	var log *wal.CorruptError
 	var snap *snapshot.CorruptError
@@ -300,8 +293,6 @@ func (n *Node) corruptionError(err error) error {
 	return n.dataLossError(fmt.Errorf("%w; no file was changed", err))
 }
 
-// dataLossError adds advice to err: how the operator can restore the data if the data directory cannot be
-// used.
 func (n *Node) dataLossError(err error) error {
 	next := "restore a backup with 'concord backup restore FILE --data-dir NEW-DIRECTORY', or recover what is readable with 'concord cluster recover DIRECTORY'; if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them"
 	if n.cfg.hasPeers() {
@@ -332,8 +323,6 @@ func (n *Node) newTransport(id memberfile.File, l net.Listener, h *peerHandler) 
 	})
 }
 
-// startTransport starts the transport, and discovery if the configuration contains a cluster name. Both are
-// needed for the bootstrap.
 func (n *Node) startTransport(id memberfile.File, h *peerHandler) error {
 	l, err := n.peerListener()
 	if err != nil {

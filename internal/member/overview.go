@@ -15,7 +15,6 @@ import (
 
 var _ kv.ClusterAdmin = (*Node)(nil)
 
-// memberStatus is the response of a member to a statusRequest.
 type memberStatus struct {
 	Report  kv.MemberReport      `json:"report"`
 	Commits []stats.CommitSample `json:"marks"`
@@ -44,7 +43,6 @@ func (n *Node) memberStatus() *memberStatus {
 	return &memberStatus{Report: r, Commits: n.history.Commits(now)}
 }
 
-// statusResult is the status of one member, or the error of the request for it.
 type statusResult struct {
 	status *memberStatus
 	err    error
@@ -60,7 +58,7 @@ func (n *Node) Overview(ctx context.Context) (kv.Overview, error) {
 		return kv.Overview{}, kv.ErrClosed
 	default:
 	}
-	// Wait until this member knows the current member list. Without a majority, use the old list.
+	// Wait for the current member list. Without a majority, use the local list, which can be old.
 	short, cancel := context.WithTimeout(ctx, statusTimeout/2)
 	_ = n.barrier(short, kv.Strong)
 	cancel()
@@ -96,8 +94,6 @@ func (n *Node) Overview(ctx context.Context) (kv.Overview, error) {
 	return o, nil
 }
 
-// newOverview returns an overview of the cluster from the status of each member.
-// results[i] belongs to members[i].
 func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 	byID := map[kv.MemberID]*memberStatus{}
 	for i, r := range results {
@@ -143,7 +139,7 @@ func peerReport(s *memberStatus, id kv.MemberID) *kv.PeerReport {
 	return nil
 }
 
-// silentFor returns the shortest time since a member in byID received a message from the member with this ID.
+// silentFor returns the time since any member in byID last received a message from the member id.
 func silentFor(byID map[kv.MemberID]*memberStatus, id kv.MemberID) (shortest time.Duration) {
 	known := false
 	for _, s := range byID {
@@ -162,7 +158,7 @@ func (n *Node) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 		}
 		var last *kv.MembershipView
 		for {
-			// Get the channels first, so that they report all changes after the following reads.
+			// Get the notification channels before reading the status, so that no change is missed.
 			raftChanged, configChanged := n.replica.Changed(), n.machine.ConfigChanged()
 			s := n.Status()
 			v := kv.MembershipView{Leader: s.Leader, Term: s.Term, Role: s.Role, Members: n.machine.Members()}

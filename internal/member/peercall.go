@@ -22,10 +22,10 @@ const (
 	callIdentify  = 'w' // no content; the response is a discovery.Announcement
 )
 
-// Each request to another member is a JSON object. The name of its first field defines the type of the
-// request. A response contains the fields of the response type or an error.
+// A request to another member is a JSON object. The name of its first field identifies the request
+// type. The response contains either the fields of the response type or an error.
 type (
-	// joinRequest asks the receiver to add a new member as a learner.
+	// joinRequest requests that the receiver adds a new member as a learner.
 	joinRequest struct {
 		Member kv.Member `json:"join"`
 	}
@@ -36,8 +36,8 @@ type (
 	membersRequest struct {
 		Members bool `json:"meet"`
 	}
-	// membersResponse is the response to a joinRequest, claimRequest or membersRequest. If Cluster is 0, the
-	// sender of a claimRequest must save the ID in Members and send the request again.
+	// membersResponse is the response to a joinRequest, claimRequest or membersRequest. If Cluster is
+	// 0, the sender of a claimRequest must save the member ID from Members and repeat the request.
 	membersResponse struct {
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`
@@ -50,7 +50,6 @@ type (
 		Status *memberStatus `json:"figures,omitempty"`
 	}
 
-	// autopilotRequest requests the state of the autopilot from the leader.
 	autopilotRequest struct {
 		Autopilot bool `json:"judgement"`
 	}
@@ -58,7 +57,7 @@ type (
 		Report *autopilot.Report `json:"judgement,omitempty"`
 	}
 
-	// memoryRequest tells another member whether the sender has reached its memory limit.
+	// memoryRequest reports to another member whether the sender has reached its memory limit.
 	memoryRequest struct {
 		Memory memoryReport `json:"memory"`
 	}
@@ -67,7 +66,6 @@ type (
 		Full   bool        `json:"full"`
 	}
 
-	// hashesRequest requests the hashes of the receiver's state at these log indexes.
 	hashesRequest struct {
 		Indexes []kv.Index `json:"hashes"`
 	}
@@ -157,7 +155,6 @@ func encodeError(err error) ([]byte, error) {
 	return json.Marshal(errorResponse{Code: kv.CodeOf(err), Message: err.Error(), Unknown: errors.Is(err, kv.ErrUnavailable)})
 }
 
-// callPeer sends a request to the member at addr and decodes the response into response.
 func (n *Node) callPeer(ctx context.Context, addr string, request, response any) error {
 	data, err := json.Marshal(request)
 	if err != nil {
@@ -181,14 +178,12 @@ func (n *Node) callPeer(ctx context.Context, addr string, request, response any)
 	return e
 }
 
-// bootstrapClient sends the messages of package bootstrap.
 type bootstrapClient struct{ *transport.Transport }
 
 func (c bootstrapClient) Call(ctx context.Context, addr string, payload []byte) ([]byte, error) {
 	return c.Transport.Call(ctx, addr, append([]byte{callBootstrap}, payload...))
 }
 
-// statusTimeout limits how long a member waits for the status of another member.
 const statusTimeout = time.Second
 
 var errNoAddr = errors.New("the member has no known address")

@@ -26,8 +26,8 @@ type Member struct {
 type Proposal struct {
 	// Cluster is the random ID of the cluster, never 0. It is unique per proposal.
 	Cluster uint64 `json:"cluster,string"`
-	// Proposer is the ID of the member that made the proposal. Seq is the value of the
-	// proposer's [Record].Seq at that time.
+	// Proposer is the ID of the member that made the proposal. Seq is the sequence number of the
+	// proposer's [Record] at the time of the proposal.
 	Proposer uint64 `json:"proposer,string"`
 	Seq      uint64 `json:"seq"`
 	// Members are all members, ordered by ID.
@@ -90,7 +90,7 @@ const (
 type Record struct {
 	// ID is the ID of the process.
 	ID uint64 `json:"id,string"`
-	// Seq is incremented with every change of the record.
+	// Seq is a sequence number. Every change of this Record increments it.
 	Seq uint64 `json:"seq,omitempty"`
 	// Phase is the state of the process in the protocol. Proposal is nil in phase Free.
 	Phase    Phase     `json:"phase,omitempty"`
@@ -105,20 +105,18 @@ func (r *Record) isFormedIn(cluster uint64) bool {
 	return r.Phase == Formed && r.Proposal.Cluster == cluster
 }
 
-// newerThan reports whether the record is newer than an earlier record with the given Seq. A record
-// in phase Formed never changes, so it always counts as newer.
+// newerThan reports whether r is newer than an earlier Record with the sequence number seq. A
+// Record in phase Formed never changes, so it always counts as newer.
 func (r *Record) newerThan(seq uint64) bool { return r.Seq > seq || r.Phase == Formed }
 
-// Status is the only message of the bootstrap protocol. It contains the state of the
-// sender.
+// Status is the only message of the bootstrap protocol. It contains the state of the sender.
 type Status struct {
-	// Version is the version of the message, currently 2. Messages with other versions are
-	// rejected.
+	// Version is the version of the message, currently 2. Messages with other versions are rejected.
 	Version int `json:"version"`
 	// ClusterName is the cluster name; it may be empty.
 	ClusterName string `json:"group,omitempty"`
-	// Name is the name of the sender. Names contains the names in its member list, sorted.
-	// Without a member list, Expect is the expected number of members.
+	// Name is the name of the sender. Names contains the sorted names in the sender's list of peers.
+	// Expect is the expected cluster size, if the sender has no such list.
 	Name   string   `json:"name"`
 	Names  []string `json:"names,omitempty"`
 	Expect int      `json:"expect,omitempty"`
@@ -130,7 +128,7 @@ type Status struct {
 	// PeerAddrs and ClientAddrs are the addresses of the sender.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Keep is true if an operator has decided that the cluster of the sender is kept.
+	// Keep is true if an operator has decided to keep the sender's data in a cluster conflict.
 	Keep bool `json:"keep,omitempty"`
 	// Leaderless is true if the cluster of the sender cannot accept writes, because it has no leader.
 	Leaderless bool `json:"leaderless,omitempty"`
@@ -232,9 +230,9 @@ func (r *Record) Check() error {
 	case !p.includes(r.ID) || !p.includes(p.Proposer):
 		return fmt.Errorf("%w: the process that sent the message, or the process that made the proposal, is not a member of the proposed cluster", errBadMessage)
 	case (r.ID == p.Proposer) != (r.Phase == Proposed) && r.Phase != Formed:
-		return fmt.Errorf("%w: process %x is %s, but the proposer is %x", errBadMessage, r.ID, r.Phase, p.Proposer)
+		return fmt.Errorf("%w: process %x is in phase %s, which does not match the proposer %x", errBadMessage, r.ID, r.Phase, p.Proposer)
 	case r.ID == p.Proposer && r.Seq < p.Seq:
-		return fmt.Errorf("%w: the proposal has a higher sequence number than the bootstrap record", errBadMessage)
+		return fmt.Errorf("%w: the proposal has a higher sequence number than the bootstrap record of its proposer", errBadMessage)
 	}
 	names := map[string]bool{}
 	present := 0

@@ -12,8 +12,7 @@ import (
 
 const maxTargets = 3 * MaxMembers
 
-// target is a process to query: a listed member, identified by its name, or the process
-// at a discovered address.
+// target is a process to query: a named member in the list of peers, or a discovered address.
 type target struct {
 	// Set by newTarget, then read only.
 	name  string // empty without a member list
@@ -34,9 +33,8 @@ func (t *target) queryNow() {
 	}
 }
 
-// queryLoop queries a target periodically until ctx ends. Without a member list, the
-// interval between queries grows to eight times [Config].Interval while the target does
-// not respond.
+// queryLoop queries the process t periodically until ctx ends. While a process at a discovered
+// address does not respond, the interval grows to eight times [Config].Interval.
 func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 	pause := b.cfg.Interval
 	timer := time.NewTimer(0)
@@ -59,7 +57,7 @@ func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 	}
 }
 
-// slowQueryLoop queries a target about once per minute until ctx ends.
+// slowQueryLoop queries the process t about once per minute until ctx ends.
 func (b *Bootstrapper) slowQueryLoop(ctx context.Context, t *target) {
 	for {
 		b.query(ctx, t)
@@ -71,7 +69,7 @@ func (b *Bootstrapper) slowQueryLoop(ctx context.Context, t *target) {
 	}
 }
 
-// query tries the addresses of the target until one of them responds to the query.
+// query sends the bootstrap status to the addresses of the process t, until one address responds.
 func (b *Bootstrapper) query(ctx context.Context, t *target) {
 	var err error
 	for _, addr := range t.addrs {

@@ -58,8 +58,7 @@ func advertise(addr string, network hostNetwork) ([]string, error) {
 	return out, nil
 }
 
-// selectAddrs returns the addresses at which other processes can reach this machine, best
-// first.
+// selectAddrs returns the addresses at which other processes can reach this machine, best first.
 func selectAddrs(list []iface, outgoing []netip.Addr) []netip.Addr {
 	var found, loopback []netip.Addr
 	for _, i := range list {
@@ -80,17 +79,16 @@ func selectAddrs(list []iface, outgoing []netip.Addr) []netip.Addr {
 		found = loopback
 	}
 	if slices.ContainsFunc(found, func(ip netip.Addr) bool { return slices.Contains(outgoing, ip) }) {
-		// Keep only addresses that outgoing contains: those of container bridges can be equal on
-		// all machines.
+		// Keep only addresses with a route to the internet. Container bridges can have the same address
+		// on all machines.
 		found = slices.DeleteFunc(found, func(ip netip.Addr) bool { return !slices.Contains(outgoing, ip) })
 	}
 	slices.SortStableFunc(found, func(a, b netip.Addr) int { return cmp.Compare(a.BitLen(), b.BitLen()) })
 	return found[:min(len(found), MaxAddrs)]
 }
 
-// maxInterfacesRead is the maximum number of interfaces whose addresses are read, in the
-// order of their index. Each read is slow on machines with hundreds of containers, whose
-// interfaces come last.
+// maxInterfacesRead limits the network interfaces whose addresses are read, lowest index first.
+// Each read is slow on a machine with hundreds of containers. Their interfaces come last.
 const maxInterfacesRead = 64
 
 func interfaces() ([]iface, error) {
@@ -119,9 +117,8 @@ func interfaces() ([]iface, error) {
 	return out, nil
 }
 
-// outgoing reads the source addresses from the system's routing table by connecting UDP
-// sockets, which sends no packet. The destinations are reserved for documentation (RFC
-// 5737, RFC 3849).
+// outgoing returns the source addresses of packets to the internet. It connects UDP sockets, which
+// sends no packet, to addresses that are reserved for documentation (RFC 5737, RFC 3849).
 func outgoing() []netip.Addr {
 	var out []netip.Addr
 	for _, dest := range []string{"198.51.100.1:9", "[2001:db8::1]:9"} {

@@ -30,10 +30,9 @@ const (
 	maxAnnouncementSize = 1024
 )
 
-// Announcement is the information that a process publishes about itself. Any process with
-// the cluster secret can publish a false announcement for another process. Therefore the
-// transport verifies the identity of each member. Members also exchange announcements as
-// JSON (see the root package), so the field names are a wire format.
+// Announcement is the information that a process publishes about itself. Any process with the
+// cluster secret can forge an announcement, so the transport verifies each member's identity. The
+// field names are a wire format: members also exchange announcements as JSON.
 type Announcement struct {
 	// Cluster is the cluster name. Discovery sets it from [Config].
 	Cluster   string
@@ -104,8 +103,7 @@ func isHostPort(s string) bool {
 	return err == nil && n != 0
 }
 
-// truncate removes addresses from a until their number and the size of a are within the
-// limits. It does not validate the remaining content.
+// truncate removes addresses until the announcement is within MaxAddrs and maxAnnouncementSize.
 func (a Announcement) truncate() Announcement {
 	a.PeerAddrs = a.PeerAddrs[:min(len(a.PeerAddrs), MaxAddrs)]
 	a.ClientAddrs = a.ClientAddrs[:min(len(a.ClientAddrs), MaxAddrs)]
@@ -179,8 +177,7 @@ func decodeAnnouncement(b []byte) (Announcement, error) {
 	return a, nil
 }
 
-// decoder reads values from the front of a byte slice. After an error it returns only
-// zero values.
+// decoder reads values from the front of a byte slice. After an error it returns only zero values.
 type decoder struct {
 	rest   []byte
 	failed bool

@@ -23,12 +23,11 @@ const (
 	beaconFormat = 1
 	// beaconNameOffset is the offset in a beacon of the byte with the length of the cluster name.
 	beaconNameOffset = len(beaconMagic) + 2 + 8
-	// maxBeaconSize is the maximum size of a packet in bytes. With 40 bytes of IP and UDP headers,
-	// it fits into one packet on every network.
+	// maxBeaconSize is the maximum size of a beacon in bytes. With 48 bytes of IPv6 and UDP headers, a
+	// beacon fits into one packet on every network.
 	maxBeaconSize = beaconNameOffset + 1 + MaxName + 24 + maxAnnouncementSize + 16
 )
 
-// beaconKind is the purpose of a beacon: an announcement or a query.
 type beaconKind byte
 
 const (

@@ -40,8 +40,7 @@ func (d delegate) LocalState(bool) []byte {
 	return out
 }
 
-// MergeRemoteState receives the announcements that LocalState has returned on another
-// process.
+// MergeRemoteState receives the announcements that LocalState has returned on another process.
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	for _, relayed := range decodeState(b) {
 		d.g.receive(relayed)
@@ -61,7 +60,7 @@ func decodeRelayed(b []byte) (a Announcement, age time.Duration, err error) {
 	r := decoder{rest: b}
 	n := r.length(int(expireAfter / time.Millisecond))
 	if r.failed {
-		return a, 0, fmt.Errorf("relayed announcement is incomplete or older than %v", expireAfter)
+		return a, 0, fmt.Errorf("a discovery announcement that another process relayed is incomplete or older than %v", expireAfter)
 	}
 	a, err = decodeAnnouncement(r.rest)
 	return a, time.Duration(n) * time.Millisecond, err
@@ -108,8 +107,7 @@ func (m gossipBroadcast) Invalidates(memberlist.Broadcast) bool { return false }
 func (m gossipBroadcast) Message() []byte                       { return m.data }
 func (m gossipBroadcast) Finished()                             {}
 
-// joiner starts gossip with each known process that does not exchange gossip with this
-// process yet.
+// joiner starts gossip with known processes that have no gossip contact with this process yet.
 type joiner struct {
 	list     *memberlist.Memberlist
 	problems *problems
@@ -121,7 +119,6 @@ type joiner struct {
 	retries map[string]retry // by address
 }
 
-// retry contains the time of the next attempt to join the process at an address.
 type retry struct {
 	at    time.Time
 	pause time.Duration

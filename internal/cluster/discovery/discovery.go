@@ -51,9 +51,8 @@ type Config struct {
 	Gossip Gossip
 	// Seeds configures the seed addresses. Seed queries require the function Identify.
 	Seeds Seeds
-	// Identify requests the announcement of the process at a peer address over an authenticated
-	// peer connection. It is called concurrently with a timeout of 5 s and must return when ctx
-	// ends.
+	// Identify requests the announcement of the process at a peer address over an authenticated peer
+	// connection. It is called concurrently with a timeout of 5 s and must return when ctx ends.
 	Identify func(ctx context.Context, peerAddr string) (Announcement, error)
 	// Logger receives a message when a failure starts, changes or ends. The default discards all
 	// messages.
@@ -72,8 +71,7 @@ type Multicast struct {
 	Port int
 }
 
-// Gossip configures the gossip address. The zero value uses the default port on all
-// addresses.
+// Gossip configures the gossip address. The zero value uses the default port on all addresses.
 type Gossip struct {
 	// Off disables gossip.
 	Off bool
@@ -210,8 +208,7 @@ type Problem struct {
 	Since  time.Time
 }
 
-// Discovery finds the other processes of one cluster. All methods may be called
-// concurrently.
+// Discovery finds the other processes of one cluster. All methods may be called concurrently.
 type Discovery struct {
 	cfg      Config
 	sources  []source
@@ -313,6 +310,5 @@ func (d *Discovery) Foreign() []ForeignProcess { return d.registry.listForeign()
 // Problems returns the current failures, ordered by source and target.
 func (d *Discovery) Problems() []Problem { return d.problems.list() }
 
-// GossipAddr returns the gossip address of this process, as IP:PORT; empty if it does not
-// gossip.
+// GossipAddr returns the gossip address of this process, as IP:PORT; empty if it does not gossip.
 func (d *Discovery) GossipAddr() string { return d.registry.gossipAddr() }

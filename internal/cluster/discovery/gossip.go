@@ -24,8 +24,8 @@ const (
 	// joinInterval is the interval at which this process tries to start gossip with known
 	// processes that do not take part in gossip with it yet.
 	joinInterval = time.Second
-	// addrCheckInterval is the interval at which a process in a cluster checks that its gossip
-	// address still belongs to this machine. Without a cluster, the interval is joinInterval.
+	// addrCheckInterval is the time between two checks that the gossip address still belongs to this
+	// machine. A process that has no cluster yet uses joinInterval instead.
 	addrCheckInterval = 10 * time.Second
 	// leaveTimeout limits how long this process waits to notify others that it leaves: one or two
 	// gossip rounds of 200 ms. Processes that miss the notification detect the loss later.
@@ -40,11 +40,10 @@ const (
 // anyIPv4 is the address with which memberlist listens on all addresses, including IPv6 if available.
 const anyIPv4 = "0.0.0.0"
 
-// gossip distributes announcements with hashicorp/memberlist, an implementation of SWIM
-// (Das, Gupta, Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group
-// Membership Protocol", DSN 2002). Announcements are sent as broadcasts and in full state
-// exchanges. The failure detector of memberlist is used only to update the time at which
-// a process was last seen.
+// gossip distributes announcements with hashicorp/memberlist, an implementation of SWIM (Das,
+// Gupta, Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership
+// Protocol", DSN 2002). Announcements are sent as broadcasts and in full state exchanges. The
+// failure detector of memberlist is used only to update the time at which a process was last seen.
 type gossip struct {
 	cfg      Gossip
 	keys     *memberlist.Keyring
@@ -193,7 +192,6 @@ func (g *gossip) listenDefault(host string, port int) (*boundedTransport, error)
 	return transport, nil
 }
 
-// advertisedAddr returns the address at which other processes reach this one.
 func (g *gossip) advertisedAddr(port int) (netip.AddrPort, error) {
 	all, err := g.reachableAddrs(port)
 	if err == nil && len(all) == 0 {
@@ -205,7 +203,6 @@ func (g *gossip) advertisedAddr(port int) (netip.AddrPort, error) {
 	return all[0], nil
 }
 
-// reachableAddrs returns all addresses at which other processes reach this process.
 func (g *gossip) reachableAddrs(port int) ([]netip.AddrPort, error) {
 	at := g.cfg.Advertise
 	if at == "" {
@@ -225,9 +222,8 @@ func (g *gossip) reachableAddrs(port int) ([]netip.AddrPort, error) {
 	return out, nil
 }
 
-// config returns the memberlist configuration for a local network. The node name is the
-// process ID and a random number, because memberlist does not accept a new address for a
-// name in use.
+// config returns the memberlist configuration for a local network. The node name is the process ID
+// and a random number, because memberlist does not accept a new address for a name in use.
 func (g *gossip) config(id uint64, addr netip.AddrPort, transport *boundedTransport) *memberlist.Config {
 	cfg := memberlist.DefaultLANConfig()
 	cfg.Name = fmt.Sprintf("%016x-%08x", id, rand.Uint32())
@@ -241,8 +237,7 @@ func (g *gossip) config(id uint64, addr netip.AddrPort, transport *boundedTransp
 	return cfg
 }
 
-// idFromName returns the process ID in a memberlist node name, or 0 if the name has
-// another format.
+// idFromName returns the process ID in a memberlist node name, or 0 if the name has another format.
 func idFromName(name string) uint64 {
 	text, _, _ := strings.Cut(name, "-")
 	id, err := strconv.ParseUint(text, 16, 64)

@@ -16,8 +16,6 @@ import (
 // a machine with many containers has more interfaces than that.
 const maxInterfaces = 16
 
-// multicastSocket is an IPv4 or IPv6 socket that is bound to the port of a multicast
-// group.
 type multicastSocket interface {
 	join(*net.Interface) error
 	leave(*net.Interface) error
@@ -40,8 +38,8 @@ type interfaceConn struct {
 	joined []iface
 }
 
-// openGroupConn listens on the port of a multicast group. note is called later for each
-// network interface: err is nil if the interface works.
+// openGroupConn listens on the port of a multicast group. The connection later calls the function
+// note for each network interface, with a nil error if the interface works.
 func openGroupConn(group netip.AddrPort, note func(target string, err error)) (groupConn, error) {
 	network, anyAddr := "udp4", "0.0.0.0"
 	if group.Addr().Is6() {

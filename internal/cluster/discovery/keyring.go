@@ -21,9 +21,8 @@ func checkGossipKeys(keys [][]byte) error {
 	return nil
 }
 
-// SetGossipKeys replaces [Config.GossipKeys] without interrupting gossip. The first key
-// encrypts, and all keys decrypt. It returns an error if keys is empty. If gossip is off,
-// it does nothing.
+// SetGossipKeys replaces [Config.GossipKeys] without interrupting gossip. The first key encrypts,
+// and all keys decrypt. It returns an error if keys is empty. If gossip is off, it does nothing.
 func (d *Discovery) SetGossipKeys(keys [][]byte) error {
 	if d.keyring == nil {
 		return nil // gossip is off
@@ -37,13 +36,12 @@ func (d *Discovery) SetGossipKeys(keys [][]byte) error {
 	return setKeys(d.keyring, keys)
 }
 
-// setKeys replaces all keys in ring by keys. keys[0] becomes the encryption key. Only one
-// goroutine may call it at a time.
+// setKeys replaces all keys of the keyring. keys[0] becomes the encryption key. Calls must not be
+// concurrent.
 //
-// memberlist removes a key by moving the later keys in place, while concurrent readers
-// may use the same memory. Therefore setKeys removes keys only from the end. This
-// temporarily removes keys that are still needed, and adds them again. At most one packet
-// is lost.
+// To remove a key, memberlist shifts the later keys in memory that concurrent readers may use.
+// Therefore setKeys removes only the last key, repeatedly, and then adds the needed keys again. At
+// most one packet is lost.
 func setKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	wanted := func(k []byte) bool {
 		return slices.ContainsFunc(keys, func(other []byte) bool { return bytes.Equal(k, other) })

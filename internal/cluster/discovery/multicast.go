@@ -21,10 +21,9 @@ const (
 	// startQueries is the number of queries that a process sends at its start. Some can be lost.
 	startQueries       = 3
 	startQueryInterval = 150 * time.Millisecond
-	// replyInterval is the minimum time between two responses to queries of processes with the
-	// cluster secret; foreignReplyInterval is the same limit for queries of all other processes.
-	// Each response is sent to the whole multicast group, so one response is enough for several
-	// queries, and a forged query cannot direct responses to another host.
+	// Minimum time between two responses to multicast queries: replyInterval for senders with the
+	// cluster secret, foreignReplyInterval for other senders. A response goes to the whole group, so
+	// it serves several queries. A forged query cannot direct responses to another host.
 	replyInterval        = 100 * time.Millisecond
 	foreignReplyInterval = time.Second
 	// interfaceCheckInterval is the minimum time between two searches for new network interfaces.
@@ -41,7 +40,6 @@ type groupConn interface {
 	close() error
 }
 
-// multicast sends and receives beacons over IPv4 or IPv6.
 type multicast struct {
 	source   string
 	registry *registry
@@ -154,8 +152,7 @@ func (m *multicast) sendLoop(ctx context.Context, r groupConn) {
 	}
 }
 
-// interval returns the time until the next beacon. sent is the number of beacons sent so
-// far.
+// interval returns the time until the next beacon. sent is the number of beacons sent so far.
 func (m *multicast) interval(sent int) time.Duration {
 	switch {
 	case sent < startQueries:
@@ -195,8 +192,6 @@ func (m *multicast) receiveLoop(r groupConn) error {
 	}
 }
 
-// handlePacket decodes a received beacon, stores its announcement and requests a response
-// if needed.
 func (m *multicast) handlePacket(packet []byte, from netip.AddrPort) {
 	p, err := decodeBeacon(packet)
 	if err != nil || p.instance == m.instance {

@@ -18,9 +18,8 @@ import (
 // There can be one per seed address, DNS name and interface.
 const maxProblems = 512
 
-// logDelay is the time for which a target must fail before the failure is logged.
-// Processes that start together are not reachable immediately, and a new interface needs
-// time to get its address.
+// logDelay is how long a discovery failure must last before it is logged. Processes that start
+// together are not reachable immediately, and a new network interface has no address at first.
 const logDelay = 3 * time.Second
 
 // problems tracks failures that persist, so that each is logged once when it starts and
@@ -41,7 +40,8 @@ func newProblems(logger *slog.Logger) *problems {
 	return &problems{logger: logger, current: map[[2]string]*problem{}}
 }
 
-// report records whether the source could use the target. err is nil after success.
+// report records the result of using target (an address, DNS name, file or network interface) in
+// the given discovery source. err is nil after success.
 func (p *problems) report(source, target string, err error) {
 	key := [2]string{source, target}
 	p.mu.Lock()
@@ -81,8 +81,7 @@ func (p *problems) report(source, target string, err error) {
 	p.logger.Log(context.Background(), level, "discovery: source failed", append(args, "error", err)...)
 }
 
-// retain removes failures of the given source if inUse returns false for the target,
-// because the target is no longer configured.
+// retain keeps only those failures of a discovery source whose address or name is still in use.
 func (p *problems) retain(source string, inUse func(target string) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

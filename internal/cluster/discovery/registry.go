@@ -32,9 +32,9 @@ type registry struct {
 	// reportInvalid is called after each change of this process's announcement, with an error if
 	// the announcement is invalid, otherwise nil.
 	reportInvalid func(error)
-	// The functions in onSelfChange are called when the announcement of this process may have
-	// changed, those in onNewer when another process has a new announcement. They are called
-	// without a lock and must not block. Both fields are set before Run.
+	// The onSelfChange callbacks run when the announcement of this process may have changed. The
+	// onNewer callbacks run when another process has a new announcement. All callbacks are set before
+	// Run, run without a lock, and must not block.
 	onSelfChange []func()
 	onNewer      []func(Announcement, time.Duration)
 
@@ -82,8 +82,8 @@ func newRegistry(cfg Config, complain func(error)) *registry {
 	}
 }
 
-// current returns the current announcement of this process. It increments Stamp if the content has
-// changed. ok is false during a [Scan], which announces nothing.
+// current returns the announcement of this process, and increments its Stamp field after a change.
+// ok is false during a [Scan], which announces nothing.
 func (r *registry) current() (a Announcement, ok bool) {
 	if r.readSelf == nil {
 		return a, false
@@ -142,9 +142,9 @@ func (r *registry) gossipAddr() string {
 	return r.selfGossipAddr
 }
 
-// observe records an announcement of another process and reports whether the announcement is new.
-// from is the sender's address, or empty if another process has relayed the announcement. age is
-// the time since the announced process was last observed directly.
+// observe stores the announcement of another process and reports whether it is new. from is the
+// sender's address, or empty for a relayed announcement. age is the time since any process last
+// observed the announced process directly.
 func (r *registry) observe(a Announcement, source, from string, age time.Duration) bool {
 	if a.Cluster != r.cluster || a.ID == 0 || age < 0 || age >= expireAfter {
 		return false
@@ -220,8 +220,8 @@ func (r *registry) removeExpired(now time.Time) {
 	maps.DeleteFunc(r.foreign, func(_ foreignKey, s ForeignProcess) bool { return now.Sub(s.LastSeen) >= expireAfter })
 }
 
-// detectConflicts records a conflict if the process that announced a belongs to a different cluster
-// than this or another known process, although name and secret are equal. mu must be held.
+// detectConflicts records a conflict if the announcement a has another cluster ID than this process
+// or another known process. mu must be held.
 func (r *registry) detectConflicts(self, a Announcement) {
 	excludes := func(x Announcement) bool {
 		return x.ClusterID != 0 && a.ClusterID != 0 && x.ClusterID != a.ClusterID
@@ -269,9 +269,8 @@ func (r *registry) addForeign(s ForeignProcess, host string) {
 	r.wakeDispatch()
 }
 
-// gossipTargets returns the gossip addresses of known processes whose ID is not in
-// connected. For the processes in connected, which take part in gossip with this
-// process, it updates LastSeen.
+// gossipTargets returns the gossip addresses of known processes without gossip contact. connected
+// contains the IDs of the processes with gossip contact; their LastSeen is updated.
 func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -311,7 +310,6 @@ func (r *registry) wakeDispatch() {
 	}
 }
 
-// dispatch reports new processes and conflicts to the handler until ctx ends.
 func (r *registry) dispatch(ctx context.Context) {
 	if r.handler == nil {
 		return

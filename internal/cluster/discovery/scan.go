@@ -20,10 +20,10 @@ type ScanResult struct {
 	Problems []Problem
 }
 
-// Scan searches for processes for the duration d without becoming part of the cluster. It
-// ignores Self, Handler and Gossip of cfg, and works on a machine that also runs members
-// of the cluster. Without Cluster and BeaconKey it finds only the names of clusters. If
-// ctx ends early, Scan returns the results so far without an error.
+// Scan searches for processes for the duration d without joining a cluster. It also works on a
+// machine that runs members, and ignores cfg.Self, cfg.Handler and cfg.Gossip. Without cfg.Cluster
+// and cfg.BeaconKey, Scan finds only cluster names. If ctx ends early, Scan returns the results so
+// far and no error.
 func Scan(ctx context.Context, cfg Config, d time.Duration) (ScanResult, error) {
 	if !isPrintable(cfg.Cluster) {
 		return ScanResult{}, fmt.Errorf("invalid cluster name %q: must be at most %d bytes of printable text", cfg.Cluster, MaxName)

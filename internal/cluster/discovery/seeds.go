@@ -34,8 +34,6 @@ const (
 	peerService  = "_concord-peer._tcp."
 )
 
-// seeds queries the seed addresses from the configuration, from DNS and from the seed
-// file.
 type seeds struct {
 	cfg      Seeds
 	identify func(context.Context, string) (Announcement, error)
@@ -112,7 +110,6 @@ func (s *seeds) run(ctx context.Context) error {
 	}
 }
 
-// runRound resolves all seed addresses to IP addresses and queries each IP address once.
 func (s *seeds) runRound(ctx context.Context) {
 	r := &seedRound{seeds: s, targets: map[string]bool{}, found: map[string]bool{}}
 	hosts := slices.Clone(s.cfg.Addrs)
@@ -165,7 +162,6 @@ func (s *seeds) query(ctx context.Context, addr string) error {
 	return nil
 }
 
-// seedRound collects IP addresses and failures while all seed addresses are queried once.
 type seedRound struct {
 	*seeds
 
@@ -174,8 +170,7 @@ type seedRound struct {
 	found   map[string]bool // as IP:PORT
 }
 
-// report records whether a target (an address, a DNS name or the seed file) could be
-// used. err is nil after success.
+// report records the result of using an address, a DNS name or the seed file. nil means success.
 func (r *seedRound) report(ctx context.Context, target string, err error) {
 	if ctx.Err() != nil {
 		return // canceled, not failed
@@ -219,7 +214,6 @@ func (r *seedRound) resolveHost(ctx context.Context, host, port string) error {
 	return err
 }
 
-// resolveDNSName resolves an entry of [Seeds.DNS] and adds the results to r.found.
 func (r *seedRound) resolveDNSName(ctx context.Context, name string) error {
 	host, port, err := parseSeed(name)
 	switch {

@@ -14,7 +14,6 @@ import (
 // Limits of gossip connections. memberlist reads data before it authenticates the sender,
 // and has no limits.
 const (
-	// maxInboundConns is the maximum number of concurrent inbound connections.
 	maxInboundConns = 32
 	// maxConnBytes is the maximum number of bytes read from a connection. It is enough for the full
 	// state: maxProcesses announcements, and the state of memberlist for each process.
@@ -75,8 +74,8 @@ func (t *boundedTransport) accept() {
 	}
 }
 
-// track registers a connection so that it is closed on shutdown. If there are too many
-// connections, it closes raw and returns nil.
+// track registers the connection raw so that the shutdown closes it. After the shutdown, or above
+// the limit of inbound connections, track closes the connection and returns nil.
 func (t *boundedTransport) track(raw net.Conn, inbound bool) *boundedConn {
 	t.mu.Lock()
 	defer t.mu.Unlock()

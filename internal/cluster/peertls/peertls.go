@@ -17,16 +17,16 @@ import (
 type TLS struct {
 	server *tls.Config
 	client func() *tls.Config
-	// untrusted is the error text for a certificate of another process that is not trusted.
+	// untrusted is the error text for an untrusted peer certificate.
 	untrusted string
 
 	mu   sync.Mutex
 	open []*conn
 }
 
-// New returns a TLS that accepts connections with server and opens connections with client, which is
-// called for each connection. If the ServerName that client returns is empty, the host of the address is
-// used. untrusted is the text of errors about untrusted certificates. New returns nil if server is nil.
+// New returns a TLS, or nil if server is nil. server configures inbound connections. The function
+// client is called for each outbound connection; an empty ServerName in its result means the host
+// of the address. untrusted is the error text for an untrusted peer certificate.
 func New(server *tls.Config, client func() *tls.Config, untrusted string) *TLS {
 	if server == nil {
 		return nil
@@ -101,7 +101,7 @@ type HandshakeError struct{ Reason string }
 // Error implements error.
 func (e *HandshakeError) Error() string { return e.Reason }
 
-// Permanent reports that a new attempt fails until the settings of a member have changed.
+// Permanent returns true: the handshake fails again until the settings of a member change.
 func (e *HandshakeError) Permanent() bool { return true }
 
 // explain returns a [HandshakeError] if the cause of err is known, otherwise err.

@@ -22,9 +22,8 @@ const peerName = "peer.concord.internal"
 // 9999-12-31 means "no expiration" (RFC 5280, section 4.1.2.5).
 var validity = [2]time.Time{time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)}
 
-// newTLSConfigs returns the configurations for both sides of a peer connection. Both
-// sides send the certificate leaf and accept certificates that an authority in pool has
-// signed.
+// newTLSConfigs returns the configurations for both sides of a peer connection. Both sides send the
+// certificate leaf and accept certificates that an authority in pool has signed.
 func newTLSConfigs(leaf tls.Certificate, pool *x509.CertPool) (server, client *tls.Config) {
 	base := tls.Config{
 		MinVersion:   tls.VersionTLS13,

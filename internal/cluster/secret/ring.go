@@ -15,12 +15,10 @@ import (
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
-// MaxSecrets is the maximum number of secrets in a [Ring]. A secret rotation requires
-// two.
+// MaxSecrets is the maximum number of secrets in a [Ring]. A secret rotation requires two.
 const MaxSecrets = 8
 
-// certificateAge is the age at which a process replaces its peer certificate and the
-// private key.
+// certificateAge is the age at which a process replaces its peer certificate and the private key.
 const certificateAge = 24 * time.Hour
 
 // Ring contains the keys of all accepted secrets of one cluster. The first secret
@@ -92,7 +90,7 @@ func parseSecrets(text string) (list []string, err error) {
 	}
 	switch {
 	case len(list) == 0 && strings.Contains(text, "#"):
-		return nil, fmt.Errorf("the file contains no cluster secret, only comments, which are lines that start with #: %w", ErrTooShort)
+		return nil, fmt.Errorf("the file contains no cluster secret, only comments (lines that start with #): %w", ErrTooShort)
 	case len(list) == 0:
 		return nil, ErrTooShort
 	case len(list) > MaxSecrets:
@@ -163,8 +161,7 @@ func (r *Ring) Server() *tls.Config {
 // [Keys.Client]. It contains the current secrets and does not follow later changes.
 func (r *Ring) Client() *tls.Config { return r.withFreshCertificate().client.Clone() }
 
-// Accepts reports whether the peer certificate of an existing connection is still
-// accepted.
+// Accepts reports whether the peer certificate of an existing connection is still accepted.
 func (r *Ring) Accepts(state *tls.ConnectionState) bool {
 	if len(state.PeerCertificates) == 0 {
 		return false
@@ -192,8 +189,7 @@ func (*Ring) String() string { return "secret.Ring" }
 // GoString returns a fixed text, so that %#v never prints keys.
 func (r *Ring) GoString() string { return r.String() }
 
-// ringAEAD is the cipher that [Ring.Beacon] returns. It always uses the current secrets
-// of ring.
+// ringAEAD is the cipher that [Ring.Beacon] returns. It always uses the current secrets of ring.
 type ringAEAD struct{ ring *Ring }
 
 func (ringAEAD) NonceSize() int { return xaesNonce }

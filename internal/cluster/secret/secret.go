@@ -31,8 +31,7 @@ var ErrTooShort = errors.New("the cluster secret must have at least 16 bytes; 'c
 // no quoting in files, flags and URLs.
 func New() string { return rand.Text() }
 
-// Keys are the keys of one secret for one cluster. All methods may be called
-// concurrently.
+// Keys are the keys of one secret for one cluster. All methods may be called concurrently.
 type Keys struct {
 	gossip         []byte
 	beacon         cipher.AEAD
@@ -64,8 +63,7 @@ func Derive(cluster, secret string) (*Keys, error) {
 	}
 	var keys [4][]byte
 	for i, label := range []string{gossipLabel, beaconLabel, peerLabel, idLabel} {
-		// A label contains no zero byte, so each pair of label and cluster name gives a different
-		// input.
+		// A label contains no zero byte, so each pair of label and cluster name gives a different input.
 		if keys[i], err = hkdf.Expand(sha256.New, root, label+"\x00"+cluster, 32); err != nil {
 			return nil, fmt.Errorf("cannot derive the encryption keys of cluster %q: %w", cluster, err)
 		}

@@ -26,11 +26,11 @@ const (
 
 const (
 	frameHeader = 12
-	// minSlab and maxSlab are the minimum and maximum size of the read buffers.
+	// Minimum and maximum size of the read buffer.
 	minSlab = 4 << 10
 	maxSlab = 256 << 10
-	// trustedLength is the size of the largest buffer that is allocated before the data
-	// arrives. For longer frames, the buffer grows while data arrives.
+	// trustedLength is the maximum size of a read buffer that is allocated before the payload arrives.
+	// For a longer frame, the buffer grows while the payload arrives.
 	trustedLength = 2 << 20
 )
 
@@ -49,13 +49,12 @@ func frameCRC(head, payload []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, payload)
 }
 
-// frameReader splits a byte stream into frames. To reduce the number of reads, it fills a
-// large buffer (slab) and returns slices of it.
+// frameReader splits a byte stream into frames. One large buffer reduces the number of reads.
 type frameReader struct {
 	r   io.Reader
 	max int // maximum payload size
-	// If reuse is true, the payload that the method next returns is valid only until the
-	// following call of next. Otherwise the caller owns the payload.
+	// If reuse is true, a returned payload is valid only until the next frame is read. Otherwise the
+	// caller owns the payload.
 	reuse bool
 
 	slab       []byte
@@ -63,8 +62,7 @@ type frameReader struct {
 	size       int // size of the next slab
 }
 
-// next returns the next frame. The error is io.EOF only if the stream ends between two
-// frames.
+// next returns the next frame. The error is io.EOF only if the stream ends between two frames.
 func (f *frameReader) next() (kind, []byte, error) {
 	if err := f.fill(frameHeader); err != nil {
 		return 0, nil, err
@@ -76,7 +74,7 @@ func (f *frameReader) next() (kind, []byte, error) {
 		return 0, nil, fmt.Errorf("%w: length %d exceeds the limit of %d: %w", errDamagedFrame, n, f.max, ErrTooLarge)
 	}
 	if h[5]|h[6]|h[7] != 0 {
-		return 0, nil, fmt.Errorf("%w: reserved bytes are not zero", errDamagedFrame)
+		return 0, nil, fmt.Errorf("%w: the reserved bytes of the frame header are not zero", errDamagedFrame)
 	}
 	total := frameHeader + int(n)
 	if err := f.fill(total); err != nil {
@@ -117,9 +115,8 @@ func (f *frameReader) fill(n int) error {
 	return nil
 }
 
-// makeRoom moves the unread bytes to a buffer with space for n bytes. A wrong length in a
-// frame header must not waste memory: for n above trustedLength, the buffer is at most
-// twice as large as the received data, but at least trustedLength.
+// makeRoom moves the unread bytes to a buffer with space for n bytes. Above trustedLength, the
+// buffer grows to at most twice the received data, so that a wrong frame length wastes no memory.
 func (f *frameReader) makeRoom(n int) {
 	f.size = max(f.size, minSlab)
 	if n > trustedLength {

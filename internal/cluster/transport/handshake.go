@@ -24,14 +24,13 @@ const (
 	purposes
 )
 
-// hello is the first message on a connection. The side that opened the connection sends
-// it.
+// hello is the first message on a connection. The side that opened the connection sends it.
 type hello struct {
 	purpose  uint8
 	cluster  uint64
 	from, to uint64 // to is 0 in a call
-	// incarnation and link identify the link that the connection belongs to. link is 0 for streams
-	// and calls.
+	// incarnation identifies the current run of the sender. link identifies the set of three
+	// connections that this connection belongs to; it is 0 for streams and calls.
 	incarnation, link uint64
 }
 
@@ -129,8 +128,7 @@ func (h hello) encode() []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// readHello reads exactly one hello. If the message has another version, known is false
-// and h is empty.
+// readHello reads the first handshake message. known is false for another protocol version.
 func readHello(r io.Reader) (h hello, known bool, err error) {
 	var b [helloBytes]byte
 	if _, err := io.ReadFull(r, b[:preambleBytes]); err != nil {
@@ -167,8 +165,8 @@ func (w welcome) encode() []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// readWelcome reads exactly one welcome. If the message has another version, only the
-// fields version and reason of w are set.
+// readWelcome reads the handshake response. For another protocol version, only w.version and
+// w.reason are set.
 func readWelcome(r io.Reader) (w welcome, err error) {
 	var b [welcomeBytes]byte
 	if _, err := io.ReadFull(r, b[:preambleBytes]); err != nil {
@@ -192,8 +190,8 @@ func readWelcome(r io.Reader) (w welcome, err error) {
 	return w, nil
 }
 
-// checkHello returns the reason to reject h, or 0. The method admit checks for the reasons
-// Removed, Busy and Superseded.
+// checkHello returns the reason to reject the handshake message h, or 0. [Transport.admit] checks
+// the remaining reasons: Removed, Busy and Superseded.
 func (t *Transport) checkHello(h hello) RejectReason {
 	cluster := t.cluster.Load()
 	switch {

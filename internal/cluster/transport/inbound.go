@@ -72,8 +72,6 @@ func (t *Transport) untrack(conn net.Conn) {
 	t.mu.Unlock()
 }
 
-// serve runs the handshake of an inbound connection and handles its data until the
-// connection ends.
 func (t *Transport) serve(conn net.Conn) {
 	from := conn.RemoteAddr().String()
 	h, l, err := t.acceptHandshake(conn)
@@ -97,8 +95,6 @@ func (t *Transport) serve(conn net.Conn) {
 	}
 }
 
-// acceptHandshake runs the handshake of an inbound connection. It accepts the connection
-// or sends the reason for the rejection.
 func (t *Transport) acceptHandshake(conn net.Conn) (h hello, l *inboundLink, err error) {
 	if err := conn.SetDeadline(time.Now().Add(t.cfg.HandshakeTimeout)); err != nil {
 		return h, nil, err
@@ -133,7 +129,7 @@ const (
 	// logInterval is the minimum time between two messages about the same problem. A limit is necessary
 	// because other processes retry forever.
 	logInterval = 10 * time.Minute
-	// maxLogged is the maximum number of problems in Transport.logged.
+	// maxLogged limits how many logged problems the transport stores to detect repetitions.
 	maxLogged = 256
 )
 
@@ -177,7 +173,7 @@ func (t *Transport) handshakeLogLevel(from string, err error) slog.Level {
 	return t.logLevel(from + err.Error())
 }
 
-// releaseSlot releases the slot that the method admit has reserved for a connection.
+// releaseSlot reverses [Transport.admit]: the connection no longer counts towards its limit.
 func (t *Transport) releaseSlot(h hello, l *inboundLink) {
 	switch h.purpose {
 	case purposeStream:
@@ -189,8 +185,8 @@ func (t *Transport) releaseSlot(h hello, l *inboundLink) {
 	}
 }
 
-// admit reserves a slot for a connection that checkHello has accepted, or returns the
-// reason to reject it. The number of slots limits the number of connections.
+// admit counts a connection with a valid handshake message towards the connection limits, or
+// returns the reason to reject the connection.
 func (t *Transport) admit(conn net.Conn, h hello) (*inboundLink, RejectReason) {
 	if h.purpose == purposeCall {
 		if !t.calls.tryAcquire() {
@@ -296,10 +292,9 @@ func (l *inboundLink) serve(conn net.Conn, ch Channel) error {
 	return err
 }
 
-// connEnded is called when a connection of the link has ended. It closes the other
-// connections of the link and reports the loss of the link once. The next link from this
-// peer can start when all connections have ended. quiet is true for a connection that was
-// never served; its loss is not reported.
+// connEnded handles the end of one connection from a peer: it closes the peer's other connections
+// in l, and reports the loss once, unless quiet is true (the connection was never served). New
+// connections from this peer are served only after all connections in l have ended.
 func (l *inboundLink) connEnded(quiet bool) {
 	t := l.t
 	t.mu.Lock()

@@ -16,9 +16,8 @@ import (
 const (
 	firstRetry = 50 * time.Millisecond
 	lastRetry  = time.Second
-	// dialTimeout limits how long opening a connection may take. It is short because the system
-	// repeats a lost SYN packet only after 1, 3 and 7 s (RFC 6298), so a new attempt succeeds
-	// sooner.
+	// dialTimeout limits the time to open a connection. It is short because TCP resends a lost SYN
+	// packet only after 1, 3 and 7 s (RFC 6298): a new attempt succeeds sooner.
 	dialTimeout     = time.Second
 	maxLoggedErrors = 32
 )
@@ -112,9 +111,8 @@ func (p *peer) run() {
 	}
 }
 
-// waitForRetry waits before the next attempt to connect, for a random time close to the
-// duration wait. It returns the value of wait for the next call. A signal on retryNow
-// ends the wait immediately; the result is then 0.
+// waitForRetry sleeps for about the given delay before the next attempt to connect, and returns the
+// next delay. A signal on retryNow ends the sleep, and the result is then 0.
 func (p *peer) waitForRetry(wait time.Duration) time.Duration {
 	if wait == 0 {
 		wait = firstRetry
@@ -197,8 +195,7 @@ func (p *peer) connect(attempt int) (*outboundLink, error) {
 	return l, nil
 }
 
-// firstCause returns the error that made the link fail. The other errors in errs can be
-// cancellations that this error has caused.
+// firstCause prefers other errors to cancellations, which can be the effect of another error.
 func firstCause(errs []error) (first error) {
 	for _, err := range errs {
 		if err != nil && (first == nil || errors.Is(first, context.Canceled)) {
@@ -243,7 +240,6 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
-// reportUp reports to the handler that messages can be sent on the link l.
 func (p *peer) reportUp(l *outboundLink) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -254,9 +250,8 @@ func (p *peer) reportUp(l *outboundLink) {
 	p.t.cfg.Handler.PeerUp(p.id)
 }
 
-// reportDown reports a lost connection to the handler, once per loss. The peer has a new
-// incarnation after each start. The loss is ignored if the current outbound link belongs
-// to another incarnation than the lost connection.
+// reportDown calls Handler.PeerDown once for a lost connection. It ignores the loss if the current
+// outbound connections belong to another incarnation (another run) of the peer process.
 func (p *peer) reportDown(incarnation uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -300,8 +295,7 @@ func (p *peer) handlePong(l *outboundLink, sent time.Duration) {
 	}
 }
 
-// outboundLink contains the three connections on which this member sends messages to a
-// peer.
+// outboundLink contains the three connections on which this member sends messages to a peer.
 type outboundLink struct {
 	p           *peer
 	incarnation uint64 // of the peer
@@ -314,9 +308,8 @@ type outboundLink struct {
 	closed chan struct{} // closed by fail
 }
 
-// serve sends messages on the link until the link is lost or replaced, and all its
-// goroutines have ended. If another link has replaced this one, serve returns the new
-// link, and the caller must serve it next. Otherwise it returns nil.
+// serve sends messages until the connections of l are lost or replaced, and waits for their
+// goroutines. The result is the replacement, which the caller must serve next, or nil.
 func (l *outboundLink) serve() (next *outboundLink) {
 	p := l.p
 	stop := context.AfterFunc(p.ctx, func() { l.fail(context.Canceled) })
@@ -389,9 +382,8 @@ func (l *outboundLink) pingOn(ch Channel) {
 	l.queues[ch].put(kindPing, b[:])
 }
 
-// readPongs reads the responses to pings. On the Control channel it returns an error if the
-// peer does not respond within PeerTimeout. On the other channels, only the method drain sends
-// pings.
+// readPongs reads the responses to pings. On the Control channel it returns an error if the peer
+// does not respond within PeerTimeout. On the other channels, only the method drain sends pings.
 func (l *outboundLink) readPongs(conn net.Conn, ch Channel) error {
 	r := frameReader{r: conn, max: 8, reuse: true}
 	if ch == Control {
@@ -413,9 +405,8 @@ func (l *outboundLink) readPongs(conn net.Conn, ch Channel) error {
 	}
 }
 
-// timeoutConn is a connection whose reads and writes fail if they make no progress for the
-// duration timeout. Setting a deadline is expensive, so it is renewed only after an eighth of
-// the timeout.
+// timeoutConn is a connection whose reads and writes fail after a timeout without progress. Setting
+// a deadline is expensive, so the deadline is renewed only after 1/8 of the timeout.
 type timeoutConn struct {
 	net.Conn
 	timeout       time.Duration

@@ -32,9 +32,8 @@ func (t *Transport) Renew() {
 	}
 }
 
-// renewLink opens a new link that replaces l, and returns the new link, which the caller
-// must serve. If a new connection cannot be opened, l remains in use. If a handshake
-// fails, both links are closed. In both cases the result is nil.
+// renewLink replaces the connections of l by new ones, which the caller must serve. It returns nil
+// after a failure. A failed dial leaves l in use; a failed handshake also closes l.
 func (p *peer) renewLink(l *outboundLink) *outboundLink {
 	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.HandshakeTimeout)
 	defer cancel()
@@ -117,7 +116,6 @@ func (p *peer) handshakeAll(ctx context.Context, l *outboundLink, addr string, h
 	return ctx.Err()
 }
 
-// dialHandshake sends h on a new connection, and reads and checks the response.
 func dialHandshake(ctx context.Context, conn net.Conn, addr string, h hello) (w welcome, err error) {
 	if _, err := conn.Write(h.encode()); err != nil {
 		return w, contextError(ctx, err)

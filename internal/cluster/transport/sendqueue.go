@@ -11,8 +11,7 @@ const (
 	// write sends many small frames. Larger payloads are written without copying.
 	maxCopied  = 4 << 10
 	chunkBytes = 32 << 10
-	// flushBytes is the approximate number of bytes that one system call writes to the
-	// connection.
+	// flushBytes is the approximate number of bytes that one system call writes to the connection.
 	flushBytes = 1 << 20
 )
 
@@ -58,7 +57,7 @@ func (b *sendQueue) put(k kind, payload []byte) bool {
 	return true
 }
 
-// appendSmall appends a small frame, or only the header of a large frame, to chunk.
+// appendSmall copies a small frame, or only the header of a large frame, into the shared buffer.
 func (b *sendQueue) appendSmall(head, payload []byte) {
 	n := len(head) + len(payload)
 	if cap(b.chunk)-len(b.chunk) < n {
@@ -74,8 +73,8 @@ func (b *sendQueue) appendSmall(head, payload []byte) {
 	b.appendable = true
 }
 
-// take waits for queued data and moves about flushBytes of it to segs. It returns nil
-// if the queue is closed.
+// take waits for queued data, and removes and returns about flushBytes bytes. It reuses the slice
+// segs. The result is nil if the queue is closed.
 func (b *sendQueue) take(segs [][]byte) ([][]byte, int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

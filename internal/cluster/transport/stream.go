@@ -12,7 +12,6 @@ import (
 )
 
 const (
-	// maxStreamFrame is the maximum payload size of a data frame in a stream.
 	maxStreamFrame = 256 << 10
 	// maxErrorText is the maximum size of an error text. Longer texts are truncated.
 	maxErrorText = 4 << 10

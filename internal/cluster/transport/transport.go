@@ -255,10 +255,9 @@ func (t *Transport) startPeer(p *peer) {
 	}
 }
 
-// SetPeer adds the peer id or changes its addresses. The transport uses the first address
-// that works. An existing connection is not closed. If there are no addresses, the
-// transport only accepts connections from this peer. SetPeer also allows a peer again
-// that RemovePeer has removed.
+// SetPeer adds the peer id or changes its addresses. The transport uses the first address that
+// works. An existing connection is not closed. If there are no addresses, the transport only
+// accepts connections from this peer. SetPeer also allows a peer again that RemovePeer has removed.
 func (t *Transport) SetPeer(id uint64, addrs ...string) {
 	if id == t.cfg.ID || id == 0 {
 		return

@@ -18,19 +18,19 @@ type Request struct {
 	// Prefix is added to the key of each entry.
 	Prefix  string
 	Entries []configfile.Entry
-	// Name identifies the configuration. The record of the keys that it has created is stored under
-	// this name.
+	// Name identifies the configuration. The list of the keys that the configuration has created is
+	// stored under this name.
 	Name string
-	// If Prune is true, the keys that an earlier configuration with this name created, and that
-	// Entries does not contain, are deleted. Keys that another client changed since are retained.
+	// Prune deletes the keys that an earlier configuration with this Name created and that are not in
+	// Entries. A key is retained if another client has changed it since then.
 	Prune bool
 }
 
 // Change is the change of one key.
 type Change struct {
 	Key string
-	// Old and New are the values before and after the change. Old is nil for a new key, and New for a
-	// deleted key; other values are not nil.
+	// Old and New are the values before and after the change. Old is nil only for a new key. New is
+	// nil only for a deleted key.
 	Old, New []byte
 }
 
@@ -39,9 +39,9 @@ type Plan struct {
 	Changes []Change
 	// Unchanged is the number of keys that have the right value already.
 	Unchanged int
-	// Retained contains the keys that [Request.Prune] would delete, but that another client has changed.
+	// Retained contains the keys that pruning skips, because another client has changed them.
 	Retained []string
-	// NoRecord is true if the caller has no permission for the record of the created keys.
+	// NoRecord is true if the caller has no permission to read the stored list of created keys.
 	NoRecord bool
 
 	compare []kv.Compare
@@ -62,7 +62,7 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	if kv.CodeOf(err) == kv.PermissionDenied && err != nil && !r.Prune {
 		p.NoRecord = true
 	} else if err != nil {
-		return nil, fmt.Errorf("read the record of created keys: %w", err)
+		return nil, fmt.Errorf("read the list of keys that the configuration has created: %w", err)
 	}
 	current, err := kv.GetKeys(ctx, s, 0, keys...)
 	if err != nil {
@@ -85,13 +85,12 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	return p, nil
 }
 
-// unchanged returns the condition that the last change of a key has a revision. Revision 0 means that the
-// key does not exist.
+// unchanged returns the condition that key has the modification revision rev (0: does not exist).
 func unchanged(key string, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
 }
 
-// write adds the put of a key, unless the key has the value already. current is nil if the key does not exist.
+// write adds a put to the plan if the value changes. current is nil for a new key.
 func (p *Plan) write(key string, value []byte, current *kv.KeyValue, record *record) {
 	change := Change{Key: key, New: append([]byte{}, value...)}
 	var rev kv.Revision
@@ -108,7 +107,7 @@ func (p *Plan) write(key string, value []byte, current *kv.KeyValue, record *rec
 	p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: value})
 }
 
-// prune adds the deletion of the keys in the record that are not wanted.
+// prune adds deletions to the plan for the keys that the configuration created but no longer has.
 func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool, record *record) error {
 	var keys []string
 	for _, key := range record.sorted() {

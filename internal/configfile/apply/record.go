@@ -14,8 +14,8 @@ import (
 // recordPrefix is the start of the keys of the records. The name of the configuration follows.
 const recordPrefix = kv.ReservedPrefix + "apply/"
 
-// version contains the revisions at which a key was created and last changed. In a stored record, 0 stands
-// for the revision at which the record itself was last changed.
+// version contains the create and modification revisions of a key. In the stored list of created
+// keys, 0 means the modification revision of that list.
 type version struct {
 	Created kv.Revision `json:"created,omitempty"`
 	Changed kv.Revision `json:"changed,omitempty"`
@@ -28,7 +28,7 @@ func versionOf(k *kv.KeyValue) version {
 	return version{Created: k.CreateRevision, Changed: k.ModRevision}
 }
 
-// record contains the keys that a configuration has created, with their versions after its last change.
+// record lists the keys that a configuration has created, with the revisions of its last write.
 type record struct {
 	key      string
 	revision kv.Revision // of the last change of the record; 0 if it does not exist
@@ -45,8 +45,8 @@ type storedKey struct {
 	version
 }
 
-// loadRecord reads the record of a configuration. If it does not exist, it returns an empty record.
-// It also returns a record together with an error.
+// loadRecord reads the list of keys that the named configuration has created. The result is never
+// nil: it is an empty list after an error, or if no list is stored.
 func loadRecord(ctx context.Context, s kv.KV, name string) (*record, error) {
 	r := &record{key: recordPrefix + name, keys: map[string]version{}}
 	res, err := s.Range(ctx, kv.Range{Key: []byte(r.key)})
@@ -56,7 +56,7 @@ func loadRecord(ctx context.Context, s kv.KV, name string) (*record, error) {
 	r.revision = res.KVs[0].ModRevision
 	var stored storedRecord
 	if err := json.Unmarshal(res.KVs[0].Value, &stored); err != nil {
-		return r, fmt.Errorf("the key %s does not contain a record of 'concord apply': %w", r.key, err)
+		return r, fmt.Errorf("the key %s does not contain a valid list of the keys that 'concord apply' has created: %w", r.key, err)
 	}
 	for _, k := range stored.Keys {
 		r.keys[string(k.Key)] = version{Created: cmp.Or(k.Created, r.revision), Changed: cmp.Or(k.Changed, r.revision)}
@@ -64,8 +64,8 @@ func loadRecord(ctx context.Context, s kv.KV, name string) (*record, error) {
 	return r, nil
 }
 
-// written updates the record for a key that the configuration writes. before is the state before the write. The
-// record contains the key only if the configuration has created it.
+// written updates the list of created keys for a put. before is the previous state of the key, or
+// nil. A key that another client has created is not listed.
 func (r *record) written(key string, before *kv.KeyValue) {
 	switch {
 	case before == nil:
@@ -79,7 +79,7 @@ func (r *record) written(key string, before *kv.KeyValue) {
 
 func (r *record) sorted() []string { return slices.Sorted(maps.Keys(r.keys)) }
 
-// op returns the operation that stores the record, or deletes an empty one.
+// op returns the operation that stores the list of created keys, or deletes an empty list.
 func (r *record) op() []kv.Op {
 	if len(r.keys) == 0 {
 		return []kv.Op{{Kind: kv.OpDelete, Key: []byte(r.key)}}

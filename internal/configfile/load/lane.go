@@ -10,13 +10,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// lane writes a part of the lines in their order. Each transaction also stores the number of its last line in the
-// record of the lane. The transaction requires that the record has not changed, so it has no second effect if it is
-// repeated after an unknown outcome.
+// lane writes a subset of the input lines in order. Each transaction also stores its last line
+// number in a progress key, on the condition that this key is unchanged. A retry after an unknown
+// outcome therefore writes nothing twice.
 type lane struct {
 	loader *loader
 	record string
-	// done and revision are the content and the last revision of the record; 0 if it does not exist.
+	// done and revision are the value and the revision of the progress key; 0 if it does not exist.
 	done     int
 	revision kv.Revision
 
@@ -49,7 +49,7 @@ func (l *lane) run(ctx context.Context, input <-chan item) error {
 	return l.flush(ctx)
 }
 
-// readRecord reads the last line that an earlier import has written.
+// readRecord reads the progress key: the number of the last line that this lane has written.
 func (l *lane) readRecord(ctx context.Context) error {
 	k, err := kv.Get(ctx, l.loader.store, l.record, kv.Strong)
 	if errors.Is(err, kv.ErrKeyNotFound) {
@@ -105,14 +105,14 @@ func (l *lane) flush(ctx context.Context) error {
 }
 
 const (
-	// patience is the maximum time during which a lane repeats a transaction if the cluster is not available.
+	// patience limits how long a transaction is retried while the cluster is unavailable.
 	patience = time.Minute
 	// The pauses between two attempts.
 	firstPause, maxPause = 50 * time.Millisecond, 2 * time.Second
 )
 
-// errOtherImport means that another process changed the record.
-var errOtherImport = errors.New("another import of the same lines is in progress; wait until it has ended")
+// errOtherImport means that another process has changed the key that stores the import's progress.
+var errOtherImport = errors.New("another process is importing the same input; wait until that import has ended")
 
 func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 	started, pause := time.Now(), firstPause
@@ -142,7 +142,7 @@ func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 	}
 }
 
-// repeatable reports whether a transaction that failed with err can succeed later, and has no second effect.
+// repeatable reports whether a retry after err can succeed without writing keys twice.
 func (l *lane) repeatable(err error) bool {
 	switch kv.CodeOf(err) {
 	case kv.ResourceExhausted:
@@ -153,7 +153,7 @@ func (l *lane) repeatable(err error) bool {
 	return false
 }
 
-// lineError adds the line that caused the error of a transaction, if this can be determined.
+// lineError adds the number of the input line that caused the transaction error err, if known.
 func (l *lane) lineError(err error) error {
 	var size func(op *kv.Op) int
 	switch {

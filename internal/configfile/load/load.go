@@ -23,17 +23,17 @@ type Request struct {
 	Prefix string
 	// IgnoreLeases writes keys with a lease as permanent keys.
 	IgnoreLeases bool
-	// ID identifies the content, see [Check]. The progress is stored under this ID. If it is empty, an
-	// interrupted import cannot continue.
+	// ID identifies the input, see [Check]. The progress of the import is stored under this ID.
+	// Without an ID, an interrupted import cannot continue.
 	ID string
-	// Progress, if not nil, receives one byte per written line.
+	// Progress, if not nil, receives one byte for each input line that was written to the store.
 	Progress io.Writer
 }
 
 // Summary counts the lines of an import.
 type Summary struct {
-	// Lines is the number of all lines, and Written the number of those that this import has written.
-	// Continued counts the lines that an earlier, interrupted import has written.
+	// Lines counts all input lines. Written counts the lines that this import has written. Continued
+	// counts the lines that an earlier, interrupted import has written.
 	Lines, Written, Continued int64
 	// Reserved is the number of lines that were ignored, because their key starts with [kv.ReservedPrefix].
 	Reserved int64
@@ -62,16 +62,16 @@ func Check(ctx context.Context, r io.Reader, prefix string) (lines int64, id str
 	}
 }
 
-// lanes is the number of transactions in progress. All lines with the same key are in the same lane, so that the
-// last line determines the value.
+// lanes is the number of concurrent writers. All lines with the same key go to the same writer, so
+// that the last line determines the value.
 const lanes = 16
 
-// The limits of a transaction. Every server accepts this size: etcd allows 128 operations and 1.5 MiB. A larger
-// value has its own transaction.
+// Limits of one transaction. Every server accepts this size: etcd allows 128 operations and 1.5
+// MiB. A value above batchBytes is written in a separate transaction.
 const (
 	batchOps   = 100
 	batchBytes = 1 << 20
-	// batchLines limits the lines of a batch if many lines have the same key.
+	// batchLines limits the input lines per transaction, because lines with equal keys are one put.
 	batchLines = 1000
 )
 
@@ -81,8 +81,8 @@ type item struct {
 	op     kv.Op
 }
 
-// Run writes all lines of r to the store. If r.ID is set, Run continues an earlier import with the same ID. An
-// error about a line is a [LineError]; Run has then written most lines before it.
+// Run writes the keys of all input lines to the store. If r.ID is set, Run continues an earlier
+// import with the same ID. After a [LineError], most lines before the failed line are written.
 func Run(outer context.Context, s kv.KV, in io.Reader, r Request) (Summary, error) {
 	l := loader{request: r, store: s}
 	if l.request.Progress == nil {
@@ -103,7 +103,7 @@ func Run(outer context.Context, s kv.KV, in io.Reader, r Request) (Summary, erro
 	if r.ID != "" {
 		first := []byte(strings.TrimSuffix(workers[0].record, "00"))
 		if _, err := kv.DeleteRange(outer, s, kv.Op{Key: first, End: kv.Prefix(first)}); err != nil {
-			return l.summary, fmt.Errorf("delete the record of the progress: %w", err)
+			return l.summary, fmt.Errorf("delete the keys that store the progress of the import: %w", err)
 		}
 	}
 	return l.summary, nil

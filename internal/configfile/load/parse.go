@@ -56,7 +56,7 @@ func parseLine(data []byte) (kv.Op, error) {
 		return kv.Op{}, errors.New("the line is not in UTF-8; write other bytes with key_base64 and value_base64")
 	}
 	if bytes.Contains(data, []byte(`\u`)) && hasIncompleteEscape(data, &l) {
-		return kv.Op{}, errors.New("the line contains an incomplete character, written as \\ud800 to \\udfff")
+		return kv.Op{}, errors.New("the line contains an incomplete character (an unpaired surrogate, \\ud800 to \\udfff)")
 	}
 	op := kv.Op{Kind: kv.OpPut, TTL: time.Duration(l.TTLMillis) * time.Millisecond}
 	var err error
@@ -104,7 +104,6 @@ func checkOp(op *kv.Op) error {
 	return nil
 }
 
-// decodeField returns the bytes of a field that is either text or in base64.
 func decodeField(name string, text, encoded *string) ([]byte, error) {
 	switch {
 	case text != nil && encoded != nil:
@@ -121,7 +120,7 @@ func decodeField(name string, text, encoded *string) ([]byte, error) {
 	return data, nil
 }
 
-// hasIncompleteEscape reports whether encoding/json has replaced an escape sequence that is no character.
+// hasIncompleteEscape reports whether encoding/json has replaced an unpaired UTF-16 surrogate.
 func hasIncompleteEscape(data []byte, l *line) bool {
 	written := strings.Count(string(data), string(utf8.RuneError)) + strings.Count(strings.ToLower(string(data)), `\ufffd`)
 	decoded := 0
@@ -135,11 +134,11 @@ func hasIncompleteEscape(data []byte, l *line) bool {
 	return decoded > written
 }
 
-// lineError improves the message for common mistakes.
+// lineError replaces the JSON error of an input line by a clearer message for common mistakes.
 func lineError(data []byte, err error) error {
 	var syntax *json.SyntaxError
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("the object has no end; write one object per line")
+		return errors.New("the JSON object does not end in this line; write one object per line")
 	}
 	if errors.As(err, &syntax) {
 		at := min(max(0, int(syntax.Offset)-1), len(data))
@@ -154,7 +153,6 @@ func lineError(data []byte, err error) error {
 	return errors.New(strings.TrimPrefix(err.Error(), "json: "))
 }
 
-// scanner returns the lines of a file in UTF-8 or UTF-16.
 type scanner struct {
 	in     *bufio.Reader
 	number int

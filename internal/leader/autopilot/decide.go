@@ -44,8 +44,7 @@ type Member struct {
 
 // Action is a single membership change, which is made completely or not at all.
 type Action struct {
-	// Promote lists the learners that become voters. Remove lists the members that leave the
-	// cluster.
+	// Promote lists the learners that become voters. Remove lists the members that leave the cluster.
 	Promote, Remove []kv.MemberID
 	// Reason explains the change to operators.
 	Reason string
@@ -103,7 +102,6 @@ func (d *Decision) explain(format string, args ...any) {
 	d.Explanation = append(d.Explanation, fmt.Sprintf(format, args...))
 }
 
-// cluster is a [View] with additional lists of the members by role and state.
 type cluster struct {
 	*View
 	voters, learners []*Member
@@ -140,8 +138,8 @@ func newCluster(v *View) *cluster {
 
 func (v *View) inContact(m *Member) bool { return m.ID == v.Self || m.SilentFor < v.ContactTimeout }
 
-// outOfContact reports whether a member has been silent for two contact timeouts. inContact uses
-// one timeout. A member that is silent for a time between these limits causes no change.
+// outOfContact reports whether a member has sent no message for two contact timeouts. inContact
+// uses one timeout. Between these two limits, the member causes no membership change.
 func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
@@ -165,14 +163,14 @@ func shareAddr(a, b *Member) bool {
 	return slices.ContainsFunc(a.PeerAddrs, func(addr string) bool { return slices.Contains(b.PeerAddrs, addr) })
 }
 
-// isRejoining reports whether one of the learners is the same member as voter: it has lost its data
-// and rejoined with a new ID. Only learners that are in contact with the leader count.
+// isRejoining reports whether the voter has lost its data and rejoined as a learner with a new ID.
+// Only learners that are in contact with the leader count.
 func (c *cluster) isRejoining(voter *Member) bool {
 	return slices.ContainsFunc(c.learners, func(m *Member) bool { return c.inContact(m) && c.oldIdentity(m) == voter })
 }
 
-// restoreVote makes a member that has lost its data a voter again. The member has rejoined as a
-// learner with a new ID; this learner replaces the old voter.
+// restoreVote handles a voter that has lost its data and rejoined as a learner with a new ID. The
+// returned action promotes the learner and removes the old voter.
 func (c *cluster) restoreVote(d *Decision) (action *Action) {
 	for _, m := range c.learners {
 		old := c.oldIdentity(m)
@@ -310,7 +308,7 @@ func label(m *Member) string {
 	return fmt.Sprintf("%s (%v)", m.Name, m.ID)
 }
 
-// labels returns the labels of the members and a verb: singular for one member, plural for several.
+// labels lists the members and appends the matching verb form, as in "a has" or "a and b have".
 func labels(members []*Member, singular, plural string) string {
 	var all []string
 	for _, m := range members {
@@ -322,8 +320,8 @@ func labels(members []*Member, singular, plural string) string {
 	return strings.Join(all[:len(all)-1], ", ") + " and " + all[len(all)-1] + " " + plural
 }
 
-// formatSilence describes how long members have not responded. The members are sorted by silence,
-// longest first.
+// formatSilence describes how long the members have not responded. It prints the time of the last
+// member, so the members must be sorted by SilentFor, longest first.
 func formatSilence(members []*Member) string {
 	return labels(members, "has", "have") + " not responded for " + formatDuration(members[len(members)-1].SilentFor)
 }

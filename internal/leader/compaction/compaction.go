@@ -31,8 +31,8 @@ type History interface {
 	// RevisionAt returns the latest revision that is known to have existed at time t, or 0 if none
 	// is known.
 	RevisionAt(t kv.Time) kv.Revision
-	// RevisionWithin returns the earliest revision after which at most the given number of bytes
-	// was written. It returns 0 if the complete history is smaller.
+	// RevisionWithin returns the oldest revision whose later history has at most the given size. It
+	// returns 0 if the complete history is smaller.
 	RevisionWithin(bytes int64) kv.Revision
 	// CompactRevision returns the oldest retained revision.
 	CompactRevision() kv.Revision
@@ -49,7 +49,7 @@ type Config struct {
 	OldestWatched func() kv.Revision
 	// Interval is the time between two calls of Step; 0 means 1s.
 	Interval time.Duration
-	// Wake starts an additional Step, for example when memory is scarce. It may be nil.
+	// A signal on Wake causes an additional Step, for example when memory is low. It may be nil.
 	Wake <-chan struct{}
 	// Logger receives a line for each proposal that fails. It may be nil.
 	Logger *slog.Logger
@@ -72,9 +72,8 @@ func New(cfg Config) *Scheduler {
 	return &Scheduler{cfg: cfg}
 }
 
-// Step returns the revision at which to compact, and the term in which to propose the compaction.
-// The revision is 0 if no compaction is necessary. Step does not block, and gets the time only from
-// Leader.
+// Step returns the revision at which to compact (0 if none), and the term for the proposal. Step
+// does not block. Its only clock is Config.Leader.
 func (s *Scheduler) Step() (term kv.Term, rev kv.Revision) {
 	term, _, leads := s.cfg.Leader.Leading()
 	if !leads {

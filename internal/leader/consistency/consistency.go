@@ -48,25 +48,25 @@ func NoMajorityAlarm() kv.Alarm { return kv.Alarm{Type: kv.AlarmCorrupt} }
 // MaxIndexes is the maximum number of log indexes in one request for hashes.
 const MaxIndexes = 2
 
-// HashInterval is the distance between the log indexes whose hashes a member retains longer than
-// those at all other indexes.
+// HashInterval selects the state hashes that a member retains longer: those at log indexes that are
+// multiples of HashInterval.
 const HashInterval = 256
 
 // Config configures a Checker. Cluster is required.
 type Config struct {
 	Cluster Cluster
-	// Interval is the time between two comparisons of the members; 0 means 2s.
+	// Interval is the time between two comparisons of the members' state hashes; 0 means 2s.
 	Interval time.Duration
 	// Logger receives a line for each difference between the members, and for each changed alarm.
 	// It may be nil.
 	Logger *slog.Logger
 }
 
-// requestTimeout is the timeout of a request for hashes and of a change of an alarm.
+// requestTimeout limits a request for state hashes, and a request to raise or clear an alarm.
 const requestTimeout = time.Second
 
-// maxNoMajority is the number of consecutive comparisons without a majority that raises the
-// NoMajorityAlarm. Before that, a member that does not respond may return and complete a majority.
+// maxNoMajority is the number of consecutive comparisons without a majority hash that raises the
+// NoMajorityAlarm. The delay lets an unreachable member return and complete a majority.
 const maxNoMajority = 3
 
 // Checker compares the replicated state of all members while this member is the leader.
@@ -106,7 +106,6 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// check compares the replicated state of all members once, and updates the alarms.
 func (c *Checker) check(ctx context.Context) {
 	members := c.cfg.Cluster.Members()
 	c.clearStaleAlarms(ctx, members)
@@ -132,8 +131,6 @@ func (c *Checker) check(ctx context.Context) {
 	}
 }
 
-// requestHashes requests the state hashes of all members concurrently. It returns the responses by
-// member.
 func (c *Checker) requestHashes(ctx context.Context, members []kv.Member, indexes []kv.Index) map[kv.MemberID]Hashes {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -153,9 +150,9 @@ func (c *Checker) requestHashes(ctx context.Context, members []kv.Member, indexe
 	return responses
 }
 
-// nextIndexes returns the log indexes for the next request. The last one is the newest index that all
-// members in responses have applied. Members may soon discard the hash at this index. Therefore, the
-// result also contains the previous multiple of HashInterval, because members retain its hash longer.
+// nextIndexes returns the log indexes for the next request for state hashes. The last index is the
+// newest that all responding members have applied. Members may soon discard its hash, so the result
+// also contains the previous multiple of HashInterval, whose hash is retained longer.
 func nextIndexes(responses map[kv.MemberID]Hashes) []kv.Index {
 	last := kv.Index(0)
 	for _, h := range responses {
@@ -183,7 +180,6 @@ func hashesAt(responses map[kv.MemberID]Hashes, index kv.Index) map[kv.MemberID]
 	return hashes
 }
 
-// updateAlarms raises and clears alarms according to the result of a comparison.
 func (c *Checker) updateAlarms(ctx context.Context, result *Comparison) {
 	for _, id := range result.Differing {
 		c.setAlarm(ctx, kv.Alarm{Member: id, Type: kv.AlarmDataMismatch}, true)
@@ -196,7 +192,6 @@ func (c *Checker) updateAlarms(ctx context.Context, result *Comparison) {
 	}
 }
 
-// clearStaleAlarms clears the alarms of members that were removed.
 func (c *Checker) clearStaleAlarms(ctx context.Context, members []kv.Member) {
 	for _, a := range c.cfg.Cluster.Alarms() {
 		if a.Type == kv.AlarmDataMismatch && !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == a.Member }) {
@@ -205,8 +200,6 @@ func (c *Checker) clearStaleAlarms(ctx context.Context, members []kv.Member) {
 	}
 }
 
-// setAlarm raises the alarm, or clears it if raised is false. It does nothing if the alarm already
-// has that state.
 func (c *Checker) setAlarm(ctx context.Context, a kv.Alarm, raised bool) {
 	if slices.Contains(c.cfg.Cluster.Alarms(), a) == raised {
 		return
@@ -239,8 +232,7 @@ type Comparison struct {
 	// Matching contains the members with the hash of the majority of all voters. Differing contains
 	// the members with another hash. Both are empty without a majority.
 	Matching, Differing []kv.MemberID
-	// NoMajority means that the hashes differ, and that no majority of all voters has the same
-	// hash.
+	// NoMajority is true if the state hashes differ and no hash has a majority of all voters.
 	NoMajority bool
 }
 

@@ -34,13 +34,13 @@ type Leader interface {
 type Deadlines interface {
 	// NextDeadline returns a time before which no lease or key expires.
 	NextDeadline() kv.Time
-	// Expiry returns a command for the leader of the given term that expires leases and keys whose
-	// deadline has passed at now, at most max of each. The command is nil if there are none. more
-	// reports whether more may have expired.
+	// Expiry returns a command, valid in the given term, that deletes at most max leases and max keys
+	// that have expired at the time now. The command is nil if nothing has expired. The result more is
+	// true if further leases or keys may have expired.
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
-	// TimeCommand returns a command for the leader of the given term that only records the cluster
-	// time. It returns nil if no lease or key has a deadline, or if the last applied entry already
-	// has the cluster time since or a later one.
+	// TimeCommand returns a command, valid in the given term, that only records the cluster time. The
+	// result is nil if no lease or key has a deadline, or if the cluster time of the last applied
+	// entry is >= since.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 
@@ -56,8 +56,8 @@ type Config struct {
 	Interval time.Duration
 	// TimeInterval is the maximum time between two log entries with the cluster time; 0 means 1s.
 	TimeInterval time.Duration
-	// Activity returns a channel that is closed when the next log entry has been applied. Only a log entry can add an
-	// earlier deadline, so Step is called less often than Interval while there are none. It may be nil.
+	// Activity returns a channel that is closed when the next log entry is applied. Only a log entry
+	// can add an earlier deadline, so an idle Scheduler sleeps longer than Interval. It may be nil.
 	Activity func() <-chan struct{}
 	// Logger receives a line for each failed proposal to expire leases and keys. It may be nil.
 	Logger *slog.Logger
@@ -66,8 +66,7 @@ type Config struct {
 // MaxBatch is the maximum number of leases, and of keys, that one command expires.
 const MaxBatch = 1000
 
-// minPause is the minimum time between two commands that expire leases and keys. There is no pause
-// while more leases or keys have expired.
+// minPause is the minimum time between two expiry commands, unless expired leases or keys remain.
 const minPause = 5 * time.Millisecond
 
 // Scheduler proposes commands that expire leases and keys. Its methods must not be
@@ -98,8 +97,8 @@ type Proposal struct {
 	Command []byte
 }
 
-// Step returns the next proposal, and the time to wait after the proposal was applied. It does not
-// block, and gets the time only from Leader.
+// Step returns the next proposal, and the time to wait after the proposal is applied. Step does not
+// block. Its only clock is Config.Leader.
 func (s *Scheduler) Step() (p Proposal, wait time.Duration) {
 	idle := s.cfg.Interval
 	if s.cfg.Activity != nil {
@@ -115,7 +114,7 @@ func (s *Scheduler) Step() (p Proposal, wait time.Duration) {
 	now := s.cfg.Leader.ClusterTime()
 	if left := s.cfg.Deadlines.NextDeadline() - now; left > 0 {
 		p = Proposal{Term: term, Command: s.cfg.Deadlines.TimeCommand(term, now-kv.Time(s.cfg.TimeInterval/time.Millisecond))}
-		// Compare in milliseconds: left can be too large for a time.Duration.
+		// Compare in milliseconds: the time until the deadline can overflow a time.Duration.
 		if left >= kv.Time(idle/time.Millisecond) {
 			return p, idle
 		}
@@ -149,7 +148,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
-// sleep waits for the duration wait. It returns earlier, but not before Config.Interval, if a log entry is applied.
+// sleep waits for the given time. An applied log entry shortens a longer wait to Config.Interval.
 func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-chan struct{}) error {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()

@@ -14,7 +14,7 @@ import (
 // allocate the Call on their stack.
 type Call struct {
 	Timing *replica.Timing // of the proposal; nil if there was none
-	// The fields from Bytes to HasCondition have the same meaning as in [observe.API].
+	// These fields have the same meaning as the fields of [observe.API] with the same names.
 	Bytes, Revision      int64
 	Keys                 int
 	Level                string
@@ -94,8 +94,8 @@ func resultOf(err error) string {
 	return kv.CodeOf(err).String()
 }
 
-// Failed reports an error that was caused by a missing right, an unknown caller or a limit. op is 0 if the
-// error does not belong to a call.
+// Failed reports err to observers if its cause is a missing permission, an unknown caller or an
+// exceeded limit. op is 0 if err does not belong to an API call.
 func (e *Events) Failed(ctx context.Context, op observe.Op, err error) {
 	o := e.Hub.Load()
 	if o.Auth == nil && o.Limit == nil {

@@ -23,8 +23,8 @@ type Events struct {
 	member uint64 // set by WrapMachine, then read only
 	raft   raftState
 	slow   slowLog
-	// Times contains the times at which recent entries were logged and committed. It is a separate allocation,
-	// because each log write changes it.
+	// Times contains the times at which recent entries were logged and committed. Each log write
+	// changes it, so it is allocated separately from the other fields.
 	Times *replica.EntryTimes
 }
 
@@ -35,8 +35,8 @@ type callSettings struct {
 	slowThreshold time.Duration // 0: slow calls are not logged
 	// count is called for each finished call, before the observers are called. See [Events.Listen].
 	count atomic.Pointer[func(observe.API)]
-	// enabled is true if calls are measured. api is true if the field API of an observer is set. traces
-	// is true if an observer receives calls with a trace.
+	// enabled is true if API calls are measured. api is true if an observer has an API callback.
+	// traces is true if an observer has a Traced or Proposal callback.
 	enabled, api, traces atomic.Bool
 }
 
@@ -57,8 +57,8 @@ func New(log *slog.Logger, observers []observe.Observer, slowThreshold time.Dura
 // system clock.
 func (c *callSettings) now() time.Time { return c.epoch.Add(time.Since(c.epoch)) }
 
-// OnTiming calls setTiming now and after each change of the observers. The argument is true if the stages
-// of proposals must be timed.
+// OnTiming calls setTiming now and whenever the observers change. The argument is true if the
+// duration of each stage of a proposal must be measured.
 func (e *Events) OnTiming(setTiming func(bool)) {
 	c := &e.calls
 	e.Hub.OnChange(func(o *observe.Observer) {
@@ -71,8 +71,8 @@ func (e *Events) OnTiming(setTiming func(bool)) {
 	})
 }
 
-// Listen adds the observer o. The returned function removes it. If count is not nil, it is called instead of
-// o.API, because this is faster. count must not panic, and the field Start of its argument is not set.
+// Listen adds the observer o until stop is called. The optional function count is a faster
+// replacement for o.API. It must not panic, and its argument has no Start time.
 func (e *Events) Listen(o observe.Observer, count func(observe.API)) (stop func()) {
 	first := count != nil && e.calls.count.CompareAndSwap(nil, &count)
 	if count != nil && !first { // only one function can be called in this faster way

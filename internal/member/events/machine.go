@@ -54,13 +54,11 @@ func (m *observedMachine) Apply(at replica.Position, commands [][]byte, results 
 	m.entryApplied(at.Index)
 }
 
-// needsDetails reports whether an observer needs the results of these commands. It is false if all
-// commands are puts.
+// needsDetails reports whether an observer needs the results of the commands. Puts need none.
 func needsDetails(o *observe.Observer, commands [][]byte) bool {
 	return (o.Lease != nil || o.Expiry != nil || o.Compaction != nil || o.Membership != nil) && slices.ContainsFunc(commands, machine.HasDetails)
 }
 
-// reportProposals reports each command of a log entry that belongs to a trace.
 func (m *observedMachine) reportProposals(o *observe.Observer, at replica.Position, commands [][]byte) {
 	var ev observe.Proposal
 	for _, command := range commands {
@@ -187,7 +185,6 @@ type appliedEntry struct {
 	expiring  []kv.LeaseID // leases that existed and that the entry may have expired
 }
 
-// reportDetails reports changes of leases and members, expired keys and compactions.
 func (m *observedMachine) reportDetails(o *observe.Observer, ev *observe.Apply, e appliedEntry) {
 	for i, command := range e.commands {
 		d, ok := machine.DetailsOf(command)

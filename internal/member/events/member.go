@@ -119,8 +119,7 @@ func (e *Events) MemberFailed(err error) {
 	}
 }
 
-// Peer reports to observers that the connection to the member id has changed, or that a ping was
-// answered.
+// Peer reports a changed connection to a member, or a ping response, to observers.
 func (e *Events) Peer(kind observe.TransportKind, id uint64, roundTrip time.Duration) {
 	if f := e.Hub.Load().Transport; f != nil {
 		f(observe.Transport{Kind: kind, Peer: id, RoundTrip: roundTrip})

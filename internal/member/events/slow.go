@@ -43,7 +43,7 @@ func (s *slowLog) write(to *slog.Logger, ev *observe.API, now time.Time) {
 	to.LogAttrs(context.Background(), slog.LevelWarn, "slow request", attrs...)
 }
 
-// admit reports whether a request may be logged now, and how many were skipped since the last logged one.
+// admit reports whether a slow request may be logged now. unlogged counts the skipped requests.
 func (s *slowLog) admit(now time.Time) (unlogged int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// Heap measures the memory that the Go runtime needs permanently. Memory that is in use only for a short time, for
-// example for one large request, does not count: Heap uses the lowest value of all garbage collections during the last
-// heapWindow. All methods are safe for concurrent use.
+// Heap measures the memory that the Go runtime needs permanently. It uses the lowest result of all
+// garbage collections within heapWindow, to exclude short-lived memory such as one large request.
+// All methods are safe for concurrent use.
 type Heap struct {
 	mu      sync.Mutex
 	cycle   uint64       // number of the last garbage collection
@@ -24,9 +24,9 @@ type heapSample struct {
 
 const heapWindow = 3 * time.Second
 
-// Needed returns the memory for live objects as of the last garbage collections, stacks, and the runtime's own data,
-// in bytes. Garbage is not included. temporary returns the size of the live objects that requests in progress use.
-// Needed calls it only after a new garbage collection, because the call costs more than the rest of Needed.
+// Needed returns the bytes of live objects, stacks and the runtime's own data, without garbage.
+// Live objects are measured at garbage collections. The function temporary returns the bytes that
+// running requests use. It is expensive, so Needed calls it only after a new garbage collection.
 func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
@@ -41,7 +41,7 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 		live = objects
 	}
 	permanent := func() int64 {
-		// Requests can use less than they have reserved. Then the previous sample is the better estimate.
+		// Requests can use less memory than they reserve. The previous sample is then more accurate.
 		if n := len(h.samples); n > 0 {
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}
@@ -50,8 +50,8 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	return h.lowest(now, uint64(value(6)), permanent) + value(2) - objects - value(3) - value(4) - value(5)
 }
 
-// lowest adds a sample if there was a garbage collection since the last call, and returns the lowest recent sample.
-// It calls bytes while it holds mu.
+// lowest returns the smallest recent heap size. After a new garbage collection, it first adds a
+// sample from the function bytes, which runs while mu is held.
 func (h *Heap) lowest(now time.Time, cycle uint64, bytes func() int64) int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

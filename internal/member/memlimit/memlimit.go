@@ -21,21 +21,20 @@ import (
 // Min is the smallest valid memory limit, in bytes. A member without data uses about 20 MiB.
 const Min = 64 << 20
 
-// Parts of the memory limit, as divisors: 8 means one eighth of the limit.
+// These constants are divisors of the memory limit: 8 means one eighth of the limit.
 const (
-	// 1/reserveShare of the memory limit is reserved for garbage, and for writes that are accepted
-	// but not yet applied.
+	// 1/reserveShare of the limit is reserved for garbage and for accepted, unapplied writes.
 	reserveShare = 8
-	// 1/resumeShare of the memory limit must be free, in addition to 1/reserveShare, before a full
-	// member accepts writes again.
+	// A member that has reached its memory limit accepts writes again when 1/resumeShare of the limit
+	// is free, in addition to the reserve.
 	resumeShare = 16
-	// If less than 1/tightShare of the usable memory is free, history may use at most
+	// If less than 1/tightShare of [Monitor.Usable] is free, the history of revisions is limited to
 	// 1/tightHistory of the memory limit.
 	tightShare, tightHistory = 8, 16
-	// During a garbage collection, clients can write 1/collectShare of the memory limit.
+	// During a forced garbage collection, clients can write up to 1/collectShare of the limit.
 	collectShare = 32
-	// While writes are rejected, all history is compacted if it exceeds both 1/fullHistory of the
-	// memory limit and minHistory bytes.
+	// While writes are rejected, the history of revisions is compacted completely if it exceeds both
+	// 1/fullHistory of the memory limit and minHistory bytes.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )
@@ -70,8 +69,8 @@ type Monitor struct {
 
 	mu   sync.Mutex
 	used int64
-	// collecting is closed at the end of the garbage collection in progress. It is nil at other times. allowance is
-	// the number of bytes that clients can write until then.
+	// collecting is closed when the running garbage collection ends; nil if none is running. allowance
+	// is the number of bytes that clients can write until then.
 	collecting chan struct{}
 	allowance  int64
 	full       bool
@@ -80,8 +79,8 @@ type Monitor struct {
 	fullPeers  map[kv.MemberID]time.Time // other members that are full, and when their reports expire
 }
 
-// New returns a Monitor. limit is in bytes; 0 means no limit. state returns the memory of the
-// stored data. heap returns the other memory of the process; see [Heap].
+// New returns a Monitor for a memory limit in bytes; 0 means no limit. The function state returns
+// the bytes of the stored data. The function heap returns all other memory in use, see [Heap].
 func New(limit int64, state, heap func() int64) *Monitor {
 	m := &Monitor{limit: limit, state: state, heap: heap, collect: debug.FreeOSMemory, fullPeers: map[kv.MemberID]time.Time{}}
 	m.free.Store(math.MaxInt64)
@@ -99,7 +98,7 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	if m.limit > 0 {
 		was := m.full
 		m.used = m.state() + m.heap()
-		// m.heap() is based on the last garbage collection, so run a new one first.
+		// m.heap() uses the result of the last garbage collection. Update it near the limit.
 		if (m.used >= m.Usable() || m.full) && now.Sub(m.collected) >= CollectInterval {
 			m.collected = now
 			m.collectGarbage()
@@ -116,7 +115,7 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	return m.full, changed
 }
 
-// collectGarbage runs the garbage collector. Meanwhile, it unlocks mu, which the caller must hold.
+// collectGarbage runs the garbage collector. The caller must hold mu, which is unlocked meanwhile.
 func (m *Monitor) collectGarbage() {
 	done := make(chan struct{})
 	m.collecting, m.allowance = done, m.limit/collectShare
@@ -128,8 +127,7 @@ func (m *Monitor) collectGarbage() {
 	close(done)
 }
 
-// updateFree computes the field free from the last measurement and the reports of other members.
-// The caller must hold mu.
+// updateFree sets m.free from the last measurement and other members' reports. mu must be held.
 func (m *Monitor) updateFree(now time.Time) {
 	free := int64(math.MaxInt64)
 	if m.limit > 0 {
@@ -200,9 +198,8 @@ func (m *Monitor) Interval() time.Duration {
 	return min(max(time.Duration(free)*time.Second/maxFillRate, minInterval), maxInterval)
 }
 
-// MaxHistory returns the maximum size of the history in bytes. configured is the maximum in the
-// cluster settings, and current the present size of the history. While writes are rejected, all
-// history is compacted: otherwise, deleted values would stay in memory.
+// MaxHistory returns the maximum size of the history in bytes, given the configured maximum and the
+// current size. While writes are rejected, all history is compacted to free deleted values.
 func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -220,8 +217,8 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 // MinHistory returns the size in bytes of the history that is retained while memory is scarce.
 func (m *Monitor) MinHistory() int64 { return m.limit / tightHistory }
 
-// Admit returns nil if size bytes can be written, and otherwise an error that wraps [kv.ErrNoMemory]. During a
-// garbage collection, Admit may have to wait until the memory use is known. If ctx ends first, Admit returns its error.
+// Admit returns an error that wraps [kv.ErrNoMemory] if a write of size bytes does not fit. Admit
+// may wait for the end of a garbage collection. If ctx ends first, Admit returns ctx's error.
 func (m *Monitor) Admit(ctx context.Context, size int64) error { return m.admit(ctx, size, false) }
 
 func (m *Monitor) admit(ctx context.Context, size int64, upload bool) error {
@@ -241,7 +238,7 @@ func (m *Monitor) admit(ctx context.Context, size int64, upload bool) error {
 	}
 }
 
-// tryAdmit returns a channel if the decision must wait until the channel is closed.
+// tryAdmit returns a channel if the write must wait for the end of a garbage collection.
 func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -256,8 +253,8 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 		m.allowance -= size
 	case m.limit > 0:
 		if free := m.Usable() - m.used; size >= free {
-			// A member that rejects a write of up to 1/resumeShare of the limit must count as full.
-			// The next measurement therefore reports it as full, unless enough memory is free again.
+			// After the rejection of a write of up to 1/resumeShare of the limit, the next measurement must
+			// report this member as full, unless enough memory is free again.
 			m.rejected = m.rejected || size <= m.limit/resumeShare && !upload
 			return nil, outOfMemory("a write of %d bytes exceeds the %d bytes that are free below the memory limit", size, max(0, free))
 		}
@@ -270,9 +267,9 @@ func outOfMemory(format string, args ...any) error {
 		"delete keys, or give the member more memory and raise its --memory-limit; reads and deletes continue, and writes resume automatically")
 }
 
-// BeginUpload reserves memory for writing a large value, or returns an error if there is too
-// little. Such a value is in memory twice: in the upload and in the state. After success, the caller must call
-// EndUpload. The reserved memory does not count for other writes, because large values must not prevent them.
+// BeginUpload reserves memory for a large value, or returns an error if too little is free. The
+// value is in memory twice: in the upload and in the state machine. After success, the caller must
+// call EndUpload. Admit ignores the reservation, so large values do not block other writes.
 func (m *Monitor) BeginUpload(ctx context.Context, size int64) error {
 	if m.limit > 0 {
 		m.mu.Lock()
@@ -288,7 +285,7 @@ func (m *Monitor) BeginUpload(ctx context.Context, size int64) error {
 	return err
 }
 
-// Fits reports whether BeginUpload would succeed for size bytes after reclaimable bytes of the state are free.
+// Fits reports whether BeginUpload(size) would succeed with reclaimable more bytes of free memory.
 func (m *Monitor) Fits(size, reclaimable int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
