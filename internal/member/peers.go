@@ -27,7 +27,6 @@ var _ transport.Handler = (*peerHandler)(nil)
 
 func newPeerHandler() *peerHandler { return &peerHandler{serving: make(chan struct{})} }
 
-// serve makes h pass all further messages to the replica of n.
 func (h *peerHandler) serve(n *Node) {
 	h.node.Store(n)
 	close(h.serving)
@@ -88,14 +87,13 @@ func (h *peerHandler) PeerDown(id uint64) {
 	}
 }
 
-// addBootstrapAddrs adds addresses of processes that may take part in the bootstrap.
 func (h *peerHandler) addBootstrapAddrs(addrs ...string) {
 	if b := h.bootstrapper.Load(); b != nil {
 		b.AddAddrs(addrs...)
 	}
 }
 
-// updatePeers keeps the peers of the transport equal to the member list.
+// updatePeers adds and removes transport peers when the member list changes.
 func (n *Node) updatePeers(ctx context.Context) error {
 	for {
 		changed, found := n.machine.ConfigChanged(), n.discovery.nextFound()

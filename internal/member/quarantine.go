@@ -67,8 +67,7 @@ func (n *Node) stateHashes(at []kv.Index) *consistency.Hashes {
 	return h
 }
 
-// service records whether the member serves requests. The member stops serving when it ends or is
-// quarantined.
+// service is the serving state of the member: a stopped or quarantined member rejects requests.
 type service struct {
 	quarantined atomic.Bool
 	// stopped is closed when the member stops serving. A new channel replaces it when the member resumes.
@@ -94,8 +93,7 @@ func (s *service) stop(quarantine bool) {
 	}
 }
 
-// stopServing ends all reads and watches. If quarantine is true, the member serves requests again after the
-// quarantine, otherwise never.
+// stopServing ends all reads and watches. The member resumes later only if quarantine is true.
 func (n *Node) stopServing(quarantine bool) {
 	n.service.stop(quarantine)
 	if n.watches != nil {

@@ -48,5 +48,5 @@ func (h RegistryHost) HasRegistryKeys() (exists bool, written, replaced <-chan s
 // IsExpiry reports whether an expired lease or TTL caused the changes of a recent revision.
 func (h RegistryHost) IsExpiry(rev kv.Revision) bool { return h.machine.IsExpiry(rev) }
 
-// RevisionAt returns the latest revision that is known to have existed at a cluster time.
+// RevisionAt returns the latest revision that is known to have existed at the cluster time t.
 func (h RegistryHost) RevisionAt(t kv.Time) kv.Revision { return h.machine.RevisionAt(t) }

@@ -37,7 +37,6 @@ func (n *Node) endWhenRemoved(ctx context.Context) error {
 	}
 }
 
-// removedError returns [ErrRemoved] with advice for the operator.
 func (n *Node) removedError() error {
 	next := "start it with --rejoin: it renames its data directory and joins with a new member ID"
 	if n.cfg.Cluster.Name != "" {

@@ -23,7 +23,6 @@ const (
 	maxSecretFile = 64 << 10
 )
 
-// initSecurity reads the cluster secret and prepares the TLS layer for connections between members.
 func (n *Node) initSecurity() (err error) {
 	g, text := &n.cfg.Cluster, n.cfg.Cluster.Secret
 	if g.SecretFile != "" {

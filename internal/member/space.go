@@ -12,9 +12,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// checkSpace returns an error if the disk or the memory is full and the transaction t can add data.
-// Deletes, compaction and lease expiry continue, because the log has a reserve for them. For large values,
-// beginUpload checks the memory.
+// checkSpace rejects a transaction with a put if the disk or the memory is full. Deletes,
+// compaction and lease expiry still work, because the log reserves disk space for them. For large
+// values, beginUpload checks the memory.
 func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	if !hasPut(t) {
 		return nil
@@ -75,10 +75,10 @@ func (n *Node) watchDiskSpace(ctx context.Context) error {
 	}
 }
 
-// maxDiskUse returns the disk use in bytes above which the member removes old files: 3 times the data in memory
-// plus 192 MiB. The limit in the manual is 64 MiB higher, because writes continue during the removal. If there is only
-// one snapshot, the member must write the next one before it can remove files. The limit is then lower by the size of
-// this snapshot, which is at most the data in memory.
+// maxDiskUse returns the disk use in bytes above which the member removes old files: 3 times the
+// data in memory plus 192 MiB. The documented limit is 64 MiB higher, because writes continue
+// during the removal. With only one snapshot, the factor is 2: the member must write another
+// snapshot, at most as large as the data in memory, before it can remove files.
 func (n *Node) maxDiskUse() int64 {
 	data, times := n.machine.MemoryBytes(), int64(3)
 	if len(n.snapshots.List()) < 2 {
@@ -95,9 +95,9 @@ func (n *Node) diskUse() int64 {
 	return used
 }
 
-// limitDiskUse removes old snapshots and log entries if the disk is full or if they use too much space. An
-// attempt can write a snapshot. After an attempt that frees no space, the wait is therefore ten times as
-// long as the attempt.
+// limitDiskUse removes old snapshots and log entries if the disk is full or they use too much
+// space. An attempt can write a snapshot and is expensive. If it frees no space, the pause before
+// the next attempt is ten times its duration.
 func (n *Node) limitDiskUse(ctx context.Context) error {
 	wait := diskPoll
 	for {

@@ -20,14 +20,14 @@ var (
 func (n *Node) Subscribe(ctx context.Context, names ...string) (*observe.Subscription, error) {
 	s, err := n.events.Hub.Subscribe(names...)
 	if err != nil {
-		return nil, kv.Errorf(kv.InvalidArgument, "%w; observe.Names lists the names", err)
+		return nil, kv.Errorf(kv.InvalidArgument, "%w; observe.Names lists the valid event names", err)
 	}
 	context.AfterFunc(ctx, s.Close)
 	return s, nil
 }
 
-// Listen adds the observer o. The function stop removes it. If count is not nil, the member calls it
-// instead of o.API. count must not panic, and the field Start of its argument is not set.
+// Listen adds the observer o until the returned function is called. The optional callback count
+// replaces o.API. This callback must not panic, and receives events without a Start time.
 func (n *Node) Listen(o observe.Observer, count func(observe.API)) (stop func()) {
 	return n.events.Listen(o, count)
 }
@@ -38,7 +38,7 @@ func (n *Node) TellLimit(l observe.Limit) { n.events.Limit(l) }
 // TellServed implements [kv.ServerStatsSink].
 func (n *Node) TellServed(source func() kv.ServerStats) { n.serverStats.Store(&source) }
 
-// loadServerStats returns the statistics of the server in front of this member, or zero if there is none.
+// loadServerStats returns the statistics of the API server that uses this member, if there is one.
 func (n *Node) loadServerStats() kv.ServerStats {
 	if source := n.serverStats.Load(); source != nil {
 		return (*source)()
@@ -49,7 +49,6 @@ func (n *Node) loadServerStats() kv.ServerStats {
 // idleSampleInterval is the time between two samples while no log entries are applied.
 const idleSampleInterval = time.Second
 
-// sampleStats records the commit index and the log writes periodically.
 func (n *Node) sampleStats(ctx context.Context) error {
 	tick := time.NewTimer(0)
 	defer tick.Stop()
@@ -110,7 +109,6 @@ func (n *Node) MemoryUsage() (m kv.MemoryStats) {
 	return m
 }
 
-// membershipStats counts the members and the connected voters.
 func (n *Node) membershipStats(s *replica.Status, peers []kv.PeerStats) kv.MembershipStats {
 	connected := map[uint64]bool{uint64(n.id): true}
 	for _, p := range peers {
@@ -128,7 +126,6 @@ func (n *Node) membershipStats(s *replica.Status, peers []kv.PeerStats) kv.Membe
 	return out
 }
 
-// peerStats returns the statistics of the connections to all other members.
 func (n *Node) peerStats() (out []kv.PeerStats) {
 	if n.transport == nil {
 		return nil

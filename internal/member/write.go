@@ -17,8 +17,8 @@ var commandBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 const maxPooledBuffer = 256 << 10
 
-// propose appends a command to the replicated log, waits until this member has applied it, and returns the
-// result. c measures the call; it can be nil.
+// propose appends a command to the Raft log and returns its result after this member has applied
+// it. c, which can be nil, records the timing of the API call.
 func (n *Node) propose(ctx context.Context, c *events.Call, encode func([]byte) []byte) (any, error) {
 	return n.proposeDelayed(ctx, c, 0, encode)
 }
@@ -70,7 +70,7 @@ func (n *Node) proposeHeader(ctx context.Context, c *events.Call, encode func([]
 	return kv.Header{}, unexpectedResult(result)
 }
 
-// headerCall proposes a command, reports the API call to observers, and returns the header of the response.
+// headerCall proposes a command and returns the response header. Observers receive an API event.
 func (n *Node) headerCall(ctx context.Context, op observe.Op, encode func([]byte) []byte) (kv.Header, error) {
 	c := n.events.Begin(ctx, new(events.Call), op)
 	h, err := n.proposeHeader(ctx, c, encode)
@@ -106,7 +106,6 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return res, err
 }
 
-// runTxn executes a transaction that CheckTxn has accepted.
 func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
 	if t.ReadOnly() {
 		return n.readTxn(ctx, t)
@@ -125,7 +124,6 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	return n.writeTxn(ctx, c, t)
 }
 
-// returnsKeys reports whether the result of t can contain keys.
 func returnsKeys(t *kv.Txn) bool {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {
@@ -137,7 +135,7 @@ func returnsKeys(t *kv.Txn) bool {
 	return false
 }
 
-// reserveResult calls t.Reserve, which limits the memory for results.
+// reserveResult reserves memory for the result of the transaction by calling t.Reserve.
 func (n *Node) reserveResult(t *kv.Txn) error {
 	view := n.machine.View()
 	defer view.Close()

@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// minStagedValue is the minimum size in bytes of a value that is sent before its large transaction.
+// minStagedValue is the size in bytes from which a large transaction uploads a value in advance.
 const minStagedValue = 32 << 10
 
 // largeTxn first sends the large values of t in pieces, one log entry per piece, so that heartbeats and
@@ -47,7 +47,7 @@ func (n *Node) largeTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.TxnR
 	return txnResult(result)
 }
 
-// sendValues proposes the pieces of an upload with the given total size.
+// sendValues proposes large values in pieces. total is the size of all values in bytes.
 func (n *Node) sendValues(ctx context.Context, id machine.UploadID, values [][]byte, total int64) error {
 	offset := int64(0)
 	for _, value := range values {
@@ -65,11 +65,11 @@ func (n *Node) sendValues(ctx context.Context, id machine.UploadID, values [][]b
 	return nil
 }
 
-// discardTimeout limits how long a failed request waits until its upload is removed.
+// discardTimeout limits how long a failed large write waits for the removal of its stored values.
 const discardTimeout = time.Second / 2
 
-// discardUpload removes the pieces that are already stored, also if ctx has ended. If this fails, the pieces expire
-// after a minute.
+// discardUpload removes the stored pieces of a failed large write, even if ctx has ended. If the
+// removal fails, the pieces expire after a minute.
 func (n *Node) discardUpload(ctx context.Context, id machine.UploadID) {
 	short, cancel := context.WithTimeout(kv.WithoutCaller(context.WithoutCancel(ctx)), discardTimeout)
 	defer cancel()
@@ -77,7 +77,7 @@ func (n *Node) discardUpload(ctx context.Context, id machine.UploadID) {
 }
 
 const (
-	// compactTimeout limits how long a large write waits for the memory of old revisions.
+	// compactTimeout limits how long a large write waits for a compaction to free memory.
 	compactTimeout = 10 * time.Second
 	compactPoll    = 10 * time.Millisecond
 )
@@ -95,7 +95,7 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 	ctx, cancel := context.WithTimeout(ctx, compactTimeout)
 	defer cancel()
 	if rev := n.machine.RevisionWithin(retain); rev > n.machine.CompactRevision() {
-		// ErrCompacted means that another client has compacted more revisions.
+		// Ignore ErrCompacted: another client has already compacted to a later revision.
 		if _, failed := n.propose(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeCompact(dst, rev) }); failed != nil && !errors.Is(failed, kv.ErrCompacted) {
 			return err
 		}

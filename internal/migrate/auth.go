@@ -19,8 +19,8 @@ type AuthStore interface {
 // AuthSummary counts the copied users, roles and permissions.
 type AuthSummary struct {
 	Roles, Permissions, Users int64
-	// NewUsers are the users that the copy created. They have an unknown random
-	// password, because etcd does not return passwords.
+	// NewUsers lists the users that CopyAuth created. Their passwords are random and unknown,
+	// because etcd does not return passwords.
 	NewUsers []string
 }
 

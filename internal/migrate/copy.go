@@ -16,8 +16,8 @@ type Plan struct {
 	// Prefix selects the keys to copy. An empty prefix means all keys and all leases,
 	// including leases without keys.
 	Prefix []byte
-	// If Delete is true, the copy deletes the keys of the target that do not exist in the source,
-	// except the keys that Concord reserves for its own data.
+	// Delete enables the deletion of keys that exist only in the target store. Keys that Concord
+	// reserves for its own data are not deleted.
 	Delete bool
 	// Progress, if not nil, receives one byte per compared key.
 	Progress io.Writer
@@ -27,12 +27,10 @@ type Plan struct {
 type Summary struct {
 	// Revision is the source revision up to which the target has all changes.
 	Revision kv.Revision
-	// Keys is the number of keys in the source. Written counts new and changed keys,
-	// and Unchanged the keys that were already equal. Orphans counts the keys that were
-	// written without a lease, because their lease is missing in the source file.
+	// Keys counts the source keys, Written the new and changed keys, and Unchanged the equal keys.
+	// Orphans counts the keys that were copied without their lease, which the source file lacks.
 	Keys, Written, Unchanged, Orphans int64
-	// Deleted is the number of keys that the copy deleted from the target. Extra is the
-	// number of keys that exist only in the target and remain there.
+	// Deleted and Extra count the keys that existed only in the target: deleted ones and kept ones.
 	Deleted, Extra int64
 	// Leases is the number of source leases that now exist in the target. Granted
 	// counts those that the copy created there.
@@ -91,7 +89,6 @@ func (c *Copier) Run(ctx context.Context) error {
 	})
 }
 
-// merge compares source and target in key order and writes the differences to the target.
 func (c *Copier) merge(ctx context.Context) error {
 	from := newCursor(c.key, c.end, c.plan.From.Page)
 	to := newCursor(c.key, c.end, func(ctx context.Context, r *kv.Range) ([]kv.KeyValue, bool, error) {
@@ -135,8 +132,8 @@ func (c *Copier) merge(ctx context.Context) error {
 	}
 }
 
-// copyKey copies the source key s unless the target has it with the same value and
-// lease. If exists is true, t is this key in the target.
+// copyKey writes the source key s to the target store, unless value and lease are already equal. If
+// exists is true, t is the current version in the target store.
 func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) error {
 	c.sum.Keys++
 	_, _ = c.plan.Progress.Write([]byte{0}) // a failed progress display does not affect the copy
@@ -161,9 +158,8 @@ func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) er
 	return c.add(ctx, kv.Op{Kind: kv.OpPut, Key: s.Key, Value: s.Value, Lease: lease})
 }
 
-// handleExtra handles a key that exists only in the target. It deletes the key if
-// [Plan].Delete is set, and otherwise counts it. It retains the data of Concord's own
-// features, unless the prefix selects only this data.
+// handleExtra deletes a key that exists only in the target store if [Plan].Delete is set, and
+// otherwise counts it. It skips Concord's reserved keys, unless Plan.Prefix selects only such keys.
 func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
 	reserved := []byte(kv.ReservedPrefix)
 	if bytes.HasPrefix(t.Key, reserved) && !bytes.HasPrefix(c.plan.Prefix, reserved) {
@@ -177,7 +173,7 @@ func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
 	return c.add(ctx, kv.Op{Kind: kv.OpDelete, Key: t.Key})
 }
 
-// Limits of one transaction that the copy sends to the target. Every server accepts this size.
+// Size limits of one transaction on the target store. Every server accepts this size.
 const (
 	batchOps   = 100
 	batchBytes = 1 << 20

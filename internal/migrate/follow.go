@@ -8,9 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Follow copies the changes that the source, a running server, makes after the copy by
-// Run. It returns nil when ctx ends. It writes each source revision in one transaction,
-// if the limits of the target allow it, and then calls onRevision.
+// Follow watches the source server after [Copier.Run] and copies new changes to the target store.
+// Each source revision becomes one transaction, if the limits of the target allow that. Follow
+// calls onRevision after each revision, and returns nil when ctx ends.
 func (c *Copier) Follow(ctx context.Context, onRevision func()) error {
 	source, running := c.plan.From.(*storeSource)
 	if !running {

@@ -15,8 +15,8 @@ import (
 // which has also deleted its keys.
 var errLeaseEnded = errors.New("the lease has ended")
 
-// leases copies leases with their ID and full TTL. It does not copy the remaining time
-// as TTL, because each renewal would then extend the lease only by that time.
+// leases copies leases with their ID and granted TTL. With the remaining time as the TTL, each
+// later renewal would be too short.
 type leases struct {
 	from Source
 	to   kv.Store
@@ -70,9 +70,8 @@ func (l *leases) grantAll(ctx context.Context) error {
 	return group.Wait()
 }
 
-// ensure creates the lease in the target if it is missing there, and returns its ID. If
-// the source does not have the lease, ensure returns 0 if the source is a file, and
-// errLeaseEnded if it is a running store.
+// ensure creates a missing lease in the target store and returns its ID. For a lease that is
+// missing in the source, it returns 0 (source file) or errLeaseEnded (source server).
 func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) {
 	if id == 0 {
 		return 0, nil
@@ -113,15 +112,15 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	return id, nil
 }
 
-// forget removes a lease from the cache, so that ensure searches the target again.
+// forget marks a lease as missing in the target store, so that the next ensure call creates it.
 func (l *leases) forget(id kv.LeaseID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.inUse, id)
 }
 
-// keepAliveDuring calls work. Meanwhile, it renews in the target each copied lease that
-// still exists in the running source.
+// keepAliveDuring renews the copied leases in the target store while the function work runs. It
+// renews only leases that still exist on the source server.
 func (l *leases) keepAliveDuring(ctx context.Context, work func(context.Context) error) error {
 	source, running := l.from.(*storeSource)
 	if !running {
@@ -149,8 +148,7 @@ func (l *leases) keepAliveDuring(ctx context.Context, work func(context.Context)
 	return group.Wait()
 }
 
-// pause returns the interval between two renewals: a third of the shortest TTL, from
-// 0.5 s to 1 min.
+// pause returns the lease renewal interval: a third of the shortest TTL, within 0.5 s to 1 min.
 func (l *leases) pause() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -161,7 +159,6 @@ func (l *leases) pause() time.Duration {
 	return max(shortest/3, 500*time.Millisecond)
 }
 
-// renew renews the copied leases that still exist in the source.
 func (l *leases) renew(ctx context.Context, source *storeSource) error {
 	list, err := source.Store.Leases(ctx)
 	if err != nil {

@@ -18,14 +18,12 @@ type Source interface {
 	Revision() kv.Revision
 	// Count returns the number of keys in a range.
 	Count(ctx context.Context, key, end []byte) (int64, error)
-	// Page returns the first r.Limit keys of a range, and reports whether the range has
-	// more keys.
+	// Page returns the first r.Limit keys of a range, and reports whether the range has more keys.
 	Page(ctx context.Context, r *kv.Range) (kvs []kv.KeyValue, more bool, err error)
 	// Leases returns the current leases, ordered by ID.
 	Leases(ctx context.Context) ([]kv.LeaseResult, error)
 }
 
-// storeSource implements Source for a running store.
 type storeSource struct {
 	kv.Store
 	rev kv.Revision
@@ -58,8 +56,7 @@ func (l *storeSource) Page(ctx context.Context, r *kv.Range) ([]kv.KeyValue, boo
 	return res.KVs, res.More, err
 }
 
-// maxParallelCalls is the maximum number of concurrent calls to read, create or renew
-// leases.
+// maxParallelCalls is the maximum number of concurrent calls to read, create or renew leases.
 const maxParallelCalls = 32
 
 func (l *storeSource) Leases(ctx context.Context) ([]kv.LeaseResult, error) {
@@ -83,7 +80,6 @@ func (l *storeSource) Leases(ctx context.Context) ([]kv.LeaseResult, error) {
 	return slices.DeleteFunc(found, func(l kv.LeaseResult) bool { return l.ID == 0 }), err
 }
 
-// fileSource implements Source for an etcd database file.
 type fileSource struct{ *etcdfile.File }
 
 // FromFile returns a source that reads an etcd database file. The file must remain open.

@@ -55,7 +55,7 @@ func newHasher(parallel int) *Hasher { return &Hasher{slots: make(chan struct{},
 // Pending returns the number of hashes that are being computed or wait to be computed.
 func (h *Hasher) Pending() int64 { return h.pending.Load() }
 
-// withSlot waits until a new computation is allowed, and then runs f. It returns [kv.ErrOverloaded]
+// withSlot runs f within the limit of concurrent hash computations. It returns [kv.ErrOverloaded]
 // if too many calls are waiting.
 func (h *Hasher) withSlot(ctx context.Context, f func()) error {
 	defer h.pending.Add(-1)

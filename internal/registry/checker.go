@@ -24,14 +24,13 @@ const (
 	checkerTTL = 10 * time.Second
 )
 
-// maxProbes returns the limit for concurrent tests (executions of a health check) in each of two groups: targets
-// that failed their last test, and all other targets. The timeouts of failed targets therefore do not delay the tests
-// of healthy targets. Each test uses a file descriptor. The lowest limit fits into the descriptors that the member
-// does not give to client connections.
+// maxProbes returns how many health checks may run at once. Failing and healthy instances each have
+// this limit, so that timeouts of failing instances do not delay the other checks. Each check uses
+// a file descriptor; the minimum of 64 fits into the descriptors that clients cannot use.
 func maxProbes() int { return min(max(descriptors.Limit()/64, 64), 1024) }
 
-// checker runs the health checks that are assigned to this member. While checks exist, the member has a key of the
-// kind layout.Checker. This key and the vote keys of the member share one lease.
+// checker runs the health checks that are assigned to this member. While health checks exist, it
+// registers the member in a [layout.Checker] key, with the same lease as the member's vote keys.
 type checker struct {
 	member           Member
 	mirror           *mirror
@@ -68,7 +67,8 @@ func (c *checker) run(ctx context.Context) {
 	}
 }
 
-// runWithLease runs checks until no check exists, the lease is lost, or ctx ends.
+// runWithLease grants a lease and runs this member's health checks. It returns when no health check
+// exists, the lease is lost, or ctx ends.
 func (c *checker) runWithLease(ctx context.Context) {
 	lease, err := c.member.Grant(ctx, kv.Grant{TTL: checkerTTL})
 	if err != nil {
@@ -113,7 +113,6 @@ func (c *checker) runWithLease(ctx context.Context) {
 	}
 }
 
-// keepAlive renews a lease until the lease has expired or ctx ends.
 func (c *checker) keepAlive(ctx context.Context, lease kv.LeaseID) {
 	for wait := checkerTTL / 3; pause(ctx, wait); {
 		ctx, cancel := context.WithTimeout(ctx, checkerTTL/3)
@@ -142,8 +141,8 @@ func (c *checker) setActive(active bool) {
 	}
 }
 
-// update stops the checks that have changed or are assigned to other members. It returns the checks to start, and
-// the number of checks in the cluster. The result listed is true if the mirror contains the key of this checker.
+// update stops the health checks that have changed or moved to other members. It returns the checks
+// to start, the number of checks in the cluster, and whether this checker's key exists.
 func (c *checker) update(running map[layout.Ref]runningCheck) (start map[layout.Ref]kv.KeyValue, checks int, listed bool) {
 	m := c.mirror
 	m.mu.Lock()
@@ -171,14 +170,14 @@ func (c *checker) update(running map[layout.Ref]runningCheck) (start map[layout.
 	return start, m.checkCount, listed
 }
 
-// runCheck tests one target until ctx ends. It writes a vote only if the result differs from the stored vote.
+// runCheck repeats one health check until ctx ends, and stores each changed result as a vote.
 func (c *checker) runCheck(ctx context.Context, ref layout.Ref, k kv.KeyValue, lease kv.LeaseID) {
 	check, invalid := service.ParseCheck(k.Value)
 	if invalid != nil {
 		check = service.Check{Interval: time.Second, DownAfter: 1}
 	}
 	t := thresholds{check: check}
-	// The random delay spreads the tests of many checks over time.
+	// A random first delay prevents many health checks from running at the same moment.
 	for wait := rand.N(min(check.Interval, time.Second)); pause(ctx, wait); {
 		began, err := time.Now(), invalid
 		if err == nil {
@@ -213,8 +212,8 @@ func (c *checker) test(ctx context.Context, check service.Check, failing bool) e
 	return probe.Run(ctx, check, c.memberHosts())
 }
 
-// writeVote writes a vote, unless the store already contains an equal vote. After an error, the next test
-// writes the vote again.
+// writeVote stores this member's health check result, unless an equal result is stored. A failed
+// write is repeated after the next run of the health check.
 func (c *checker) writeVote(ctx context.Context, ref layout.Ref, v vote, lease kv.LeaseID) {
 	var stored kv.KeyValue
 	c.mirror.mu.RLock()
@@ -234,7 +233,6 @@ func (c *checker) writeVote(ctx context.Context, ref layout.Ref, v vote, lease k
 	_, _ = kv.Put(ctx, c.member, ref.VoteKey(c.id), value, kv.WithLease(lease))
 }
 
-// ownHost returns all addresses of this machine, and all ports of this member.
 func (c *checker) ownHost() target.Host {
 	h := target.Host{NoChecks: c.noChecks}
 	addrs := slices.Concat(c.excluded, c.member.ListenAddrs())
@@ -255,7 +253,6 @@ func (c *checker) ownHost() target.Host {
 	return h
 }
 
-// memberHosts returns the addresses and the ports of all members.
 func (c *checker) memberHosts() []target.Host {
 	hosts := target.HostsOf(c.member.LocalMembers())
 	c.mirror.mu.RLock()
@@ -266,7 +263,7 @@ func (c *checker) memberHosts() []target.Host {
 	return hosts
 }
 
-// thresholds converts the results of consecutive tests to a state.
+// thresholds derives the state of an instance from consecutive health check results.
 type thresholds struct {
 	check               service.Check
 	successes, failures int           // consecutive; one of the two numbers is 0
@@ -290,7 +287,7 @@ func (t *thresholds) record(err error) {
 	}
 }
 
-// vote returns the vote of this member. The field State is empty if the member has no result yet.
+// vote returns this member's health check result. Its State is empty if there is no result yet.
 func (t *thresholds) vote() vote {
 	if t.state != service.Down {
 		return vote{State: t.state}

@@ -20,17 +20,18 @@ type dnsSource struct{ *mirror }
 type dnsAnswer struct {
 	service *dnsapi.Service // nil if the service has no instances
 	version uint64          // the value of serviceState.version from which the answer was computed
-	// reuse is the time until which the answer remains valid even if the service changes.
+	// Until the time reuse, this cached DNS answer is served even if the service has changed.
 	reuse time.Time
-	// expires is the time after which the answer is invalid even if the service does not change; zero means never.
+	// expires, if not zero, is when this cached DNS answer becomes invalid without any change.
 	expires time.Time
 }
 
 const (
-	// reusePerInstance limits how often the answer for a large service is computed while its instances change.
+	// A DNS answer is cached for reusePerInstance times the number of instances, so that a large
+	// service with frequent changes is not recomputed for every query.
 	reusePerInstance = 2 * time.Microsecond
-	// retainDelay is the time within which the leader should write the retained copies after a mass failure.
-	// During this time, each member responds with the last healthy instances in its own mirror.
+	// retainDelay is the time for the leader to store the retained instances after a mass failure.
+	// Meanwhile, each member answers DNS queries with its own list of the last healthy instances.
 	retainDelay = time.Second
 )
 
@@ -51,7 +52,7 @@ func (d dnsSource) Service(name string) *dnsapi.Service {
 	return a.service
 }
 
-// answer computes the answer for a service. The caller holds d.mu.
+// answer computes the DNS answer for a service. d.mu must be held.
 func (d dnsSource) answer(name string, s *serviceState) *dnsAnswer {
 	a := &dnsAnswer{version: s.version}
 	current := d.catalog.Service(name)

@@ -8,9 +8,9 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// A mass failure is the failure of more than half of at least minInstances healthy instances within
-// failureWindow. The usual cause is a network failure, and the instances still work. The leader therefore writes
-// a copy of each healthy instance (a retained copy), and clients continue to receive these instances.
+// A mass failure begins when more than half of a service's healthy instances fail within
+// failureWindow, and the service had at least minInstances. The usual cause is the network, not the
+// instances. The leader therefore stores "retained" copies of the instances for clients.
 const (
 	minInstances  = 5
 	failureWindow = 10 * time.Second
@@ -19,7 +19,7 @@ const (
 	retainTTL = 5*time.Minute - 10*time.Second
 )
 
-// failure is the expired lease or the failed health check of an instance that was up.
+// failure records that a healthy service instance failed its health check or lost its lease.
 type failure struct {
 	instance service.Instance
 	at       time.Time
@@ -27,18 +27,15 @@ type failure struct {
 	up       int // the number of instances of the service that were still up after this failure
 }
 
-// failures contains the recent failures and the retained instances of one service.
 type failures struct {
 	queue []*failure          // oldest first; also contains instances that have recovered
 	byID  map[string]*failure // the entries of the field queue whose instances have not recovered
 
 	retained map[string]bool // the IDs of the keys of the kind layout.Retained
-	// deregistered contains the instances that a client has removed. The supervisor deletes their
-	// retained copies.
+	// deregistered contains the instances that clients removed. Their retained keys are deleted.
 	deregistered map[string]bool
 }
 
-// active reports whether the service has recent failures or retained instances.
 func (f *failures) active() bool { return len(f.queue)+len(f.retained) > 0 }
 
 func (f *failures) add(one *failure) {
@@ -51,7 +48,7 @@ func (f *failures) add(one *failure) {
 	f.queue, f.byID[one.instance.ID] = append(f.queue, one), one
 }
 
-// forget removes the oldest failures as long as the function old returns true.
+// forget removes instance failures, oldest first, while the predicate old returns true.
 func (f *failures) forget(old func(*failure) bool) {
 	for len(f.queue) > 0 && old(f.queue[0]) {
 		if id := f.queue[0].instance.ID; f.byID[id] == f.queue[0] {
@@ -90,7 +87,8 @@ func (s *serviceState) isMassFailure() bool {
 	if failed == 0 {
 		return false
 	}
-	// Deregistrations after the last failure must not turn the failed instances into a majority.
+	// Include healthy instances that were deregistered after the last failure. Otherwise,
+	// deregistrations could cause a mass failure.
 	up := max(s.up, s.failures.queue[len(s.failures.queue)-1].up)
 	return failed+up >= minInstances && failed > up
 }
@@ -101,20 +99,20 @@ func (m *mirror) forgetOld(s *serviceState) {
 	if s.failures.forget(func(f *failure) bool { return now.Sub(f.at) > failureWindow }); !s.isMassFailure() {
 		return
 	}
-	// After a restart, a member replays the log, and can observe the failures of many hours at once.
-	// The cluster time of their revisions shows that these failures are old.
+	// A restarted member replays its log, so old instance failures appear to be new. Remove these
+	// failures by the cluster time of their revisions.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(failureWindow.Milliseconds()))
 	s.failures.forget(func(f *failure) bool { return f.revision <= oldest })
 }
 
-// retention contains the operations that write or delete the retained copies of one service.
+// retention contains the puts or deletes of the retained instances of one service.
 type retention struct {
 	ops           []kv.Op
 	starts, ends  bool // whether the operations start or end a mass failure
 	failed, total int  // the numbers of instances when the mass failure starts
 }
 
-// planRetention returns the next change of the retained copies of a service. The caller holds m.mu.
+// planRetention returns the puts or deletes of a service's retained instances. m.mu must be held.
 func (m *mirror) planRetention(name string) (r retention) {
 	s := m.services[name]
 	if s == nil {
@@ -143,7 +141,7 @@ func (m *mirror) planRetention(name string) (r retention) {
 	return r
 }
 
-// lastHealthy returns the instances of a service that were up before its recent failures. The caller holds m.mu.
+// lastHealthy returns the instances of a service that are up or failed recently. m.mu must be held.
 func (m *mirror) lastHealthy(name string) (all []service.Instance) {
 	for _, f := range m.services[name].failures.byID { // the order has no effect
 		all = append(all, f.instance)
@@ -156,8 +154,7 @@ func (m *mirror) lastHealthy(name string) (all []service.Instance) {
 	return all
 }
 
-// forgetFailures removes old failures, and the services that then have no instances, failures or copies.
-// The caller holds m.mu.
+// forgetFailures removes old instance failures and services without any state. m.mu must be held.
 func (m *mirror) forgetFailures() {
 	for name, s := range m.services { // the order has no effect
 		if m.forgetOld(s); len(s.created) == 0 && !s.failures.active() {

@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// mirror is a copy in memory of the keys of the registry. It also records the changes that the checker (which
-// runs health checks) and the supervisor (which counts votes on the leader) have not processed yet.
+// mirror is an in-memory copy of the service registry's keys. It also records which changes are
+// still unprocessed by the health checker and by the supervisor, which runs on the leader.
 type mirror struct {
 	// Set by newMirror, then read only.
 	member         Member
@@ -25,26 +25,24 @@ type mirror struct {
 
 	loaded atomic.Bool // false until the mirror has read the keys, and after a failed read
 
-	mu       sync.RWMutex // guards the following fields, and all data to which they point
-	revision kv.Revision
-	catalog  service.Catalog
-	services map[string]*serviceState
-	checks   map[layout.Ref]*checkState
-	checkers map[string]target.Host // by member ID
-	// checkCount is the number of keys of the kind layout.Check.
+	mu         sync.RWMutex // guards the following fields, and all data to which they point
+	revision   kv.Revision
+	catalog    service.Catalog
+	services   map[string]*serviceState
+	checks     map[layout.Ref]*checkState
+	checkers   map[string]target.Host // by member ID
 	checkCount int
-	// forgotten is the time of the last call of forgetFailures.
-	forgotten time.Time
+	forgotten  time.Time
 	// byAddress contains the number of instances per IP address and service. It is nil without a DNS server.
 	byAddress map[netip.Addr]map[string]int
 
-	// These sets contain the health checks and the services that have changed and are not processed yet. The set
-	// forChecker is nil while the checker is not active. The other two sets are nil on a follower.
+	// The changed health checks and services that are not processed yet. forChecker is nil while
+	// this member runs no checker. forSupervisor and changedServices are nil on a follower.
 	forChecker, forSupervisor map[layout.Ref]bool
 	changedServices           map[string]bool
 }
 
-// serviceState contains the state of a service that [service.Catalog] does not provide.
+// serviceState contains the data about a service that is not in [service.Catalog].
 type serviceState struct {
 	created  map[string]kv.Revision // the create revision of each instance, by ID
 	up       int                    // the number of instances whose state is up
@@ -53,7 +51,7 @@ type serviceState struct {
 	failures failures
 }
 
-// checkState contains the keys of one health check. A missing key has the ModRevision 0.
+// checkState contains the keys of one health check. ModRevision is 0 for a missing key.
 type checkState struct {
 	check, health kv.KeyValue
 	votes         map[string]kv.KeyValue // by member ID
@@ -76,8 +74,8 @@ func (m *mirror) reset() {
 	clear(m.byAddress)
 }
 
-// apply applies the changes of a view. The argument first is true for the first view of a watch. This view
-// contains all keys.
+// apply copies the changed keys of view into the mirror. If first is true, view contains all keys
+// and replaces the content of the mirror.
 func (m *mirror) apply(view *config.View, first bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -188,8 +186,8 @@ func (m *mirror) markAllChecks() {
 	}
 }
 
-// instanceChanged updates the data that is derived from the state of an instance. The argument before
-// contains the previous state, or the zero value if the instance did not exist.
+// instanceChanged updates the counters and the failure list after a service instance has changed.
+// The argument before is the old instance, or the zero value for a new instance.
 func (m *mirror) instanceChanged(ref layout.Ref, before service.Instance) {
 	s := m.services[ref.Service]
 	after, _ := m.catalog.Instance(ref.Service, ref.ID)

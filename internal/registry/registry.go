@@ -37,8 +37,8 @@ type Member interface {
 	LocalMembers() []kv.Member
 	// ListenAddrs returns the addresses on which the member listens for other members.
 	ListenAddrs() []string
-	// HasRegistryKeys reports whether a key below [layout.Root] exists or has existed. If the result is
-	// false, the caller must call HasRegistryKeys again when one of the two channels is closed.
+	// HasRegistryKeys reports whether a key with the prefix [layout.Root] exists or has existed.
+	// The result can change when the channel written or the channel replaced is closed.
 	HasRegistryKeys() (exists bool, written, replaced <-chan struct{})
 	// IsExpiry reports whether an expired lease or TTL caused the changes of a recent revision.
 	IsExpiry(kv.Revision) bool
@@ -131,8 +131,8 @@ func (r *Registry) Close() {
 	r.running.Wait()
 }
 
-// run starts the mirror, the checker and the supervisor when the first key exists.
-// It returns when ctx or the member ends.
+// run starts the registry's goroutines as soon as a registry key exists. It returns when ctx ends
+// or the member stops.
 func (r *Registry) run(ctx context.Context) {
 	for {
 		exists, written, replaced := r.member.HasRegistryKeys()
@@ -160,7 +160,6 @@ func (r *Registry) startParts(ctx context.Context) {
 	r.running.Go(func() { c.run(ctx) })
 }
 
-// retryPause is the time between a failed request and the next attempt.
 const retryPause = 200 * time.Millisecond
 
 // follow updates the mirror until ctx ends.

@@ -12,15 +12,15 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// supervisor writes the health keys and the retained copies, and deletes obsolete keys. It acts only on the
-// leader. The supervisor stores no progress: a new leader examines all keys.
+// supervisor runs on the leader. It writes the health state of instances and the retained
+// instances, and deletes obsolete keys. It stores no progress: a new leader examines all keys.
 type supervisor struct {
 	member Member
 	mirror *mirror
 	log    *slog.Logger
 }
 
-// followLeadership starts and stops the work of the supervisor until ctx ends.
+// followLeadership enables the supervisor while this member is the leader, until ctx ends.
 func (s *supervisor) followLeadership(ctx context.Context) {
 	m := s.mirror
 	for view := range s.member.Follow(ctx) {
@@ -44,7 +44,7 @@ func (m *mirror) markAll() {
 	signal(m.wakeSupervisor)
 }
 
-// run processes the changes of the mirror until ctx ends.
+// run processes changes of the registry's keys until ctx ends.
 func (s *supervisor) run(ctx context.Context) {
 	for failing := false; ; {
 		select {
@@ -89,8 +89,8 @@ func (s *supervisor) step(ctx context.Context) error {
 	return err
 }
 
-// retain writes and deletes retained copies. One network failure affects many services, so retain combines the
-// operations of all services.
+// retain writes and deletes the retained instances of all services together, because one network
+// failure affects many services.
 func (s *supervisor) retain(ctx context.Context, retentions map[string]retention) error {
 	var ops, puts []kv.Op
 	for _, r := range retentions { // the order has no effect
@@ -111,8 +111,8 @@ func (s *supervisor) retain(ctx context.Context, retentions map[string]retention
 			s.log.Info("the mass failure of a service has ended", "service", name)
 		}
 	}
-	// Wait until the mirror contains all new copies. Otherwise, the next step could end the mass failure too early,
-	// or write the copies again.
+	// Wait until the mirror contains the new retained instances. Otherwise, the supervisor could
+	// end the mass failure too early, or write these instances again.
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	for len(puts) > 0 && s.mirror.currentRevision() < rev && pause(ctx, time.Millisecond) {
@@ -127,9 +127,7 @@ func (m *mirror) currentRevision() kv.Revision {
 }
 
 const (
-	// maxBatch is the maximum number of operations in one transaction.
-	maxBatch = 1000
-	// writeTimeout is the time limit of one transaction.
+	maxBatch     = 1000
 	writeTimeout = 5 * time.Second
 )
 
@@ -137,8 +135,8 @@ const (
 // of the last transaction.
 func (s *supervisor) write(ctx context.Context, ops []kv.Op) (rev kv.Revision, err error) {
 	limits := s.member.Limits().WithDefaults()
-	// A client can write a key of the maximum length. The health key of this instance is longer than the limit,
-	// and would make the whole transaction fail.
+	// Skip keys that are too long, because they would make the whole transaction fail. A health key
+	// is longer than its instance key, which can already have the maximum length.
 	ops = slices.DeleteFunc(ops, func(op kv.Op) bool {
 		_, err := limits.CheckTxn(&kv.Txn{Success: []kv.Op{op}})
 		return errors.Is(err, kv.ErrKeyTooLarge)

@@ -16,9 +16,9 @@ import (
 // checkersPerCheck is the maximum number of members that run one health check.
 const checkersPerCheck = 3
 
-// vote is the value of a key of the kind layout.Vote.
+// vote is the health check result of one member, stored as JSON in a [layout.Vote] key.
 type vote struct {
-	// Check is the modification revision of the check that the member has run.
+	// Check is the ModRevision of the health check definition that produced this result.
 	Check  kv.Revision   `json:"check"`
 	State  service.State `json:"state"`
 	Reason string        `json:"reason,omitempty"`
@@ -26,7 +26,6 @@ type vote struct {
 	Remove bool `json:"remove,omitempty"`
 }
 
-// parseVote returns the vote in a key, or the zero value if the key is missing or invalid.
 func parseVote(k kv.KeyValue) (v vote) {
 	if json.Unmarshal(k.Value, &v) != nil {
 		return vote{}
@@ -51,8 +50,8 @@ func (m *mirror) assigned(ref layout.Ref) []string {
 	return ids[:checkersPerCheck]
 }
 
-// decide returns the state of an instance. The argument checkers is the number of members that run the check. A
-// member without a result has no vote. Without a majority, the current state remains.
+// decide returns the state of an instance by a majority of the members that run its health check;
+// checkers is their number. Without a majority, the current state remains.
 func decide(current layout.HealthValue, votes []vote, checkers int) (next layout.HealthValue, remove bool) {
 	counts, removals, reason := map[service.State]int{}, 0, ""
 	for _, v := range votes {
@@ -77,7 +76,7 @@ func decide(current layout.HealthValue, votes []vote, checkers int) (next layout
 	return next, removals >= majority
 }
 
-// planCheck returns the operations that update the keys of one health check. The caller holds m.mu.
+// planCheck returns the operations that update the keys of one health check. m.mu must be held.
 func (m *mirror) planCheck(ref layout.Ref) (ops []kv.Op) {
 	c := m.checks[ref]
 	if c == nil {
@@ -87,7 +86,7 @@ func (m *mirror) planCheck(ref layout.Ref) (ops []kv.Op) {
 	if s := m.services[ref.Service]; s != nil {
 		created = s.created[ref.ID]
 	}
-	// A check that is older than the instance belongs to an earlier instance with this ID.
+	// A health check key older than the instance key belongs to an earlier instance with this ID.
 	valid := created != 0 && c.check.ModRevision >= created
 	assigned := m.assigned(ref)
 	var votes []vote
@@ -120,7 +119,7 @@ func (m *mirror) planCheck(ref layout.Ref) (ops []kv.Op) {
 	return ops
 }
 
-// appendDelete appends an operation that deletes an existing key, unless the key changes in the meantime.
+// appendDelete appends a delete of k, if k exists. The delete requires an unchanged ModRevision.
 func appendDelete(ops []kv.Op, k kv.KeyValue) []kv.Op {
 	if k.ModRevision == 0 {
 		return ops

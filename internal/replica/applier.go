@@ -8,9 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Applier executes committed log entries on the state machine. It returns results only
-// for the commands and configuration changes that this process has proposed. An Applier
-// is deterministic.
+// Applier executes committed log entries on the state machine. It returns results only for the
+// commands and configuration changes that this process has proposed. An Applier is deterministic.
 type Applier struct {
 	machine             Machine
 	origin, incarnation uint64 // of this process
@@ -24,10 +23,9 @@ type Applier struct {
 	groups   []encodedGroup
 }
 
-// Result contains the results of a [Group] of commands, or the result of a
-// configuration change.
+// Result contains the results of a [Group] of commands, or the result of a configuration change.
 type Result struct {
-	// Seq is the field Seq of the [Group], or the ID of the configuration change.
+	// Seq is the sequence number of the [Group], or the ID of the configuration change.
 	Seq uint64
 	// Index is the index of the log entry.
 	Index uint64
@@ -131,7 +129,6 @@ func (a *Applier) applyNormal(e *raftpb.Entry, done *Applied, resolve func(Resul
 	return nil
 }
 
-// isLocal reports whether this process has proposed the group g.
 func (a *Applier) isLocal(g encodedGroup) bool {
 	return g.origin == a.origin && g.incarnation == a.incarnation
 }

@@ -30,10 +30,9 @@ type CoreConfig struct {
 	Logger *slog.Logger
 }
 
-// Core is the deterministic part of a replica. [Core.Step] processes an event, and
-// [Core.Take] returns the resulting work. A Core is not safe for concurrent use. It
-// panics if an invariant is violated or the log cannot be read; the member must then
-// stop.
+// Core is the deterministic part of a replica. [Core.Step] processes an event, and [Core.Take]
+// returns the resulting work. A Core is not safe for concurrent use. It panics if an invariant is
+// violated or the log cannot be read; the member must then stop.
 type Core struct {
 	id, incarnation uint64
 	options         Options
@@ -43,8 +42,7 @@ type Core struct {
 	now      int64 // time of the last input
 	lastTick int64
 	// nextTick is the last result of NextTick.
-	nextTick int64
-	// ticksSinceHeartbeat is the number of ticks since the last heartbeat of this leader.
+	nextTick            int64
 	ticksSinceHeartbeat int
 	state               State
 	out                 Output // of the next Take
@@ -99,8 +97,7 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 		PreVote:            true,
 		CheckQuorum:        true,
 		StepDownOnRemoval:  true,
-		// Raft must not forward proposals. The core forwards groups of commands: at most
-		// once, and only within a term.
+		// The core forwards proposals itself: each at most once, and only within one term.
 		DisableProposalForwarding: true,
 		ReadOnlyOption:            raft.ReadOnlySafe,
 
@@ -252,7 +249,6 @@ func (c *Core) ready(rd raft.Ready) {
 	c.observeTermCommit()
 }
 
-// observeRaft copies the current state of raft to c.state.
 func (c *Core) observeRaft() {
 	s := c.node.BasicStatus()
 	old := c.state
@@ -267,7 +263,6 @@ func (c *Core) observeRaft() {
 	}
 }
 
-// leaderChanged is called after a change of the term, leader or role.
 func (c *Core) leaderChanged(old State) {
 	if c.state.Leader != raft.None {
 		c.election.campaignAt, c.election.attempts = 0, 0
@@ -295,12 +290,12 @@ func (c *Core) leaderChanged(old State) {
 		c.conf.lastChange = c.writes.lastIndex
 		c.startClock()
 	case c.state.Role == Candidate && c.election.campaignAt == 0 && !c.conf.isOnlyVoter(c.id):
-		// The election timeout has started this campaign. After a split vote, the next
-		// campaign must not wait for another election timeout, so plan it now.
+		// This campaign follows an election timeout. Schedule a retry now, so that a split vote
+		// does not cost another election timeout.
 		c.planRetry()
 	case old.Role == Leader && c.state.Leader == raft.None && !transferred && !c.state.DiskStalled && c.conf.isVoter(c.id):
-		// A candidate has deposed this leader. Plan a campaign before the next election
-		// timeout, in case the candidate cannot win.
+		// This leader has stepped down because of a candidate that may not win. Schedule a campaign
+		// before the next election timeout.
 		c.election.attempts = 1
 		c.planRetry()
 	}

@@ -25,8 +25,7 @@ func (k *clusterClock) time(now int64) int64 {
 	return max(k.logged, k.base+(now-k.since)/1e6)
 }
 
-// advance sets the cluster time of a leader to ms, unless the cluster time is already
-// later.
+// advance raises the leader's cluster time to at least ms milliseconds.
 func (k *clusterClock) advance(now, ms int64) { k.base = max(k.base, ms-(now-k.since)/1e6) }
 
 // startClock makes the cluster time continue from the last time in the log.

@@ -14,7 +14,6 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// configuration is the current Raft configuration and the changes in progress.
 type configuration struct {
 	state  *raftpb.ConfState
 	voters quorum.JointConfig
@@ -35,8 +34,6 @@ type localChange struct {
 	id, term uint64
 }
 
-// changeProposal is a configuration change that a member has requested from this
-// leader.
 type changeProposal struct {
 	from, incarnation, id uint64
 	change                *raftpb.ConfChangeV2 // its context is that of ConfChange
@@ -71,7 +68,6 @@ func (f *configuration) isOnlyVoter(id uint64) bool {
 	return in && len(f.voters[0]) == 1 && !f.isJoint()
 }
 
-// otherVoter returns the ID of a voter other than id, or raft.None.
 func (f *configuration) otherVoter(id uint64) uint64 {
 	for _, ids := range [...][]uint64{f.state.GetVoters(), f.state.GetVotersOutgoing()} {
 		for _, v := range ids {
@@ -83,7 +79,6 @@ func (f *configuration) otherVoter(id uint64) uint64 {
 	return raft.None
 }
 
-// hasMemberNotIn reports whether the configuration has a member that is missing in cs.
 func (f *configuration) hasMemberNotIn(cs *raftpb.ConfState) bool {
 	known := func(id uint64) bool {
 		return slices.Contains(cs.GetVoters(), id) || slices.Contains(cs.GetLearners(), id) || slices.Contains(cs.GetVotersOutgoing(), id)
@@ -96,7 +91,6 @@ func (f *configuration) hasMemberNotIn(cs *raftpb.ConfState) bool {
 	return false
 }
 
-// checkConfState returns an error if raft would reject cs as its configuration.
 func checkConfState(cs *raftpb.ConfState) error {
 	if cs == nil || len(cs.GetVoters()) == 0 {
 		return fmt.Errorf("%w: no voters", ErrInvalidChange)
@@ -149,7 +143,6 @@ func changerFor(cs *raftpb.ConfState) (confchange.Changer, error) {
 	return changer, nil
 }
 
-// requestChange processes a configuration change that was requested on this member.
 func (c *Core) requestChange(id uint64, change *ConfChange) {
 	types := [...]raftpb.ConfChangeType{AddVoter: raftpb.ConfChangeAddNode, AddLearner: raftpb.ConfChangeAddLearnerNode, RemoveMember: raftpb.ConfChangeRemoveNode}
 	cc := &raftpb.ConfChangeV2{Context: change.Context}
@@ -183,7 +176,6 @@ func (c *Core) requestChange(id uint64, change *ConfChange) {
 	}
 }
 
-// receiveChange processes a configuration change that a follower requests.
 func (c *Core) receiveChange(from uint64, m peerMessage) error {
 	term, incarnation, id := m.fields[0], m.fields[1], m.fields[2]
 	if !c.isLeader() || term != c.state.Term {
@@ -209,7 +201,6 @@ func (c *Core) receiveChange(from uint64, m peerMessage) error {
 // The leader's message to the follower contains the index of the reason in this array.
 var changeErrors = [...]error{1: ErrChangePending, 2: ErrLearnerNotReady, 3: ErrInvalidChange, 4: ErrNotLeader}
 
-// receiveChangeRejected processes the leader's rejection of a configuration change.
 func (c *Core) receiveChangeRejected(m peerMessage) error {
 	incarnation, id := m.fields[1], m.fields[2]
 	if m.flag == 0 || int(m.flag) >= len(changeErrors) {
@@ -221,8 +212,6 @@ func (c *Core) receiveChangeRejected(m peerMessage) error {
 	return nil
 }
 
-// failLocalChange returns err to the caller that requested the configuration change id, if it was
-// requested on this member and is still in progress.
 func (c *Core) failLocalChange(id uint64, err error) {
 	n := len(c.conf.local)
 	c.conf.local = slices.DeleteFunc(c.conf.local, func(l localChange) bool { return l.id == id })
@@ -231,9 +220,9 @@ func (c *Core) failLocalChange(id uint64, err error) {
 	}
 }
 
-// localChangesApplied is called after this member has applied an entry of the given term. ids are
-// the IDs of the configuration changes in this entry that were requested on this member. Its other
-// requested changes from earlier terms can no longer be committed, and fail.
+// localChangesApplied completes this member's configuration change requests after an entry of the
+// given term was applied. The requests in ids were applied. Other requests from earlier terms fail,
+// because they can no longer be committed.
 func (c *Core) localChangesApplied(ids []uint64, term uint64) {
 	c.conf.local = slices.DeleteFunc(c.conf.local, func(l localChange) bool {
 		applied := slices.Contains(ids, l.id)
@@ -244,7 +233,6 @@ func (c *Core) localChangesApplied(ids []uint64, term uint64) {
 	})
 }
 
-// acceptChange accepts or rejects the configuration change p.
 func (c *Core) acceptChange(p *changeProposal) {
 	if err := c.checkProposal(p); err != nil {
 		c.rejectChange(p, err)
@@ -253,9 +241,8 @@ func (c *Core) acceptChange(p *changeProposal) {
 	c.conf.proposal = p
 }
 
-// changePending reports whether the leader must reject new configuration changes.
 func (c *Core) changePending() bool {
-	// While Applied < lastChange, raft would replace a new configuration change by an empty entry.
+	// raft accepts no new configuration change until the entry at lastChange is applied.
 	return c.conf.proposal != nil || c.state.Applied < c.conf.lastChange || c.conf.isJoint() || c.conf.transferring
 }
 
@@ -272,7 +259,6 @@ func (c *Core) checkProposal(p *changeProposal) error {
 	return checkChange(c.conf.state, p.change)
 }
 
-// rejectChange returns err to the member that has requested the configuration change.
 func (c *Core) rejectChange(p *changeProposal, err error) {
 	if p.from == c.id {
 		c.failLocalChange(p.id, err)
@@ -314,8 +300,8 @@ func (c *Core) proposeChange() {
 	p.stepped = true
 }
 
-// checkProposedChange is called after raft's entries were appended to the log. If the accepted configuration
-// change is not among them, raft has replaced it by an empty entry, and the change fails.
+// checkProposedChange is called after a log append. If the proposed configuration change is still
+// pending, raft has appended an empty entry instead, so the change fails.
 func (c *Core) checkProposedChange() {
 	if c.conf.proposal != nil && c.conf.proposal.stepped {
 		c.failPendingChange(ErrChangePending)

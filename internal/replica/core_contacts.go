@@ -12,9 +12,8 @@ import (
 
 // Peers is the state of the other members, as known to the leader.
 type Peers struct {
-	// Term is the term of this leader. It is 0 if this member is not the leader, has
-	// not applied an entry of its term, or has a stalled disk. The other fields are
-	// then empty.
+	// Term is the term of this leader. It is 0 if this member is not the leader, has not applied an
+	// entry of its term, or has a stalled disk. The other fields are then empty.
 	Term uint64
 	// ChangePending means that no configuration change can be proposed now, because
 	// another change or a leadership transfer is in progress.
@@ -52,20 +51,18 @@ func (c *Core) Peers() (p Peers) {
 	return p
 }
 
-// contacts contains the time of the last message from each member, in run time: the
-// time since the start without pauses of this process. On a clock that includes pauses,
-// all members would seem to be silent after a pause.
+// contacts records when the last message from each member arrived. The times exclude pauses of this
+// process (see runTime); otherwise, all members would seem unreachable after a pause.
 type contacts struct {
 	paused      int64 // total time in which the process was paused
 	leaderSince int64 // when this member became leader, in run time
 	last        map[uint64]contact
 }
 
-// contact is the time of a message on two clocks: that of runTime and that of Input.Now.
+// contact is the arrival time of a message, without (runTime) and with (time) process pauses.
 type contact struct{ runTime, time int64 }
 
-// maxContacts limits the memory for contacts, because any process that can connect can
-// send messages.
+// maxContacts limits the number of recorded senders, because any connected process can send.
 const maxContacts = 1 << 12
 
 // runTime returns the time on a clock that stops while the process is paused.
@@ -80,9 +77,8 @@ func (c *Core) recordContact(id uint64) {
 	}
 }
 
-// silentFor returns the time since the last message from a member. The result is at
-// most the time since this member became leader, or an election timeout if that is
-// longer, because earlier messages went to the previous leader.
+// silentFor returns the time since the last message from a member. Members sent earlier messages to
+// the previous leader, so the result is at most max(time as leader, election timeout).
 func (c *Core) silentFor(id uint64) time.Duration {
 	now, silent := c.runTime(), int64(math.MaxInt64)
 	if last, ok := c.contacts.last[id]; ok {
@@ -91,8 +87,8 @@ func (c *Core) silentFor(id uint64) time.Duration {
 	return time.Duration(min(silent, max(now-c.contacts.leaderSince, int64(c.options.ElectionTimeout))))
 }
 
-// updateContacts removes from c.contacts the members that have left the configuration,
-// and adds new members. A new member counts as silent for one election timeout.
+// updateContacts makes c.contacts match the Raft configuration. For a new member, the time of the
+// last message is set to one election timeout ago.
 func (c *Core) updateContacts() {
 	cs, old, timeout := c.conf.state, c.contacts.last, int64(c.options.ElectionTimeout)
 	c.contacts.last = map[uint64]contact{}

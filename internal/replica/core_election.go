@@ -12,20 +12,18 @@ import (
 type election struct {
 	random uint64 // state of the random number generator
 
-	// Without contact with a leader, this member campaigns after the duration timeout, which is
-	// random, from one to two election timeouts. The timer starts at the last contact, or at the
-	// last change of the term or role. timerStart is in run time (see contacts).
+	// timeout is the randomized election timeout: 1 to 2 times ElectionTimeout. timerStart is the
+	// runTime of the last contact with a leader, or of the last change of the term or role.
 	timeout, timerStart int64
 
-	// campaignAt is the time of the next campaign that does not wait for the election
-	// timeout, or 0. It is cleared when there is a leader. attempts counts these
-	// campaigns. The time between them doubles, up to the election timeout.
+	// campaignAt is when this member campaigns before its election timeout; 0 if it has no such
+	// plan or knows a leader. attempts counts these early campaigns. The interval between them
+	// doubles, up to the election timeout.
 	campaignAt int64
 	attempts   int
 
-	// lostLeader is the last leader, if its connection was closed. Until lostUntil,
-	// this member ignores messages from lostLeader, because they were sent before the
-	// connection was closed.
+	// lostLeader is the last leader, if its connection was closed. Its messages are ignored until
+	// lostUntil, because they were sent before the connection was closed.
 	lostLeader uint64
 	lostUntil  int64
 
@@ -34,7 +32,6 @@ type election struct {
 	// read all unapplied entries, and the new leader could not serve requests yet.
 	replayTo uint64
 
-	// leaderlessSince is when this member lost its leader.
 	leaderlessSince int64
 
 	// After a restart, this member does not vote before noVoteUntil: before the restart, it may
@@ -80,7 +77,6 @@ func (c *Core) leaderTimedOut() bool {
 	return c.runTime()-c.election.timerStart >= int64(c.options.ElectionTimeout)
 }
 
-// checkElectionTimeout campaigns when the election timer has expired.
 func (c *Core) checkElectionTimeout() {
 	if c.isLeader() || c.replaying() || c.runTime()-c.election.timerStart < c.election.timeout || !c.conf.isVoter(c.id) {
 		return
@@ -100,11 +96,10 @@ func (c *Core) peerUp(peer uint64) {
 	}
 }
 
-// peerDown plans a campaign, because the connection to the leader was closed. The
-// leader's process has probably ended, so there is no need to wait for the election
-// timeout. If the leader still runs, the members that are connected to it ignore the
-// pre-vote. If this member has promised to respect a read lease of the leader, it
-// campaigns only after the lease has expired.
+// peerDown plans a campaign, because the connection to the leader was closed. The leader's process
+// has probably ended, so there is no need to wait for the election timeout. If the leader still
+// runs, the members that are connected to it ignore the pre-vote. If this member has promised to
+// respect a read lease of the leader, it campaigns only after the lease has expired.
 func (c *Core) peerDown(peer uint64) {
 	c.observeRaft()
 	if peer != c.state.Leader || peer == c.id || !c.conf.isVoter(c.id) {
@@ -123,9 +118,8 @@ func (c *Core) peerDown(peer uint64) {
 	c.checkCampaign()
 }
 
-// campaignOrder returns this member's position in the order of campaigns after the
-// leader with the ID lost has stopped. Voters campaign one after the other, so that
-// they do not split the vote. The voter with the next greater ID has position 0.
+// campaignOrder returns this member's position in the sequence of campaigns after a leader failure.
+// Voters campaign in ID order, starting after the failed leader, to avoid a split vote.
 func (c *Core) campaignOrder(lost uint64) (position int64) {
 	for _, v := range c.conf.state.GetVoters() {
 		if v != lost && v-lost < c.id-lost { // IDs smaller than lost wrap around
@@ -202,10 +196,9 @@ func (c *Core) checkLeaderless() {
 	c.failPendingChange(ErrNoLeader)
 }
 
-// transferLeader transfers leadership to peer, or to the most up-to-date voter if peer
-// is 0. A follower forwards the request to the leader. The leader gives up its read
-// lease for the rest of the term, because the message that makes the other member
-// campaign may be delayed.
+// transferLeader transfers leadership to peer, or to the most up-to-date voter if peer is 0. A
+// follower forwards the request to the leader. The leader gives up its read lease for the rest of
+// the term, because the message that makes the other member campaign may be delayed.
 func (c *Core) transferLeader(peer uint64) {
 	c.observeRaft()
 	if !c.isLeader() {
@@ -229,9 +222,8 @@ func (c *Core) transferLeader(peer uint64) {
 // campaignTransfer is the context of raft's vote requests in a leadership transfer.
 const campaignTransfer = "CampaignTransfer"
 
-// mayVote reports whether to process the vote request m, which has a later term. raft
-// ignores vote requests while it has a leader. Therefore, mayVote first makes raft
-// forget a leader that has timed out, or that campaigns itself because it was deposed.
+// mayVote reports whether to process the vote request m, which has a higher term. raft ignores vote
+// requests while it has a leader, so mayVote clears a leader that has timed out or has sent m.
 func (c *Core) mayVote(m *raftpb.Message) bool {
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease

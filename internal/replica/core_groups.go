@@ -10,26 +10,21 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// groupQueue contains the groups of commands that were proposed on this member and are
-// not applied yet, in the order of Seq.
-//
-// The first groups (the field sent is their number) were sent to the leader of one term, or
-// appended by this member as the leader. They are applied in this order. If the leader changes,
-// some of the last ones may be lost.
+// groupQueue contains this member's unapplied groups of commands, in sequence order. The groups in
+// groups[:sent] were sent to the leader of one term, which can be this member. They are applied in
+// order, but a leader change can lose the last ones.
 type groupQueue struct {
 	groups []*Group
 	sent   int
-	// lastStream is the stream number of the last group that this member has forwarded
-	// to the leader of the term streamTerm.
+	// Forwarded groups have consecutive "stream numbers". lastStream is the last number that was
+	// sent to the leader of the term streamTerm.
 	lastStream, streamTerm uint64
 	resendAt               int64  // when to ask the leader which group it expects
 	lastSeq                uint64 // sequence of the last accepted group
-	// lastAbandoned is the Seq of the last group that was reported as failed but may
-	// still be applied.
+	// lastAbandoned is the sequence number of the last failed group that may still be applied.
 	lastAbandoned uint64
 }
 
-// enqueueGroup adds to the queue a group of commands that was proposed on this member.
 func (c *Core) enqueueGroup(g *Group) {
 	if g.Seq <= c.queue.lastSeq {
 		panic(fmt.Sprintf("replica: group %d was proposed after group %d", g.Seq, c.queue.lastSeq))
@@ -45,15 +40,12 @@ func (c *Core) enqueueGroup(g *Group) {
 	}
 }
 
-// awaitingOldTerm reports whether this member still has to find out if the groups of
-// commands that it sent to an earlier leader are in the log. Until then it sends no
-// other groups, to preserve their order.
+// awaitingOldTerm reports whether commands that were sent to an earlier leader still have an
+// unknown outcome. To preserve the order, this member sends no new commands during that time.
 func (c *Core) awaitingOldTerm() bool {
 	return c.queue.sent > 0 && c.queue.groups[0].sentTerm != c.state.Term
 }
 
-// removeAppliedGroups removes from the queue the groups of commands that this member
-// has applied.
 func (c *Core) removeAppliedGroups(seqs []uint64) {
 	q := &c.queue
 	for _, seq := range seqs {
@@ -73,9 +65,8 @@ func (c *Core) removeAppliedGroups(seqs []uint64) {
 	}
 }
 
-// requeueLostGroups is called after an entry of the given term was applied. Groups of commands from
-// earlier terms that are not applied yet can no longer be committed. Groups that require an earlier
-// term fail; the others are sent again.
+// requeueLostGroups is called after an entry of the given term was applied. Unapplied commands of
+// earlier terms can no longer be committed, so they are sent again, or fail if RequiredTerm is old.
 func (c *Core) requeueLostGroups(term uint64) {
 	q := &c.queue
 	if q.sent == 0 || q.groups[0].sentTerm >= term {
@@ -94,8 +85,8 @@ func (c *Core) requeueLostGroups(term uint64) {
 	q.groups, q.sent = keep, 0
 }
 
-// abandonSentGroups returns an error to the callers of all groups of commands that were
-// sent to a leader. Their results are unknown, because a snapshot was installed.
+// abandonSentGroups fails all commands that were sent to a leader. It is called after a snapshot
+// was installed, when their results are unknown.
 func (c *Core) abandonSentGroups() {
 	q := &c.queue
 	for _, g := range q.groups[:q.sent] {
@@ -105,7 +96,6 @@ func (c *Core) abandonSentGroups() {
 	q.groups, q.sent = append([]*Group(nil), q.groups[q.sent:]...), 0
 }
 
-// failUnsentGroups returns err for all commands that were not sent to a leader.
 func (c *Core) failUnsentGroups(err error) {
 	q := &c.queue
 	for _, g := range q.groups[q.sent:] {
@@ -115,7 +105,6 @@ func (c *Core) failUnsentGroups(err error) {
 	q.groups = q.groups[:q.sent]
 }
 
-// failGroup removes group i from the queue and returns err to its callers.
 func (c *Core) failGroup(i int, err error) {
 	c.respond(ResponseGroup, c.queue.groups[i].Seq, err)
 	c.queue.groups = append(c.queue.groups[:i:i], c.queue.groups[i+1:]...)
@@ -133,7 +122,6 @@ func (c *Core) ReadyForGroup(count int, bytes int64) bool {
 	return c.flow.allows(c.queue.sent, count, bytes, c)
 }
 
-// forwardGroups sends the waiting groups of commands from this member to the leader.
 func (c *Core) forwardGroups() {
 	q := &c.queue
 	if c.state.Leader == raft.None || c.isLeader() || c.awaitingOldTerm() || q.sent == len(q.groups) {
@@ -176,9 +164,9 @@ func (c *Core) checkForwardedGroups() {
 	c.sendPeerMessage(c.state.Leader, transport.Append, peerMessage{kind: wireForward, fields: [5]uint64{c.state.Term, c.incarnation}})
 }
 
-// receiveForwardStatus sends groups of commands again, from the stream number in m on: the leader
-// expects that group next. If this member has abandoned some of these groups, it first tells the
-// leader to skip them.
+// receiveForwardStatus resends forwarded groups of commands, starting with the group that the
+// leader expects next. If this follower has abandoned some of them, it first sends a message that
+// makes the leader skip them.
 func (c *Core) receiveForwardStatus(from uint64, m peerMessage) error {
 	term, incarnation, next := m.fields[0], m.fields[1], m.fields[2]
 	if from != c.state.Leader || term != c.state.Term || incarnation != c.incarnation || c.awaitingOldTerm() {
@@ -212,15 +200,12 @@ type forwardedGroups struct {
 // streamKey identifies one process of a member.
 type streamKey struct{ origin, incarnation uint64 }
 
-// maxStreams limits the number of processes that can forward groups of commands to a leader in its
-// term.
+// maxStreams limits how many follower processes can forward commands to a leader in one term.
 const maxStreams = 4096
 
-// receiveForward accepts a group of commands from a follower. The stream numbers ensure
-// that each group is accepted once and in order. A message without commands has one of
-// two meanings:
-//   - stream number 0: the follower asks which group this leader expects.
-//   - another stream number: the follower has abandoned all groups up to that one.
+// receiveForward accepts a group of commands from a follower. Groups have consecutive stream
+// numbers, so each is accepted once and in order. A message without commands and with number 0
+// requests the next expected number. With another number, it cancels all groups up to that number.
 func (c *Core) receiveForward(from uint64, m peerMessage) error {
 	term, incarnation, stream, seq, count := m.fields[0], m.fields[1], m.fields[2], m.fields[3], m.fields[4]
 	if !c.isLeader() || term != c.state.Term {

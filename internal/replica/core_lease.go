@@ -31,7 +31,6 @@ func (c *Core) leaseDuration() int64 {
 	return int64(c.options.ElectionTimeout - c.options.TickInterval - c.options.ElectionTimeout/8)
 }
 
-// heartbeatHeader returns the fields that this leader adds to the raft heartbeat m.
 func (c *Core) heartbeatHeader(m *raftpb.Message) peerMessage {
 	l, header := &c.lease, peerMessage{kind: wireHeartbeat}
 	l.lastSent = c.now
@@ -45,8 +44,8 @@ func (c *Core) heartbeatHeader(m *raftpb.Message) peerMessage {
 	return header
 }
 
-// heartbeatReceived processes the leader's heartbeat. With its response, this member
-// promises not to vote during the leader's read lease, for at most its own leaseDuration.
+// heartbeatReceived processes the leader's heartbeat. This follower then votes for no other member
+// until the leader's read lease expires, but at most for the local leaseDuration.
 func (c *Core) heartbeatReceived(m *raftpb.Message, header peerMessage) {
 	round, duration := header.fields[0], int64(header.fields[1])
 	c.promise.leader, c.promise.term, c.promise.round = m.GetFrom(), m.GetTerm(), round
@@ -55,8 +54,6 @@ func (c *Core) heartbeatReceived(m *raftpb.Message, header peerMessage) {
 	}
 }
 
-// heartbeatRespHeader returns the fields that this member adds to the raft message m,
-// the response to a heartbeat.
 func (c *Core) heartbeatRespHeader(m *raftpb.Message) peerMessage {
 	header := peerMessage{kind: wireHeartbeatResp}
 	if m.GetTo() == c.promise.leader && m.GetTerm() == c.promise.term {
@@ -89,8 +86,8 @@ func (c *Core) updateLease() {
 	}
 }
 
-// leaseAcks implements quorum.AckedIndexer with times instead of indexes. The
-// "committed index" is then the latest time from which a quorum has promised a lease.
+// leaseAcks implements quorum.AckedIndexer with times instead of log indexes. raft's quorum
+// computation then returns the latest start time of a read lease that a quorum has acknowledged.
 type leaseAcks struct{ c *Core }
 
 // AckedIndex implements quorum.AckedIndexer.

@@ -18,7 +18,6 @@ type proposalFlow struct {
 
 func (f *proposalFlow) reset() { f.uncommitted, f.awaitingAppend = nil, false }
 
-// committed removes the entries up to index from the list f.uncommitted.
 func (f *proposalFlow) committed(index uint64) {
 	n := 0
 	for n < len(f.uncommitted) && f.uncommitted[n] <= index {
@@ -27,10 +26,9 @@ func (f *proposalFlow) committed(index uint64) {
 	f.uncommitted = f.uncommitted[n:]
 }
 
-// allows reports whether one more log entry may be in progress. The first entry is
-// always allowed. A second entry is allowed only under load: without load, two small
-// entries would replace one larger entry. For slow disks the limit is four entries,
-// because measurements have shown a higher throughput.
+// allows reports whether another log entry may be proposed while inProgress entries are
+// uncommitted. Without load the limit is 1, because one large entry costs less than two small ones.
+// Under load it is 2, or 4 on slow disks, where measurements have shown a higher throughput.
 func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool {
 	if inProgress == 0 {
 		return true
@@ -42,7 +40,7 @@ func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool 
 	return inProgress < limit && (count >= max(16, f.lastCount/2) || bytes >= int64(c.options.MaxEntryBytes)/2)
 }
 
-// mayPropose reports whether the leader may now propose an entry of this size.
+// mayPropose reports whether the leader may now propose a log entry with count commands.
 func (c *Core) mayPropose(count int, bytes int64) bool {
 	if c.state.DiskStalled || c.conf.transferring || c.flow.awaitingAppend || c.awaitingOldTerm() {
 		return false
@@ -50,8 +48,7 @@ func (c *Core) mayPropose(count int, bytes int64) bool {
 	return c.flow.allows(len(c.flow.uncommitted), count, bytes, c)
 }
 
-// propose packs the leader's own groups of commands and the forwarded ones into one log
-// entry.
+// propose packs the leader's own commands and those from followers into one log entry.
 func (c *Core) propose() {
 	local := c.queue.groups[c.queue.sent:]
 	if !c.isLeader() || len(local)+len(c.forwarded.groups) == 0 || c.awaitingOldTerm() {
@@ -78,7 +75,7 @@ func (c *Core) propose() {
 	buffer := slices.Grow(c.flow.buffer[:0], payloadHeader+size)
 	p := entryPacker{payload: appendPayloadHeader(buffer, time), maxBytes: c.options.MaxEntryBytes}
 	defer func() { c.flow.reuse(p.payload) }()
-	// Alternate whether local or forwarded groups come first: the entry may not have space for all.
+	// Local and forwarded commands take turns to be first, because the log entry may not fit all.
 	localPacked, forwardedPacked := 0, 0
 	if c.flow.localFirst = !c.flow.localFirst; c.flow.localFirst {
 		localPacked = p.addLocal(c, local)
@@ -123,7 +120,7 @@ func (p *entryPacker) add(g encodedGroup) bool {
 	return true
 }
 
-// addLocal adds this member's groups of commands to the entry, and returns how many.
+// addLocal adds this member's groups of commands to the log entry, and returns the number added.
 func (p *entryPacker) addLocal(c *Core, groups []*Group) (n int) {
 	for n < len(groups) && p.add(encodedGroup{c.id, c.incarnation, groups[n].Seq, groups[n].Count, groups[n].Data}) {
 		n++

@@ -11,15 +11,14 @@ import (
 // its commit index after a quorum has confirmed its leadership.
 type readRequest struct {
 	id uint64 // of the InputRead; 0: none is in progress
-	// The field sent is true after raft has received the read request. attempt is the number of the
-	// last attempt, and sentAt its time. A lost request is repeated with a new number.
+	// sent is true if raft has received the read request. A lost request is repeated; attempt and
+	// sentAt are the number and the time of the last attempt.
 	sent    bool
 	attempt uint64
 	sentAt  int64
 
-	// waitingForCommit contains read requests of followers that this leader can answer
-	// after it has committed an entry of its term. It contains only the last request
-	// of each follower.
+	// waitingForCommit contains read requests of followers that this leader can answer after it has
+	// committed an entry of its term. It contains only the last request of each follower.
 	waitingForCommit []*raftpb.Message
 }
 
@@ -34,9 +33,8 @@ func (c *Core) failRead(err error) {
 	}
 }
 
-// readKeyBytes is the size of the ID that raft receives with a read request. The ID consists of the
-// incarnation and the number of the attempt, so that a response to an earlier attempt or process is
-// not accepted (etcd-io/etcd#20418).
+// readKeyBytes is the size of the ID of a ReadIndex request. The ID identifies this process and the
+// attempt, so that responses to earlier requests are ignored (etcd-io/etcd#20418).
 const readKeyBytes = 16
 
 // startRead passes the read request to raft.
@@ -58,15 +56,13 @@ func (c *Core) startRead() {
 	r.sent, r.sentAt = true, c.now
 }
 
-// checkRead repeats the read request if there is no response after two heartbeat
-// intervals.
+// checkRead repeats the read request if there is no response after two heartbeat intervals.
 func (c *Core) checkRead() {
 	if c.reads.sent && c.now-c.reads.sentAt > 2*int64(c.options.HeartbeatInterval) {
 		c.reads.sent = false
 	}
 }
 
-// readIndexReceived processes the response of raft to a read request of this member.
 func (c *Core) readIndexReceived(rs raft.ReadState) {
 	r, key := &c.reads, rs.RequestCtx
 	if len(key) != readKeyBytes || !r.sent || r.id == 0 ||
@@ -99,6 +95,6 @@ func (c *Core) receiveRead(m *raftpb.Message) {
 	}
 }
 
-// readPosition decodes the context of a heartbeat: a position in the sequence of
-// reads. The response to the heartbeat completes all reads up to this position.
+// readPosition decodes the context of a heartbeat: a sequence number of ReadIndex requests. The
+// heartbeat response confirms all requests up to this number.
 func readPosition(context []byte) uint64 { return binary.LittleEndian.Uint64(context) }

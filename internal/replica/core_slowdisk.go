@@ -12,12 +12,12 @@ import (
 // each voter takes to acknowledge the same entries, including the network. A leader
 // whose writes are repeatedly much slower transfers leadership.
 type diskComparison struct {
-	// The measured log write has the number writeSeq (0: none) and ends with the entry lastIndex.
+	// writeSeq is the number of the log write being timed, or 0. lastIndex is its last log index.
 	writeSeq, lastIndex uint64
 	started             int64
 	acks                map[uint64]int64 // duration until each voter has acknowledged lastIndex
-	// scores contains one score per voter. A write in which the voter was much faster
-	// than the leader adds 1. Every other write subtracts 1, down to 0.
+	// scores rises by 1 for a voter that acknowledges a log write much faster than the leader's
+	// disk completes it. Every other measured write lowers the voter's score by 1, down to 0.
 	scores      map[uint64]int
 	leaderSince int64
 }
@@ -36,7 +36,7 @@ const (
 	slowDiskHold   = 10
 )
 
-// start begins to measure the log write w, unless another measurement is in progress.
+// start begins to time the log write w, unless another write is being timed.
 func (d *diskComparison) start(w *pendingWrite) {
 	if d.writeSeq == 0 {
 		d.writeSeq, d.lastIndex, d.started = w.seq, w.entries[len(w.entries)-1].GetIndex(), w.started
@@ -57,8 +57,8 @@ func (d *diskComparison) ackReceived(now int64, m *raftpb.Message) {
 	}
 }
 
-// finishComparison is called when the log write with the number seq is durable. It
-// transfers leadership if the leader's disk is too slow.
+// finishComparison is called when the log write seq is durable. It transfers leadership if the
+// leader's disk is much slower than another voter's disk.
 func (c *Core) finishComparison(seq uint64) {
 	d := &c.comparison
 	if d.writeSeq == 0 || seq != d.writeSeq {

@@ -17,8 +17,8 @@ type snapshots struct {
 	taking    bool
 	requested bool // take the next snapshot as soon as possible
 
-	// received contains the snapshots from the leader that are on disk and that raft may
-	// install. offered is the message for the newest one, until raft receives it.
+	// received lists the leader's snapshots that are on disk and can be installed. offered is the
+	// MsgSnap of the newest snapshot, until it is passed to raft.
 	received []SnapshotInfo
 	offered  *raftpb.Message
 	sending  []outgoingSnapshot
@@ -32,9 +32,8 @@ type outgoingSnapshot struct {
 // maxReceived is the maximum number of received snapshots that the core remembers.
 const maxReceived = 8
 
-// snapshotDue reports whether to take a snapshot now. If it returns true, the caller
-// must request one. A removed member takes no snapshots, because a snapshot would record
-// the removal on its disk; see logWrites.maxCommit.
+// snapshotDue reports whether the caller must start a snapshot now. A removed member takes none,
+// because its removal must not be stored as committed; see logWrites.maxCommit.
 func (c *Core) snapshotDue() bool {
 	s := &c.snapshots
 	if s.taking || c.writes.removal != 0 || s.newBytes <= max(c.options.SnapshotBytes, s.lastSize) && !s.requested && !c.storage.snapshotRequested {
@@ -57,8 +56,8 @@ func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 	c.startWrite(pendingWrite{started: c.now, truncates: true}, Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// snapshotsRemoved is called when all snapshots before index were removed from the disk. The
-// snapshot at index may not be reported yet. The log then still needs the entries before it.
+// snapshotsRemoved is called after all snapshots before index were deleted. The log keeps the
+// entries before index until the snapshot at index has been reported to the core.
 func (c *Core) snapshotsRemoved(index uint64) {
 	c.snapshots.oldest = max(c.snapshots.oldest, min(index, c.storage.snapshot.Index))
 	if !slices.ContainsFunc(c.writes.pending, func(w pendingWrite) bool { return w.truncates }) {
@@ -128,7 +127,6 @@ func (c *Core) snapshotSent(to uint64, ok bool) {
 	}
 }
 
-// checkSnapshots aborts snapshot transfers that take longer than SnapshotTimeout.
 func (c *Core) checkSnapshots() {
 	for _, s := range c.snapshots.sending {
 		if c.now > s.deadline {
@@ -156,7 +154,7 @@ func (c *Core) snapshotReceived(from uint64, header []byte, s SnapshotInfo) erro
 	case s.Index == 0 || s.Term == 0 || md.GetIndex() != s.Index || md.GetTerm() != s.Term:
 		return fmt.Errorf("%w: the snapshot with index %d and term %d has a header for index %d and term %d", errInvalidMessage, s.Index, s.Term, md.GetIndex(), md.GetTerm())
 	case m.GetTerm() < s.Term || m.GetTerm() > maxNumber || s.Index > maxNumber || len(m.GetEntries())+len(m.GetResponses()) > 0:
-		return fmt.Errorf("%w: snapshot %d of term %d has an invalid header in term %d", errInvalidMessage, s.Index, s.Term, m.GetTerm())
+		return fmt.Errorf("%w: the snapshot with index %d and term %d has an invalid header (term of the sender: %d)", errInvalidMessage, s.Index, s.Term, m.GetTerm())
 	}
 	if err := checkConfState(s.ConfState); err != nil {
 		return fmt.Errorf("%w: snapshot %d: %w", errInvalidMessage, s.Index, err)
@@ -182,7 +180,7 @@ func (c *Core) offerSnapshot() {
 	}
 }
 
-// find returns the received snapshot that md describes.
+// find returns the received snapshot with the index and term in md.
 func (s *snapshots) find(md *raftpb.SnapshotMetadata) SnapshotInfo {
 	for _, info := range s.received {
 		if info.Index == md.GetIndex() && info.Term == md.GetTerm() {

@@ -16,9 +16,8 @@ type taskQueue struct {
 	changing bool
 }
 
-// add adds committed entries to the tasks for the state machine. A configuration change
-// is always the last entry of its task. add returns the approximate size of the entries
-// on disk.
+// add adds committed entries to the tasks for the state machine. A configuration change is always
+// the last entry of its task. add returns the approximate size of the entries on disk.
 func (q *taskQueue) add(ents []*raftpb.Entry) (bytes int64) {
 	for len(ents) > 0 {
 		n := 0
@@ -44,15 +43,13 @@ func (t Task) endsWithChange() bool {
 	return n > 0 && t.Entries[n-1].GetType() != raftpb.EntryNormal
 }
 
-// diskSize returns the approximate size of an entry on disk, in whole sectors. The sum of these
-// sizes causes the next snapshot. Therefore, a restart never has to read a very large number of
-// small entries.
+// diskSize returns the approximate size of a log entry on disk, rounded up to whole sectors. With
+// this rounding, small entries trigger a snapshot sooner, so a restart never reads very many.
 func diskSize(e *raftpb.Entry) int64 {
 	const sector = 512
 	return (int64(entryBytes(e)) + sector - 1) / sector * sector
 }
 
-// issueTasks outputs the tasks that the state machine can execute now.
 func (c *Core) issueTasks() {
 	q := &c.tasks
 	for len(q.waiting) > 0 && !q.changing {
@@ -85,7 +82,6 @@ func decodeChange(e *raftpb.Entry) *raftpb.ConfChangeV2 {
 	return cc
 }
 
-// taskDone processes the result of the oldest issued task.
 func (c *Core) taskDone(done *Applied) {
 	q := &c.tasks
 	if len(q.issued) == 0 {

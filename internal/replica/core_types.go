@@ -20,18 +20,15 @@ const (
 	InputTick InputKind = iota
 	// InputMessage: Payload was received from Peer. Do not modify Payload afterwards.
 	InputMessage
-	// InputPropose: Group was proposed on this member. Send this input only if
-	// [Core.ReadyForGroup] returns true, or if the group has a required term.
+	// InputPropose: Group contains commands that were proposed on this member. Send this input only
+	// if [Core.ReadyForGroup] returns true or Group.RequiredTerm is set.
 	InputPropose
-	// InputWritten: the log writes up to number Seq are durable. Writes must be
-	// reported in order.
+	// InputWritten: the log writes up to number Seq are durable. Writes must be reported in order.
 	InputWritten
-	// InputApplied: Applied is the result of the oldest [Task] whose result was not
-	// reported yet.
+	// InputApplied: Applied is the result of the oldest [Task] whose result was not reported yet.
 	InputApplied
-	// InputRead: ID identifies a request for the index up to which this member must
-	// apply entries before a linearizable read. IDs must increase, and only one request
-	// may be in progress.
+	// InputRead: ID identifies a request for the index up to which this member must apply entries
+	// before a linearizable read. IDs must increase, and only one request may be in progress.
 	InputRead
 	// InputConfChange: Change was requested on this member. ID identifies the request.
 	InputConfChange
@@ -46,14 +43,12 @@ const (
 	InputTakeSnapshot
 	// InputUnreachable: a message to Peer was dropped.
 	InputUnreachable
-	// InputSnapshotCreated: Snapshot was taken on this member, and is durable and
-	// verified. Index is the index of the oldest snapshot on disk. If Snapshot.Index is
-	// 0, no snapshot was created.
+	// InputSnapshotCreated: Snapshot was taken on this member, and is durable and verified. Index
+	// is the index of the oldest snapshot on disk. If Snapshot.Index is 0, no snapshot was created.
 	InputSnapshotCreated
 	// InputSnapshotsRemoved: all snapshots before Index were removed from the disk.
 	InputSnapshotsRemoved
-	// InputSnapshotSent: the transfer of a snapshot to Peer has ended. OK reports
-	// success.
+	// InputSnapshotSent: the transfer of a snapshot to Peer has ended. OK reports success.
 	InputSnapshotSent
 	// InputSnapshotReceived: Snapshot was received from the member Peer, and is durable
 	// and verified. Payload is its header.
@@ -141,8 +136,7 @@ type Write struct {
 	Batch Batch
 }
 
-// Task is work for the state machine. Exactly one of Install, Entries and TakeSnapshot
-// is set.
+// Task is work for the state machine. Exactly one of Install, Entries and TakeSnapshot is set.
 type Task struct {
 	// Install describes a snapshot on disk from which the state machine must be
 	// restored. If Install.Index is 0, there is no such snapshot.
@@ -163,10 +157,9 @@ type Task struct {
 type Applied struct {
 	// Index is the index of the last applied entry, or of the installed snapshot.
 	Index uint64
-	// Groups contains the Seq of each applied [Group] that this process has proposed.
+	// Groups contains the sequence number of each applied [Group] that this process has proposed.
 	Groups []uint64
-	// Changes contains the IDs of the applied configuration changes that this process
-	// has proposed.
+	// Changes contains the IDs of the applied configuration changes that this process has proposed.
 	Changes []uint64
 	// ConfChanged means that the last applied entry is a configuration change, and that
 	// the state machine has accepted it.
@@ -226,8 +219,9 @@ type State struct {
 	// TermCommitted means that this member is the leader and has committed an entry of
 	// its term. A leader must not serve reads before that.
 	TermCommitted bool
-	// OnlyVoter means that TermCommitted is true and the cluster has no other voter. Commit is then the read
-	// index: no other member can commit entries, and this member publishes its state before it acts on an entry.
+	// OnlyVoter means that TermCommitted is true and the cluster has no other voter. Commit is then
+	// a valid read index: no other member can commit entries, and this member publishes a new
+	// commit index before it applies the entries.
 	OnlyVoter bool
 	// LeaseUntil is when this leader's read lease expires, on the clock of Input.Now; 0
 	// means that there is no lease.
@@ -240,9 +234,8 @@ type State struct {
 	Leaderless bool
 	// DiskStalled means that a log write is taking longer than the election timeout.
 	DiskStalled bool
-	// SlowWrite is the duration of the log write because of which this leader
-	// transferred leadership to a voter with a faster disk. It is 0 if this did not
-	// happen in this term.
+	// SlowWrite is the duration of the log write because of which this leader transferred
+	// leadership to a voter with a faster disk. It is 0 if this did not happen in this term.
 	SlowWrite time.Duration
 
 	minTime    int64 // greatest cluster time in the log, in milliseconds
@@ -257,8 +250,7 @@ func (s *State) ClusterTime(now int64) int64 { return max(s.minTime, (now+s.time
 // Role is a member's role in Raft.
 type Role uint8
 
-// A core reports a learner as Follower, never as Learner. Callers that know the
-// configuration use Learner.
+// Raft roles. [Core] reports a learner as Follower; only its callers use the value Learner.
 const (
 	Follower Role = iota
 	PreCandidate
@@ -300,8 +292,7 @@ type ConfChange struct {
 	Members []MemberChange
 	// Context is passed to Machine.ApplyMembers.
 	Context []byte
-	// Term, if not 0, restricts the change: only this member may propose it, and only
-	// while it is the leader of that term. Otherwise, the change fails with
-	// ErrNotLeader.
+	// Term, if not 0, restricts the change: only this member may propose it, and only while it is
+	// the leader of that term. Otherwise, the change fails with ErrNotLeader.
 	Term uint64
 }

@@ -12,7 +12,6 @@ import (
 // maxNumber is the greatest valid term or index in a message. It prevents overflows.
 const maxNumber = 1 << 62
 
-// receiveRaft validates a raft message from another member, and passes it to raft.
 func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 	m := &raftpb.Message{}
 	if err := proto.Unmarshal(pm.rest, m); err != nil {
@@ -89,8 +88,8 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 	case raftpb.MsgApp:
 		return checkAppend(m)
 	case raftpb.MsgAppResp:
-		// Reject the message: this process has never sent entries after lastIndex. A follower can
-		// have them only if this leader has lost them in an earlier crash.
+		// This process has sent no entries after lastIndex. A follower can have such entries only
+		// if this leader lost them in an earlier crash, so reject the acknowledgement.
 		if c.isLeader() && m.GetTerm() == c.state.Term && m.GetIndex() > c.writes.lastIndex {
 			return fmt.Errorf("the follower acknowledged entry %d, but the log of the leader ends at entry %d", m.GetIndex(), c.writes.lastIndex)
 		}
@@ -119,7 +118,6 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 	return nil
 }
 
-// checkAppend returns an error if an index, term or type in m is invalid.
 func checkAppend(m *raftpb.Message) error {
 	index, term := m.GetIndex(), m.GetLogTerm()
 	if term > m.GetTerm() || (index == 0) != (term == 0) {
@@ -137,13 +135,14 @@ func checkAppend(m *raftpb.Message) error {
 	return nil
 }
 
-// checkReadContext returns an error if the context of m is neither empty nor a read position up to limit.
+// checkReadContext returns an error unless m.Context is empty or contains a sequence number of
+// ReadIndex requests that is at most limit.
 func checkReadContext(m *raftpb.Message, limit uint64) error {
 	switch ctx := m.GetContext(); {
 	case len(ctx) == 0:
 		return nil
 	case len(ctx) != 8 || readPosition(ctx) > limit:
-		return fmt.Errorf("invalid read position %x: must have 8 bytes and be at most %d", ctx, limit)
+		return fmt.Errorf("invalid ReadIndex context %x in a heartbeat message: must be an 8-byte number of at most %d", ctx, limit)
 	}
 	return nil
 }

@@ -33,12 +33,12 @@ func (c *Core) findNextTick() int64 {
 		}
 		return c.lastTick + tick*int64(c.heartbeatTicks()-c.ticksSinceHeartbeat)
 	}
-	// The time must not be far away: after a pause of the process, timers continue from this time.
+	// Tick within two heartbeat intervals: after a process pause, timers resume from the tick time.
 	left := c.election.timeout - (c.runTime() - c.election.timerStart)
 	return c.now + min(max(left, tick), 2*heartbeat)
 }
 
-// hasShortTimer reports whether a timer is running that is checked at each tick.
+// hasShortTimer reports whether a pending timeout requires a tick every TickInterval.
 func (c *Core) hasShortTimer() bool {
 	w := &c.writes
 	waits := c.state.Leader == raft.None || w.hardState.Commit > w.savedCommit
@@ -47,11 +47,10 @@ func (c *Core) hasShortTimer() bool {
 		len(c.queue.groups) > 0 || c.reads.id != 0 || len(c.snapshots.sending) > 0
 }
 
-// isRemoved reports whether this member has applied its own removal. It then waits for no leader, and does not save
-// the commit index of the removal.
+// isRemoved reports whether this member has applied its own removal. A removed member does not wait
+// for a leader, and does not store the removal as committed.
 func (c *Core) isRemoved() bool { return c.writes.removal != 0 && c.state.Applied >= c.writes.removal }
 
-// heartbeatTicks returns the number of ticks between two heartbeats.
 func (c *Core) heartbeatTicks() int {
 	return int(c.options.HeartbeatInterval / c.options.TickInterval)
 }

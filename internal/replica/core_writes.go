@@ -9,14 +9,13 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// logWrites tracks the log writes that are not durable yet.
 type logWrites struct {
 	// hardState is the newest hard state. The commit index on disk may be older; see
 	// saveCommitIndex.
 	hardState   HardState
 	savedCommit uint64 // commit index in the last log write
-	// committed is the index of the last committed entry that raft has returned. removal is the index of the
-	// committed entry that removes this member, or 0.
+	// committed is the highest index that raft has reported as committed. removal is the index of
+	// the committed entry that removes this member, or 0.
 	committed, removal uint64
 	lastDone           int64  // time at which the last log write was durable
 	lastIndex          uint64 // last index in a write, durable or not
@@ -59,8 +58,8 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 		c.entriesAppended(w.entries)
 	}
 	if len(w.entries) == 0 && w.install.Index == 0 && c.writes.hardState.Term == old.Term && c.writes.hardState.Vote == old.Vote {
-		// No write is necessary, but the responses must wait for earlier writes. The
-		// next write will contain the new commit index.
+		// Only the commit index has changed, and the next log write will contain it. The responses
+		// must still wait for earlier log writes.
 		if n := len(c.writes.pending); n > 0 {
 			last := &c.writes.pending[n-1]
 			last.responses = append(last.responses[:len(last.responses):len(last.responses)], w.responses...)
@@ -72,7 +71,8 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 	c.startWrite(w, b)
 }
 
-// entriesCommitted records committed entries, before a log write can contain their commit index.
+// entriesCommitted records the commit index and any removal of this member. It must be called
+// before this commit index is written to disk.
 func (c *Core) entriesCommitted(ents []*raftpb.Entry) {
 	for _, e := range ents {
 		c.writes.committed = e.GetIndex()
@@ -82,16 +82,15 @@ func (c *Core) entriesCommitted(ents []*raftpb.Entry) {
 	}
 }
 
-// removesMember reports whether the configuration change cc removes the member id.
 func removesMember(cc *raftpb.ConfChangeV2, id uint64) bool {
 	return slices.ContainsFunc(cc.GetChanges(), func(s *raftpb.ConfChangeSingle) bool {
 		return s.GetType() == raftpb.ConfChangeRemoveNode && s.GetNodeId() == id
 	})
 }
 
-// maxCommit returns the highest commit index that may be written to disk. A member that was removed may be
-// the only one with the newest entries. After a restart, it can vote and pass these entries on only if its
-// removal is not committed on its disk.
+// maxCommit returns the highest commit index that may be written to disk, which excludes this
+// member's own removal. A removed member may hold the only copy of the newest entries. After a
+// restart, it can vote and replicate them only if its disk does not show the removal as committed.
 func (w *logWrites) maxCommit() uint64 {
 	commit := min(w.hardState.Commit, w.committed)
 	if w.removal != 0 {
@@ -114,9 +113,8 @@ func (c *Core) startWrite(w pendingWrite, b Batch) {
 	c.out.Writes = append(c.out.Writes, Write{w.seq, b})
 }
 
-// saveCommitIndex writes a new commit index to disk when there was no other write for a
-// heartbeat interval. After a restart without a majority, this member then serves the same
-// data as before.
+// saveCommitIndex writes a new commit index to disk when there was no other write for a heartbeat
+// interval. After a restart without a majority, this member then serves the same data as before.
 func (c *Core) saveCommitIndex() {
 	w := &c.writes
 	if w.maxCommit() <= w.savedCommit || len(w.pending) > 0 || c.now-w.lastDone <= int64(c.options.HeartbeatInterval) {
@@ -127,7 +125,6 @@ func (c *Core) saveCommitIndex() {
 	}
 }
 
-// writesDone is called when the log writes up to number seq are durable.
 func (c *Core) writesDone(seq uint64) {
 	if seq > c.writes.lastSeq {
 		panic(fmt.Sprintf("replica: write %d is reported as durable, but the last write is %d", seq, c.writes.lastSeq))
@@ -150,7 +147,6 @@ func (c *Core) writesDone(seq uint64) {
 	}
 }
 
-// deliverResponses sends messages that had to wait until a log write was durable.
 func (c *Core) deliverResponses(responses []*raftpb.Message) {
 	for _, m := range responses {
 		if m.GetTo() == c.id {
@@ -178,8 +174,8 @@ func (c *Core) checkDisk() {
 		return
 	}
 	if duration > 2*c.options.ElectionTimeout {
-		// This message with a later term makes the leader a follower. The new term
-		// needs no write now: it becomes durable before this member votes.
+		// Step down by passing raft an artificial message with a higher term. The new term is not
+		// written to disk now; it becomes durable before this member votes.
 		_ = c.node.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(other), To: new(c.id), Term: new(c.state.Term + 1)})
 	} else if !c.conf.transferring {
 		c.transferLeader(raft.None)

@@ -9,11 +9,9 @@ import (
 var (
 	// ErrNoLeader means that no leader has been known for Options.NoLeaderTimeout.
 	ErrNoLeader = errors.New("replica: no leader")
-	// ErrNotLeader means that this member is not the leader, or not in the required
-	// term.
+	// ErrNotLeader means that this member is not the leader, or not in the required term.
 	ErrNotLeader = errors.New("replica: not the leader")
-	// ErrOverloaded means that Options.MaxPending or Options.MaxPendingBytes is
-	// reached.
+	// ErrOverloaded means that Options.MaxPending or Options.MaxPendingBytes is reached.
 	ErrOverloaded = errors.New("replica: too many pending proposals")
 	// ErrTooLarge means that the command exceeds Options.MaxCommandBytes.
 	ErrTooLarge = errors.New("replica: command too large")

@@ -31,5 +31,5 @@ func (g *Group) Add(cmd []byte) {
 	g.Count++
 }
 
-// commandBytes returns the total size of the commands, without the encoded lengths.
+// commandBytes returns the total size of the commands, without their length prefixes.
 func (g *Group) commandBytes() int64 { return int64(len(g.Data) - g.lengthBytes) }

@@ -27,7 +27,7 @@ func (r *Replica) runCore() error {
 		r.awaitMoreCalls()
 		r.stepRequests()
 		r.dispatch(r.core.Take())
-		// After a call of Take, the core can be ready for the next group of commands.
+		// Core.Take can make the core ready for more proposals, so repeat.
 		for r.stepRequests() {
 			r.dispatch(r.core.Take())
 		}
@@ -209,8 +209,7 @@ func (r *Replica) publishState(s State) {
 	}
 }
 
-// logRole logs each new leader at info level, and other changes of the role at debug
-// level.
+// logRole logs each new leader at info level, and other changes of the role at debug level.
 func (r *Replica) logRole(old, s *State) {
 	level, message := slog.LevelDebug, "role changed"
 	if s.Leader != 0 && (s.Leader != old.Leader || s.Term != old.Term) {
@@ -280,7 +279,6 @@ func (r *Replica) appendLog(batches []Batch) error {
 	return err
 }
 
-// truncateLog removes the log entries that the core no longer needs.
 func (r *Replica) truncateLog() error {
 	first := r.truncateBefore.Swap(0)
 	if first == 0 {

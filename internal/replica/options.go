@@ -9,24 +9,21 @@ import (
 // Options configures a replica. Zero fields have default values. All members of a
 // cluster should have the same intervals and timeouts.
 type Options struct {
-	// HeartbeatInterval is the time between heartbeats of a leader. The default is 100
-	// ms.
+	// HeartbeatInterval is the time between heartbeats of a leader. The default is 100 ms.
 	HeartbeatInterval time.Duration
 	// ElectionTimeout is the shortest time without a heartbeat after which a follower
 	// campaigns. Each follower adds a random time of up to the same length. The default
 	// is 10 heartbeat intervals; the minimum is 5.
 	ElectionTimeout time.Duration
-	// TickInterval is the resolution of timers. The default is a fifth of
-	// HeartbeatInterval.
+	// TickInterval is the resolution of timers. The default is a fifth of HeartbeatInterval.
 	TickInterval time.Duration
 	// NoLeaderTimeout is how long calls wait for a leader before they fail with
 	// ErrNoLeader. The default is 5 election timeouts.
 	NoLeaderTimeout time.Duration
-	// ReadLease enables read leases. Without them, [Replica.LeaderRead] always returns
-	// false. They require that the clock rates of the members differ by less than 1/8.
-	// Members without this option do not count in the quorum for a lease. If the option may
-	// have been enabled when the member last stopped, set it again: the member may still
-	// have to keep a promise not to vote. [Replica.SetReadLease] changes it later.
+	// ReadLease enables read leases, which [Replica.LeaderRead] requires; see also
+	// [Replica.SetReadLease]. The clock rates of the members must differ by less than 1/8. Only
+	// members with this option count in the quorum for a lease. Set the option if it may have been
+	// enabled before a restart: the member must not vote while an earlier lease is valid.
 	ReadLease bool
 	// MaxPending is the maximum number of proposals on this member that wait for a
 	// result. The default is 65,536.
@@ -48,16 +45,13 @@ type Options struct {
 	// CacheBytes is the maximum total size of the recent log entries that are cached in
 	// memory. The default is 8 MiB.
 	CacheBytes int64
-	// SnapshotBytes is the number of bytes by which the log grows before the replica
-	// takes the next snapshot. If the last snapshot is larger, its size applies
-	// instead. The default is 64 MiB.
+	// SnapshotBytes is the number of bytes by which the log grows before the replica takes the next
+	// snapshot. If the last snapshot is larger, its size applies instead. The default is 64 MiB.
 	SnapshotBytes int64
-	// CatchUpBytes is the maximum size of the log entries that are retained only for
-	// slow followers. The default is the larger of SnapshotBytes and the size of the
-	// last snapshot.
+	// CatchUpBytes is the maximum size of the log entries that are retained only for slow
+	// followers. The default is the larger of SnapshotBytes and the size of the last snapshot.
 	CatchUpBytes int64
-	// SnapshotTimeout is the maximum time to send a snapshot. The default is 10
-	// minutes.
+	// SnapshotTimeout is the maximum time to send a snapshot. The default is 10 minutes.
 	SnapshotTimeout time.Duration
 }
 

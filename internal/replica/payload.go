@@ -63,8 +63,6 @@ func payloadTime(data []byte) (time int64, rest []byte, err error) {
 	return time, data[payloadHeader:], nil
 }
 
-// parseGroup decodes the first group of commands in data, and returns the rest of the
-// data.
 func parseGroup(data []byte) (g encodedGroup, rest []byte, err error) {
 	if len(data) < 16 {
 		return g, nil, fmt.Errorf("%w: truncated group", errInvalidEntry)
@@ -82,15 +80,14 @@ func parseGroup(data []byte) (g encodedGroup, rest []byte, err error) {
 	seq, count, length := header[0], header[1], header[2]
 	// A command takes at least one byte.
 	if length > uint64(len(data)) || count > length || count == 0 {
-		return g, nil, fmt.Errorf("%w: the header announces a group of %d commands with %d bytes, but %d bytes follow the header", errInvalidEntry, count, length, len(data))
+		return g, nil, fmt.Errorf("%w: invalid header of a group of commands: it specifies %d commands in %d bytes, and %d bytes follow", errInvalidEntry, count, length, len(data))
 	}
 	g.seq, g.count = seq, int(count)
 	g.data, rest = data[:length:length], data[length:]
 	return g, rest, nil
 }
 
-// appendCommands appends the commands of g to dst. The appended slices share the memory
-// of g.
+// appendCommands appends the commands of g to dst. The appended slices share the memory of g.
 func appendCommands(dst [][]byte, g encodedGroup) ([][]byte, error) {
 	rest := g.data
 	for i := range g.count {
@@ -108,7 +105,7 @@ func appendCommands(dst [][]byte, g encodedGroup) ([][]byte, error) {
 	return dst, nil
 }
 
-// encodedChange is the Context of a configuration change in the log.
+// encodedChange is the content of the field raftpb.ConfChangeV2.Context in a log entry.
 type encodedChange struct {
 	time                    int64 // cluster time in milliseconds
 	origin, incarnation, id uint64

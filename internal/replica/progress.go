@@ -5,8 +5,6 @@ import (
 	"sync/atomic"
 )
 
-// progress contains the index of the last applied entry, and the calls that wait for
-// later entries.
 type progress struct {
 	applied atomic.Uint64
 
@@ -34,7 +32,6 @@ func (p *progress) waitFor(index uint64, waiters ...*waiter) {
 	}
 }
 
-// set stores the last applied index, and completes the calls that waited for it.
 func (p *progress) set(index uint64) {
 	p.mu.Lock()
 	p.applied.Store(index)
@@ -67,8 +64,8 @@ func (p *progress) close(err error) {
 	}
 }
 
-// readRounds combines concurrent calls of ReadIndex. All calls that arrive during one
-// request to the core share the next request.
+// readRounds batches concurrent ReadIndex calls. While one read index request is in progress, new
+// calls wait and then share the next request.
 type readRounds struct {
 	mu      sync.Mutex
 	next    []*waiter
@@ -78,8 +75,7 @@ type readRounds struct {
 	err     error  // after close
 }
 
-// join adds a call of ReadIndex to the next request. start reports whether the request
-// can start now.
+// join adds a ReadIndex call to the next batch, and reports whether this batch can start now.
 func (r *readRounds) join(w *waiter) (start bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,7 +100,7 @@ func (r *readRounds) start() (id uint64, ok bool) {
 	return r.id, true
 }
 
-// end completes the read request id and returns the calls that waited for it.
+// end completes the read index request with this ID and returns its waiting ReadIndex calls.
 func (r *readRounds) end(id uint64) []*waiter {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,11 +12,11 @@ type pendingGroup struct {
 	group   Group
 	waiters []*waiter
 	timing  Timing
-	// delay is not nil while all commands of the open group wait for more commands; see [Replica.ProposeTimed].
+	// delay is the batching timer, or nil if a command cannot wait; see [Replica.ProposeTimed].
 	delay *time.Timer
 }
 
-// endDelay lets the Raft core take the group. It reports whether the group was delayed.
+// endDelay stops the batching timer of the group, and reports whether the timer was set.
 func (g *pendingGroup) endDelay() bool {
 	if g.delay == nil {
 		return false
@@ -26,7 +26,6 @@ func (g *pendingGroup) endDelay() bool {
 	return true
 }
 
-// respond sends the results of the commands, or err, to the callers.
 func (g *pendingGroup) respond(values []any, err error) {
 	for i, w := range g.waiters {
 		if !g.timing.Applied.IsZero() {
@@ -52,8 +51,7 @@ type proposals struct {
 	timed   atomic.Bool // whether to record times; see Replica.SetTiming
 
 	mu sync.Mutex
-	// open is the group to which new commands are added. sealed contains older groups
-	// that the Raft core has not received.
+	// open collects new commands. sealed contains complete groups that wait for the Raft core.
 	open        *pendingGroup
 	sealed      []*pendingGroup
 	termBound   []*pendingGroup          // groups with a required term
@@ -81,9 +79,9 @@ func (r *Replica) Pending() (count int, bytes int64) {
 	return r.proposals.count, r.proposals.bytes
 }
 
-// add adds a copy of cmd to the open group. wake is true if the caller must wake the
-// goroutine of the Raft core: for the first command of a group, and when the group
-// reaches 16, 32, 64, … commands. If delay is not 0, cmd can wait that long for more commands.
+// add appends a copy of cmd to the current group of commands, where cmd may wait up to delay for
+// more commands. wake is true if the caller must wake the Raft core: for the first command of a
+// group, and when the group reaches 16, 32, 64, … commands.
 func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, err error) {
 	w = newWaiter(&p.waiters)
 	p.mu.Lock()
@@ -116,7 +114,7 @@ func (p *proposals) endDelay() {
 	p.open.endDelay()
 }
 
-// delayPassed passes a delayed group to the Raft core.
+// delayPassed wakes the Raft core when the batching timer of g expires.
 func (p *proposals) delayPassed(g *pendingGroup) {
 	p.mu.Lock()
 	delayed := g.endDelay()
@@ -126,7 +124,7 @@ func (p *proposals) delayPassed(g *pendingGroup) {
 	}
 }
 
-// admit counts a command of this size as pending, or returns the reason to reject it.
+// admit adds a command of size bytes to the pending totals, or returns an error to reject it.
 func (p *proposals) admit(size int) error {
 	switch {
 	case p.rejection != nil:
@@ -139,8 +137,7 @@ func (p *proposals) admit(size int) error {
 	return nil
 }
 
-// seal closes the open group of proposals and opens a new group. The new group reuses the
-// memory of an applied group if possible.
+// seal ends the current group of commands and starts a new one, with a reused buffer if possible.
 func (p *proposals) seal() {
 	g := p.open
 	g.endDelay()
@@ -154,14 +151,13 @@ func (p *proposals) seal() {
 	p.open = &pendingGroup{group: Group{Data: data}, waiters: make([]*waiter, 0, len(g.waiters)*9/8)}
 }
 
-// Limits of the buffers that are retained for reuse. Under load, eight groups of
-// commands are in progress at a time.
+// Limits of the reusable command buffers. Under load, eight groups of commands are in progress.
 const (
 	maxFreeBuffers     = 8
 	maxFreeBufferBytes = 1 << 20
 )
 
-// reuse stores the memory of applied groups of commands, for new groups.
+// reuse saves the buffers of applied groups of commands for new groups.
 func (p *proposals) reuse(groups []*Group) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -173,7 +169,7 @@ func (p *proposals) reuse(groups []*Group) {
 	}
 }
 
-// openCount returns the number of commands in the open group, or 0 if the group is delayed.
+// openCount returns the number of commands in p.open, or 0 while its delay timer runs.
 func (p *proposals) openCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -183,8 +179,8 @@ func (p *proposals) openCount() int {
 	return len(p.open.waiters)
 }
 
-// take returns the oldest group that the Raft core has not received, if ready returns
-// true for the size of the group. Otherwise, it returns nil.
+// take returns the oldest group of commands that the Raft core has not received. It returns nil if
+// there is none, or if the function ready rejects the size of the group.
 func (p *proposals) take(ready func(count int, bytes int64) bool) *Group {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -206,7 +202,7 @@ func (p *proposals) take(ready func(count int, bytes int64) bool) *Group {
 	return p.submit(next)
 }
 
-// submit assigns the next Seq to a group that the Raft core receives.
+// submit assigns the next sequence number to a group of commands for the Raft core.
 func (p *proposals) submit(g *pendingGroup) *Group {
 	p.lastSeq++
 	g.group.Seq = p.lastSeq
@@ -215,8 +211,7 @@ func (p *proposals) submit(g *pendingGroup) *Group {
 	return &g.group
 }
 
-// addTermBound adds a group that contains only cmd, and that only the leader of the given
-// term may append to the log.
+// addTermBound queues cmd alone. Only the leader of the given term may append cmd to the log.
 func (p *proposals) addTermBound(term uint64, cmd []byte) (*waiter, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -243,8 +238,8 @@ func (p *proposals) takeTermBound() *Group {
 	return p.submit(g)
 }
 
-// resolve returns the results of a group, or err, to the callers. t contains the times
-// of the log entry, if they are known.
+// resolve passes the results of the group of commands with the sequence number seq, or err, to the
+// waiting callers. t is the timing of the log entry, if known.
 func (p *proposals) resolve(seq uint64, values []any, err error, t Timing) {
 	p.mu.Lock()
 	g := p.submitted[seq]
@@ -278,7 +273,6 @@ func (p *proposals) addChange() (w *waiter, id uint64, err error) {
 	return w, p.lastSeq, nil
 }
 
-// resolveChange returns the result of a configuration change to the call that proposed it.
 func (p *proposals) resolveChange(id uint64, value any, err error) {
 	p.mu.Lock()
 	w := p.changes[id]

@@ -38,9 +38,8 @@ func (b *inbox) put(in Input) {
 	}
 }
 
-// receive adds a message from another member. It blocks while the queued messages
-// exceed maxBytes. The limit for urgent messages is twice as high, so that other
-// messages do not delay urgent ones.
+// receive adds a message from another member. It blocks while the queued messages exceed maxBytes.
+// The limit for urgent messages is twice as high, so that other messages do not delay urgent ones.
 func (b *inbox) receive(from uint64, payload []byte, urgent bool) {
 	limit := b.maxBytes
 	if urgent {
@@ -63,7 +62,7 @@ func (b *inbox) receive(from uint64, payload []byte, urgent bool) {
 	}
 }
 
-// take removes and returns all inputs. The next inputs use the memory of reuse.
+// take removes and returns all queued inputs. The slice reuse becomes the new, empty queue.
 func (b *inbox) take(reuse []Input) []Input {
 	clear(reuse)
 	b.mu.Lock()

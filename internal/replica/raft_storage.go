@@ -27,15 +27,15 @@ type raftStorage struct {
 	bytes    int64 // size of cache[head:]
 	maxBytes int64
 
-	// written is the number of log bytes written since the start of the process.
-	// samples contains earlier values of written, in the order of the log indexes.
+	// written is the number of bytes appended to the log since the process started. samples
+	// contains earlier values of this counter, sorted by log index.
 	written int64
 	samples []sizeSample
 
-	// snapshot is the newest snapshot on disk that is not newer than the log.
+	// snapshot is the newest snapshot on disk whose index is at most the last log index.
 	snapshot SnapshotInfo
-	// lacksMember reports whether a current member is missing in the given
-	// configuration. That member could not use a snapshot with this configuration.
+	// lacksMember reports whether a configuration omits a current member. That member could not
+	// install a snapshot with this configuration.
 	lacksMember func(*raftpb.ConfState) bool
 	// snapshotRequested is true if a follower needs a newer snapshot than the one on disk.
 	snapshotRequested bool
@@ -179,15 +179,14 @@ func (s *raftStorage) append(ents []*raftpb.Entry) {
 	s.evict()
 }
 
-// evict removes the oldest entries from the cache until its size is at most maxBytes.
 func (s *raftStorage) evict() {
 	for s.bytes > s.maxBytes && len(s.cache)-s.head > 1 || s.head < len(s.cache) && s.cacheFirst() < s.first {
 		s.bytes -= int64(entryBytes(s.cache[s.head]))
 		s.head++
 	}
 	if s.head > len(s.cache)/2 {
-		// Slices that Entries has returned share the old array, so copy the remaining
-		// entries to a new one. This copies less than one pointer per entry on average.
+		// Compact the cache into a new array, because results of Entries still share the old array.
+		// The amortized cost is less than one pointer copy per entry.
 		s.cache = append(make([]*raftpb.Entry, 0, 2*(len(s.cache)-s.head)), s.cache[s.head:]...)
 		s.head = 0
 	}
@@ -218,7 +217,7 @@ func (s *raftStorage) compact(i uint64) error {
 	return nil
 }
 
-// sizeSample is the value of raftStorage.written before the entry at index was written.
+// sizeSample records the total bytes written to the log before the entry at index.
 type sizeSample struct {
 	index   uint64
 	written int64

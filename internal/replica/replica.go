@@ -15,8 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// Config configures a [Replica]. Fields are required unless their comment states a
-// default.
+// Config configures a [Replica]. Fields are required unless their comment states a default.
 type Config struct {
 	// ID is the ID of this member. It must not be 0 or the ID of a removed member.
 	ID uint64
@@ -25,9 +24,8 @@ type Config struct {
 	// Machine is the state machine. The replica restores it from a snapshot.
 	Machine Machine
 	Log     Log
-	// Snapshots contains the snapshot at index 1 when an initial member starts for the
-	// first time; see [BootstrapSnapshot]. For a new member that joins a cluster, it is
-	// empty.
+	// Snapshots contains the snapshot at index 1 when an initial member starts for the first time;
+	// see [BootstrapSnapshot]. For a new member that joins a cluster, it is empty.
 	Snapshots SnapshotStore
 	// Transport may be nil in a cluster of one member.
 	Transport Transport
@@ -43,8 +41,7 @@ type Config struct {
 	EntryTimes *EntryTimes
 }
 
-// Replica runs one member. Its methods are safe for concurrent use. They block until
-// Run is called.
+// Replica runs one member. Its methods are safe for concurrent use. They block until Run is called.
 type Replica struct {
 	cfg Config // set by New, then read only
 
@@ -71,8 +68,8 @@ type Replica struct {
 	snapshots snapshotRequests
 	receiving sync.Mutex // held while a snapshot is received
 
-	// The method runCore sets these fields. When the term, leader or role changes, it
-	// closes the channel in changed and stores a new one.
+	// runCore stores the Raft state here. When the term, leader or role changes, runCore closes and
+	// replaces the channel r.changed.
 	state   atomic.Pointer[State]
 	changed atomic.Pointer[chan struct{}]
 
@@ -130,10 +127,9 @@ func New(cfg Config) (*Replica, error) {
 	return r, nil
 }
 
-// Run runs the member until ctx ends, and then returns nil. It returns an error if the
-// member cannot continue, for example after a failed log write. When Run returns, all
-// goroutines of the replica have ended and all calls have returned. Run may be called
-// once.
+// Run runs the member until ctx ends, and then returns nil. It returns an error if the member
+// cannot continue, for example after a failed log write. When Run returns, all goroutines of the
+// replica have ended and all calls have returned. Run may be called once.
 func (r *Replica) Run(ctx context.Context) error {
 	if r.running.started.Swap(true) {
 		return errors.New("replica: Run was called twice")
@@ -179,13 +175,11 @@ func (r *Replica) spawn(task string, f func() error) {
 // fail stops the replica. Run returns the error of the first call of fail.
 func (r *Replica) fail(err error) { r.running.cancel(err) }
 
-// stopped returns a channel that is closed when the replica stops.
 func (r *Replica) stopped() <-chan struct{} { return r.running.ctx.Done() }
 
-// Propose replicates a copy of cmd. It returns the result of the state machine, which
-// can be an error value, when this member has applied cmd. The returned error is an
-// error of the replica. If it wraps ErrOutcomeUnknown, cmd may have been executed;
-// otherwise it was not.
+// Propose replicates a copy of cmd. It returns the result of the state machine, which can be an
+// error value, when this member has applied cmd. The returned error is an error of the replica. If
+// it wraps ErrOutcomeUnknown, cmd may have been executed; otherwise it was not.
 func (r *Replica) Propose(ctx context.Context, cmd []byte) (any, error) {
 	value, _, err := r.ProposeTimed(ctx, cmd, 0)
 	return value, err

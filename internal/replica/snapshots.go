@@ -14,9 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// restoreNewest restores the machine from the newest usable snapshot. A usable snapshot
-// is intact, and no log entry is missing after it. A snapshot that is newer than the
-// log was received but not installed, and is ignored.
+// restoreNewest restores the state machine from the newest intact snapshot that the log continues
+// without a gap. It skips snapshots after the last log entry: they were received but not installed.
 func restoreNewest(cfg Config) (SnapshotInfo, error) {
 	first, last := cfg.Log.FirstIndex(), cfg.Log.LastIndex()
 	var failed error
@@ -69,7 +68,6 @@ type snapshotRequests struct {
 	err     error     // after close
 }
 
-// take removes and returns the calls that wait for the next snapshot.
 func (s *snapshotRequests) take() []*waiter {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,7 +105,6 @@ func (r *Replica) Snapshot(ctx context.Context) (SnapshotMeta, error) {
 	return m, err
 }
 
-// takeSnapshot captures the current state and writes it in the background.
 func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 	info := r.applier.Snapshot()
 	info.ConfState = conf
@@ -201,7 +198,6 @@ func (r *Replica) FreeDiskSpace(ctx context.Context) error {
 	return nil
 }
 
-// stoppableWriter is a writer that returns an error after ctx has ended.
 type stoppableWriter struct {
 	w   io.Writer
 	ctx context.Context
@@ -215,7 +211,6 @@ func (s stoppableWriter) Write(p []byte) (int, error) {
 	return s.w.Write(p)
 }
 
-// sendSnapshot sends a snapshot to another member, and reports the result to the core.
 func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	ctx, cancel := context.WithTimeout(r.running.ctx, r.cfg.Options.SnapshotTimeout)
 	defer cancel()

@@ -43,8 +43,8 @@ func (p *proposals) now() time.Time {
 	return time.Now()
 }
 
-// recordedWrites is the number of log writes that EntryTimes retains. This is usually enough,
-// because fewer writes wait to be applied.
+// recordedWrites is the number of recent log writes whose times are stored. Usually, fewer log
+// writes contain unapplied entries.
 const recordedWrites = 256
 
 // EntryTimes records the times of recent log entries. The zero value is ready for use.
@@ -59,9 +59,8 @@ type EntryTimes struct {
 	committed time.Time // of the current task; owned by the goroutine that applies
 }
 
-// Of returns the times of an entry. Only [Machine.Apply] and [Machine.ApplyMembers] may
-// call it, for the entry that they apply. All times are zero if [Replica.SetTiming] is
-// off.
+// Of returns the timing of the log entry at index, or zero if [Replica.SetTiming] is off. Only
+// [Machine.Apply] and [Machine.ApplyMembers] may call Of, for the entry that they apply.
 func (t *EntryTimes) Of(index uint64) Timing {
 	if t.committed.IsZero() {
 		return Timing{}
@@ -70,7 +69,6 @@ func (t *EntryTimes) Of(index uint64) Timing {
 	return Timing{Queued: queued, Logged: durable, Committed: t.committed}
 }
 
-// add records log writes that became durable at the given time.
 func (t *EntryTimes) add(writes []logWork, durable time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -85,8 +83,8 @@ func (t *EntryTimes) add(writes []logWork, durable time.Time) {
 	}
 }
 
-// write returns the times at which the log write of an entry was queued and became
-// durable. Both are zero if they are no longer retained.
+// write returns when the log write of the entry at index was queued and when it became durable.
+// Both times are zero if the write is too old to be recorded.
 func (t *EntryTimes) write(index uint64) (queued, durable time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -35,8 +35,7 @@ type Machine interface {
 	// reports whether there is more to clean up. It is called after every task, and
 	// repeatedly while there are no tasks.
 	Maintain() (more bool)
-	// Hash returns the hash of the state, and the index of the last entry that the hash
-	// includes.
+	// Hash returns the hash of the state, and the index of the last entry that the hash includes.
 	Hash() (index uint64, hash uint64)
 }
 
@@ -70,8 +69,7 @@ type SnapshotStore interface {
 	List() []SnapshotMeta
 	// Create stores a snapshot. When it returns, the snapshot is durable and verified.
 	Create(m SnapshotMeta, write func(io.Writer) error) (SnapshotMeta, error)
-	// Open returns a reader of the state in the snapshot at index. The reader verifies
-	// checksums.
+	// Open returns a reader of the state in the snapshot at index. The reader verifies checksums.
 	Open(index uint64) (io.ReadCloser, error)
 	// SendTo writes the snapshot at index in the format that Receive reads.
 	SendTo(index uint64, w io.Writer) error
@@ -98,8 +96,7 @@ type Transport interface {
 // Observer contains functions that the replica calls after events. They may be nil and
 // must not block.
 type Observer struct {
-	// StateChanged is called when Term, Leader, Role, Leaderless or DiskStalled has
-	// changed.
+	// StateChanged is called when Term, Leader, Role, Leaderless or DiskStalled has changed.
 	StateChanged func(State)
 	// LogWritten is called after each write of the log.
 	LogWritten func(entries int, took time.Duration)
@@ -107,8 +104,7 @@ type Observer struct {
 	EntriesApplied func(entries int, took time.Duration)
 	// SnapshotTaken is called after each attempt to take a snapshot.
 	SnapshotTaken func(m SnapshotMeta, took time.Duration, err error)
-	// SnapshotInstalled is called after the machine was restored from another member's
-	// snapshot.
+	// SnapshotInstalled is called after the machine was restored from another member's snapshot.
 	SnapshotInstalled func(s SnapshotInfo, took time.Duration)
 	// SnapshotSent is called after each attempt to send a snapshot.
 	SnapshotSent func(to, index uint64, took time.Duration, err error)

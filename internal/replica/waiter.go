@@ -7,9 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// waiter is a blocked call. The responder sets the result and wakes the caller, unless
-// the context of the call has ended. A waiter fills exactly one cache line, so that two
-// processors do not write to the same line.
+// waiter is a call that is blocked until its result is set or its context ends. The struct fills
+// exactly one CPU cache line, to avoid false sharing.
 type waiter struct {
 	wake  chan struct{} // capacity 1
 	state atomic.Uint32 // waiting, answered or abandoned
@@ -43,7 +42,7 @@ func (w *waiter) free() {
 	w.pool.Put(w)
 }
 
-// respond completes the call. It must be called once.
+// respond sets the result and wakes the blocked caller. It must be called exactly once.
 func (w *waiter) respond(value any, err error) {
 	if w.state.Load() == abandoned {
 		w.free()
@@ -59,7 +58,6 @@ func (w *waiter) respond(value any, err error) {
 	}
 }
 
-// wait blocks until there is a response or ctx ends.
 func (w *waiter) wait(ctx context.Context) (any, error) {
 	value, _, err := w.waitTimed(ctx)
 	return value, err

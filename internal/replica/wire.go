@@ -81,7 +81,6 @@ func parsePeerMessage(b []byte) (m peerMessage, err error) {
 	return m, nil
 }
 
-// encodeRaft returns the encoded header, followed by the encoded raft message m.
 func encodeRaft(header peerMessage, m *raftpb.Message) []byte {
 	dst := make([]byte, 0, 32+proto.Size(m))
 	dst = header.append(dst)

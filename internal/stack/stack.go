@@ -23,9 +23,9 @@ func useFrame(use bool) byte {
 }
 
 const (
-	// Each idle goroutine of RaiseInitialSize has a frame of idleFrame bytes. There is one such goroutine per
-	// idleFrame/extraPerGoroutine goroutines of the program. With more than maxGoroutines there are none,
-	// because the larger stacks would need too much memory.
+	// RaiseInitialSize adds about extraPerGoroutine bytes to the average stack size, using idle
+	// goroutines with frames of idleFrame bytes. It adds nothing if the program has more than
+	// maxGoroutines goroutines, because the larger stacks would need too much memory.
 	extraPerGoroutine = 4 << 10
 	idleFrame         = 100 << 10
 	maxGoroutines     = 2500

@@ -11,8 +11,8 @@ type queue struct {
 	mu      sync.Mutex
 	waiting []*Watch // from first on
 	first   int
-	// standby is true while a worker has been started and has not yet taken a watch. There is always such a
-	// worker while watches wait, so the other watches continue when a worker blocks because of a slow client.
+	// standby is true while a new worker goroutine has not taken a watch yet. A non-empty queue
+	// always has such a worker, so a slow client that blocks one worker delays no other watch.
 	standby bool
 }
 
@@ -31,7 +31,7 @@ func (q *queue) add(w *Watch) {
 	q.startWorker()
 }
 
-// startWorker starts a worker unless one is starting already. The caller holds mu.
+// startWorker starts a worker goroutine unless q.standby is set. q.mu must be held.
 func (q *queue) startWorker() {
 	if !q.standby {
 		q.standby = true
@@ -56,7 +56,7 @@ func (q *queue) work() {
 	}
 }
 
-// take returns the next watch, or nil if no watch is waiting. starting is true for the first call of a worker.
+// take returns the next woken watch, or nil. A new worker sets starting in its first call.
 func (q *queue) take(starting bool) *Watch {
 	q.mu.Lock()
 	defer q.mu.Unlock()

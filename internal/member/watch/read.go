@@ -15,13 +15,12 @@ const (
 )
 
 const (
-	// unreservedBytes is the maximum size of a read that needs no reservation, see [kv.WatchRequest.Reserve].
+	// A watch reads up to unreservedBytes of events without a call of [kv.WatchRequest.Reserve].
 	unreservedBytes = 16 << 10
 	// eventOverhead is the approximate memory in bytes of an event without its keys and values.
 	eventOverhead = 150
 )
 
-// revisions contains the revisions that a watch has to read.
 type revisions struct {
 	from, to kv.Revision   // the first and the last one
 	list     []kv.Revision // all of them in ascending order; nil means each revision from the first to the last one
@@ -36,7 +35,7 @@ func (r revisions) after(last kv.Revision) revisions {
 	return r
 }
 
-// each calls read for the first and the last revision of each continuous part, until read returns false.
+// each calls read for each range of consecutive revisions in r, until read returns false.
 func (r revisions) each(read func(from, to kv.Revision) (more bool, err error)) error {
 	if r.list == nil {
 		_, err := read(r.from, r.to)
@@ -50,7 +49,6 @@ func (r revisions) each(read func(from, to kv.Revision) (more bool, err error)) 
 	return nil
 }
 
-// readChanged delivers the changes of the revisions that woke the watch.
 func (w *Watch) readChanged() (more bool, err error) {
 	var buf [16]kv.Revision // usually sufficient
 	revs, complete := w.watcher.TakeRevisions(buf[:0])
@@ -86,8 +84,8 @@ func (w *Watch) read(r revisions) (more bool, err error) {
 	return true, nil
 }
 
-// deliverNext passes the next changes to the handler. It returns their number and the last revision that was read.
-// If the changes need a reservation, the first read only measures them.
+// deliverNext passes the next events to the handler, and returns their number and the last revision
+// read. Events that need a memory reservation are read twice, first only to measure their size.
 func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more bool, err error) {
 	limit := readLimit{last: r.to, reserved: math.MaxInt64}
 	if w.req.Reserve != nil {
@@ -107,7 +105,7 @@ func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more boo
 	return events, limit.last, more, err
 }
 
-// deliverRead passes the changes of one read to the handler, unless they exceed the reserved memory.
+// deliverRead reads events and passes them to the handler, unless they exceed the reserved memory.
 func (w *Watch) deliverRead(r revisions, limit *readLimit) (events int, more bool, err error) {
 	if h, ok := w.handler.(kv.SharedWatchHandler); ok {
 		return w.deliverShared(h, r, limit)
@@ -115,7 +113,7 @@ func (w *Watch) deliverRead(r revisions, limit *readLimit) (events int, more boo
 	return w.deliverBatches(r, limit)
 }
 
-// readLimit limits one read to maxReadEvents events or maxReadBytes bytes. The last revision is always complete.
+// readLimit ends a history read after maxReadEvents or maxReadBytes, but never within a revision.
 type readLimit struct {
 	reserved     int64       // memory in bytes for the copies of the events
 	last         kv.Revision // last revision of the read
@@ -142,7 +140,7 @@ func (l *readLimit) exceeded() bool { return l.memory() > l.reserved }
 // eventLists contains slices for deliverShared, so that a wake-up of a watch allocates no slice.
 var eventLists = sync.Pool{New: func() any { return new([]*kv.SharedEvent) }}
 
-// deliverShared passes the changes of one read in one call to the handler, and returns their number.
+// deliverShared reads events and passes them to the watch handler in a single call.
 func (w *Watch) deliverShared(h kv.SharedWatchHandler, r revisions, limit *readLimit) (events int, more bool, err error) {
 	list := eventLists.Get().(*[]*kv.SharedEvent)
 	defer func() {

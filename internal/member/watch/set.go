@@ -32,7 +32,7 @@ type Set struct {
 
 	mu   sync.Mutex
 	open []*Watch
-	// unread contains the next revision to read for each watch that is behind. Compaction retains it.
+	// unread maps each lagging watch to its next revision, which compaction must not delete.
 	unread map[*Watch]kv.Revision
 }
 

@@ -15,11 +15,11 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Watch is one watch. A goroutine runs it while there are events to deliver. Then the goroutine either
-// waits for wake, or parks the watch: the goroutine ends, and the next wake-up starts another.
+// Watch is an open watch on a key range. While it has no events to deliver, its goroutine blocks on
+// the channel wake, or ends. In the second case the watch is "parked" until the next event.
 //
-// A server can have very many parked watches, and the garbage collector scans each of them. Therefore a
-// Watch is one object, and the fields that only a running watch needs are not part of it.
+// The garbage collector scans every parked watch, and a server can have very many. Therefore a
+// Watch is a single allocation without the fields that only a running watch needs.
 type Watch struct {
 	// Set when the watch is created, then read only.
 	set     *Set
@@ -38,11 +38,11 @@ type Watch struct {
 	watcher mvcc.Watcher
 	signals signals
 	next    kv.Revision // the first revision that was not delivered
-	// reported is the revision up to which all events were delivered, at most the current revision.
+	// reported is the last revision whose events were all delivered. It is never a future revision.
 	reported kv.Revision
 }
 
-// signals contains the reasons to wake a watch, except changes of keys.
+// signals contains the events other than key changes that wake a watch.
 type signals struct {
 	stopped  <-chan struct{} // closed when the member no longer serves requests
 	replaced <-chan struct{} // closed when a snapshot has replaced the state
@@ -63,8 +63,8 @@ const (
 	parked               // no goroutine runs the watch
 )
 
-// errParked means that the watch is parked. Another goroutine may already run it, so the receiver of this
-// error must not access the watch any more.
+// errParked means that the watch now waits for events without a goroutine. After this error, the
+// caller must not access the watch, because another goroutine may already run it.
 var errParked = errors.New("watch is parked")
 
 // Events returns the events of a watch as an iterator. The watch runs on the caller's goroutine. The iterator
@@ -107,15 +107,14 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
-// The method run delivers events until the watch ends, or waits for events without a goroutine.
 func (w *Watch) run() {
 	if err := w.deliver(); err != nil && err != errParked {
 		w.handler.Take(kv.WatchBatch{}, err)
 	}
 }
 
-// deliver delivers events. It returns errParked when the watch waits for events without a goroutine, nil
-// when the handler stops the watch, and any other error when the watch fails.
+// deliver passes events to the handler. It returns nil if the handler stops the watch, errParked if
+// the watch now waits without a goroutine, and another error if the watch fails.
 func (w *Watch) deliver() (err error) {
 	started := w.signals.replaced != nil
 	if !started {
@@ -136,8 +135,8 @@ func (w *Watch) deliver() (err error) {
 	return w.follow()
 }
 
-// start registers the watch. It then delivers a first batch that contains only a revision, followed by all
-// events that have already happened. more is false if the handler has stopped the watch.
+// start registers the watch and delivers a first batch without events, then the past events. more
+// is false if the handler has stopped the watch.
 func (w *Watch) start() (more bool, err error) {
 	rev, compacted := w.register()
 	w.set.add(w)
@@ -169,7 +168,7 @@ func (w *Watch) close() {
 	w.report(observe.WatchCancelled, 0, 0)
 }
 
-// register registers this watch for changes in its range. Only changes after the returned revision rev are
+// register subscribes the watch to changes in its key range. Only changes after revision rev are
 // certain to wake the watch. compacted is the oldest revision that can be read.
 func (w *Watch) register() (rev, compacted kv.Revision) {
 	w.signals.replaced = w.set.state.Watch(&w.watcher, &w.req, w)
@@ -197,7 +196,7 @@ func (w *Watch) checkRights() error {
 func (w *Watch) follow() error {
 	progress := false
 	for {
-		// Set w.state first: later events then wake the watch, and the code below finds earlier events.
+		// Set w.state first, so that each event is either read below or wakes the watch.
 		w.state.Store(running)
 		select {
 		case <-w.ctx.Done():
@@ -231,8 +230,8 @@ func (w *Watch) follow() error {
 	}
 }
 
-// wait blocks until the watch is woken. If w.wake is nil, it parks the watch instead, so that the
-// goroutine can end. progress is true if a progress notification was requested.
+// wait blocks until the watch is woken. If w.wake is nil, wait returns errParked instead, so that
+// the goroutine can end. progress is true if the client requested a progress notification.
 func (w *Watch) wait() (progress bool, err error) {
 	if w.wake == nil {
 		if w.state.CompareAndSwap(running, parked) {
@@ -258,10 +257,9 @@ func (w *Watch) takeProgressRequest() bool {
 	}
 }
 
-// deliverNew delivers the changes that woke the watch, and then a progress notification if it was
-// requested or is due.
+// deliverNew delivers new events, then a progress notification if one is requested or due.
 func (w *Watch) deliverNew(progress bool) (more bool, err error) {
-	// Get this revision before readChanged, which then delivers all changes up to it.
+	// Read the revision first, so that readChanged delivers all events up to this revision.
 	rev := w.watcher.NotifiedRevision()
 	if more, err := w.readChanged(); !more || err != nil {
 		return more, err

@@ -38,7 +38,7 @@ func Hash(img *kv.StoreView, to kv.Revision) (uint32, error) {
 	return sum, err
 }
 
-// isLatest reports whether k was the latest version of its key at revision at.
+// isLatest reports whether k was the current version of its key at the given revision.
 func isLatest(img *kv.StoreView, k *kv.KeyValue, at kv.Revision) bool {
 	res, err := img.Range(&kv.Range{Key: k.Key, Revision: at, KeysOnly: true})
 	return err == nil && len(res.KVs) == 1 && res.KVs[0].ModRevision == k.ModRevision

@@ -29,7 +29,7 @@ const (
 const (
 	// branchChildren is the maximum number of children of a branch page.
 	branchChildren = 100
-	// A leaf with largeLeaf bytes or more can contain a single record.
+	// A leaf page is complete when it reaches largeLeaf bytes, even if it has only one record.
 	largeLeaf = 16 * pageSize
 )
 
@@ -39,7 +39,7 @@ type element struct {
 	child      uint64
 }
 
-// pageWriter appends pages to a file. Its buffer retains the first error, which finish returns.
+// pageWriter appends bbolt pages to a file. Its method finish returns the first write error.
 type pageWriter struct {
 	file *os.File
 	out  *bufio.Writer
@@ -52,7 +52,6 @@ func newPageWriter(f *os.File) *pageWriter {
 	return p
 }
 
-// pagesFor returns the number of pages that are needed for size bytes.
 func pagesFor(size int) int { return (size + pageSize - 1) / pageSize }
 
 func appendPageHeader(b []byte, number uint64, flags uint16, count, pages int) []byte {
@@ -62,8 +61,8 @@ func appendPageHeader(b []byte, number uint64, flags uint16, count, pages int) [
 	return binary.NativeEndian.AppendUint32(b, uint32(pages-1))
 }
 
-// write writes a leaf or branch page, with overflow pages if necessary. elementFlags applies to the elements of a leaf.
-// It returns the element that refers to the page.
+// write writes a bbolt leaf or branch page with its overflow pages, and returns the element for the
+// parent page. elementFlags is used only for leaf pages.
 func (p *pageWriter) write(flags uint16, elementFlags uint32, elements []element) (reference element, err error) {
 	size := pageHeaderBytes + elementBytes*len(elements)
 	table := make([]byte, 0, elementBytes*len(elements))
@@ -93,7 +92,7 @@ func (p *pageWriter) write(flags uint16, elementFlags uint32, elements []element
 	return reference, err
 }
 
-// finish writes the list of the buckets, which is sorted by name, and the meta pages.
+// finish writes the root bucket, which lists the buckets in name order, and the bbolt meta pages.
 func (p *pageWriter) finish(buckets []element) error {
 	root, _ := p.write(leafPage, bucketElement, buckets)
 	if err := p.out.Flush(); err != nil {
@@ -102,7 +101,7 @@ func (p *pageWriter) finish(buckets []element) error {
 	for number := range uint64(metaPages) {
 		page := appendPageHeader(nil, number, metaPage, 0, 1)
 		page, _ = binary.Append(page, binary.NativeEndian, []uint32{boltMagic, boltVersion, pageSize, 0})
-		// The root bucket and its sequence number, the freelist, the number of pages, and the transaction ID.
+		// bbolt meta fields: root page, bucket sequence, freelist page, page count, transaction ID.
 		page, _ = binary.Append(page, binary.NativeEndian, []uint64{root.child, 0, noFreelist, p.next, number})
 		sum := fnv.New64a()
 		sum.Write(page[pageHeaderBytes:])
@@ -117,15 +116,15 @@ func (p *pageWriter) finish(buckets []element) error {
 type bucketWriter struct {
 	pages   *pageWriter
 	lastKey []byte
-	// leaf contains the records of the next leaf, and leafBytes is their size in a page.
+	// leaf collects the records for the next leaf page. leafBytes is their encoded size.
 	leaf      []element
 	leafBytes int
 	leaves    []element
 }
 
-var errOrder = errors.New("the records of a bucket are not sorted")
+var errOrder = errors.New("cannot write the etcd database file: the keys of a bucket are not sorted")
 
-// add adds a record whose key is greater than all previous keys. It retains key and value.
+// add adds a record without copying key and value. Keys must be added in ascending order.
 func (b *bucketWriter) add(key, value []byte) (err error) {
 	if bytes.Compare(key, b.lastKey) <= 0 {
 		return errOrder
@@ -148,14 +147,14 @@ func (b *bucketWriter) writeLeaf() error {
 	return err
 }
 
-// finish writes the remaining pages. It returns the value of the bucket in the list of buckets.
+// finish writes the remaining pages and returns the bbolt bucket header: root page and sequence.
 func (b *bucketWriter) finish() []byte {
 	if len(b.leaf) > 0 || len(b.leaves) == 0 {
 		_ = b.writeLeaf() // pageWriter.finish returns the error
 	}
 	level := b.leaves
 	for len(level) > 1 {
-		// All branches of a level have about the same size, because bbolt needs at least two children per branch.
+		// Distribute the children evenly, because bbolt needs at least two per branch page.
 		parents := make([]element, (len(level)+branchChildren-1)/branchChildren)
 		for i := range parents {
 			parents[i], _ = b.pages.write(branchPage, 0, level[i*len(level)/len(parents):(i+1)*len(level)/len(parents)])

@@ -50,9 +50,8 @@ func Open(path string) (_ *File, err error) {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
 	f := &File{}
-	// bbolt panics if a page is invalid, and an invalid length can cause a read beyond
-	// the mapped file. bbolt's Check method cannot be used here, because it panics in
-	// another goroutine.
+	// bbolt panics if a page is invalid, and an invalid length can cause a read beyond the mapped
+	// file. bbolt's Check method cannot be used here, because it panics in another goroutine.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil {
@@ -201,8 +200,7 @@ func (f *File) keepLatest() {
 // Len returns the number of keys.
 func (f *File) Len() int { return len(f.latest) }
 
-// Key returns the i-th key in key order. The slices in the result are valid until
-// Close.
+// Key returns the i-th key in key order. The slices in the result are valid until Close.
 func (f *File) Key(i int) (kv.KeyValue, error) {
 	var k kv.KeyValue
 	err := forEachField(f.latest[i].record, func(field protowire.Number, n uint64, b []byte) {

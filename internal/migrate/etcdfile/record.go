@@ -23,8 +23,8 @@ const (
 	bucketRoles   = "authRoles"
 )
 
-// A record is stored under its revision: main and sub revision, big-endian, separated
-// by an underscore. A tombstone has the suffix t.
+// The bbolt key of an etcd record is its main revision, "_" and its sub revision; the numbers are
+// big-endian. The bbolt key of a tombstone has the suffix "t".
 const (
 	revisionBytes = 17
 	tombstoneMark = 't'
@@ -44,9 +44,8 @@ const (
 	fieldLeaseLeft = 3
 )
 
-// ttlLeaseBits are the first eleven bits of the lease IDs that [TTLLease] returns.
-// Other leases rarely have them: etcd's IDs contain a member ID and a time, and
-// Concord's are random.
+// ttlLeaseBits are the first eleven bits of the lease IDs that [TTLLease] returns. Other leases
+// rarely have them: etcd's IDs contain a member ID and a time, and Concord's are random.
 const ttlLeaseBits = 0x7cd << 52
 
 // TTLLease returns the lease ID for keys with their own TTL in an exported etcd
@@ -60,7 +59,6 @@ func ttlLeaseExpiry(id kv.LeaseID) kv.Time { return kv.Time(id&^ttlLeaseBits) * 
 
 func seconds(ms int64) int64 { return (ms + 999) / 1000 }
 
-// ttlSeconds returns d in seconds, rounded up, and at least 1.
 func ttlSeconds(d time.Duration) int64 { return max(1, seconds(d.Milliseconds())) }
 
 // appendRevision appends the database key of a record.
@@ -73,8 +71,7 @@ func appendRevision(dst []byte, main kv.Revision, sub int64, tombstone bool) []b
 	return dst
 }
 
-// appendRecord appends a put or a delete as etcd's mvccpb.KeyValue in protobuf
-// encoding.
+// appendRecord appends a put or a delete as etcd's mvccpb.KeyValue in protobuf encoding.
 func appendRecord(dst []byte, ev *kv.Event) []byte {
 	k := &ev.KV
 	dst = appendBytes(dst, fieldKey, k.Key)
@@ -90,8 +87,7 @@ func appendRecord(dst []byte, ev *kv.Event) []byte {
 	return appendInt(dst, fieldLease, int64(leaseOf(k)))
 }
 
-// leaseOf returns the lease ID of a key in the file. If the key has its own TTL, this is
-// the result of [TTLLease].
+// leaseOf returns the lease ID to export for a key. A key with its own TTL gets a [TTLLease].
 func leaseOf(k *kv.KeyValue) kv.LeaseID {
 	if k.Lease == 0 && k.Expires != 0 {
 		return TTLLease(k.Expires)

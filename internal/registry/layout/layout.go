@@ -92,7 +92,7 @@ func parseRef(text string) Ref {
 	return Ref{name, id}
 }
 
-// HealthValue is the value of a key of the kind Health.
+// HealthValue is the health state of a service instance, stored as JSON in a [Health] key.
 type HealthValue struct {
 	State  string `json:"state"`
 	Reason string `json:"reason,omitempty"`

@@ -50,7 +50,7 @@ func testGRPC(ctx context.Context, client *http.Client, u *url.URL) error {
 	if err != nil {
 		return err
 	}
-	// A response without a message has its status in the header.
+	// A gRPC response without a body has its status in the HTTP header instead of the trailer.
 	switch code := cmp.Or(response.Trailer.Get("Grpc-Status"), response.Header.Get("Grpc-Status")); code {
 	case "0":
 		return checkStatus(body)
@@ -61,7 +61,6 @@ func testGRPC(ctx context.Context, client *http.Client, u *url.URL) error {
 	}
 }
 
-// checkStatus returns nil if a frame contains a response with the status SERVING.
 func checkStatus(frame []byte) error {
 	if len(frame) < frameHeader || frame[0] != 0 || int64(binary.BigEndian.Uint32(frame[1:])) != int64(len(frame)-frameHeader) {
 		return errors.New("the gRPC response is invalid")

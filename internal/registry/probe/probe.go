@@ -20,10 +20,10 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// ErrLocal means that the test failed because of this machine. The result does not describe the target.
+// ErrLocal means that a health check failed for a local reason; the instance may be healthy.
 var ErrLocal = errors.New("this machine has no free file descriptor")
 
-// maxReason is the maximum length in bytes of an error text. A target can influence the text.
+// maxReason limits the bytes of a health check error, which can contain text from the instance.
 const maxReason = 200
 
 // Run tests a valid check once. It returns nil if the target is healthy. The argument members contains the
@@ -114,7 +114,7 @@ func (p prober) resolve(ctx context.Context, host string) ([]netip.Addr, error) 
 	}
 	addrs, err := p.lookup(ctx, "ip", host)
 	if err == nil && len(addrs) == 0 {
-		err = fmt.Errorf("the name %s has no address", host)
+		err = fmt.Errorf("the host name %s has no address", host)
 	}
 	return addrs, err
 }

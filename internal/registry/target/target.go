@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// metadata contains the addresses of the metadata services of cloud providers that are not link-local:
-// Alibaba, Azure, Oracle (two addresses), Amazon and Google.
+// metadata lists the cloud metadata services outside the link-local ranges: Alibaba, Azure, Oracle
+// (two addresses), Amazon and Google.
 var metadata = []string{"100.100.100.200", "168.63.129.16", "192.0.0.192", "fd00:c1::a9fe:a9fe", "fd00:ec2::254", "fd00:ec2::23", "fd20:ce::254"}
 
 // Normalize returns the address that a connection to addr reaches. It removes the zone, and converts
@@ -86,8 +86,8 @@ func HostsOf(members []kv.Member) []Host {
 	return hosts
 }
 
-// loopback is the name that replaces each loopback address in comparisons, because a listener on 0.0.0.0 accepts
-// connections to all loopback addresses.
+// loopback represents all loopback addresses when hosts are compared, because a listener on 0.0.0.0
+// accepts connections to each of these addresses.
 const loopback = "localhost"
 
 func normalizeHost(host string) string {

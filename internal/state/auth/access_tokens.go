@@ -19,18 +19,16 @@ type accessToken struct {
 	expires     kv.Time // 0 means never
 	label       string  // the name given at creation, or empty
 	permissions []kv.Permission
-	// user contains the roles of the token and the keys that they allow. Its name is the
-	// result of [kv.TokenUser].
+	// user holds the token's roles and key permissions, under the name from [kv.TokenUser].
 	*user
-	// lastUsedHour is the [Hour] in which this member last received the token, or 0. It is not
-	// replicated. All later versions of the tables share this value.
+	// lastUsedHour is the [Hour] of the token's last use on this member, or 0. It is not
+	// replicated. The pointer is shared by all later versions of [Tables].
 	lastUsedHour *atomic.Int64
 }
 
 type accessTokens struct {
 	list []*accessToken // sorted by ID
-	// marks contains the [kv.TokenID.Mark] of each token in the field list, in the same order. A
-	// search in marks reads fewer cache lines than one in list, which contains pointers.
+	// marks[i] is the [kv.TokenID.Mark] of list[i]. A search in marks reads fewer CPU cache lines.
 	marks []uint64
 	// nextExpiry is the earliest expiry time, or math.MaxInt64 if no token expires.
 	nextExpiry kv.Time
@@ -86,9 +84,8 @@ func (t *Tables) accessTokenSubject(name []byte, mark uint64) Subject {
 // math.MaxInt64 if none expires.
 func (t *Tables) NextExpiry() kv.Time { return t.accessTokens.nextExpiry }
 
-// builtInRoles maps the name of each built-in role to the right that the role includes. An
-// access token can have a built-in role that was never added. A user can have a built-in role
-// only after AddRole has added it.
+// builtInRoles maps each built-in role to its right. Access tokens can always have these roles.
+// Users can have such a role only after AddRole has created it.
 var builtInRoles = map[string]kv.Right{
 	kv.ClusterRole:   kv.ManageCluster,
 	kv.AuthAdminRole: kv.ManageAuth,
@@ -131,7 +128,7 @@ func (t *Tables) CreateAccessToken(n *kv.AccessToken) (*Tables, error) {
 		permissions = grant(permissions, clonePermission(*p))
 	}
 	if count := len(roles) + len(n.Permissions); count > kv.MaxTokenRights || size > kv.MaxTokenBytes {
-		return nil, kv.Errorf(kv.InvalidArgument, "access token has %d roles and permissions with %d bytes: at most %d with %d bytes are allowed; add a role with these permissions instead",
+		return nil, kv.Errorf(kv.InvalidArgument, "access token has %d roles and permissions with a total size of %d bytes, but the limits are %d and %d bytes; add a role with these permissions instead",
 			count, size, kv.MaxTokenRights, kv.MaxTokenBytes)
 	}
 	a := newAccessToken(n, roles, permissions)
@@ -142,7 +139,7 @@ func (t *Tables) CreateAccessToken(n *kv.AccessToken) (*Tables, error) {
 	return &next, nil
 }
 
-// newAccessToken returns an access token. The caller must set user.grants.
+// newAccessToken returns an access token without computed permissions; the caller must set grants.
 func newAccessToken(n *kv.AccessToken, roles []string, permissions []kv.Permission) *accessToken {
 	return &accessToken{
 		id: n.ID, created: n.Created, expires: n.Expires, label: n.Name, permissions: permissions,
@@ -178,8 +175,7 @@ func checkLabel(name string) error {
 	return nil
 }
 
-// RevokeAccessToken returns new tables that do not contain the access token id, or an
-// error.
+// RevokeAccessToken returns new tables that do not contain the access token id, or an error.
 func (t *Tables) RevokeAccessToken(id kv.TokenID) (*Tables, error) {
 	a := t.findAccessToken(id)
 	switch {
@@ -191,9 +187,8 @@ func (t *Tables) RevokeAccessToken(id kv.TokenID) (*Tables, error) {
 	return t.withoutAccessTokens(func(other *accessToken) bool { return other == a }), nil
 }
 
-// hasPermanentRoot reports whether root access would remain possible without the access token
-// excluded, which can be nil. Root access requires a user named root with the role root, or another
-// access token with this role that does not expire.
+// hasPermanentRoot reports whether the user root has the role root, or an access token without
+// expiry has this role. It ignores the token in the argument excluded, which can be nil.
 func (t *Tables) hasPermanentRoot(excluded *accessToken) bool {
 	if u := t.findUser([]byte(kv.RootName)); u != nil && u.grants.root {
 		return true
@@ -224,7 +219,6 @@ func (t *Tables) withoutAccessTokens(remove func(*accessToken) bool) *Tables {
 	return &next
 }
 
-// rootTokenLabel is the name of the access token that Bootstrap creates.
 const rootTokenLabel = "root"
 
 // Bootstrap returns new tables in which authentication is enabled. They contain the role root and
@@ -261,9 +255,8 @@ func (t *Tables) EnsureRootToken(id kv.TokenID, now kv.Time) (*Tables, error) {
 	return t.CreateAccessToken(&n)
 }
 
-// RequiresRoot reports whether only root may make a change. These are the changes
-// by which a caller with [kv.ManageAuth] could gain root rights or remove them from
-// another user.
+// RequiresRoot reports whether only root may make a change. These are the changes by which a caller
+// with [kv.ManageAuth] could gain root rights or remove them from another user.
 func (t *Tables) RequiresRoot(c *Change) bool {
 	switch c.Op {
 	case Disable:

@@ -38,12 +38,10 @@ type Change struct {
 	Permission kv.Permission
 }
 
-// maxHashBytes is the maximum length of a password hash.
 const maxHashBytes = 1 << 10
 
-// With applies the change c and returns the new tables, or an error. If c has no
-// effect, it returns t itself. As in etcd, every change except Enable increments
-// the revision.
+// With applies the change c and returns the new tables, or an error. If c has no effect, it returns
+// t itself. As in etcd, every change except Enable increments the revision.
 func (t *Tables) With(c *Change) (*Tables, error) {
 	if len(c.Name) > kv.MaxAuthName || len(c.Role) > kv.MaxAuthName {
 		return nil, kv.ErrAuthNameTooLong
@@ -219,8 +217,8 @@ func (t *Tables) updateGrants(role string, deleted bool) {
 	t.accessTokens = newAccessTokens(tokens)
 }
 
-// copyForRoleChange returns a copy of u, or nil if u does not have the role. If deleted is
-// true, the role is missing in the copy.
+// copyForRoleChange returns a copy of the user u, or nil if u does not have the role. If deleted is
+// true, the role is removed from the returned user.
 func (u *user) copyForRoleChange(role string, deleted bool) *user {
 	at, ok := slices.BinarySearch(u.roles, role)
 	if !ok {
@@ -233,17 +231,15 @@ func (u *user) copyForRoleChange(role string, deleted bool) *user {
 	return &next
 }
 
-// validRange reports whether a permission has a known access type and contains at
-// least one key.
+// validRange reports whether a permission has a known access type and contains at least one key.
 func validRange(p *kv.Permission) bool {
 	return p.Access <= kv.ReadWriteAccess && len(p.Key) > 0 &&
 		(len(p.End) == 0 || kv.FromKey(p.End) || bytes.Compare(p.Key, p.End) < 0)
 }
 
-// grant adds the permission p to a list that is sorted by key. If the first permission with
-// the same key has the same range as p, p replaces it. As in etcd (server/auth/store.go,
-// RoleGrantPermission), p is not compared with later permissions with this key, so the list
-// can contain a range twice; then both permissions apply.
+// grant adds the permission p to a list that is sorted by key, or updates the permission with the
+// same range. Like RoleGrantPermission in etcd (server/auth/store.go), it compares p only with the
+// first permission that has p's key. A range can therefore occur twice; both permissions apply.
 func grant(list []kv.Permission, p kv.Permission) []kv.Permission {
 	at, _ := slices.BinarySearchFunc(list, p.Key, func(q kv.Permission, key []byte) int { return bytes.Compare(q.Key, key) })
 	if at < len(list) && sameRange(&list[at], &p) {

@@ -66,9 +66,8 @@ func (t *Tables) matchingRules(u *user, own []kv.Permission, access kv.Access) (
 	return rules
 }
 
-// coveringRules selects rules that together cover the range from key to end. In
-// each step it selects the rule with the greatest end. If the rules do not cover
-// the range, it returns the first missing key.
+// coveringRules selects permissions that together cover the range from key to end, using a greedy
+// algorithm. If the permissions do not cover the range, it returns the first uncovered key.
 func coveringRules(rules []kv.Rule, key, end []byte) (selected []kv.Rule, missing []byte, allowed bool) {
 	wanted := interval{string(key), string(end)}
 	switch {

@@ -30,8 +30,8 @@ func intervalOf(p *kv.Permission) interval {
 	}
 }
 
-// computeGrants returns the union of the permissions of the roles and the permissions in own. A
-// role that does not exist allows nothing, except for root and the built-in roles.
+// computeGrants returns the union of the roles' permissions and the directly granted ones (own).
+// Unknown roles allow nothing; root and the built-in roles are always known.
 func (t *Tables) computeGrants(roles []string, own []kv.Permission) *grants {
 	g := &grants{}
 	g.add(own)
@@ -62,8 +62,7 @@ func (g *grants) add(list []kv.Permission) {
 	}
 }
 
-// grantsCache maps a list of roles to its grants, so that users with equal roles
-// share them.
+// grantsCache maps a list of roles to its grants, so that users with equal roles share them.
 type grantsCache map[string]*grants
 
 func (c grantsCache) grantsFor(t *Tables, roles []string) *grants {
@@ -94,8 +93,8 @@ func mergeIntervals(list []interval) []interval {
 	return slices.Clip(merged)
 }
 
-// covers reports whether list, a result of mergeIntervals, contains all keys from key to end
-// (exclusive). If this range is empty, only key is checked.
+// covers reports whether the sorted, merged intervals in list contain the key range [key, end). If
+// this range is empty, covers checks only the single key.
 func covers(list []interval, key, end []byte) bool {
 	low, high := 0, len(list) // binary search for the first interval that begins after key
 	for low < high {

@@ -10,16 +10,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Maximum number of login tokens, in total and per user. MaxLoginTokens tokens need about 20
-// MiB of memory. A login that exceeds a maximum deletes the token with the earliest deadline
-// of the same user, or of the user with the most tokens. Therefore, no user can prevent the
-// login of other users.
+// Limits of the number of login tokens; MaxLoginTokens tokens need about 20 MiB of memory. At a
+// limit, a login deletes the token that expires first, so no user can block the logins of other
+// users. The token belongs to the same user (limit per user) or to the user with the most tokens.
 const (
 	MaxLoginTokens        = 1 << 17
 	MaxLoginTokensPerUser = MaxLoginTokens / 8
 )
 
-// maxExpiredPerPut is the maximum number of expired tokens that one call of Put deletes.
 const maxExpiredPerPut = 16
 
 // LoginToken is a stored login token.
@@ -38,8 +36,8 @@ type LoginTokens struct {
 	// byMark contains all tokens, sorted by the first eight bytes of their IDs. IDs are
 	// SHA-256 hashes of random tokens, so these bytes are unique in practice.
 	byMark *btree.Map[uint64, *LoginToken]
-	// The following fields are nil in the result of Copy. byDeadline is sorted by deadline,
-	// and byUser by user and then by deadline. Both contain all tokens.
+	// byDeadline and byUser contain all tokens, sorted by deadline and by (user, deadline). These
+	// indexes and countByUser are nil in the result of Copy.
 	byDeadline  *btree.BTreeG[*LoginToken]
 	byUser      *btree.BTreeG[*LoginToken]
 	countByUser map[string]int
@@ -83,8 +81,7 @@ func (t *LoginTokens) Find(id kv.TokenID, now kv.Time) (token *LoginToken, ok bo
 	return token, token != nil && token.ID == id && now < token.Deadline
 }
 
-// ByMark returns the token with this [kv.TokenID.Mark], or nil. The token may have
-// expired.
+// ByMark returns the token with this [kv.TokenID.Mark], or nil. The token may have expired.
 func (t *LoginTokens) ByMark(mark uint64) *LoginToken {
 	token, _ := t.byMark.Get(mark)
 	return token

@@ -19,8 +19,8 @@ type Subject struct {
 	// for an anonymous caller, and for an access token that does not exist.
 	revision uint64
 	named    bool // whether the caller has a name
-	// invalidToken is set if the caller's token does not exist, has expired, or
-	// belongs to another caller.
+	// invalidToken is true if the caller's token is unknown, expired or of another user, or if the
+	// user was deleted or its password has changed.
 	invalidToken bool
 }
 
@@ -45,11 +45,11 @@ type Credentials struct {
 	Mark     uint64
 }
 
-// TokenSubject returns the [Subject] for a caller that uses a token. token describes the login
-// token that c.Mark identifies. If token is nil, c.Mark may identify an access token.
+// TokenSubject returns the [Subject] for a caller that uses a token. The argument token is the
+// login token that c.Mark identifies. If there is none (nil), c.Mark may identify an access token.
 //
-// As in etcd, a valid login token authenticates the caller at the current auth revision,
-// unless the user's password has changed since the login.
+// As in etcd, a valid login token authenticates the caller at the current auth revision, unless the
+// user's password has changed since the login.
 func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Subject {
 	s := t.Subject(c.Name, c.Revision)
 	if s.tables == nil {
@@ -135,11 +135,10 @@ func (s *Subject) credentialsChanged() bool {
 	return s.user != nil && s.revision < s.user.credentialsRevision
 }
 
-// CheckRight returns nil if the caller has a right that does not depend on keys.
+// CheckRight returns nil if the caller has the right r, which does not depend on keys.
 //
-// As in etcd, the caller may have authenticated at an older auth revision, and [kv.AnyUser]
-// also includes an authenticated caller whose user does not exist. Unlike in etcd, the caller
-// must have authenticated after the last change of the password.
+// As in etcd, an outdated auth revision is accepted, and [kv.AnyUser] does not require an existing
+// user. Unlike in etcd, the caller must have authenticated after the last password change.
 func (s *Subject) CheckRight(r kv.Right) error {
 	switch {
 	case s.tables == nil:
@@ -158,8 +157,8 @@ func (s *Subject) CheckRight(r kv.Right) error {
 	return kv.ErrPermissionDenied
 }
 
-// IsRoot reports whether the caller has the role root, also if it authenticated at an older
-// auth revision. As in etcd, such a caller needs no permission for the keys of a lease.
+// IsRoot reports whether the caller has the role root, even with an outdated auth revision. As in
+// etcd, root needs no permission for the keys of a lease.
 func (s *Subject) IsRoot() bool {
 	return s.tables == nil || s.user != nil && s.user.grants.root && s.CheckRight(kv.AnyUser) == nil
 }
@@ -174,8 +173,8 @@ func (s *Subject) CheckReadUser(name string) error {
 	return err
 }
 
-// CheckReadAccessTokens returns nil if the caller may read access tokens. If own is not nil,
-// the caller may read only own, the access token with which it authenticated.
+// CheckReadAccessTokens returns nil if the caller may read access tokens. A non-nil result own is
+// the caller's own access token; the caller may then read only this token.
 func (s *Subject) CheckReadAccessTokens() (own *kv.AccessToken, err error) {
 	if err = s.CheckRight(kv.ManageAuth); err != nil && s.accessToken != nil {
 		t := s.accessToken.export()

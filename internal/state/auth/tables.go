@@ -94,8 +94,7 @@ func (t *Tables) User(name string) (kv.User, error) {
 	return kv.User{Name: u.name, NoPassword: u.noPassword, Roles: slices.Clone(u.roles)}, nil
 }
 
-// Password returns the hash of a user's password. If the hash is empty, no
-// password is accepted.
+// Password returns the hash of a user's password. If the hash is empty, no password is accepted.
 func (t *Tables) Password(name string) (hash string, err error) {
 	switch u := t.findUser([]byte(name)); {
 	case !t.enabled:

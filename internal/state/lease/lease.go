@@ -35,9 +35,8 @@ func (l Lease) Duration() time.Duration { return time.Duration(l.TTL) * time.Mil
 // Remaining returns the time from now until the deadline, or 0 after the deadline.
 func (l Lease) Remaining(now kv.Time) time.Duration { return max(0, l.Deadline.Sub(now)) }
 
-// record is a lease as stored in [Table]. The index Table.deadlines contains indexedDeadline,
-// which is never later than deadline. A renewal changes only deadline, which saves two changes
-// of the index. [Table.Expired] later updates indexedDeadline.
+// record is a lease as stored in [Table]. A renewal changes only deadline, which saves two updates
+// of the index Table.deadlines. The index keeps the older indexedDeadline until [Table.Expired].
 type record struct {
 	ttl             int64
 	deadline        kv.Time
@@ -50,12 +49,11 @@ type record struct {
 // goroutines may read the result of [Table.Copy].
 type Table struct {
 	leases *btree.Map[kv.LeaseID, record]
-	// Each entry of deadlines is the indexed deadline of a lease and then its ID, both
-	// big endian.
+	// deadlines has one element per lease: its indexedDeadline, then its ID, both big endian.
 	deadlines *set
-	// Each entry of attached is a lease ID (big endian) and then a key that is attached to this lease.
+	// attached has one element per key with a lease: the lease ID (big endian), then the key.
 	attached *set
-	// Each entry of ttls is the expiry time (big endian) and then the key, for a key with a TTL.
+	// ttls has one element per key with a TTL: the expiry time (big endian), then the key.
 	ttls *set
 	// scratch is the memory for the strings that deadlineEntry and keyEntry return.
 	scratch []byte
@@ -143,9 +141,8 @@ func (t *Table) Revoke(id kv.LeaseID) bool {
 	return true
 }
 
-// Keys yields the keys that are attached to a lease, in order. The keys are part
-// of the table's memory: do not change them, and do not change the table during
-// the iteration.
+// Keys yields the keys that are attached to a lease, in order. The keys are part of the table's
+// memory: do not change them, and do not change the table during the iteration.
 func (t *Table) Keys(id kv.LeaseID) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		var prefix [8]byte
@@ -168,8 +165,7 @@ func (t *Table) Detach(id kv.LeaseID, key []byte) {
 	t.attached.remove(t.keyEntry(uint64(id), key))
 }
 
-// SetTTL changes the expiry time of a key from old to expires. Zero means that the key
-// has no TTL.
+// SetTTL changes the expiry time of a key from old to expires. Zero means that the key has no TTL.
 func (t *Table) SetTTL(key []byte, old, expires kv.Time) {
 	if old == expires {
 		return
@@ -182,11 +178,11 @@ func (t *Table) SetTTL(key []byte, old, expires kv.Time) {
 	}
 }
 
-// Expired appends leases whose deadline is at or before now to the given slice, until the
-// slice has max elements. more is true if another call may find more expired leases.
+// Expired appends the leases whose deadline is at or before now, until the slice has max elements.
+// more is true if another call may find more expired leases.
 //
-// It also corrects the deadlines in the index for at most max renewed leases, which only
-// changes the result of NextDeadline.
+// Expired also moves up to max renewed leases to their new position in the deadline index. This
+// affects only the result of NextDeadline.
 func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more bool) {
 	type indexEntry struct {
 		id       kv.LeaseID
@@ -218,9 +214,8 @@ func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more b
 	return leases, more
 }
 
-// ExpiredKeys yields the keys whose TTL expired at or before now, with their
-// expiry times, earliest first. The keys are part of the table's memory, as in
-// [Table.Keys].
+// ExpiredKeys yields the keys whose TTL expired at or before now, with their expiry times, earliest
+// first. The keys are part of the table's memory, as in [Table.Keys].
 func (t *Table) ExpiredKeys(now kv.Time) iter.Seq2[kv.Time, []byte] {
 	return func(yield func(kv.Time, []byte) bool) {
 		for e := range t.ttls.from("") {
@@ -254,8 +249,8 @@ func (t *Table) deadlineEntry(deadline kv.Time, id kv.LeaseID) string {
 	return unsafe.String(&t.scratch[0], len(t.scratch))
 }
 
-// keyEntry returns an entry of Table.attached (lease ID and key) or Table.ttls (expiry time
-// and key). The string is valid until the next call of deadlineEntry or keyEntry.
+// keyEntry encodes an element of Table.attached or Table.ttls. The result is valid until the next
+// call of deadlineEntry or keyEntry.
 func (t *Table) keyEntry(idOrTime uint64, key []byte) string {
 	t.scratch = append(binary.BigEndian.AppendUint64(t.scratch[:0], idOrTime), key...)
 	return unsafe.String(&t.scratch[0], len(t.scratch))

@@ -12,22 +12,19 @@ import (
 // linearly; 2 KiB contain about 50 entries.
 const pageBytes = 2 << 10
 
-// set is an ordered set of byte strings. It is a tree of pages, and each page
-// contains many strings without gaps, so that a string needs about a tenth of the
-// memory of a heap object. A copy costs O(1); later changes copy the pages that
-// they modify.
+// set is an ordered set of byte strings. It is a tree of pages, and each page contains many strings
+// without gaps, so that a string needs about a tenth of the memory of a heap object. A copy costs
+// O(1); later changes copy the pages that they modify.
 type set struct {
 	// pages contains the pages in order. The key of each page is a lower bound of
 	// its entries; the key of the first page is "".
 	pages *btree.Map[string, *page]
-	// epoch is the number of copies that were made of the set. A page with a lower epoch
-	// may be shared with a copy.
+	// epoch counts the calls of copy. A page with a lower epoch may be shared and must not change.
 	epoch uint64
 	count int
 }
 
-// page contains entries in order. Each entry is encoded as its length (a varint) and
-// its bytes.
+// page contains sorted strings of a set, each with a varint length prefix.
 type page struct {
 	epoch uint64
 	data  []byte
@@ -35,7 +32,7 @@ type page struct {
 
 func newSet() *set { return &set{pages: new(btree.Map[string, *page])} }
 
-// copy returns a set that never changes. Any goroutine may read it.
+// copy returns an immutable copy of the set, which any goroutine may read.
 func (s *set) copy() *set {
 	frozen := &set{pages: s.pages.Copy(), epoch: s.epoch, count: s.count}
 	s.epoch++
@@ -151,9 +148,8 @@ func (s *set) remove(e string) bool {
 	return true
 }
 
-// from yields the entries that are equal to or greater than e, in order. The
-// entries are part of the set's memory: do not change them, and do not change the
-// set during the iteration.
+// from yields the entries that are equal to or greater than e, in order. The entries are part of
+// the set's memory: do not change them, and do not change the set during the iteration.
 func (s *set) from(e string) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		start, _ := s.findPage(e)

@@ -15,8 +15,7 @@ import (
 // errMalformed is wrapped by every error of [Read].
 var errMalformed = errors.New("malformed lease table")
 
-// maxEntryBytes is the maximum size of an entry in a snapshot of the lease table: a lease ID or a
-// time (8 bytes), and a key of up to 64 KiB.
+// maxEntryBytes limits one entry in a lease snapshot: a lease ID or time (8 bytes) plus a key.
 const maxEntryBytes = 8 + 64<<10
 
 // Write writes the table in the format that [Read] reads:
@@ -60,9 +59,8 @@ func (s *set) write(w *bufio.Writer, buf []byte) error {
 	return err
 }
 
-// Read reads a table that [Table.Write] wrote, and no data after it. It returns
-// an error if the entries are not sorted, or if a key is attached to a lease
-// that does not exist.
+// Read reads a table that [Table.Write] wrote, and no data after it. It returns an error if the
+// entries are not sorted, or if a key is attached to a lease that does not exist.
 func Read(r *bufio.Reader) (*Table, error) {
 	t := New()
 	n, err := binary.ReadUvarint(r)

@@ -29,7 +29,7 @@ type publishedAccess struct {
 	changed           chan struct{} // closed when tables are replaced
 }
 
-// subject returns the permissions of a caller. now is the cluster time.
+// subject returns the permissions of the caller c at the cluster time now.
 func (a *publishedAccess) subject(c commandCaller, now kv.Time) auth.Subject {
 	if c.token == 0 {
 		return a.tables.Subject(c.name, c.revision)
@@ -56,8 +56,7 @@ func (a *accessControl) set(tables *auth.Tables, tokens *auth.LoginTokens) {
 // AuthTables returns the current users, roles and access tokens.
 func (m *Machine) AuthTables() *auth.Tables { return m.access.published.Load().tables }
 
-// AuthChanged returns a channel that is closed at the next change of users, roles or
-// access tokens.
+// AuthChanged returns a channel that is closed at the next change of users, roles or access tokens.
 func (m *Machine) AuthChanged() <-chan struct{} { return m.access.published.Load().changed }
 
 // Subject returns the current permissions of a caller. If c is nil, the caller is the
@@ -183,15 +182,14 @@ func (v View) AuthorizeWatch(w *kv.WatchRequest) error {
 	return v.caller.CheckWatch(kv.ReadAccess, w.Key, w.End)
 }
 
-// AuthorizeTxn returns nil if the caller may run t. Only Apply checks the leases of the puts in t.
+// AuthorizeTxn returns nil if the caller may run t. Lease permissions are checked only by Apply.
 func (v View) AuthorizeTxn(t *kv.Txn) error {
 	return authorizeTxnOps(&v.caller, t, func(op *kv.Op) error { return v.caller.CheckKeys(kv.WriteAccess, op.Key, nil) })
 }
 
-// authorizeLeases returns nil if the caller may read all keys of these leases. If
-// permissions have changed since the view was created, it returns
-// [kv.ErrAuthOldRevision], as etcd does: the keys of a lease can be newer than the
-// view.
+// authorizeLeases returns nil if the caller may read all keys of these leases. These keys can be
+// newer than the view. As in etcd, a permission change after the creation of the view therefore
+// causes [kv.ErrAuthOldRevision].
 func (v View) authorizeLeases(leases *lease.Table, ids ...kv.LeaseID) error {
 	if v.caller.IsRoot() {
 		return nil

@@ -82,8 +82,7 @@ func (m *Machine) runAccessToken(d *decoder) any {
 	return m.headerResult()
 }
 
-// newAccessToken decodes the body of accessTokenCreate into n. It converts the TTL to
-// an expiry time.
+// newAccessToken decodes an accessTokenCreate command into n. The TTL becomes an expiry time.
 func (d *decoder) newAccessToken(n *kv.AccessToken) {
 	n.Name = string(d.bytes())
 	if ttl := d.ttl(); ttl != 0 {

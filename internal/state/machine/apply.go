@@ -49,7 +49,7 @@ func (m *Machine) run(command []byte, wantResult bool) any {
 	return result
 }
 
-// runOther applies any command except a put. It returns nil if the command is invalid.
+// runOther applies a command that is not a put. It returns nil if the command is invalid.
 func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 	switch k {
 	case kindUploadPiece, kindGrant, kindRevoke, kindCompact:
@@ -186,7 +186,7 @@ func checkKey(key []byte) error {
 	return nil
 }
 
-// put applies op, which checkPut has accepted, and returns the replaced record.
+// put executes a put that checkPut has validated, and returns the previous version of the key.
 func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
 	value, id, expires := op.Value, op.Lease, kv.Time(0)
 	if op.IgnoreValue || op.IgnoreLease {
@@ -209,8 +209,7 @@ func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
 	return prev
 }
 
-// updateLeaseTable records the new lease and expiry time of a key in the lease table.
-// prev is the replaced record of the key.
+// updateLeaseTable records the new lease and expiry time of a key whose old version is prev.
 func (m *Machine) updateLeaseTable(key []byte, prev *mvcc.Record, id kv.LeaseID, expires kv.Time) {
 	if prev.Lease == id && prev.Expires == expires {
 		return
@@ -227,8 +226,6 @@ func (m *Machine) updateLeaseTable(key []byte, prev *mvcc.Record, id kv.LeaseID,
 	m.shared.leases.SetTTL(key, prev.Expires, expires)
 }
 
-// delete deletes a key and returns its last record. existed is false if the key did not
-// exist.
 func (m *Machine) delete(tx *mvcc.Tx, key []byte) (prev mvcc.Record, existed bool) {
 	if prev, existed = tx.Delete(key); existed {
 		m.updateLeaseTable(key, &prev, 0, 0)
@@ -239,7 +236,7 @@ func (m *Machine) delete(tx *mvcc.Tx, key []byte) (prev mvcc.Record, existed boo
 	return prev, existed
 }
 
-// deleteListedKeys deletes the keys in keysToDelete at one revision, and clears the list.
+// deleteListedKeys deletes the keys in m.keysToDelete in one transaction, and clears the list.
 func (m *Machine) deleteListedKeys() {
 	tx := m.store.Begin()
 	for _, key := range m.keysToDelete {

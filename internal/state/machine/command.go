@@ -61,8 +61,7 @@ const (
 	kindAccessToken
 )
 
-// flagRequestID is set for a transaction with a request ID. caller.go and trace.go
-// define the other flags.
+// flagRequestID marks a transaction with a request ID. Other flags are in caller.go and trace.go.
 const flagRequestID = 1 << 1
 
 // Bits of put and delete operations.
@@ -90,8 +89,7 @@ const (
 	rangeMaxCreate
 )
 
-// MaxDepth is the maximum nesting depth of transactions. A configured limit must not
-// exceed it.
+// MaxDepth is the maximum nesting depth of transactions. A configured limit must not exceed it.
 const MaxDepth = 256
 
 // CommandError reports a committed command that this program cannot apply, because a
