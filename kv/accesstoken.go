@@ -127,8 +127,7 @@ type AccessToken struct {
 	// Permissions contains the permissions of the token itself, without those of its
 	// roles, sorted by key.
 	Permissions []Permission
-	// Created and Expires are in cluster time. If Expires is 0, the token does not
-	// expire.
+	// Created and Expires are in cluster time. If Expires is 0, the token does not expire.
 	Created, Expires Time
 	// LastUsed is when the member that returned this AccessToken last received a
 	// request with the token, rounded down to an hour. It is zero if that member
@@ -163,20 +162,17 @@ type AccessTokenStore interface {
 	// [ErrTokenExists], [ErrRoleNotFound], [ErrTooManyTokens], and
 	// [ErrInvalidAuthManagement] for a permission without a key.
 	CreateToken(ctx context.Context, t NewAccessToken) (AccessToken, Header, error)
-	// AccessTokens returns the access tokens: first those with a name, sorted by name,
-	// then the others, sorted by ID. The caller needs the right [ManageAuth]. Without
-	// this right, an access token can read only its own entry. The read is
-	// linearizable.
+	// AccessTokens returns the access tokens: first those with a name, sorted by name, then the
+	// others, sorted by ID. The caller needs the right [ManageAuth]. Without this right, an access
+	// token can read only its own entry. The read is linearizable.
 	AccessTokens(ctx context.Context) ([]AccessToken, Header, error)
-	// RevokeAccessToken deletes an access token. Each member that has applied the
-	// change rejects requests with the token and ends the token's watches. The caller
-	// needs the right [ManageAuth], and the role root to revoke a token with that role.
-	// Possible errors are [ErrTokenNotFound], and [ErrLastRoot] if no user or token
-	// with the role root would remain.
+	// RevokeAccessToken deletes an access token. Each member that has applied the change rejects
+	// requests with the token and ends the token's watches. The caller needs the right
+	// [ManageAuth], and the role root to revoke a token with that role. Possible errors are
+	// [ErrTokenNotFound], and [ErrLastRoot] if no user or token with the role root would remain.
 	RevokeAccessToken(ctx context.Context, id TokenID) (Header, error)
-	// Can reports whether a user or token may access keys, and why. The caller needs
-	// the right [ManageAuth], except for queries about itself. The read is
-	// linearizable.
+	// Can reports whether a user or token may access keys, and why. The caller needs the right
+	// [ManageAuth], except for queries about itself. The read is linearizable.
 	Can(ctx context.Context, q AccessQuery) (AccessDecision, error)
 }
 
@@ -209,8 +205,7 @@ type AccessDecision struct {
 
 // Rule is a permission and the role that contains it.
 type Rule struct {
-	// Role is the role that contains the permission. It is empty if the access token
-	// itself has the permission.
+	// Role is the role that contains the permission, or "" for an access token's own permission.
 	Role string
 	Permission
 }
@@ -272,8 +267,8 @@ func TokenIDOf(ctx context.Context) *TokenID {
 	return id
 }
 
-// NoTokenMark is the [Caller.Token] of a caller whose token has not been checked yet.
-// The store rejects such a caller, because no token has this mark.
+// NoTokenMark is the value of [Caller.Token] until the token has been checked. No valid token has
+// this [TokenID.Mark], so the store rejects a caller that still has it.
 const NoTokenMark = 1<<64 - 1
 
 // tokenUser is the prefix of [Caller.User] for access tokens.

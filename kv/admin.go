@@ -9,24 +9,21 @@ import (
 // ClusterAdmin is an optional interface of a [Cluster]. It describes the state of all
 // members, and removes this member from the cluster.
 type ClusterAdmin interface {
-	// Overview requests a report from all members in parallel and waits at most one
-	// second. It needs no majority, and the result also contains the members that did
-	// not respond. It returns an error only if the caller lacks the permission or ctx
-	// is canceled.
+	// Overview requests a report from all members in parallel and waits at most one second. It
+	// needs no majority, and the result also contains the members that did not respond. It returns
+	// an error only if the caller lacks the permission or ctx is canceled.
 	Overview(ctx context.Context) (Overview, error)
 	// Follow yields the members and the leader, as this member observes them: first the
 	// current state, then each change. A slow reader can miss states, but receives the
 	// latest one. The sequence ends when ctx is canceled or the member stops.
 	Follow(ctx context.Context) iter.Seq[MembershipView]
-	// Leave removes this member from the cluster and stops it. If the member is the
-	// leader, it first transfers leadership. Leave returns an error and changes
-	// nothing if the other members would lose their majority, see
-	// [Overview.MayRemove].
+	// Leave removes this member from the cluster and stops it. If the member is the leader, it
+	// first transfers leadership. Leave returns an error and changes nothing if the other members
+	// would lose their majority, see [Overview.MayRemove].
 	Leave(ctx context.Context) error
 }
 
-// MembershipView contains the members and the leader of a cluster, as one member knows
-// them.
+// MembershipView contains the members and the leader of a cluster, as one member knows them.
 type MembershipView struct {
 	// Leader is 0 if the member knows no leader.
 	Leader MemberID
@@ -58,8 +55,7 @@ type Autopilot struct {
 	DeadAfter time.Duration
 }
 
-// AutopilotStatus contains the settings of the autopilot and the next change that it
-// plans.
+// AutopilotStatus contains the settings of the autopilot and the next change that it plans.
 type AutopilotStatus struct {
 	Autopilot
 	// Leader is the leader, on which the autopilot runs. If there is no leader, it is
@@ -70,13 +66,12 @@ type AutopilotStatus struct {
 	Judgement []string
 }
 
-// ReadSettings is an optional interface of a [Cluster] that returns and changes the
-// [ReadRules].
+// ReadSettings is an optional interface of a [Cluster] that returns and changes the [ReadRules].
 type ReadSettings interface {
 	ReadRules(ctx context.Context) (ReadRules, error)
-	// ChangeReadRules changes the rules that are set in c. The error has the code
-	// [InvalidArgument] if a value is invalid, and [FailedPrecondition] if an option of
-	// the members configures the history instead.
+	// ChangeReadRules applies the non-nil fields of c. The error has the code [InvalidArgument] for
+	// an invalid value. It has the code [FailedPrecondition] if c changes the history retention
+	// although the members set it with a startup option.
 	ChangeReadRules(ctx context.Context, c ReadChange) error
 }
 
@@ -88,8 +83,8 @@ type ReadRules struct {
 	// History is how long old revisions remain available to reads and watches. 0
 	// retains almost no history, and [MaxTTL] retains all of it.
 	History time.Duration
-	// HistoryBytes is the maximum size of the history. If the existing keys are larger
-	// than HistoryBytes, their size is the maximum instead.
+	// HistoryBytes limits the size of the history. The effective limit is the greater of
+	// HistoryBytes and the total size of the current keys.
 	HistoryBytes int64
 }
 
@@ -147,8 +142,7 @@ type Alarm struct {
 	Type   AlarmType
 }
 
-// HealthReporter is an optional interface of a [Cluster] that reports problems of this
-// member.
+// HealthReporter is an optional interface of a [Cluster] that reports problems of this member.
 type HealthReporter interface {
 	// Conditions returns the health conditions of this member, without a request to
 	// other members. The result always contains the same names in the same order.

@@ -40,8 +40,7 @@ type (
 	tokenKey  struct{}
 )
 
-// callerContext is a context with a caller. It needs only one memory allocation per
-// request.
+// callerContext is a context with a caller. It needs only one memory allocation per request.
 type callerContext struct {
 	context.Context
 	caller Caller
@@ -91,8 +90,7 @@ const (
 	MaxPassword = 512
 )
 
-// Access is the type of access to keys that a permission allows. The numbers are those
-// of etcd.
+// Access is the type of access to keys that a permission allows. The numbers are those of etcd.
 type Access uint8
 
 // The kinds of access.
@@ -133,9 +131,8 @@ type NewUser struct {
 	Name string
 	// Password can be empty. The member stores and sends only the hash of the password.
 	Password string
-	// Hash is a password hash that replaces Password, for example to import users from
-	// another store. It is in the usual text format of argon2id or bcrypt
-	// ("$argon2id$…", "$2a$…").
+	// Hash is a password hash that replaces Password, for example to import users from another
+	// store. It is in the usual text format of argon2id or bcrypt ("$argon2id$…", "$2a$…").
 	Hash string
 	// NoPassword creates a user that cannot log in with a password.
 	NoPassword bool
@@ -167,8 +164,7 @@ type Right uint8
 const (
 	// AnyUser is the right of every authenticated caller.
 	AnyUser Right = iota
-	// ManageCluster permits compactions, and changes of members, leadership, settings
-	// and alarms.
+	// ManageCluster permits compactions, and changes of members, leadership, settings and alarms.
 	ManageCluster
 	// ManageAuth permits changes of users, roles, permissions and tokens.
 	ManageAuth
@@ -196,10 +192,9 @@ type AuthStore interface {
 
 // Authorizer enables authentication, checks passwords and authorizes callers.
 type Authorizer interface {
-	// EnableAuth enables authentication. This requires a user root with the role root,
-	// or an access token with that role; otherwise the error is [ErrRootUserNotFound]
-	// or [ErrRootRoleNotGranted]. It has no effect if authentication is already
-	// enabled.
+	// EnableAuth enables authentication. This requires a user root with the role root, or an access
+	// token with that role; otherwise the error is [ErrRootUserNotFound] or
+	// [ErrRootRoleNotGranted]. It has no effect if authentication is already enabled.
 	EnableAuth(ctx context.Context) (Header, error)
 	// DisableAuth disables authentication.
 	DisableAuth(ctx context.Context) (Header, error)

@@ -12,9 +12,9 @@ import (
 // [Cluster]. Nil fields are not supported. A server reads the capabilities once, when
 // it starts; see [CapabilitiesOf].
 type Capabilities struct {
-	// Owner is the store or cluster that returned these capabilities. A type that
-	// embeds a member inherits its method Capabilities, but is not the Owner.
-	// [CapabilitiesOf] then examines the methods of that type instead.
+	// Owner is the store or cluster that returned these capabilities. A wrapper that embeds a
+	// member inherits the method Capabilities, but is not the Owner. For such a wrapper,
+	// [CapabilitiesOf] checks which interfaces the wrapper itself implements.
 	Owner any
 
 	// Auth stores users and roles, and checks the permissions of clients. If Auth is nil,
@@ -55,8 +55,7 @@ type Capabilities struct {
 	Identity func() (ClusterID, MemberID, Term)
 	// PeerScheme returns the URL scheme of peer addresses, http or https.
 	PeerScheme func() string
-	// Backup writes a backup in Concord's format. If it returns an error, the backup is
-	// incomplete.
+	// Backup writes a backup in Concord's format. If it returns an error, the backup is incomplete.
 	Backup func(ctx context.Context, w io.Writer) error
 	// RevisionAt returns the latest revision that is known to have existed at a cluster time, or 0 if
 	// no retained revision is that old. The result can be a few seconds older than the time.
@@ -100,7 +99,6 @@ func capabilitiesOf(v any) Capabilities {
 	return c
 }
 
-// implementedBy returns the capabilities whose interfaces v implements.
 func implementedBy(v any) (c Capabilities) {
 	c.Auth, _ = v.(AuthStore)
 	c.AccessTokens, _ = v.(AccessTokenStore)

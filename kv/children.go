@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// ChildrenRequest selects one level of the keys with a prefix, as a directory listing does.
+// ChildrenRequest selects the direct children of a key prefix, like a directory listing.
 type ChildrenRequest struct {
-	// Prefix is the start of all keys. An empty prefix selects the first level of all keys.
+	// Prefix is the key prefix whose children are listed. An empty prefix lists the top level.
 	Prefix []byte
 	// Delimiter ends a level; empty means "/".
 	Delimiter string
-	// After is the [Child.Key] after which the list starts; empty means the start of the level.
+	// After is the [Child.Key] after which the list continues; empty means from the first child.
 	After []byte
 	// Revision is the revision to read; 0 means the latest.
 	Revision Revision
@@ -42,7 +42,7 @@ type ChildrenResult struct {
 	Header
 	// Children are in key order.
 	Children []Child
-	// More is true if the level has more children than the limit.
+	// More is true if there are more children than [ChildrenRequest.Limit].
 	More bool
 }
 
@@ -79,12 +79,11 @@ func Children(ctx context.Context, s KV, r ChildrenRequest) (ChildrenResult, err
 	return l.result, nil
 }
 
-// childrenLister contains the state of a call of [Children].
 type childrenLister struct {
 	request ChildrenRequest
 	store   KV
 	result  ChildrenResult
-	// partial contains the indexes of the groups whose keys were not all read.
+	// partial contains the indexes in result.Children of the groups with an incomplete Count.
 	partial []int
 }
 
@@ -153,7 +152,6 @@ func (l *childrenLister) after(key []byte) []byte {
 	return nil
 }
 
-// group returns the common prefix of the group that contains key, or nil if key is in no group.
 func (l *childrenLister) group(key []byte) []byte {
 	name, ok := bytes.CutPrefix(key, l.request.Prefix)
 	i := bytes.Index(name, []byte(l.request.Delimiter))
@@ -163,7 +161,7 @@ func (l *childrenLister) group(key []byte) []byte {
 	return key[:len(l.request.Prefix)+i+len(l.request.Delimiter)]
 }
 
-// add adds the child that contains the key k, unless it is the last child already.
+// add adds key k to the result: as a new child, or by incrementing the Count of its group.
 func (l *childrenLister) add(k *KeyValue) {
 	group := l.group(k.Key)
 	last := len(l.result.Children) - 1
@@ -177,7 +175,7 @@ func (l *childrenLister) add(k *KeyValue) {
 	}
 }
 
-// count sets the number of keys of the groups that list has read only partially.
+// count requests the number of keys for each group in l.partial.
 func (l *childrenLister) count(ctx context.Context) error {
 	for len(l.partial) > 0 {
 		batch := l.partial[:min(readBatch, len(l.partial))]

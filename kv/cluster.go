@@ -7,11 +7,9 @@ type Member struct {
 	ID MemberID
 	// Name is the name of the member. It is empty until the member has started.
 	Name string
-	// PeerAddrs are the addresses for other members, ClientAddrs the addresses for
-	// clients.
+	// PeerAddrs are the addresses for other members, ClientAddrs the addresses for clients.
 	PeerAddrs, ClientAddrs []string
-	// Learner is true for a member without a vote. It replicates the log and serves
-	// reads.
+	// Learner is true for a member without a vote. It replicates the log and serves reads.
 	Learner bool
 	// Version is the program version, x.y.z. Level is the feature level: the newest
 	// generation of commands and file formats that the member supports. Until the member
@@ -79,8 +77,7 @@ type Cluster interface {
 	// AddMember adds a member with the given peer addresses and returns it with its ID.
 	// If m.ID is 0, the cluster chooses the ID.
 	AddMember(ctx context.Context, m Member) (Member, error)
-	// PromoteMember makes a learner a voter. The learner must have caught up with the
-	// leader.
+	// PromoteMember makes a learner a voter. The learner must have caught up with the leader.
 	PromoteMember(ctx context.Context, id MemberID) error
 	// RemoveMember removes a member. Its ID cannot be used again.
 	RemoveMember(ctx context.Context, id MemberID) error

@@ -10,8 +10,8 @@ import (
 type change struct {
 	key []byte
 	end []byte // the first key after a deleted range; nil for a put
-	// op is the index of the operation that makes the change. All changes of a nested
-	// transaction have the index of this nested transaction.
+	// op is the index, in its branch, of the operation that makes the change. For a change in a
+	// nested transaction, op is the index of that whole transaction.
 	op     int
 	nested bool
 }
@@ -88,7 +88,7 @@ func conflict(changes []change) bool {
 		for len(deletes) > 0 && bytes.Compare(deletes[0].end, c.key) <= 0 {
 			heap.Pop(&deletes)
 		}
-		// A put in a nested transaction conflicts only with earlier deletes, any other put with all deletes.
+		// A put conflicts with any covering delete, unless both are nested and the put is first.
 		before := math.MaxInt
 		if c.nested {
 			before = c.op
@@ -101,7 +101,8 @@ func conflict(changes []change) bool {
 	return false
 }
 
-// order returns the sort key of the delete c in a deleteHeap. A delete with a lower key conflicts with more puts.
+// order returns the priority of a delete in a deleteHeap: -1, or the operation index if the delete
+// is nested. A nested put conflicts only with deletes whose order is below the put's index.
 func (c *change) order() int {
 	if c.nested {
 		return c.op
@@ -109,8 +110,7 @@ func (c *change) order() int {
 	return -1
 }
 
-// deleteHeap contains the deletes whose range may contain the next put. The delete with
-// the lowest result of the method order is first.
+// deleteHeap is a min-heap, by change.order, of the deletes whose range may contain the next put.
 type deleteHeap []*change
 
 func (h deleteHeap) Len() int           { return len(h) }

@@ -18,16 +18,14 @@ const (
 	NotFound
 	// Exists: the object to create exists already.
 	Exists
-	// FailedPrecondition: the request is impossible in the current state of the
-	// store or cluster.
+	// FailedPrecondition: the request is impossible in the current state of the store or cluster.
 	FailedPrecondition
 	// OutOfRange: a revision is not available, or a TTL is too large.
 	OutOfRange
 	// ResourceExhausted: a limit is reached. A smaller request, a retry, or a request
 	// to another member can succeed.
 	ResourceExhausted
-	// Unavailable: there is no leader, no majority or no connection. A retry can
-	// succeed.
+	// Unavailable: there is no leader, no majority or no connection. A retry can succeed.
 	Unavailable
 	// PermissionDenied: the authenticated caller lacks the permission.
 	PermissionDenied
@@ -37,8 +35,7 @@ const (
 	DataLoss
 	// Canceled: the caller canceled the request, or the member is closing.
 	Canceled
-	// Unsupported: the member, the cluster or its version does not have this
-	// function.
+	// Unsupported: the member, the cluster or its version does not have this function.
 	Unsupported
 )
 
@@ -102,8 +99,7 @@ var (
 	// ErrUnavailable means that the outcome of a write is unknown: the change may or
 	// may not have been made. All errors with this meaning match ErrUnavailable.
 	ErrUnavailable = &Error{Code: Unavailable, Message: "the outcome is unknown: the change may or may not have happened"}
-	// ErrLeaderChanged: the leader changed during the request; the outcome is
-	// unknown.
+	// ErrLeaderChanged: the leader changed during the request; the outcome is unknown.
 	ErrLeaderChanged = &Error{Code: Unavailable, Message: "the leader changed while the request was under way; it may or may not have happened", Err: ErrUnavailable}
 	// ErrTimeout: the request timed out; the outcome is unknown.
 	ErrTimeout = &Error{Code: Unavailable, Message: "no answer in time; the change may or may not have happened", Err: ErrUnavailable}
@@ -132,8 +128,7 @@ var (
 
 // Errors about the limits of a single caller, which is a user, a token or an address.
 var (
-	// ErrRateLimited: the caller exceeds its request rate. The request was not
-	// executed.
+	// ErrRateLimited: the caller exceeds its request rate. The request was not executed.
 	ErrRateLimited = &Error{Code: ResourceExhausted, Message: "request rate limit of the caller exceeded; retry later and at a lower rate"}
 	// ErrTooManyStreams: the caller has the maximum number of open streams.
 	ErrTooManyStreams = &Error{Code: ResourceExhausted, Message: "too many open streams of this caller; close some of them"}
@@ -203,8 +198,7 @@ func (e *stepError) Unwrap() error { return e.error }
 // advice. The message and the code of the error do not change.
 func WithNextStep(err error, next string) error { return &stepError{err, next} }
 
-// NextStep returns what an operator can do about err, or an empty string if nothing
-// is known.
+// NextStep returns what an operator can do about err, or an empty string if nothing is known.
 func NextStep(err error) string {
 	var e *stepError
 	if errors.As(err, &e) {

@@ -13,9 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// Environment replaces parts of the machine on which a member runs, such as its disk.
-// For nil fields, the member uses the real machine. Each member needs its own
-// Environment.
+// Environment replaces parts of the machine on which a member runs, such as its disk. For nil
+// fields, the member uses the real machine. Each member needs its own Environment.
 type Environment struct {
 	// Files is the file system.
 	Files vfs.FS
@@ -40,9 +39,8 @@ type MemberHooks interface {
 	// committed and everything with a deadline up to ms has expired. If this member is
 	// not the leader, it returns kv.ErrNotLeader.
 	AdvanceTo(ctx context.Context, ms int64) error
-	// Settled reports whether this member is the leader and no membership change is in
-	// progress. During such a change, decisions need a majority of both the old and the
-	// new members.
+	// Settled reports whether this member is the leader and no membership change is in progress.
+	// During such a change, decisions need a majority of both the old and the new members.
 	Settled(ctx context.Context) bool
 }
 

@@ -7,7 +7,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// kindNames contains the names of the command kinds, for log output, traces and metrics.
 var kindNames = [256]string{
 	kindPut: "put", kindTxn: "txn", kindUploadTxn: "large txn", kindUploadPiece: "piece",
 	kindGrant: "lease grant", kindKeepAlive: "lease keep-alive", kindRevoke: "lease revoke",

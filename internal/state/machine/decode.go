@@ -20,15 +20,15 @@ var (
 // Decoded byte slices share the memory of the command.
 type decoder struct {
 	data []byte
-	// err means that this program cannot decode the command. The member must stop.
+	// err is set if this program cannot decode the command. The member must then stop.
 	err error
-	// rejected is the result of a valid command that exceeds a limit. It is the same on
-	// every member, so the member does not stop.
+	// rejected is the error for a well-formed command that exceeds a limit. Each member returns the
+	// same error, so the member does not stop.
 	rejected error
 	// upload contains the values that were uploaded for this transaction. It is nil if
 	// the upload is missing or incomplete.
 	upload []byte
-	// uploadIncomplete is true if upload lacks a value of this transaction.
+	// uploadIncomplete is set if the command refers to bytes that are not in the field upload.
 	uploadIncomplete bool
 }
 
@@ -79,8 +79,7 @@ func (d *decoder) uint() uint64 {
 	return n
 }
 
-// atMost decodes a number. If it is greater than limit, the result of the command is
-// err.
+// atMost decodes a number. If it is greater than limit, the result of the command is err.
 func (d *decoder) atMost(limit uint64, err error) int64 {
 	n := d.uint()
 	if n > limit {
@@ -126,7 +125,6 @@ func (d *decoder) ttl() time.Duration {
 	return time.Duration(d.atMost(uint64(kv.MaxTTL/time.Millisecond), kv.ErrTTLTooLarge)) * time.Millisecond
 }
 
-// requestID decodes the request ID of a transaction, if flags contains flagRequestID.
 func (d *decoder) requestID(flags byte) (id kv.RequestID) {
 	if flags&flagRequestID != 0 {
 		copy(id.Client[:], d.take(uint64(len(id.Client))))
@@ -142,8 +140,6 @@ func (d *decoder) uploadID() (id UploadID) {
 	return id
 }
 
-// branches decodes the comparisons and operations of a transaction into t. It reuses
-// the slices of t.
 func (d *decoder) branches(t *kv.Txn, depth int) {
 	if depth > MaxDepth {
 		d.reject(kv.Errorf(kv.InvalidArgument, "transactions are nested too deeply: at most %d levels are allowed", MaxDepth))
@@ -229,7 +225,6 @@ func (d *decoder) put(op *kv.Op) {
 	}
 }
 
-// uploadedValue decodes the position of a value in the upload, and returns the value.
 func (d *decoder) uploadedValue() []byte {
 	offset, n := d.uint(), d.uint()
 	if have := uint64(len(d.upload)); offset > have || n > have-offset {

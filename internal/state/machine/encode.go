@@ -80,8 +80,6 @@ func EncodeExpire(dst []byte, term kv.Term, leases []ExpiredLease, keys []Expire
 	return dst
 }
 
-// appendRequestID appends a request ID and sets its flag in dst[flagsAt]. If the ID is
-// zero, it does nothing.
 func appendRequestID(dst []byte, flagsAt int, id kv.RequestID) []byte {
 	if id.IsZero() {
 		return dst

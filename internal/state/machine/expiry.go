@@ -82,17 +82,16 @@ func (m *Machine) TimeCommand(term kv.Term, since kv.Time) []byte {
 	return EncodeExpire(nil, term, nil, nil)
 }
 
-// A time command stores the cluster time in the log; see [Machine.TimeCommand]. If access
-// tokens are the only state that expires, time commands are less frequent: one after 1/64 of
-// the time until the next expiry, but at least one per hour. A leader change then extends a
-// lifetime by at most 1/64. A token that is valid for a year causes one entry per hour.
+// A time command stores the cluster time in the log; see [Machine.TimeCommand]. If only access
+// tokens can expire, the interval between time commands is 1/64 of the time until the next expiry,
+// but at most one hour. A leader change then extends a token's lifetime by at most 1/64.
 const (
 	timeCommandFraction    = 64
 	maxTimeCommandInterval = kv.Time(time.Hour / time.Millisecond)
 )
 
-// timeCommandDue reports whether the leader must propose a time command at the cluster time
-// now, because of the next expiry of an access token. last is the time of the last entry.
+// timeCommandDue reports whether the next expiry of an access token requires a time command (see
+// [Machine.TimeCommand]) at the cluster time now. last is the time of the last log entry.
 func (a *publishedAccess) timeCommandDue(last, now kv.Time) bool {
 	next := a.tables.NextExpiry()
 	return next != math.MaxInt64 && now-last >= min((next-last)/timeCommandFraction, maxTimeCommandInterval)
@@ -104,7 +103,6 @@ func (m *Machine) NextDeadline() kv.Time {
 	return min(m.nextKeyDeadline(), m.AuthTables().NextExpiry())
 }
 
-// nextKeyDeadline returns the cluster time at which the next lease or key can expire.
 func (m *Machine) nextKeyDeadline() kv.Time {
 	if m.expirySuspended() {
 		return math.MaxInt64

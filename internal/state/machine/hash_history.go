@@ -34,9 +34,8 @@ func (h *hashHistory) at(index kv.Index) (hash runningHash, ok bool) {
 	return e.hash, e.index == index && index > 0
 }
 
-// HashAt returns the state hash after the entry with this index. It is available for
-// the last 256 entries, and for every 256th of the last 65,536 entries. Otherwise ok is
-// false.
+// HashAt returns the state hash after the entry with this index. It is available for the last 256
+// entries, and for every 256th of the last 65,536 entries. Otherwise ok is false.
 func (m *Machine) HashAt(index kv.Index) (hash uint64, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -11,13 +11,11 @@ import (
 // the leader raises to the lowest level of all members. A member does not propose a
 // command that needs a higher level. So members can be upgraded one at a time.
 
-// ProgramLevel is the highest feature level that this program supports. Increment it
-// for each new command or field of a command, and set the level of the command in
-// kindLevels.
+// ProgramLevel is the highest feature level that this program supports. Increment it for each new
+// command or field of a command, and set the level of the command in kindLevels.
 const ProgramLevel = 1
 
-// kindLevels maps each kind of command to the cluster level that it needs. 0 means an
-// unknown kind.
+// kindLevels maps each kind of command to the cluster level that it needs. 0 means an unknown kind.
 var kindLevels = [256]uint8{
 	kindPut: 1, kindTxn: 1, kindUploadTxn: 1, kindUploadPiece: 1, kindGrant: 1, kindKeepAlive: 1, kindRevoke: 1,
 	kindCompact: 1, kindExpire: 1, kindSettings: 1, kindMembers: 1,
@@ -69,8 +67,7 @@ func (s *membership) lowestLevel() uint32 {
 	return max(lowest, 1)
 }
 
-// checkLevel returns an error if the program of member m does not support the cluster
-// level.
+// checkLevel returns an error if the program of member m does not support the cluster level.
 func checkLevel(m *kv.Member, level uint32) error {
 	if m.Level != 0 && m.Level < level {
 		return kv.Errorf(kv.Unsupported, "member %q: %w", m.Name, &LevelError{Cluster: level, Program: m.Level})

@@ -7,7 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The operations of a login token command. Only loginTokenAdd has the part in brackets.
+// Operations of a login token command. In the encoding below, only loginTokenAdd has the fields in
+// brackets.
 //
 //	token = op (1 byte) id (32 bytes) [user auth-revision ttl]
 const (
@@ -104,12 +105,11 @@ func (m *Machine) checkNewLoginToken(token *auth.LoginToken) error {
 	return nil
 }
 
-// TokenCaller returns the caller that a login token or access token identifies. It
-// returns false if the token is invalid or has expired, or if the user or its password
-// has changed since the login.
+// TokenCaller returns the caller that a login token or access token identifies. ok is false if the
+// token is invalid or has expired, or if the user or its password has changed since the login.
 //
-// For an access token, it stores the parameter hour, an [auth.Hour], as the time of the
-// last use. For a login token, renew is true if less than half of its TTL remains.
+// The argument hour, an [auth.Hour], is recorded as the time of the last use of an access token.
+// renew is true for a login token with less than half of its TTL left.
 func (m *Machine) TokenCaller(id kv.TokenID, hour int64) (c kv.Caller, renew, ok bool) {
 	access, now := m.access.published.Load(), kv.Time(m.clusterTime.Load())
 	if c, ok = access.tables.UseAccessToken(id, hour); ok {

@@ -26,11 +26,10 @@ type Options struct {
 	Prefix string
 }
 
-// Position is the position of an entry in the log. Now is the cluster time in
-// milliseconds at which the leader proposed the entry; 0 means the time of the previous
-// entry.
+// Position is the position of an entry in the log. The field Now is the cluster time in
+// milliseconds at which the leader proposed the entry; 0 means the time of the previous entry.
 //
-// It is an alias, so that other packages can declare an interface with [Machine.Apply]
+// Position is a type alias, so that other packages can declare an interface with [Machine.Apply]
 // without importing this package.
 type Position = struct {
 	Index, Term uint64
@@ -43,8 +42,7 @@ type appliedState struct {
 	term  kv.Term
 	time  kv.Time
 	hash  runningHash
-	// writtenBytes is the total size of all versions ever written. [revisionSamples]
-	// uses it.
+	// writtenBytes is the total size of all versions ever written. [revisionSamples] uses it.
 	writtenBytes int64
 }
 
@@ -64,7 +62,7 @@ type Machine struct {
 	scratch
 	holdsMu bool
 	access  accessControl // other goroutines may read access.published
-	// unwrittenPrefix is Options.Prefix until prefixWritten is closed.
+	// unwrittenPrefix is Options.Prefix until a command puts a key with this prefix.
 	unwrittenPrefix string
 
 	// storeMu guards store and storeReplaced, because Restore replaces them. The
@@ -73,13 +71,13 @@ type Machine struct {
 	store         *mvcc.Store
 	storeReplaced chan struct{} // closed when store is replaced
 
-	// mu guards the data in the field named shared. A command that changes leases or TTLs holds mu
-	// until it has also changed the keys. Readers hold mu only for one lookup or copy.
+	// mu guards Machine.shared. A command that changes leases or TTLs holds mu until it has also
+	// changed the keys. Readers hold mu only for one lookup or copy.
 	mu       sync.Mutex
 	shared   shared
 	expiries []revisionRange // ascending; also guarded by mu
 
-	// The goroutine that applies entries writes these fields; any goroutine reads them.
+	// Only the goroutine that applies entries writes these fields. Any goroutine may read them.
 	config      atomic.Pointer[config]
 	clusterTime atomic.Int64 // applied.time
 	uploadBytes atomic.Int64 // uploads.reserved
@@ -101,8 +99,7 @@ type shared struct {
 	hashes    hashHistory
 }
 
-// config is the part of the state that changes rarely. It is immutable; a change
-// replaces it.
+// config is the part of the state that changes rarely. It is immutable; a change replaces it.
 type config struct {
 	membership
 	maintenance
@@ -110,7 +107,6 @@ type config struct {
 	changed  chan struct{} // closed when another config replaces this one
 }
 
-// setConfig replaces the config and closes the channel of [Machine.ConfigChanged].
 func (m *Machine) setConfig(c *config) {
 	c.changed = make(chan struct{})
 	if old := m.config.Swap(c); old != nil {
@@ -161,9 +157,8 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	m.publish()
 }
 
-// AdvanceRevision sets the current revision to rev and compacts all earlier revisions;
-// see [mvcc.Store.AdvanceRevision]. It may only be called after Restore and before
-// Bootstrap.
+// AdvanceRevision sets the current revision to rev and compacts all earlier revisions; see
+// [mvcc.Store.AdvanceRevision]. It may only be called after Restore and before Bootstrap.
 func (m *Machine) AdvanceRevision(rev kv.Revision) {
 	m.store.AdvanceRevision(rev)
 	m.shared.history = revisionSamples{}
@@ -253,8 +248,7 @@ func (m *Machine) publish() {
 	m.uploadBytes.Store(int64(m.uploads.reserved))
 }
 
-// lock locks m.mu until the current command ends. It can be called several times per
-// command.
+// lock locks m.mu until the current command ends. It can be called several times per command.
 func (m *Machine) lock() {
 	if !m.holdsMu {
 		m.mu.Lock()

@@ -14,8 +14,7 @@ import (
 //	alarm     = raised (1 byte) member (8 bytes, little endian) type
 //	downgrade = version
 
-// maxAlarms limits the number of alarms, because clients can raise alarms for any
-// member ID.
+// maxAlarms limits the number of alarms, because clients can raise alarms for any member ID.
 const maxAlarms = 1 << 10
 
 const maxVersionBytes = 64
@@ -49,7 +48,7 @@ func (m *Machine) runDowngrade(d *decoder) any {
 	c := *m.config.Load()
 	c.downgrade = string(d.bytes())
 	if n := len(c.downgrade); n > maxVersionBytes {
-		d.reject(kv.Errorf(kv.InvalidArgument, "version is too long: %d bytes, at most %d are allowed", n, maxVersionBytes))
+		d.reject(kv.Errorf(kv.InvalidArgument, "downgrade version is too long: %d bytes, at most %d are allowed", n, maxVersionBytes))
 	}
 	if d.end() != nil {
 		return nil
@@ -114,8 +113,7 @@ func (m *Machine) alarmError(addsData bool) error {
 	return nil
 }
 
-// hasPut reports whether t contains a put. As in etcd, this includes the branch that
-// will not run.
+// hasPut reports whether t contains a put. As in etcd, this includes the branch that will not run.
 func hasPut(t *kv.Txn) bool {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {
@@ -127,8 +125,7 @@ func hasPut(t *kv.Txn) bool {
 	return false
 }
 
-// expirySuspended reports whether the alarm CORRUPT is active. Leases and keys then do
-// not expire.
+// expirySuspended reports whether the alarm CORRUPT is active. Leases and keys then do not expire.
 func (m *Machine) expirySuspended() bool { return m.config.Load().isRaised(kv.AlarmCorrupt) }
 
 // Alarms returns the alarms, sorted by type and member.

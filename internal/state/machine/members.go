@@ -10,8 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// MemberOp is the type of a [MemberChange]. Do not change the numbers: the Raft log
-// contains them.
+// MemberOp is the type of a [MemberChange]. Do not change the numbers: the Raft log contains them.
 type MemberOp uint8
 
 // The types of member changes.
@@ -125,8 +124,7 @@ func (d *decoder) member() kv.Member {
 	return m
 }
 
-// DecodeMemberChanges is the inverse of [EncodeMembers]. It returns nil if context is
-// invalid.
+// DecodeMemberChanges is the inverse of [EncodeMembers]. It returns nil if context is invalid.
 func DecodeMemberChanges(context []byte) []MemberChange {
 	d := decoder{data: context}
 	if changes := d.memberChanges(); d.err == nil {
@@ -166,8 +164,8 @@ func (s *membership) find(id kv.MemberID) (int, bool) {
 	return slices.BinarySearchFunc(s.members, kv.Member{ID: id}, compareMembers)
 }
 
-// apply applies all changes. After an error, s is invalid. level is the cluster level.
-// If updatesOnly is true, apply accepts only UpdateMember.
+// apply applies changes to the member table; after an error, the table is invalid. level is the
+// cluster level. If updatesOnly is true, only UpdateMember changes are allowed.
 func (s *membership) apply(changes []MemberChange, level uint32, updatesOnly bool) error {
 	s.members, s.removed = slices.Clone(s.members), slices.Clone(s.removed)
 	for i := range changes {

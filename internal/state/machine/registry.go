@@ -25,11 +25,11 @@ func (m *Machine) notePut(key []byte) {
 // revisionRange contains the revisions from the field first to the field last, including both.
 type revisionRange struct{ first, last kv.Revision }
 
-// maxExpiries is the minimum number of expire commands whose revisions a machine retains.
+// maxExpiries is the minimum number of recent expire commands recorded for [Machine.IsExpiry].
 const maxExpiries = 1024
 
-// noteExpiry records that an expiry caused all revisions that are greater than the argument before. The caller
-// holds m.mu.
+// noteExpiry records that an expire command created the revisions from before+1 to the current
+// revision. The caller holds m.mu.
 func (m *Machine) noteExpiry(before kv.Revision) {
 	last := m.store.Revision()
 	if last == before {

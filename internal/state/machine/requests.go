@@ -45,11 +45,11 @@ const (
 // between members, but do not affect any result.
 type requestResults struct {
 	byID map[[16]byte]int32
-	// windows and ring are indexed by client number. A snapshot may use the same windows, so call
-	// writableWindow before you change one.
+	// windows and ring are indexed by client number. A snapshot can share a window, so call
+	// writableWindow before you change a window.
 	windows []*window
 	ring    []ringLinks
-	// oldestWithResults is the number of the least recently active client that has results, or 0.
+	// oldestWithResults is the least recently active client that still has results; 0 means none.
 	oldestWithResults int32
 	lastFound         int32 // the result of the last clientNumber, or 0
 	bytes             int64 // total size of all windows
@@ -65,25 +65,24 @@ type requestResults struct {
 // sorted by activity.
 type ringLinks struct{ older, newer int32 }
 
-// window contains the retained results of one client.
+// window contains the results of one client's recent requests, to answer repeated requests.
 type window struct {
 	id [16]byte
-	// highest is the highest sequence number of an applied request. Requests up to floor are
-	// rejected, because their results may have been discarded. A request above floor is new
-	// if no slot contains its result.
+	// highest is the highest sequence number of an applied request. Requests with a sequence number
+	// <= floor are rejected, because their results may have been discarded. Any other request is
+	// new if no slot contains its result.
 	floor, highest uint64
 	lastUpdate     kv.Time // when the last result was recorded
 	updateNumber   uint64  // requestResults.recorded at that time
-	// slots contains the result of the request with sequence number seq at index seq
-	// modulo len(slots). The length is 0 or a power of two. It doubles when two
-	// retained results need the same slot.
+	// slots stores the result of a request at the index (sequence number % len(slots)). The length
+	// is 0 or a power of two, and doubles when two retained results need the same slot.
 	slots []slot
 	bytes int64  // size of the slots and of the large results
 	epoch uint64 // requestResults.epoch when the window was created
 }
 
-// slot contains one encoded result: in small or, if it is longer, in large. A slot
-// fills one cache line of 64 bytes.
+// slot stores one encoded request result and fills one cache line of 64 bytes. The result is in the
+// field small if it fits, and otherwise in the field large.
 type slot struct {
 	seq      uint64 // 0 if the slot is empty
 	time     kv.Time
@@ -109,7 +108,7 @@ func newRequestResults() *requestResults {
 
 func (r *requestResults) clientCount() int { return len(r.windows) - 1 }
 
-// copy returns a copy for a snapshot. It copies only one pointer per client.
+// copy returns a shallow copy of r for a snapshot: it copies only one pointer per client.
 func (r *requestResults) copy() *requestResults {
 	r.epoch++
 	return &requestResults{windows: slices.Clone(r.windows)}
@@ -140,9 +139,8 @@ func (r *requestResults) clientNumber(id *[16]byte) int32 {
 	return c
 }
 
-// find returns the retained result of a request, or nil if the request is new. It
-// returns an error if the result may have been discarded, or if a new client would
-// exceed the limit.
+// find returns the retained result of a request, or nil if the request is new. It returns an error
+// if the result may have been discarded, or if a new client would exceed the limit.
 func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, error) {
 	c := r.clientNumber(&id.Client)
 	if c == 0 {
@@ -196,7 +194,6 @@ func (r *requestResults) record(id kv.RequestID, now kv.Time, result *kv.TxnResu
 
 func (w *window) slot(seq uint64) *slot { return &w.slots[seq&uint64(len(w.slots)-1)] }
 
-// put stores the encoded result of the request with sequence number seq.
 func (w *window) put(seq uint64, now kv.Time, data []byte) {
 	if seq > w.highest {
 		if w.highest = seq; seq > windowSlots {
@@ -217,7 +214,7 @@ func (w *window) put(seq uint64, now kv.Time, data []byte) {
 	w.bytes += int64(len(data))
 }
 
-// grow doubles the number of slots. It drops results up to sequence number w.floor.
+// grow doubles the number of slots. It discards results with a sequence number <= w.floor.
 func (w *window) grow() {
 	old := w.slots
 	w.slots = make([]slot, max(1, 2*len(old)))
@@ -230,8 +227,8 @@ func (w *window) grow() {
 	}
 }
 
-// addClient adds a client and returns its number. If r is full, it replaces the client that
-// was inactive for the longest time. r.find has checked that this is allowed.
+// addClient adds a client and returns its number. At the limit r.maxClients, the new client
+// replaces the least recently active client; r.find has already checked that this is allowed.
 func (r *requestResults) addClient(id [16]byte) int32 {
 	w := &window{id: id, epoch: r.epoch}
 	oldest := r.ring[0].newer
@@ -246,7 +243,7 @@ func (r *requestResults) addClient(id [16]byte) int32 {
 	return oldest
 }
 
-// appendWindow adds a new client to r.windows. Then call moveToNewest to add it to r.ring.
+// appendWindow adds a client and returns its number. The caller must then call moveToNewest.
 func (r *requestResults) appendWindow(w *window) int32 {
 	c := int32(len(r.windows))
 	r.windows, r.ring = append(r.windows, w), append(r.ring, ringLinks{c, c})
@@ -277,8 +274,7 @@ func (r *requestResults) expire(now kv.Time, limit int) {
 	}
 }
 
-// discardOldest discards the results of the client that was inactive for the longest
-// time.
+// discardOldest discards the results of the client that was inactive for the longest time.
 func (r *requestResults) discardOldest() {
 	w := *r.windows[r.oldestWithResults]
 	r.bytes -= w.bytes

@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// write writes the results in the order of their clients' activity, which is the same
-// on all members. r must be a copy from [requestResults.copy], so other entries can be
-// applied meanwhile.
+// write writes the request results to a snapshot, least recently active client first. This order is
+// the same on all members. r must come from [requestResults.copy], so that entries can be applied
+// concurrently.
 func (r *requestResults) write(s *sectionWriter) {
 	windows := slices.Clone(r.windows[1:])
 	slices.SortFunc(windows, func(a, b *window) int { return cmp.Compare(a.updateNumber, b.updateNumber) })
@@ -41,8 +41,8 @@ func (w *window) write(s *sectionWriter) {
 	}
 }
 
-// read reads the results of all clients from a snapshot into r, which must be new. It
-// limits the allocated memory to r.maxBytes plus the size of the data.
+// read restores the request results of all clients from a snapshot. r must be empty. read allocates
+// at most r.maxBytes plus the size of the snapshot data.
 func (r *requestResults) read(s *sectionReader) {
 	s.repeat(uint64(r.maxClients), func() {
 		w := &window{}
@@ -53,8 +53,8 @@ func (r *requestResults) read(s *sectionReader) {
 	})
 }
 
-// appendRestored adds a client from a snapshot to the end of r.ring. It returns false if r already contains
-// the client, if the clients are not sorted by activity, or if the results exceed r.maxBytes.
+// appendRestored adds a client from a snapshot as the most recently active client. It returns false
+// if the client is a duplicate or out of order, or if all results together exceed r.maxBytes.
 func (r *requestResults) appendRestored(w *window) bool {
 	newest := r.windows[r.ring[0].older]
 	_, duplicate := r.byID[w.id]
@@ -71,8 +71,7 @@ func (r *requestResults) appendRestored(w *window) bool {
 	return r.bytes <= r.maxBytes
 }
 
-// read reads the results of one client from a snapshot. maxBytes is the maximum size of
-// the slots.
+// read restores one client's results from a snapshot. maxBytes limits the memory of w.slots.
 func (w *window) read(s *sectionReader, maxBytes int64) {
 	copy(w.id[:], s.take(uint64(len(w.id))))
 	w.floor, w.highest, w.lastUpdate = s.uint(), s.uint(), kv.Time(s.int())

@@ -7,7 +7,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// recordOverhead is the number of bytes that writtenBytes includes for the metadata of each version.
+// recordOverhead is the size in bytes that writtenBytes counts for the metadata of a key version.
 const recordOverhead = 64
 
 const (
@@ -16,24 +16,23 @@ const (
 	sampleTime  = 2000    // milliseconds after which a new sample is added
 )
 
-// revisionSample is the revision at a time. written is the total size of all versions
-// up to this revision.
+// revisionSample records which revision was current at a cluster time. The field written is the
+// total size in bytes of all key versions written up to that revision.
 type revisionSample struct {
 	time     kv.Time
 	revision kv.Revision
 	written  int64
 }
 
-// revisionSamples maps times and written bytes to revisions, so that the leader can
-// compact history by age and by size. It is replicated, so that each leader has the
-// same samples. If there are too many samples, it removes every second sample in the
-// older half.
+// revisionSamples maps times and written bytes to revisions, so that the leader can compact history
+// by age and by size. It is replicated, so that each leader has the same samples. If there are too
+// many samples, it removes every second sample in the older half.
 type revisionSamples struct {
 	list []revisionSample
 }
 
-// add records the current revision, if it has changed. The new sample replaces the last
-// sample if the sample before the last one is recent. The last revision before an idle
+// add adds a sample if the revision has changed. The new sample overwrites the newest sample if the
+// second-newest is less than sampleTime and sampleBytes old. The last revision before an idle
 // period therefore always has a sample.
 func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	n := len(s.list)
@@ -56,7 +55,7 @@ func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	s.list = append(s.list, revisionSample{now, rev, written})
 }
 
-// at returns the revision of the last sample at or before the time t, or 0 if there is none.
+// at returns the newest sampled revision that existed at time t, or 0 if there is none.
 func (s *revisionSamples) at(t kv.Time) (rev kv.Revision) {
 	for _, x := range s.list {
 		if x.time <= t {
@@ -66,8 +65,8 @@ func (s *revisionSamples) at(t kv.Time) (rev kv.Revision) {
 	return rev
 }
 
-// within returns the revision of the first sample after which at most the given number
-// of bytes was written. It returns 0 if this is the oldest sample.
+// within returns the oldest sampled revision whose later history fits into the limit (argument
+// bytes), or the current revision if none fits. It returns 0 if the whole sampled history fits.
 func (s *revisionSamples) within(bytes, written int64, current kv.Revision) kv.Revision {
 	if len(s.list) == 0 || written-s.list[0].written <= bytes {
 		return 0
@@ -80,7 +79,6 @@ func (s *revisionSamples) within(bytes, written int64, current kv.Revision) kv.R
 	return current
 }
 
-// dropBefore removes the samples of revisions before rev, which are compacted.
 func (s *revisionSamples) dropBefore(rev kv.Revision) {
 	s.list = slices.DeleteFunc(s.list, func(x revisionSample) bool { return x.revision < rev })
 }
@@ -97,8 +95,7 @@ func (m *Machine) Retention() (age time.Duration, bytes int64) {
 	return s.Retention, max(s.HistoryBytes, live)
 }
 
-// RevisionAt returns the newest sampled revision that existed at time t, or 0 if there
-// is none.
+// RevisionAt returns the newest sampled revision that existed at time t, or 0 if there is none.
 func (m *Machine) RevisionAt(t kv.Time) kv.Revision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -113,8 +110,7 @@ func (m *Machine) RevisionWithin(bytes int64) kv.Revision {
 	return m.shared.history.within(bytes, m.shared.published.writtenBytes, m.store.Revision())
 }
 
-// CompactRevision returns the oldest readable revision, or 0 before the first
-// compaction.
+// CompactRevision returns the oldest readable revision, or 0 before the first compaction.
 func (m *Machine) CompactRevision() kv.Revision {
 	m.storeMu.RLock()
 	defer m.storeMu.RUnlock()

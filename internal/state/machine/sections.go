@@ -114,7 +114,6 @@ func (s *sectionReader) take(n uint64) (b []byte) {
 
 func (s *sectionReader) bytes(limit uint64) []byte { return s.take(s.atMost(limit)) }
 
-// repeat reads the length of a list, at most limit, and calls read for each element.
 func (s *sectionReader) repeat(limit uint64, read func()) {
 	for n := s.atMost(limit); n > 0 && s.err == nil; n-- {
 		read()

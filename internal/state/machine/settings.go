@@ -15,11 +15,10 @@ type Settings struct {
 	LeaderReads bool
 	// Retention is how long history is retained. Default: 10 minutes.
 	Retention time.Duration
-	// HistoryBytes is the maximum size of the retained history, in bytes. If the
-	// current keys are larger, their size is the maximum instead. Default: 256 MiB.
+	// HistoryBytes limits the size of the retained history, in bytes. The effective limit is the
+	// greater of HistoryBytes and the total size of the current keys. Default: 256 MiB.
 	HistoryBytes int64
-	// Autopilot lets the leader promote, replace and remove members automatically.
-	// Default: true.
+	// Autopilot lets the leader promote, replace and remove members automatically. Default: true.
 	Autopilot bool
 	// Voters is the odd number of voters that the autopilot tries to reach. Default: 3,
 	// or 5 if the cluster was bootstrapped with 5 or more members.
@@ -153,7 +152,6 @@ func (m *Machine) runSettings(d *decoder) any {
 	return m.headerResult()
 }
 
-// setMembersAndSettings replaces the config and adds it to the state hash.
 func (m *Machine) setMembersAndSettings(c *config) {
 	m.setConfig(c)
 	c.settings.hash(&m.applied.hash)

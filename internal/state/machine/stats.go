@@ -25,8 +25,7 @@ func (m *Machine) Status() kv.Status {
 	}
 }
 
-// MemoryBytes returns the memory for keys, values and history. It is outside of the Go
-// heap.
+// MemoryBytes returns the memory for keys, values and history. It is outside of the Go heap.
 func (m *Machine) MemoryBytes() int64 {
 	m.storeMu.RLock()
 	defer m.storeMu.RUnlock()
@@ -44,8 +43,7 @@ func (m *Machine) StateStats() kv.StateStats {
 	}
 }
 
-// LeaseStats returns the numbers of leases, of keys with a lease and of keys with a
-// TTL.
+// LeaseStats returns the numbers of leases, of keys with a lease and of keys with a TTL.
 func (m *Machine) LeaseStats() kv.LeaseStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()

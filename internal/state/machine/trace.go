@@ -1,15 +1,14 @@
 package machine
 
-// flagTrace is set for a command with a trace trailer: the trace context (1 to
-// [MaxTrace] bytes) and its length (1 byte). Apply ignores the trailer; observers on
-// each member read it.
+// flagTrace is set for a command with a trace trailer: the trace context (1 to [MaxTrace] bytes)
+// and its length (1 byte). Apply ignores the trailer; observers on each member read it.
 const flagTrace = 1 << 4
 
 // MaxTrace is the maximum length of a trace context in bytes.
 const MaxTrace = 32
 
-// AppendTrace adds a trace context to the end of the command cmd, after the caller c of
-// [AppendCaller]. It ignores an empty context, and one longer than [MaxTrace].
+// AppendTrace appends a trace context to the encoded command cmd. Call it after [AppendCaller]. It
+// ignores a trace context that is empty or longer than [MaxTrace].
 func AppendTrace(cmd, trace []byte) []byte {
 	if len(trace) == 0 || len(trace) > MaxTrace {
 		return cmd
@@ -28,7 +27,6 @@ func TraceOf(command []byte) []byte {
 	return d.trace()
 }
 
-// trace decodes the trace context and removes it from the end of d.data.
 func (d *decoder) trace() []byte {
 	if d.err != nil {
 		return nil

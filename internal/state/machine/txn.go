@@ -8,8 +8,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// runTxn applies a transaction. For a repeated request ID, it returns the retained
-// result instead.
+// runTxn applies a transaction. For a repeated request ID, it returns the retained result instead.
 func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 	t := &m.txn
 	t.ID = d.requestID(flags)
@@ -45,7 +44,7 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 	return result
 }
 
-// clearTxn removes all references from t to the memory of the command.
+// clearTxn clears t, so that t no longer refers to the memory of the encoded command.
 func clearTxn(t *kv.Txn) {
 	clear(t.Compare)
 	clear(t.Success)
@@ -107,8 +106,8 @@ type txnReader interface {
 	Range(r *kv.Range) (kv.RangeResult, error)
 }
 
-// plan selects the branches of a transaction and checks their operations. No key
-// changes until all checks have succeeded.
+// plan is the first phase of a transaction: it selects the branches and checks their operations. No
+// key changes until all checks have succeeded.
 type plan struct {
 	txnReader
 	revision, compacted kv.Revision
@@ -212,7 +211,7 @@ func compare(c *kv.Compare, r *mvcc.Record, exists bool) bool {
 	}
 }
 
-// execution runs the operations of the branches that a [plan] has selected.
+// execution is the second phase of a transaction: it runs the branches that a [plan] selected.
 type execution struct {
 	m           *Machine
 	tx          *mvcc.Tx // nil for read-only transactions

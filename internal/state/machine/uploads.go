@@ -14,8 +14,7 @@ const (
 	// PieceBytes is the maximum size of a transaction without an upload, and of each
 	// piece of an upload. Writing 1 MiB to the log does not delay heartbeats.
 	PieceBytes = 1 << 20
-	// MaxUploadBytes is the maximum total size of all uploads, and therefore of a
-	// single value.
+	// MaxUploadBytes is the maximum total size of all uploads, and therefore of a single value.
 	MaxUploadBytes = 512 << 20
 	// MaxUploads limits the number of uploads.
 	MaxUploads = 1024
@@ -31,12 +30,10 @@ func EncodeDiscard(dst []byte, id UploadID) []byte { return EncodeUploadTxn(dst,
 // expire after a minute without a new piece.
 var ErrUploadIncomplete = &kv.Error{Code: kv.Unavailable, Message: "the upload of a large value is incomplete or has timed out; nothing was done, try again"}
 
-// UploadID identifies an upload. The member that receives the request chooses it at
-// random.
+// UploadID identifies an upload. The member that receives the request chooses it at random.
 type UploadID [16]byte
 
-// Piece is the position of a part of an upload. Total is the size of the complete
-// upload in bytes.
+// Piece is the position of a part of an upload. Total is the size of the complete upload in bytes.
 type Piece struct {
 	Upload        UploadID
 	Offset, Total int64
@@ -78,8 +75,8 @@ func UploadedValues(t *kv.Txn, minBytes int) [][]byte {
 	return values
 }
 
-// uploadedValues selects the values that are encoded as positions in an upload. offset
-// is the position of the next value in the upload.
+// uploadedValues replaces values of at least minBytes bytes by their positions in an upload while a
+// transaction is encoded. offset is the position of the next such value.
 type uploadedValues struct {
 	minBytes int
 	offset   int
@@ -109,12 +106,10 @@ func (s span) end() uint64 { return s.offset + uint64(len(s.data)) }
 
 type upload struct {
 	id UploadID
-	// buf has the full size from the first piece on, so that other uploads cannot use
-	// the space that the next pieces need. Received bytes never change, so a snapshot
-	// can read them at any time.
+	// buf is allocated for the whole upload when the first piece arrives, so that other uploads
+	// cannot take this space. Received bytes never change, so a snapshot can read them at any time.
 	buf []byte
-	// spans contains the received parts of buf, sorted and merged. The slice is
-	// immutable; each piece replaces it.
+	// spans lists the received ranges of buf, sorted and merged. It is replaced, never modified.
 	spans     []span
 	lastPiece kv.Time // when the last piece was applied
 }
@@ -134,7 +129,7 @@ func (s *uploads) find(id UploadID) int {
 // add adds a piece to an upload. A repeated piece only restarts the timeout of the upload.
 func (s *uploads) add(id UploadID, piece span, total uint64, now kv.Time) error {
 	if len(piece.data) == 0 || total > MaxUploadBytes || piece.offset > total || uint64(len(piece.data)) > total-piece.offset {
-		return kv.Errorf(kv.InvalidArgument, "invalid upload piece of %d bytes at offset %d of %d: it must be inside the upload, which can have at most %d bytes", len(piece.data), piece.offset, total, MaxUploadBytes)
+		return kv.Errorf(kv.InvalidArgument, "invalid upload piece of %d bytes at offset %d (upload size %d): a piece must be non-empty and inside the upload, and an upload can have at most %d bytes", len(piece.data), piece.offset, total, MaxUploadBytes)
 	}
 	i := s.find(id)
 	if i < 0 {
@@ -160,7 +155,7 @@ func (u *upload) add(piece span) error {
 		}
 		return 1
 	}) // the first span that ends at or after the start of the piece
-	// Replace spans[first:last] by one span from begin to end.
+	// Merge the piece and its adjacent spans, u.spans[first:last], into one span [begin, end).
 	begin, end, last := piece.offset, piece.end(), first
 	if first < len(u.spans) {
 		s := u.spans[first]

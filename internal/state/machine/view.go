@@ -23,9 +23,8 @@ type View struct {
 
 // View returns a view of the keys after the last applied entry. Any goroutine may call it.
 func (m *Machine) View() View {
-	// Read the time before the keys. If an entry is applied between the two reads, the
-	// time is too low, and remaining TTLs appear slightly too long. The opposite order
-	// could show expired keys.
+	// Read the time before the keys. If an entry is applied between the two reads, the time is too
+	// low, and remaining TTLs appear slightly too long. The opposite order could show expired keys.
 	now := kv.Time(m.clusterTime.Load())
 	m.storeMu.RLock()
 	keys := m.store.View()
@@ -53,8 +52,7 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 	return res, err
 }
 
-// Changes yields the events in the revisions [from, to] that match w; see
-// [mvcc.View.Changes].
+// Changes yields the events in the revisions [from, to] that match w; see [mvcc.View.Changes].
 func (v View) Changes(from, to kv.Revision, w *kv.WatchRequest, limit mvcc.ChangeLimit, yield func(rev kv.Revision, ev kv.Event) bool) error {
 	if err := v.AuthorizeWatch(w); err != nil {
 		return err
@@ -103,7 +101,7 @@ type viewReader struct {
 	err             error // first error of reserve
 }
 
-// minReserve is the number of bytes that a transaction can return without a reservation, as in [kv.Range.Reserve].
+// minReserve is the result size in bytes up to which a transaction does not call [kv.Txn.Reserve].
 const minReserve = 16 << 10
 
 func (r *viewReader) Range(q *kv.Range) (kv.RangeResult, error) {
@@ -125,8 +123,8 @@ func (r *viewReader) Range(q *kv.Range) (kv.RangeResult, error) {
 	return res, err
 }
 
-// add adds a result to the total size. It reserves memory in steps of at least an eighth, so that a transaction with
-// many small results needs few reservations.
+// add adds the size of a result to r.total. It reserves memory only when the total has grown by
+// more than an eighth, so that many small results need few reservations.
 func (r *viewReader) add(bytes int64) error {
 	if r.total += bytes; r.total > r.reserved+max(minReserve, r.reserved/8) {
 		r.err = r.reserve(r.total)
@@ -159,8 +157,8 @@ func (r *viewReader) Ascend(key, end []byte, yield func(mvcc.Record) bool) {
 	}
 }
 
-// ReserveResult calls t.Reserve with the size of the result in bytes, if this size is not 0. It is for transactions
-// that write, because their results cannot be limited when they are executed.
+// ReserveResult calls t.Reserve with the estimated result size of t in bytes, unless it is 0. Use
+// it before a write transaction, because the result size cannot be limited during the execution.
 func (v View) ReserveResult(t *kv.Txn) error {
 	if t.Reserve == nil {
 		return nil
@@ -171,10 +169,10 @@ func (v View) ReserveResult(t *kv.Txn) error {
 	return nil
 }
 
-// errNotCopied ends a call of [mvcc.View.Range] before the call copies the result.
+// errNotCopied aborts [mvcc.View.Range] when the result size is known, before keys are copied.
 var errNotCopied = errors.New("not copied")
 
-// resultBytes returns the size in bytes of the keys that ops would return now.
+// resultBytes returns the total size of the keys and values that ops would return in this view.
 func (v View) resultBytes(ops []kv.Op) (total int64) {
 	count := func(q kv.Range) {
 		q.Reserve = func(n int64) error {
@@ -197,7 +195,6 @@ func (v View) resultBytes(ops []kv.Op) (total int64) {
 	return total
 }
 
-// memoryOf returns the memory in bytes that a result uses.
 func memoryOf(kvs []kv.KeyValue) int64 {
 	const perKey = 128
 	size := int64(perKey * (1 + len(kvs)))
@@ -276,8 +273,7 @@ func (m *Machine) Watch(w *mvcc.Watcher, r *kv.WatchRequest, waker mvcc.Waker) (
 	return m.storeReplaced
 }
 
-// StateReplaced returns a channel that is closed when a snapshot replaces the current
-// state.
+// StateReplaced returns a channel that is closed when a snapshot replaces the current state.
 func (m *Machine) StateReplaced() <-chan struct{} {
 	m.storeMu.RLock()
 	defer m.storeMu.RUnlock()

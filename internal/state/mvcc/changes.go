@@ -28,8 +28,8 @@ func (v View) Changes(from, to kv.Revision, w *kv.WatchRequest, limit ChangeLimi
 	})
 }
 
-// ChangeLimit is called for each change before it is copied. bytes is the size of the keys and values in its event.
-// If skip is true, the change is not yielded. If more is also false, no further change is read.
+// ChangeLimit filters changes before they are copied. bytes is the size of the event's keys and
+// values. If skip is true, the change is omitted; if more is also false, the iteration ends.
 type ChangeLimit func(rev kv.Revision, bytes int) (skip, more bool)
 
 func (v View) checkLimit(limit ChangeLimit, k keyRecord, c version, prev bool) (skip, more bool) {
@@ -139,8 +139,8 @@ func (v View) event(k keyRecord, c version, prev bool) (ev kv.Event) {
 	return ev
 }
 
-// previous returns the version of the key at the revision before the change c. ok is false if the key did not exist.
-// It is also false if c is at or before the compacted revision, because not every member still has that version.
+// previous returns the version that the key had in the revision before version c. ok is false if
+// the key did not exist, or if that revision is compacted: some members may have freed the version.
 func (v View) previous(c version) (p version, ok bool) {
 	if c.mod() <= v.compacted {
 		return p, false

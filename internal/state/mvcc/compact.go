@@ -11,43 +11,41 @@ const (
 	// move one record. If the key has more versions, the record remains in place until
 	// compaction has removed some of them.
 	maxChainWalk = 128
-	// stuckRevisions is the number of compacted revisions after which compaction tries
-	// again to free a page with a record that could not be moved.
+	// If a record of a page cannot be moved, compaction tries to free the page again after
+	// stuckRevisions more revisions have been compacted.
 	stuckRevisions = 1024
-	// Compaction moves records out of sparse pages when the dead bytes exceed minDeadBytes and
-	// 1/deadShare of all bytes in key and version pages. Memory is then at most 1/(1-1/7) =
-	// 1.17 times the live data, and few records are moved under a steady load.
+	// Compaction moves live records out of sparse pages when unneeded (dead) records exceed both
+	// minDeadBytes and 1/deadShare of all key and version pages. Memory use is then at most
+	// 1/(1-1/7) = 1.17 times the live data, and few records are moved under a steady load.
 	deadShare    = 7
 	minDeadBytes = 2 * pageSize
 )
 
-// compaction is the progress of removing history. Only the writing goroutine uses it.
+// compaction records the progress of freeing compacted history. Only the writer uses it.
 type compaction struct {
-	// A new compacted revision passes through three fields. SetCompacted stores it in
-	// queued. When pending is 0, it moves to pending. When no reader can read older
-	// revisions, it moves to target, and removeHistory starts. 0 means none.
+	// A compacted revision moves through three fields; 0 means none. queued: set by SetCompacted.
+	// pending: waits until no view can read older revisions. target: removeHistory frees the
+	// history before this revision.
 	queued, pending kv.Revision
 	pendingEpoch    uint64
 	target          kv.Revision
 
-	// removeHistory has processed all revisions below next, and the first nextVersion versions
-	// of revision next. withTombstones is true if this includes the tombstones.
+	// removeHistory continues at revision c.next, with the version at index nextVersion.
+	// withTombstones is true if the current pass over this revision also frees tombstones.
 	next           kv.Revision
 	nextVersion    int
 	withTombstones bool
 	prunedRevision kv.Revision // last revision that is done except for its tombstones
 
-	// dead is the number of bytes in records that are no longer needed. It includes only key
-	// and version pages that are not retired.
+	// dead is the size in bytes of unneeded records in key and version pages, except retired pages.
 	dead int64
-	// evacuating is the slot of the page whose live records are being moved to other pages; 0
-	// means none. offset is the position of the next record. stuck is true if a record could
-	// not be moved.
+	// evacuating is the slot of the page whose live records are being moved out; 0 means none.
+	// offset is the position of the next record to move. stuck is set if a move has failed.
 	evacuating uint32
 	offset     uint32
 	stuck      bool
-	// After an unsuccessful search for a page to evacuate, the next search starts when the
-	// field dead reaches retryAtDead, or the field target reaches retryAtRevision.
+	// If no page was sparse enough to be emptied, the next search for such a page starts when
+	// compaction.dead reaches retryAtDead, or compaction.target reaches retryAtRevision.
 	retryAtDead     int64
 	retryAtRevision kv.Revision
 }
@@ -64,8 +62,8 @@ func (s *Store) SetCompacted(rev kv.Revision) {
 	s.advanceTarget()
 }
 
-// advanceTarget makes the pending revision the target of removeHistory, if no view can
-// still read older revisions.
+// advanceTarget lets removeHistory proceed to the next compacted revision (compaction.pending), if
+// no open view can read older revisions.
 func (s *Store) advanceTarget() {
 	c := &s.compact
 	for range 2 {
@@ -76,8 +74,8 @@ func (s *Store) advanceTarget() {
 			c.pending, c.queued = c.queued, 0
 			c.pendingEpoch = s.epochs.current.Load()
 		}
-		// A view that was opened in the epoch pendingEpoch can still read revisions below
-		// the new compacted revision. Two epochs later, all these views are closed.
+		// Views that were opened in epoch c.pendingEpoch can still read revisions below c.pending.
+		// All these views are closed when the epoch has advanced twice.
 		for s.epochs.current.Load() < c.pendingEpoch+2 {
 			if !s.epochs.advance() {
 				return
@@ -87,10 +85,9 @@ func (s *Store) advanceTarget() {
 	}
 }
 
-// CompactStep removes compacted history, moves live records out of pages that contain few of
-// them, and frees memory. budget is the approximate number of processed records. more is true
-// if there is more work. Memory that an open view needs is freed by a call after the view was
-// closed.
+// CompactStep removes compacted history, moves live records out of pages that contain few of them,
+// and frees memory. budget is the approximate number of processed records. more is true if there is
+// more work. Memory that an open view needs is freed by a call after the view was closed.
 func (s *Store) CompactStep(budget int) (more bool) {
 	if s.tx.open {
 		panic("mvcc: CompactStep during a transaction")
@@ -108,10 +105,9 @@ func (s *Store) CompactStep(budget int) (more bool) {
 	return more
 }
 
-// removeHistory frees the versions that were replaced at or before the target revision,
-// and the tombstones below the target revision. It retains the tombstones of the target
-// revision, and the versions that were both written and replaced in it, because
-// watchers can still read them as events.
+// removeHistory frees the versions that were replaced at or before the compacted revision
+// (compaction.target), and the tombstones before it. All versions written in that revision remain,
+// including tombstones, because watchers can still read them as events.
 func (s *Store) removeHistory(budget *int) (more bool) {
 	c := &s.compact
 	var buf [1]uint64
@@ -154,8 +150,8 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	return false
 }
 
-// removeSuperseded frees the version that the version at r replaced. If final is set and the
-// version at r is a tombstone without a newer version, it also frees the tombstone and the key.
+// removeSuperseded frees the predecessor of version r. final means that r is older than the
+// compacted revision: if r is then a tombstone and the newest version, r and its key are freed too.
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
 	if p := v.prev(); p != 0 && (final || s.version(p).mod() != v.mod()) {
@@ -283,9 +279,9 @@ func (s *Store) evacuatePage(budget *int) {
 	c.evacuating = 0
 }
 
-// moveVersion copies a version record to another page, and changes the only reference to it.
-// It returns false if the key has more than maxChainWalk newer versions. Readers of the old
-// record can continue to use it.
+// moveVersion copies version record r to another page and updates the only reference to it. The old
+// record stays valid for current readers. moveVersion returns false if the key has more than
+// maxChainWalk versions that are newer than r.
 func (s *Store) moveVersion(r ref, v version, size int64) bool {
 	k := s.key(v.key())
 	at := k.newest()
@@ -309,9 +305,9 @@ func (s *Store) moveVersion(r ref, v version, size int64) bool {
 	return true
 }
 
-// moveKey copies a key record or a separator and changes all references to it. It returns
-// false if the key has more than maxChainWalk versions. Readers that have a reference to the
-// old record still find the version that was the newest before the move.
+// moveKey copies a key record or a separator to another page and updates all references to it. It
+// returns false if the key has more than maxChainWalk versions. For current readers, the old record
+// still refers to the version that was the newest before the move.
 func (s *Store) moveKey(r ref, k keyRecord) bool {
 	if k.words[1]&keySeparator != 0 {
 		to, _ := writeKey(&s.keys, k.bytes(), 0, keySeparator)

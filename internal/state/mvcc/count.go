@@ -22,7 +22,7 @@ func (t *Tx) beginCount() {
 	}
 }
 
-// endCount is called when the changes of a transaction are visible.
+// endCount makes Store.keyCount even again. Call it after the transaction has become visible.
 func (t *Tx) endCount() {
 	if t.counting {
 		t.counting = false
@@ -85,14 +85,16 @@ func (t *tree) liveBefore(key []byte) (n int64) {
 }
 
 const (
-	// countAttempts is how often count tries to read the numbers between two transactions.
+	// countAttempts limits the attempts of Store.count while transactions change the key counts.
 	countAttempts = 64
-	// maxCountCorrection is the maximum number of later revisions for which count corrects its result.
+	// maxCountCorrection is the maximum age, in revisions, for which Store.count derives its result
+	// from the current key counts. For older revisions it calls countOld.
 	maxCountCorrection = 1024
 )
 
-// count returns the number of keys from key to end (exclusive) at revision rev. ok is false if the tree cannot provide
-// it: the caller must then count the keys. The caller must be the writer or have called epochs.pin.
+// count returns the number of keys in [key, end) at revision rev. ok is false if concurrent writes
+// prevented a consistent result; the caller must then scan the range. The caller must be the writer
+// or have called epochs.pin.
 func (s *Store) count(key, end []byte, rev kv.Revision) (n int64, ok bool) {
 	last := end
 	if kv.FromKey(end) {
@@ -115,21 +117,22 @@ func (s *Store) count(key, end []byte, rev kv.Revision) (n int64, ok bool) {
 	return 0, false
 }
 
-// oldCount is the number of keys from key to end at an old revision. This number never changes.
+// oldCount caches the number of keys in [key, end) at an old revision. The number never changes.
 type oldCount struct {
 	key, end []byte
 	rev      kv.Revision
 	n        int64
 }
 
-// oldCounts contains recent results of countOld, by the hash of their end and revision.
+// oldCounts caches recent results of countOld. The index is a hash of range end and revision.
 type oldCounts [64]atomic.Pointer[oldCount]
 
-// maxOldCountBytes is the maximum total size of the key and the end of an oldCount.
+// maxOldCountBytes is the maximum of len(key)+len(end) for a range that countOld caches.
 const maxOldCountBytes = 4 << 10
 
-// countOld counts the keys of a range at an old revision. A client that reads a range in pages requests the same end and
-// revision for each page. For a later page, countOld therefore visits only the keys of the previous page.
+// countOld counts the keys of a range at an old revision. A paginated read uses the same range end
+// and revision for each page. For a later page, countOld therefore scans only the previous page and
+// subtracts its keys from the cached count.
 func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 	visit := func(key, end []byte) (n int64) {
 		s.scan(key, end, rev, func(found []keyVersion) bool {
@@ -162,7 +165,7 @@ func (s *Store) liveBeforeFirst(key []byte) int64 {
 	return s.tree.liveBefore(key)
 }
 
-// createdAfter returns how many more keys the range has at revision to than at revision from.
+// createdAfter returns the net number of keys created in [key, end) by the revisions (from, to].
 func (s *Store) createdAfter(from, to kv.Revision, key, end []byte) (n int64) {
 	var buf [1]uint64
 	for rev := from + 1; rev <= to; rev++ {

@@ -119,7 +119,7 @@ func (d *decoder) decodeEntry(shared uint64, first bool) {
 	s.hash.insertConcurrently(s.hash.tables.Load().current, sum, r)
 }
 
-// decodeVersions decodes the versions of the key at r and returns the newest one.
+// decodeVersions decodes the versions of key record r and returns the newest version.
 func (d *decoder) decodeVersions(r ref) (newest ref) {
 	before := d.loader.rev + 1
 	var above version

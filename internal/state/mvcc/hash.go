@@ -10,12 +10,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A slot of the hash table is one word, which readers load atomically. It contains a reference
-// to a key (40 bits) and a tag, which is 24 bits of the key's hash. 0 is a free slot, and
-// slotDeleted a slot whose key was removed. Collisions use linear probing.
+// A slot of the hash table is one word, which readers load atomically. It contains a reference to a
+// key record (40 bits) and a tag (24 bits of the key's hash). The value 0 marks a free slot, and
+// slotDeleted marks a removed key. Collisions are resolved by linear probing.
 //
-// The hash function has a random seed, so that clients cannot choose keys that collide. The
-// seed does not affect results.
+// The hash function has a random seed, so that clients cannot choose keys that collide. The seed
+// does not affect results.
 const (
 	slotDeleted  = 1
 	tagShift     = 40
@@ -57,8 +57,7 @@ func newTable(slots uint64) table {
 	return table{mapAligned(n), slots}
 }
 
-// adviseHuge requests huge pages for the table. Call it when most of the table has been
-// written.
+// adviseHuge requests huge pages for the table. Call it when most of the table has been written.
 func (t table) adviseHuge() {
 	if n := int64(t.slots * 8); n >= pageSize {
 		adviseHuge(t.mem, n)
@@ -169,7 +168,7 @@ func (h *hashIndex) insertConcurrently(t table, sum uint64, r ref) {
 	}
 }
 
-// replace changes a key's reference in the tables current and old. If to is 0, it removes the key.
+// replace changes a key's reference in both the current and the old table. to == 0 removes the key.
 func (h *hashIndex) replace(sum uint64, from, to ref) {
 	both := h.tables.Load()
 	entry := sum<<tagShift | uint64(to)

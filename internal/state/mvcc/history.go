@@ -50,8 +50,8 @@ func (v View) History(to kv.Revision, yield func(sub int64, ev kv.Event) bool) e
 	return nil
 }
 
-// baseVersions yields the keys that existed at the compacted revision and were last
-// changed before it.
+// baseVersions yields the version that each key had at the compacted revision, if this version was
+// written before that revision.
 func (v View) baseVersions(yield func(sub int64, ev kv.Event) bool) bool {
 	if v.compacted == 0 {
 		return true

@@ -38,8 +38,8 @@ type Watcher struct {
 	// Guarded by hub.mu.
 	node       *intervalNode // nil for a single key
 	next, prev *Watcher      // watchers of the same range or the same hash
-	// The revisions since the last call of TakeRevisions: the first one, the last one, and the
-	// ones between them. If there were more than maxTakenRevisions, between is incomplete.
+	// first, between and last are the revisions that changed the watched range since the last call
+	// of TakeRevisions. The list is incomplete if count exceeds maxTakenRevisions.
 	first, last kv.Revision
 	between     []kv.Revision
 	count       int // number of these revisions
@@ -96,9 +96,9 @@ func (w *Watcher) prepend(first *Watcher) *Watcher {
 	return w
 }
 
-// NotifiedRevision returns a revision whose changes have been reported to all registered
-// watchers. If TakeRevisions then returns nothing, the watcher has received all changes up to
-// this revision. The current revision can be higher by one.
+// NotifiedRevision returns the revision up to which all registered watchers were notified. It can
+// be one less than the current revision. If a later call of TakeRevisions returns nothing, the
+// watcher has received all changes up to the returned revision.
 func (h *Hub) NotifiedRevision() kv.Revision { return kv.Revision(h.notified.Load()) }
 
 // NotifiedRevision returns the result of [Hub.NotifiedRevision].
@@ -131,11 +131,9 @@ func (w *Watcher) Close() {
 	}
 }
 
-// TakeRevisions appends to dst the revisions that changed the range since the last
-// call, in ascending order. If all is true, the list is complete, and the watcher only
-// needs to read these revisions. Otherwise there were too many revisions, and dst
-// contains the first and the last one. The watcher must then read all revisions between
-// them.
+// TakeRevisions appends to dst, in ascending order, the revisions that changed the watched range
+// since the last call. If there were too many, it appends only the first and the last revision and
+// returns all == false. The watcher must then read every revision between these two.
 func (w *Watcher) TakeRevisions(dst []kv.Revision) (revs []kv.Revision, all bool) {
 	w.hub.mu.Lock()
 	defer w.hub.mu.Unlock()

@@ -18,8 +18,8 @@ type revisionIndex struct {
 	directory atomic.Pointer[indexPages]
 }
 
-// indexPages is the list of pages. Readers load it atomically. The writer replaces it
-// every 2^18 revisions.
+// indexPages lists the pages of a revisionIndex. Readers load the list atomically, and the writer
+// replaces it every 2^18 revisions.
 type indexPages struct {
 	first uint64 // pages[0] starts at revision first << offBits
 	pages []ref
@@ -56,7 +56,6 @@ func (x *revisionIndex) set(rev kv.Revision, entry uint64) {
 	atomic.StoreUint64(p, entry)
 }
 
-// grow allocates the index page for a revision if it is missing.
 func (x *revisionIndex) grow(rev kv.Revision) {
 	d := x.directory.Load()
 	n := uint64(rev) >> offBits

@@ -33,7 +33,6 @@ func (n *intervalNode) update() {
 	}
 }
 
-// insert returns the node of the range from key to end, and creates it if it is missing.
 func (t *intervalTree) insert(key, end string) *intervalNode {
 	for n := t.root; n != nil; {
 		if n.key == key && n.end == end {
@@ -100,7 +99,6 @@ func merge(a, b *intervalNode) *intervalNode {
 	return b
 }
 
-// visitContaining calls yield with the watcher list of each range that contains key.
 func (t *intervalTree) visitContaining(key []byte, yield func(*Watcher)) {
 	t.root.visitContaining(key, yield)
 }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sharedSize is the size and alignment of a mapping that several large records share. Records
-// larger than an eighth of it have their own mapping.
+// sharedSize is the size and alignment of a memory mapping that several large records share. A
+// record larger than sharedSize/8 has its own mapping.
 const sharedSize = 64 << 20
 
 // largeMemory allocates memory for large records. Linux limits the number of mappings per process
@@ -28,9 +28,9 @@ type sharedMapping struct {
 	blocks int
 }
 
-// blockSize rounds n up to one of four sizes per power of two. The remaining part of a block is
-// never written and therefore uses no physical memory. Blocks start at a multiple of 64 KiB, the
-// greatest page size of Linux.
+// blockSize rounds n up to a size class; there are four classes per power of two. The padding is
+// never written and therefore uses no physical memory. Each size is a multiple of 64 KiB, the
+// largest page size of Linux.
 func blockSize(n int64) int64 {
 	step := max(64<<10, int64(1)<<(bits.Len64(uint64(n-1))-3))
 	return (n + step - 1) &^ (step - 1)

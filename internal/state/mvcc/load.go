@@ -20,16 +20,14 @@ const (
 	// so that the next insert does not split the leaf.
 	loadLeafItems     = 14
 	loadInnerChildren = 30
-	// maxHistory is the maximum number of revisions between the compacted and the current
-	// revision.
+	// maxHistory is the maximum number of revisions between the compacted and the current revision.
 	maxHistory = 1 << 32
 	maxKeys    = 1 << 32
 	maxLarge   = 1 << 40
 )
 
-// loader reads a stream that [View.WriteTo] wrote. One goroutine reads chunks, several
-// goroutines decode them into records, and the caller adds their keys to the tree in
-// order.
+// loader reads a stream that [View.WriteTo] wrote. One goroutine reads chunks, and several
+// goroutines decode them. The goroutine that calls Load adds the keys to the tree in order.
 type loader struct {
 	s              *Store
 	r              io.Reader
@@ -47,13 +45,13 @@ type loader struct {
 	builder treeBuilder
 	totals  loadTotals
 	subs    []subChange
-	// oldest is the oldest version that Load has read for the last key of the previous chunk.
+	// oldest is the oldest version loaded so far of the last key in the previous chunk.
 	oldest ref
 }
 
 type loadTotals struct{ keys, live, versions, bytes, history int64 }
 
-// subChange is a change that is not the first one of its revision.
+// subChange is the second or a later change of one revision; sub is its position in the revision.
 type subChange struct {
 	rev kv.Revision
 	sub int64
@@ -81,10 +79,9 @@ type largeValue struct {
 	bytes []byte
 }
 
-// Load fills a new store with the output of [View.WriteTo]. parallel is the number of
-// goroutines that decode; 0 means GOMAXPROCS. Load does not read beyond the end of the stream.
-// If the stream is invalid, it returns a [kv.Error] with code DataLoss. After an error, only
-// Close may be called.
+// Load fills a new store with the output of [View.WriteTo]. parallel is the number of goroutines
+// that decode; 0 means GOMAXPROCS. Load does not read beyond the end of the stream. If the stream
+// is invalid, it returns a [kv.Error] with code DataLoss. After an error, only Close may be called.
 func (s *Store) Load(r io.Reader, parallel int) error {
 	if s.Revision() != 1 || s.hash.keys.Load() != 0 {
 		panic("mvcc: Load into a store that is not new")
@@ -139,8 +136,6 @@ func (l *loader) header() error {
 	return nil
 }
 
-// truncatedError returns an error with code DataLoss if err means that the stream ended
-// too early. Otherwise it returns err.
 func truncatedError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return corrupt("the stream is truncated")
@@ -220,7 +215,6 @@ func (l *loader) readChunk() (*loadChunk, error) {
 	return job, nil
 }
 
-// readLarge reads a large value directly into the memory of its record.
 func (l *loader) readLarge() (v largeValue, err error) {
 	kind, _, size, err := l.readHeader()
 	if err != nil {
@@ -295,8 +289,8 @@ func (l *loader) addChunk(job *loadChunk) error {
 	return nil
 }
 
-// addContinued appends older versions to the last key of the previous chunk. newest refers
-// to the newest of these versions.
+// addContinued handles a key whose versions continue in the next chunk: it links these older
+// versions, starting with the argument newest, to the last key of the previous chunk.
 func (l *loader) addContinued(newest ref) error {
 	s := l.s
 	if l.oldest == 0 {
@@ -347,7 +341,6 @@ func (l *loader) finish() error {
 	return nil
 }
 
-// treeBuilder builds the tree from keys in ascending order.
 type treeBuilder struct {
 	s     *Store
 	items []uint64 // keys of the next leaves
@@ -392,8 +385,7 @@ func (b *treeBuilder) finish() {
 	t.store.retire(retired{kind: retiredLeaf, ref: old})
 }
 
-// level adds a level of inner nodes above the highest level. The new nodes have the given
-// level.
+// level builds the parents of the nodes in b.kids. The argument is the height of the parents.
 func (b *treeBuilder) level(level int) {
 	var kids, seps []ref
 	var live []uint32

@@ -19,20 +19,19 @@ const (
 	slotBits  = 22
 	maxSlots  = 1 << slotBits
 	refMask   = 1<<(slotBits+offBits) - 1
-	// largeRecord is the minimum size in bytes of a record for which largeMemory allocates a
-	// separate page. Smaller records waste at most an eighth of a page at its end.
+	// largeRecord is the size in bytes from which a record gets its own page from largeMemory.
+	// Smaller records leave at most an eighth of a shared page unused.
 	largeRecord = 256 << 10
-	// hugePageThreshold is the number of pages above which a store requests huge pages.
-	// Smaller stores need less memory without huge pages. The store requests them only
-	// for its full pages, because the kernel then creates them in the background. In a
-	// new page, this would block the writer for milliseconds.
+	// A store with more than hugePageThreshold pages requests huge pages; smaller stores use less
+	// memory without them. Only full pages are converted, which the kernel does in the background.
+	// A huge page for a new, empty page would block the writer for milliseconds.
 	hugePageThreshold = 16
-	// The store keeps minSparePages freed pages mapped for reuse, plus one for every
-	// spareShare mapped pages. This avoids page faults under a steady load.
+	// The store keeps some freed pages mapped for reuse, to avoid page faults under a steady load.
+	// Their maximum number is minSparePages + (mapped pages / spareShare).
 	minSparePages = 2
 	spareShare    = 32
-	// populateBytes is the number of bytes for which the kernel maps memory in one call. This
-	// takes a third less time than separate page faults.
+	// populateBytes is the amount of memory that one system call prefaults. Prefaulting takes a
+	// third less time than separate page faults.
 	populateBytes = 64 << 10
 )
 
@@ -58,8 +57,8 @@ const (
 // pageInfo describes one page slot. Only the writer uses it.
 type pageInfo struct {
 	kind pageKind
-	// New records are allocated from open pages. The live records of an evacuating page are
-	// being moved to other pages. A retired page is freed when no reader can access it.
+	// open: new records are allocated from the page. evacuating: its live records are being moved
+	// to other pages. retired: the page is freed when no reader can access it.
 	open, evacuating, retired bool
 	used                      uint32 // allocated bytes, from the start of the page
 	live                      int64  // live bytes; for an open page, its bumpAllocator counts the newest ones
@@ -244,7 +243,6 @@ func (b *bumpAllocator) closePage() {
 	*b = bumpAllocator{arena: b.arena, kind: b.kind}
 }
 
-// allocLarge allocates a page for a single record of n bytes.
 func (a *arena) allocLarge(n int64, maxRev int64) (ref, unsafe.Pointer) {
 	slot := a.newPage(pageLarge, (n+4095)&^4095)
 	p := a.info(slot)

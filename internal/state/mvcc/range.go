@@ -8,8 +8,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// copyBlockSize is the approximate size in bytes of an allocation that several copied
-// records share.
+// copyBlockSize is the approximate size in bytes of a buffer for copies of keys and values.
 const copyBlockSize = 1 << 20
 
 // Range executes r with the semantics of etcd. Count is the number of all keys in the
@@ -121,13 +120,12 @@ func (s *Store) sort(all []keyVersion, by kv.Sort) {
 }
 
 const (
-	// minReserve is the size in bytes above which copyRecords reserves memory.
+	// minReserve is the result size in bytes above which copyRecords calls [kv.Range.Reserve].
 	minReserve = 16 << 10
 	// keyValueSize is the size in bytes of a [kv.KeyValue] without its key and value.
 	keyValueSize = 128
 )
 
-// resultSize returns the memory in bytes that copies of the records need.
 func (s *Store) resultSize(all []keyVersion, keysOnly bool) int64 {
 	size := int64(len(all)) * keyValueSize
 	for i := range all {
@@ -139,8 +137,8 @@ func (s *Store) resultSize(all []keyVersion, keysOnly bool) int64 {
 	return size
 }
 
-// copyRecords copies the records, with one allocation per copyBlockSize bytes. reserve is
-// [kv.Range.Reserve].
+// copyRecords copies keys and values out of the store, with one allocation per copyBlockSize bytes.
+// For the parameter reserve, see [kv.Range.Reserve].
 func (s *Store) copyRecords(all []keyVersion, keysOnly bool, reserve func(int64) error) ([]kv.KeyValue, error) {
 	if reserve != nil && len(all) > minReserve/keyValueSize {
 		if err := reserve(s.resultSize(all, keysOnly)); err != nil {
@@ -175,7 +173,6 @@ func (s *Store) copyRecords(all []keyVersion, keysOnly bool, reserve func(int64)
 // not clear the memory before it copies the value.
 const minOwnValue = 32 << 10
 
-// copyBytes replaces the keys and values in kvs by copies. size is their total size in bytes.
 func copyBytes(kvs []kv.KeyValue, size int, keysOnly bool) {
 	for i := 0; size >= minOwnValue && i < len(kvs); i++ {
 		if n := len(kvs[i].Value); n >= minOwnValue {
@@ -193,7 +190,6 @@ func copyBytes(kvs []kv.KeyValue, size int, keysOnly bool) {
 	}
 }
 
-// appendCopy appends b to buf. It returns the copy of b and the extended buf. buf must have room for b.
 func appendCopy(buf, b []byte) (copied, rest []byte) {
 	n := len(buf)
 	buf = append(buf, b...)

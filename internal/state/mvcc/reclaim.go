@@ -11,8 +11,7 @@ const (
 	retiredTable
 )
 
-// retired is removed data that readers may still access. Its memory can be reused two epochs
-// later.
+// retired is removed data that readers may still access. Its memory can be reused two epochs later.
 type retired struct {
 	kind  retiredKind
 	epoch uint64
@@ -21,10 +20,10 @@ type retired struct {
 	size  int64
 }
 
-// retireBatch is the number of retired items (removed data) at which a commit reclaims some.
+// retireBatch is the length of the retireList at which Tx.Commit starts to free its items.
 const retireBatch = 128
 
-// retireList is a queue of retired data. Only the writer uses it.
+// retireList queues removed data until no reader can access it. Only the writer uses the list.
 type retireList struct {
 	items []retired
 	first int
@@ -86,8 +85,8 @@ func (l *retireList) compact() {
 	}
 }
 
-// freeBytes subtracts size from the live bytes of the page that contains r. If no live bytes
-// remain, it retires the page.
+// freeBytes subtracts size from the live bytes of the page that contains r. A page without live
+// bytes is retired: it is freed when no reader can access it.
 func (s *Store) freeBytes(r ref, size int64) {
 	p := s.mem.info(r.slot())
 	p.live -= size
@@ -131,8 +130,8 @@ type nodeAllocator struct {
 	searchAbove int    // number of free nodes from which on to search for sparse pages
 }
 
-// hasSparsePages reports whether the free nodes are more than a quarter of all nodes, and more than
-// one page of nodes.
+// hasSparsePages reports whether free nodes occupy more than one page and more than a quarter of
+// the node memory. It returns false while the search is postponed; see postponeSearch.
 func (b *nodeAllocator) hasSparsePages() bool {
 	free, all := int64(len(b.free))*b.size, b.store.mem.kindBytes[b.kind].Load()
 	if free < pageSize/2 {
@@ -141,8 +140,8 @@ func (b *nodeAllocator) hasSparsePages() bool {
 	return free > max(pageSize, all/4) && len(b.free) > b.searchAbove
 }
 
-// postponeSearch is called when a search has found no page with few used nodes. The next search
-// starts when one more page of nodes is free.
+// postponeSearch delays the next search for a sparse page until the free nodes have grown by one
+// page. Call it after an unsuccessful search.
 func (b *nodeAllocator) postponeSearch() { b.searchAbove = len(b.free) + int(pageSize/b.size) }
 
 func (b *nodeAllocator) alloc() ref {
@@ -186,7 +185,6 @@ func (b *nodeAllocator) release(r ref) {
 	b.free = append(b.free, r)
 }
 
-// head returns a pointer to the field head of the leaf or inner node at r.
 func (b *nodeAllocator) head(r ref) *uint64 {
 	if b.kind == pageLeaves {
 		return &b.store.tree.leaf(r).head

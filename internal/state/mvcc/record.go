@@ -21,7 +21,8 @@ const (
 	flagList  // a list record instead of a version record
 )
 
-// Flags of a key record. keyDead is in its first word, and all others are in the second.
+// Flags and limits of a key record. keyDead is in the record's first word; the key length and
+// keySeparator are in the second word.
 const (
 	keyLenMask   = 1<<17 - 1
 	keySeparator = 1 << 17 // a separator of the tree instead of a key
@@ -60,8 +61,7 @@ type fields struct {
 	value   []byte // refers to the memory of the page
 }
 
-// fixedSize returns the number of bytes before the value in a version record with these
-// flags.
+// fixedSize returns the number of bytes before the value in a version record with these flags.
 func fixedSize(head uint64) int64 {
 	n := int64(3)
 	if head&(flagFirst|flagTombstone) == 0 {
@@ -117,8 +117,8 @@ func (v version) size() int64 {
 // prefetchBytes is the maximum number of value bytes that version.prefetch loads.
 const prefetchBytes = 512
 
-// prefetch loads one byte from each cache line of a short value, so that the cache misses of
-// several values overlap. The result has no meaning.
+// prefetch reads the start of the value into the CPU cache, one byte per cache line, so that the
+// cache misses of several values overlap. The result has no meaning.
 func (v version) prefetch() (sum byte) {
 	for at, end := int64(64), min(24+int64(v.words[1]>>40), prefetchBytes); at < end; at += 64 {
 		sum += *(*byte)(unsafe.Add(unsafe.Pointer(v.words), at))
@@ -126,7 +126,6 @@ func (v version) prefetch() (sum byte) {
 	return sum
 }
 
-// newRecord returns version v of key k. The result shares the memory of the store.
 func newRecord(k keyRecord, v version) Record {
 	f := v.fields()
 	return Record{kv.KeyValue{
@@ -153,8 +152,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 		head |= flagSub
 	}
 	size = fixedSize(head) + roundUp8(int64(len(f.value)))
-	// flagLarge must depend only on the length of the value, because snapshots do not contain all
-	// of the other fields.
+	// Only the length of the value may decide flagLarge. The actual header size must not, because
+	// snapshots omit some header fields.
 	if roundUp8(int64(len(f.value)))+maxVersionHeader >= largeRecord {
 		head |= flagLarge
 		size += 8
@@ -240,5 +239,5 @@ func commonPrefixLen(a, b []byte) int {
 	return n
 }
 
-// separator returns the shortest key that is above left and not above right.
+// separator returns the shortest key k with left < k <= right.
 func separator(left, right []byte) []byte { return right[:commonPrefixLen(left, right)+1] }

@@ -57,7 +57,6 @@ func (t *tree) walk(key, end []byte, yield func(b *leafKeys) bool) {
 	}
 }
 
-// trimToEnd removes the keys at or after end from b. It returns true if it removed any.
 func (t *tree) trimToEnd(b *leafKeys, end []byte) bool {
 	if len(end) == 0 || b.n == 0 || bytes.Compare(t.store.key(b.refs[b.n-1]).bytes(), end) < 0 {
 		return false

@@ -18,11 +18,11 @@ type recentEvent struct {
 	event   weak.Pointer[kv.SharedEvent]
 }
 
-// get returns the event for version r of key k. If the table does not contain the event, get calls create.
+// get returns the cached event for version r of key k. On a cache miss, it calls create.
 func (t *sharedEvents) get(r ref, k keyRecord, c version, prev bool, create func() kv.Event) *kv.SharedEvent {
 	slot := &t[(uint64(c.mod())+uint64(k.hash()))%uint64(len(t))] // consecutive changes of a key use different slots
 	if e := slot.Load(); e != nil && e.version == r && e.prev == prev {
-		// The memory of r can have been reused for another version.
+		// Compare the content too: another version may now use the memory at r.
 		if ev := e.event.Value(); ev != nil && ev.KV.ModRevision == c.mod() && ev.KV.Version == c.fields().version && bytes.Equal(ev.KV.Key, k.bytes()) {
 			return ev
 		}

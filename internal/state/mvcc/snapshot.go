@@ -44,9 +44,8 @@ const (
 	headerSize  = 32
 	chunkHeader = 16
 	chunkBytes  = 256 << 10
-	// maxChunk is the maximum length of a chunk of records. A chunk ends after the
-	// record that exceeds chunkBytes. The largest possible record is just below
-	// largeRecord and has a key of maximum length.
+	// maxChunk is the maximum size in bytes of a chunk of records. The last record starts within
+	// chunkBytes, and has at most a value just below largeRecord and a key of maximum length.
 	maxChunk = chunkBytes + largeRecord + maxKey + 128
 	// entryContinued is larger than any shared length.
 	entryContinued = maxKey + 1
@@ -144,8 +143,8 @@ func (e *snapshotWriter) flush() {
 	e.chunk, e.large, e.previousKey = e.chunk[:chunkHeader], e.large[:0], nil
 }
 
-// collectVersions finds the versions to write for the keys of a leaf, and prefetches their
-// values. It follows the versions of all keys in parallel, so that the cache misses overlap.
+// collectVersions selects the versions that the snapshot needs for the keys of one leaf, and
+// prefetches their values. It interleaves the reads for all keys, so that the cache misses overlap.
 // Otherwise, a snapshot with a long history would take three times as long.
 func (e *snapshotWriter) collectVersions(b *leafKeys) {
 	s, rev, compacted := e.view.store, e.view.rev, e.view.compacted

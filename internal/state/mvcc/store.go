@@ -31,7 +31,7 @@ type Store struct {
 	tree  tree
 	index revisionIndex
 
-	// Only the writer changes these revisions, and never decreases them. Other goroutines may read them.
+	// The current and the compacted revision never decrease. Only the writer changes them.
 	rev       atomic.Int64
 	compacted atomic.Int64
 
@@ -45,7 +45,6 @@ type Store struct {
 	unmapped  atomic.Bool // Close has unmapped the memory
 }
 
-// counts contains statistics of the store. Only the writer changes them.
 type counts struct {
 	keys, versions, live, history, pinned atomic.Int64
 	puts, deletes                         atomic.Int64
@@ -108,17 +107,16 @@ func (s *Store) unpin(p pin) {
 // Revision returns the current revision.
 func (s *Store) Revision() kv.Revision { return kv.Revision(s.rev.Load()) }
 
-// CompactRevision returns the oldest readable revision, or 0 before the first
-// compaction.
+// CompactRevision returns the oldest readable revision, or 0 before the first compaction.
 func (s *Store) CompactRevision() kv.Revision { return kv.Revision(s.compacted.Load()) }
 
 // Hub returns the registry of watchers.
 func (s *Store) Hub() *Hub { return s.hub }
 
-// AdvanceRevision increases the current revision to rev without a change of keys. rev must be above
-// Revision. All previous revisions count as compacted, but their memory is not freed. Use it only
-// for a state that is written to a snapshot immediately, for example when a new cluster is restored
-// from a backup, and its revisions must be higher than those of the old cluster.
+// AdvanceRevision sets the current revision to rev, which must be higher, and changes no keys.
+// Earlier revisions become compacted, but their memory is not freed, so write the state to a
+// snapshot immediately. A cluster restored from a backup uses this to start above the revisions of
+// the old cluster.
 func (s *Store) AdvanceRevision(rev kv.Revision) {
 	if rev <= s.Revision() || s.tx.open {
 		panic("mvcc: AdvanceRevision to a lower revision or during a transaction")
@@ -169,7 +167,7 @@ func (s *Store) View() View {
 	if !ok {
 		return View{store: s}
 	}
-	// Load both revisions again if a compaction between the loads has made rev unreadable.
+	// Retry if a concurrent compaction has passed rev between the two atomic loads.
 	for {
 		rev, compacted := s.Revision(), s.CompactRevision()
 		if compacted <= rev {
@@ -207,8 +205,7 @@ func (v View) Get(key []byte, rev kv.Revision) (kv.KeyValue, bool) {
 type Stats struct {
 	// Keys is the number of keys at the current revision.
 	Keys int64
-	// Versions is the number of version records in memory, including tombstones and
-	// history.
+	// Versions is the number of version records in memory, including tombstones and history.
 	Versions int64
 	// LiveBytes is the size of the keys and values at the current revision.
 	// HistoryBytes is the size of replaced versions and tombstones.
@@ -216,8 +213,7 @@ type Stats struct {
 	// MemoryBytes is the memory mapped outside of the Go heap. PinnedBytes is the part
 	// of it that is retained only for open views.
 	MemoryBytes, PinnedBytes int64
-	// KeyBytes, VersionBytes, TreeBytes, HashBytes and IndexBytes are parts of
-	// MemoryBytes.
+	// KeyBytes, VersionBytes, TreeBytes, HashBytes and IndexBytes are parts of MemoryBytes.
 	KeyBytes, VersionBytes, TreeBytes, HashBytes, IndexBytes int64
 	// Puts and Deletes are the numbers of puts and of deleted keys since New was called.
 	Puts, Deletes int64

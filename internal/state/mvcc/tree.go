@@ -38,8 +38,8 @@ const (
 	levelShift       = 40 // inner nodes: level, 1 is directly above the leaves
 	comparePrefixBit = 1 << 20
 
-	// A node with fewer elements than the minimum is merged with a neighbor if the result has
-	// at most the maximum.
+	// A node with fewer than minLeafItems keys (minChildren children) is merged with a neighbor if
+	// the merged node has at most maxMergedItems keys (maxMergedChildren children).
 	minLeafItems, maxMergedItems   = 5, 12
 	minChildren, maxMergedChildren = 10, 26
 )
@@ -73,7 +73,7 @@ type tree struct {
 func permCount(p uint64) int     { return int(p & 15) }
 func permAt(p uint64, i int) int { return int(p >> (4 + 4*i) & 15) }
 
-// permInsert inserts place into p, the key order of a leaf, at the index i.
+// permInsert inserts place, an index in leaf.refs, at position i of the leaf's key order p.
 func permInsert(p uint64, i, place int) uint64 {
 	low := uint64(1)<<(4+4*i) - 1
 	return (p&low | p&^low<<4 | uint64(place)<<(4+4*i)) + 1
@@ -119,15 +119,13 @@ func (t *tree) newLeaf(prefix int) (ref, *leaf) {
 	return r, l
 }
 
-// childIndex returns the index of the child of n whose range contains key.
 func (t *tree) childIndex(n *inner, key []byte) int {
 	prefix, seps := n.prefix(), n.count()-1
 	if seps == 0 {
 		return 0
 	}
 	if n.head&comparePrefixBit != 0 {
-		// A key before the first separator or after the last one can lack the common prefix
-		// of the separators.
+		// A key that sorts before or after all separators may lack their common prefix.
 		first := t.store.key(n.sep(0)).bytes()
 		switch c := bytes.Compare(key[:min(prefix, len(key))], first[:prefix]); {
 		case c < 0:
@@ -187,8 +185,7 @@ func (t *tree) keyAt(l *leaf, place int) []byte {
 	return t.store.key(ref(atomic.LoadUint64(&l.refs[place]))).bytes()
 }
 
-// path is the path from the root to a leaf. It includes the separators before and after each
-// node.
+// path is the path from the root to a leaf. It includes the separators before and after each node.
 type path struct {
 	nodes   [maxDepth]ref
 	childAt [maxDepth]int
@@ -197,8 +194,8 @@ type path struct {
 	leaf    ref
 }
 
-// descend stores in p the path from the root to the leaf whose range contains key. If the path
-// reaches the node stop, it ends there, and p.leaf is stop.
+// descend stores in p the path from the root to the leaf whose range contains key. If the argument
+// stop is a node on this path, the path ends at that node, and p.leaf is set to it.
 func (t *tree) descend(key []byte, stop ref, p *path) {
 	r, height := t.rootAndHeight()
 	p.depth = 0
@@ -298,7 +295,7 @@ type childList struct {
 	level    uint64
 }
 
-// countLive returns the number of live keys below the children at the indexes [from, to).
+// countLive returns the number of live keys in the subtrees of k.children[from:to].
 func (k *childList) countLive(from, to int) (n uint32) {
 	for _, live := range k.live[from:to] {
 		n += live
@@ -317,8 +314,8 @@ func (k *childList) add(n *inner, from, to int) {
 	k.level = n.head >> levelShift & 15
 }
 
-// nodeChange replaces n adjacent nodes by one or two new nodes. sep is the separator between
-// two new nodes. live contains the numbers of live keys in the new nodes, unless one node replaces one node.
+// nodeChange replaces n adjacent tree nodes by one or two new nodes, with the separator sep between
+// them. live counts the live keys of each new node; it is unused if one node replaces one node.
 type nodeChange struct {
 	n     int
 	nodes [2]ref
@@ -326,8 +323,8 @@ type nodeChange struct {
 	live  [2]uint32
 }
 
-// replace applies the change c to the children of p.nodes[d-1], from child p.childAt[d-1]
-// on. It splits and merges the nodes above if necessary.
+// replace replaces c.n adjacent nodes at depth d of path p by the new nodes in c. It splits and
+// merges their ancestors if necessary.
 func (t *tree) replace(p *path, d int, c nodeChange) {
 	n, nodes, sep := c.n, c.nodes, c.sep
 	if d == 0 {
@@ -367,7 +364,7 @@ func (t *tree) replace(p *path, d int, c nodeChange) {
 	t.store.retire(retired{kind: retiredInner, ref: old})
 }
 
-// replaceInner replaces p.nodes[d] by one or two nodes with the children in k.
+// replaceInner rebuilds the inner node p.nodes[d] with the children in k, and splits or merges it.
 func (t *tree) replaceInner(p *path, d int, k *childList) {
 	lo, hi := p.lo[d], p.hi[d]
 	switch {
@@ -428,7 +425,7 @@ func (t *tree) mergeInner(p *path, d int, k *childList) bool {
 // fences are the separators before and after a node. 0 means that there is none.
 type fences struct{ lo, hi ref }
 
-// buildInner creates an inner node from the children of k at the indexes [from, to).
+// buildInner creates an inner node with the children k.children[from:to].
 func (t *tree) buildInner(k *childList, from, to int, around fences) ref {
 	lo, hi := around.lo, around.hi
 	r := t.inners.alloc()
@@ -469,7 +466,7 @@ func (t *tree) remove(key []byte) {
 	t.store.retire(retired{kind: retiredLeaf, ref: old})
 }
 
-// copyItems copies the key records of l in key order. It omits the record at index skip.
+// copyItems copies the key references of leaf l to dst in key order, except position skip.
 func copyItems(dst []uint64, l *leaf, skip int) (n int) {
 	for j := range permCount(l.perm) {
 		if j != skip {
@@ -480,8 +477,8 @@ func copyItems(dst []uint64, l *leaf, skip int) (n int) {
 	return n
 }
 
-// mergeLeaf merges the n key records in items, the new content of p.leaf, with a
-// neighbor. It returns false if the result does not fit into one leaf.
+// mergeLeaf merges items[:n], the new keys of p.leaf, with a neighboring leaf. It returns false if
+// the merged leaf would have more than maxMergedItems keys.
 func (t *tree) mergeLeaf(p *path, items []uint64, n int) bool {
 	d := p.depth
 	parent, at := t.inner(p.nodes[d-1]), p.childAt[d-1]

@@ -2,7 +2,6 @@ package mvcc
 
 import "sync/atomic"
 
-// moveKey changes the tree's reference to the record of key after the record was copied.
 func (t *tree) moveKey(key []byte, from, to ref) {
 	var p path
 	t.descend(key, 0, &p)
@@ -16,8 +15,7 @@ func (t *tree) moveKey(key []byte, from, to ref) {
 	panic("mvcc: cannot move a key that is not in the tree")
 }
 
-// moveSeparator changes the tree's reference to a separator after the separator's record was
-// copied. Exactly one node contains this reference.
+// moveSeparator updates the tree's only reference to a separator whose record was moved.
 func (t *tree) moveSeparator(key []byte, from, to ref) {
 	r, height := t.rootAndHeight()
 	for range height {

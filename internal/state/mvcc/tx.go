@@ -158,8 +158,8 @@ func (t *Tx) checkWrite(key []byte) {
 	}
 }
 
-// write adds a version to key k. r is the reference to k. Readers find the new version
-// immediately, but ignore it until its revision is current.
+// write adds a version to the key record k, whose reference is r. Readers ignore the new version
+// until Commit makes its revision current.
 func (t *Tx) write(k keyRecord, r ref, f *fields, tombstone bool) {
 	s, mod, prev := t.s, t.Revision(), k.newest()
 	f.sub = t.keys
@@ -219,8 +219,8 @@ func (t *Tx) Commit() kv.Revision {
 	}
 	s.rev.Store(int64(rev))
 	t.endCount()
-	// Set the revision before the call of notify: the view of a watcher that registers between the
-	// two steps then contains the changes.
+	// s.rev must be stored before notify runs. A watcher that registers between these two steps
+	// gets no notification, but its view already contains the changes.
 	s.hub.notify(rev, t.versions)
 	s.hub.notified.Store(int64(rev))
 	t.versions, t.keys = t.versions[:0], 0
@@ -233,8 +233,7 @@ func (t *Tx) Commit() kv.Revision {
 	return rev
 }
 
-// Discard closes a transaction that has changed nothing. It panics if there are
-// changes.
+// Discard closes a transaction that has changed nothing. It panics if there are changes.
 func (t *Tx) Discard() {
 	if len(t.versions) > 0 {
 		panic("mvcc: Discard of a transaction with changes")

@@ -1,6 +1,5 @@
-// Package memberfile reads and writes member.json, the file with the identity of a
-// member in its data directory. The file is readable JSON, but must not be edited: a
-// checksum protects it.
+// Package memberfile reads and writes member.json, the file with the identity of a member in its
+// data directory. The file is readable JSON, but must not be edited: a checksum protects it.
 package memberfile
 
 import (
@@ -41,19 +40,16 @@ type File struct {
 	// Left is set when the member has left the cluster or was removed. It cannot start
 	// again from this directory.
 	Left bool `json:"left,omitempty"`
-	// DataMismatch is set if the state of the member differed from that of a majority, or
-	// from that of another cluster with the same name.
-	// A member that rejoins then discards the data in this directory.
+	// DataMismatch is set if the member's state differed from that of a majority, or of another
+	// cluster with the same name. The member then discards this directory's data when it rejoins.
 	DataMismatch bool `json:"divergent,omitempty"`
 	// LogLost is set if acknowledged entries were missing in the log at the last start.
 	// A member that rejoins then discards the data in this directory.
 	LogLost bool `json:"lost,omitempty"`
-	// StartCount is the number of starts of the member. If it decreases, the directory
-	// is an older copy.
+	// StartCount counts the member's starts. A decrease reveals an old copy of the data directory.
 	StartCount uint64 `json:"incarnation"`
-	// ReadLease is set if a leader may have had a read lease from this member when the
-	// member last stopped. After its next start, the member must not vote for a new leader
-	// until this lease has expired.
+	// ReadLease is set if the member may have granted the leader a read lease before it stopped.
+	// After a restart, the member must not vote for a new leader until this lease has expired.
 	ReadLease bool `json:"read_lease,omitempty"`
 	// Bootstrap is the encoded state of the bootstrap protocol. It is empty if the
 	// protocol never ran.
@@ -170,7 +166,7 @@ func Save(fs vfs.FS, dir string, f File) error {
 	path := filepath.Join(dir, Name)
 	b, err := f.encode()
 	if err == nil && (f.ID == 0 || len(b) > maxBytes) {
-		err = fmt.Errorf("invalid member ID %x (must not be 0) or file size of %d bytes (limit %d)", f.ID, len(b), maxBytes)
+		err = fmt.Errorf("the member ID is 0 or the file is too large: ID %x, size %d bytes, limit %d bytes", f.ID, len(b), maxBytes)
 	}
 	if err == nil {
 		err = write(fs, path+".tmp", b)
@@ -209,9 +205,9 @@ func write(fs vfs.FS, path string, b []byte) (err error) {
 	return f.Sync()
 }
 
-// CheckCluster returns a [ClusterError] if the cluster ID in f is not equal to cluster,
-// unless the ID in f is 0. The error contains dir, the directory of f, and source, the name
-// of the other data, for example "the snapshot".
+// CheckCluster returns a [ClusterError] if f.ClusterID is neither 0 nor the given cluster ID. The
+// other arguments are for the error text: dir is the data directory, and source names the origin of
+// the given ID, for example "the snapshot".
 func (f File) CheckCluster(dir, source string, cluster uint64) error {
 	if f.ClusterID == 0 || f.ClusterID == cluster {
 		return nil

@@ -53,7 +53,6 @@ func appendHeader(m Meta, chunk int) []byte {
 	return le.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// readHeader reads and verifies the header of a snapshot. raw is the encoded header.
 func readHeader(r io.Reader, name string) (l fileHeader, raw []byte, err error) {
 	le := binary.LittleEndian
 	damaged := func(reason string) (fileHeader, []byte, error) {
@@ -147,7 +146,6 @@ func parseEnd(key uint32, b []byte) (totals, bool) {
 	return t, le.Uint32(b) == 0 && le.Uint32(b[4:]) == checksum(key, ^uint64(0), b[chunkHeaderSize:])
 }
 
-// encoder converts the state to the snapshot format, and writes the result to w.
 type encoder struct {
 	w         io.Writer
 	headerCRC uint32
@@ -159,7 +157,7 @@ type encoder struct {
 
 func newEncoder(w io.Writer, m Meta, chunk int) (*encoder, error) {
 	if len(m.ConfState) > maxConfSize {
-		return nil, fmt.Errorf("snapshot: the configuration has %d bytes, more than the limit of %d", len(m.ConfState), maxConfSize)
+		return nil, fmt.Errorf("snapshot: the Raft configuration has %d bytes, more than the limit of %d", len(m.ConfState), maxConfSize)
 	}
 	h := appendHeader(m, chunk)
 	if _, err := w.Write(h); err != nil {
@@ -206,7 +204,6 @@ func (e *encoder) finish() error {
 	return e.err
 }
 
-// decoder reads and verifies a snapshot sequentially.
 type decoder struct {
 	r             io.Reader
 	name          string

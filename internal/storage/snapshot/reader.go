@@ -43,7 +43,7 @@ func NewReader(f vfs.File, name string) (*Reader, error) {
 	if !ok {
 		return nil, &CorruptError{File: name, Offset: at, Reason: "the end record does not match its checksum: the file is truncated, extended or damaged"}
 	}
-	// The comparisons of t.bytes and t.chunks prevent an overflow in the comparison with l.length.
+	// Check t.bytes and t.chunks first, so that the sum in the last condition cannot overflow.
 	chunk := uint64(l.chunkSize)
 	if t.bytes > uint64(at) || t.chunks != (t.bytes+chunk-1)/chunk || l.length+int64(t.chunks*chunkHeaderSize+t.bytes) != at {
 		return nil, &CorruptError{File: name, Offset: at, Reason: fmt.Sprintf("the end record states %d chunks and %d bytes, which does not match the file size", t.chunks, t.bytes)}
@@ -68,7 +68,6 @@ func openReader(fs vfs.FS, path string) (*Reader, error) {
 // Meta returns the metadata of the snapshot.
 func (r *Reader) Meta() Meta { return r.header.meta }
 
-// newDecoder returns a decoder that reads the file from the start.
 func (r *Reader) newDecoder(raw io.Writer) (*decoder, error) {
 	size := r.header.length + int64(r.totals.chunks*chunkHeaderSize+r.totals.bytes) + endSize
 	return newDecoder(io.NewSectionReader(r.file, 0, size), r.name, raw)

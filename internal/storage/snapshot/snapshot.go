@@ -17,30 +17,26 @@ type Meta struct {
 	Time int64
 	// Hash is the running state hash at Index.
 	Hash uint64
-	// Size is the length of the state in bytes. The functions that write a snapshot set
-	// it.
+	// Size is the length of the state in bytes. The functions that write a snapshot set it.
 	Size int64
 }
 
 // Options configures a store. The zero value is suitable for a server.
 type Options struct {
-	// ChunkSize is the number of state bytes per checksum. 0 means 256 KiB; the maximum
-	// is 16 MiB.
+	// ChunkSize is the number of state bytes per checksum. 0 means 256 KiB; the maximum is 16 MiB.
 	ChunkSize int
 }
 
 var (
 	// ErrNotFound means that the snapshot does not exist.
 	ErrNotFound = errors.New("snapshot: not found")
-	// ErrFormat means that this program does not support the format version of the
-	// file.
+	// ErrFormat means that this program does not support the format version of the file.
 	ErrFormat = errors.New("snapshot: unsupported format version")
 )
 
 // CorruptError reports damage in a snapshot.
 type CorruptError struct {
-	// File is the path; it is empty for a stream. Offset is the position of the damage
-	// in bytes.
+	// File is the path; it is empty for a stream. Offset is the position of the damage in bytes.
 	File   string
 	Offset int64
 	Reason string

@@ -41,9 +41,8 @@ type file struct {
 	damage   *CorruptError
 }
 
-// Open opens the store in dir and creates the directory if it is missing. It removes
-// the temporary files of interrupted writes. It returns ErrFormat if a file has a newer
-// format.
+// Open opens the store in dir and creates the directory if it is missing. It removes the temporary
+// files of interrupted writes. It returns ErrFormat if a file has a newer format.
 func Open(fs vfs.FS, dir string, o Options) (*Store, error) {
 	if o.ChunkSize == 0 {
 		o.ChunkSize = defaultChunkSize
@@ -107,15 +106,13 @@ func (s *Store) inspect(path string, index uint64) error {
 	return nil
 }
 
-// insert adds a file, and replaces a file with the same index.
 func (s *Store) insert(f file) {
 	s.files = slices.DeleteFunc(s.files, func(g file) bool { return g.meta.Index == f.meta.Index })
 	s.files = append(s.files, f)
 	slices.SortFunc(s.files, func(a, b file) int { return cmp.Compare(b.meta.Index, a.meta.Index) })
 }
 
-// List returns the snapshots, newest first. It omits damaged files, which Damaged
-// returns.
+// List returns the snapshots, newest first. It omits damaged files, which Damaged returns.
 func (s *Store) List() []Meta {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -163,7 +160,6 @@ func (s *Store) Receive(r io.Reader) (Meta, error) {
 	})
 }
 
-// save stores the snapshot that the function fill writes.
 func (s *Store) save(fill func(io.Writer) (Meta, error)) (Meta, error) {
 	s.mu.Lock()
 	s.tempCount++
@@ -212,7 +208,7 @@ func (s *Store) readBack(f vfs.File, name string, want Meta) error {
 	return err
 }
 
-// verify verifies the complete file. If raw is not nil, it also copies the file to raw.
+// verify checks all checksums of the snapshot file. It also copies the file to raw, if not nil.
 func (r *Reader) verify(raw io.Writer) (Meta, error) {
 	d, err := r.newDecoder(raw)
 	if err != nil {
@@ -280,8 +276,7 @@ func (s *Store) SendTo(index uint64, w io.Writer) error {
 	return errors.Join(err, r.Close())
 }
 
-// Verify verifies the complete snapshot at index. If it is damaged, List no longer
-// returns it.
+// Verify verifies the complete snapshot at index. If it is damaged, List no longer returns it.
 func (s *Store) Verify(index uint64) (Meta, error) {
 	r, err := s.Open(index)
 	if err != nil {

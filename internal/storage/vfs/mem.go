@@ -47,8 +47,7 @@ type Op struct {
 	Off, Len int64
 }
 
-// ShortWrite is an error that a hook can return for a write. The first N bytes are then
-// written.
+// ShortWrite is an error that a hook can return for a write. The first N bytes are then written.
 type ShortWrite struct {
 	N   int
 	Err error
@@ -97,8 +96,8 @@ type memDir struct {
 	unsynced []nameChange // changes since the last SyncDir
 }
 
-// nameChange is one atomic change of a directory. It removes the old name in from, if
-// any, and then makes name a name of node. If node is nil, it removes name.
+// nameChange is one atomic change of a directory: a rename (from is the old name), a creation (from
+// is empty) or a removal (node is nil).
 type nameChange struct {
 	from, name string
 	node       *inode
@@ -243,7 +242,6 @@ func (m *Mem) Rename(oldpath, newpath string) error {
 	return nil
 }
 
-// unlink releases the memory of a file that has no name any more.
 func (m *Mem) unlink(n *inode) {
 	m.allocatedPages -= n.allocated()
 	n.unlinked = true

@@ -10,12 +10,10 @@ import (
 
 const pageSize = 16 << 10
 
-// page contains a part of a file. It is nil if this part contains only zeros or is not
-// allocated.
+// page contains a part of a file. It is nil if this part contains only zeros or is not allocated.
 type page *[pageSize]byte
 
-// inode is the content of a file. undo contains the data that each write since the last
-// sync has replaced.
+// inode is the content of a file. The field undo has the old data of each unsynced write.
 type inode struct {
 	pages       []page
 	zeroed      []bool // true: the page is allocated although pages has nil
@@ -26,8 +24,7 @@ type inode struct {
 	unlinked    bool // the file has no name; its pages do not count as allocated
 }
 
-// undo contains the data that an unsynced write has replaced. If old is nil, the data
-// was zero.
+// undo contains the data that an unsynced write has replaced. If old is nil, the data was zero.
 type undo struct {
 	off, n int64
 	old    []byte
@@ -46,7 +43,6 @@ func (n *inode) allocated() int64 {
 	return count
 }
 
-// grow increases the size of the file to at least size.
 func (n *inode) grow(size int64) {
 	n.size = max(n.size, size)
 	if want := int((n.size + pageSize - 1) / pageSize); want > len(n.pages) {
@@ -68,8 +64,8 @@ func (n *inode) read(b []byte, off int64) {
 	}
 }
 
-// write changes bytes within the size of the file. A simulated crash can restore the
-// old bytes only if saveUndo has saved them.
+// write overwrites bytes and does not extend the file. A simulated crash can revert the write only
+// if saveUndo was called before.
 func (n *inode) write(b []byte, off int64) {
 	for len(b) > 0 {
 		at, i := off%pageSize, off/pageSize
@@ -140,7 +136,7 @@ func (n *inode) sync() {
 	n.durableSize = n.size
 }
 
-// subtract returns the parts of u that are outside the ranges of others.
+// subtract returns the byte ranges of u that no element of the argument overlaps.
 func (u undo) subtract(others []undo) []undo {
 	parts := []undo{u}
 	for _, o := range others {
@@ -306,8 +302,7 @@ func (f *memFile) WriteAt(b []byte, off int64) (int, error) {
 	return len(b), err
 }
 
-// allocate reserves the given number of pages. It returns false if the capacity is
-// exceeded.
+// allocate reserves the given number of pages. It returns false if the capacity is exceeded.
 func (m *Mem) allocate(n *inode, pages int64) bool {
 	if n.unlinked {
 		return true

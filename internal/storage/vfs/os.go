@@ -126,13 +126,12 @@ func IsLocked(name string) (bool, error) {
 }
 
 const (
-	// IsLocked holds a shared lock for a moment. Therefore, Lock tries several times.
+	// Lock retries, because a concurrent IsLocked briefly holds a shared lock on the same file.
 	lockAttempts = 10
 	lockPause    = 5 * time.Millisecond
 )
 
-// Lock implements FS. The lock file contains the ID of the process that holds the lock,
-// in decimal.
+// Lock implements FS. The lock file contains the ID of the process that holds the lock, in decimal.
 func (osFS) Lock(name string) (io.Closer, error) {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {

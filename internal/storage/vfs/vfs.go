@@ -28,9 +28,8 @@ func IsNoSpace(err error) bool {
 // SectorSize is the number of bytes that a disk writes atomically.
 const SectorSize = 512
 
-// FS is a file system. All methods may be called concurrently. File names use slashes.
-// Errors match fs.ErrNotExist, fs.ErrExist and fs.ErrPermission. Use [IsNoSpace] for a
-// full disk.
+// FS is a file system. All methods may be called concurrently. File names use slashes. Errors match
+// fs.ErrNotExist, fs.ErrExist and fs.ErrPermission. Use [IsNoSpace] for a full disk.
 type FS interface {
 	// OpenFile opens a file. flag consists of the os.O_… constants. New files have mode 0600
 	// regardless of the umask. The name of a new file is durable after a call of SyncDir.

@@ -11,8 +11,7 @@ const (
 	maxBufferSize = 4 << 20
 )
 
-// encoder encodes the records of one write into sectors, and collects the changes of
-// the index.
+// encoder encodes the records of one write into sectors, and collects the changes of the index.
 type encoder struct {
 	segment     *segment
 	seq         uint64
@@ -31,8 +30,7 @@ type encoder struct {
 	lastLocation int64  // payload offset of the last entryLocation in the segment; -1 if there is none
 }
 
-// begin starts a write at the given sector. size is the maximum length of the write in
-// bytes.
+// begin starts a write at the given sector of seg. size is its maximum length in bytes.
 func (e *encoder) begin(seg *segment, sector int64, size int64) {
 	want := int(min(max(size, minBufferSize), maxBufferSize))
 	if len(e.buf) < want {
@@ -58,7 +56,6 @@ func (e *encoder) write(b []byte) {
 	}
 }
 
-// nextSector completes a full sector and starts the next sector of the write.
 func (e *encoder) nextSector() {
 	typ := sectorMiddle
 	if e.sector == e.firstSector {
@@ -81,7 +78,7 @@ func (e *encoder) flush() {
 	e.bufOffset = 0
 }
 
-// record writes a record that contains only numbers.
+// record encodes a log record whose body consists only of 64-bit integers.
 func (e *encoder) record(kind byte, body ...uint64) {
 	var b [recordHeaderSize + maxBodySize]byte
 	b[0] = kind
@@ -110,7 +107,7 @@ func (e *encoder) state(s State) {
 	e.ops = append(e.ops, op{kind: kindState, a: s.Term, b: s.Vote, c: s.Commit})
 }
 
-// entries writes entry records. last is the last index in the log before these entries.
+// entries encodes a record for each entry. last is the log's last index before these entries.
 func (e *encoder) entries(entries []Entry, last uint64) {
 	for i := range entries {
 		ent := &entries[i]

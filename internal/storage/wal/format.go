@@ -18,8 +18,8 @@ const (
 	version     = 1
 	sectorSize  = vfs.SectorSize
 	trailerSize = 8
-	// payloadSize is 3 × 168 bytes. The standard library computes a CRC32C of this
-	// length with its fast three-way interleaved loop.
+	// payloadSize is 504 = 3 × 168 bytes. For this length, hash/crc32 uses its fast CRC32C loop,
+	// which processes three blocks in parallel.
 	payloadSize = sectorSize - trailerSize
 	magic       = "concord\x00log\x00"
 	// maxSegmentSize is the largest accepted segment file, in bytes.
@@ -51,8 +51,7 @@ const (
 	kindEnd
 )
 
-// bodySize is the exact body length of each record kind. For kindEntry it is the
-// minimum.
+// bodySize is the exact body length of each record kind. For kindEntry it is the minimum.
 var bodySize = [kindEnd]uint32{
 	kindBegin: 16, kindBase: 32, kindReset: 16, kindPosition: 16,
 	kindEntry: 1, kindSnapshot: 16, kindState: 24, kindCommit: 16,
@@ -73,7 +72,7 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// writeKey returns the start value of the checksums of one write in one segment.
+// writeKey returns the seed for the sector checksums of write number seq in a segment.
 func writeKey(segmentKey, seq uint64) uint64 { return mix(segmentKey + seq*0x9e3779b97f4a7c15) }
 
 // checksum returns the CRC32C of a sector's payload. Its start value depends on the
@@ -88,15 +87,14 @@ func extendChain(chain uint64, crc uint32) uint64 {
 	return bits.RotateLeft64(chain, 23)*0x9e3779b97f4a7c15 + uint64(crc) + 1
 }
 
-// sectorPlace identifies the position of a sector in the log.
+// sectorPlace identifies the write and the file position to which a sector belongs.
 type sectorPlace struct {
 	key    uint64 // result of writeKey
 	seq    uint64 // write number
 	number int64  // index of the sector in the file
 }
 
-// sealSector writes the trailer of a sector whose payload is complete, and returns the
-// checksum.
+// sealSector writes the trailer of a sector whose payload is complete, and returns the checksum.
 func sealSector(sector []byte, at sectorPlace, typ byte) uint32 {
 	crc := checksum(sector, at.key, at.number, typ)
 	binary.LittleEndian.PutUint32(sector[payloadSize:], crc)
@@ -104,7 +102,7 @@ func sealSector(sector []byte, at sectorPlace, typ byte) uint32 {
 	return crc
 }
 
-// sectorValid reports whether the sector is intact and was written for the position in at.
+// sectorValid reports whether the sector is intact and belongs to the given write and position.
 func sectorValid(sector []byte, at sectorPlace) bool {
 	typ := sector[sectorSize-1]
 	tail := binary.LittleEndian.Uint32(sector[payloadSize+4:])
@@ -130,8 +128,8 @@ func (h header) encode(sector []byte) {
 	sealSector(sector, sectorPlace{}, sectorHeader)
 }
 
-// decodeHeader returns ErrFormat if the header is intact but has an unsupported
-// version. The positions of magic, version and checksum are the same in all versions.
+// decodeHeader decodes a segment header. It returns ErrFormat for an intact header of another
+// format version; magic, version and checksum have the same offsets in all versions.
 func decodeHeader(sector []byte, path string) (header, error) {
 	damaged := func(reason string) (header, error) {
 		return header{}, &CorruptError{File: path, Reason: reason}

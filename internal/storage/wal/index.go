@@ -9,13 +9,13 @@ import (
 // bytes. Each location uses 40 bytes of memory.
 const locationSpacing = 32 << 10
 
-// entryLocation is a position in a segment at which Log.Entries can start to read.
+// entryLocation is the position of a log entry in a segment. Log.Entries starts to read there.
 type entryLocation struct {
 	index, term uint64
 	segment     *segment
 	offset      int64  // in the payload of the segment
 	seq         uint64 // number of the write that contains the entry
-	// discontinuous is false if the previous record in the file contains entry index-1.
+	// discontinuous is set unless this entry directly follows entry index-1 in the same file.
 	discontinuous bool
 }
 
@@ -35,11 +35,11 @@ type entryIndex struct {
 	truncations   uint64          // number of times that entries were replaced or dropped
 }
 
-// op is one change of an entryIndex. Writing a log record and recovering it from disk
-// cause the same changes. They are applied when the record is durable.
+// op is the change of an entryIndex that one log record causes, both in Append and in recovery. The
+// change is applied only when the record is durable.
 type op struct {
-	// kind is the kind of the log record that changes the index. A kindEntry record adds
-	// location to the index, and a kindCommit record sets the last entry.
+	// kind is the kind of the log record. kindEntry adds op.location to the entryIndex, and
+	// kindCommit sets the index of the last entry.
 	kind     byte
 	a, b, c  uint64 // the numbers of the record
 	location entryLocation
@@ -129,7 +129,7 @@ func (x *entryIndex) term(i uint64) (uint64, error) {
 func (x *entryIndex) countRemovable(segs []*segment, first uint64) int {
 	n := 0
 	for n < len(segs)-1 {
-		// end is the index of the first entry after segs[n].
+		// end is the log index of the first entry in the segments after segs[n].
 		end := x.last + 1
 		for _, p := range x.locations {
 			if p.segment.header.number > segs[n].header.number {

@@ -12,9 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// Log is an open log. Append, TruncateBefore and Close must not be called concurrently
-// with each other. All other methods are safe for concurrent use, unless their comment
-// states otherwise.
+// Log is an open log. Append, TruncateBefore and Close must not be called concurrently with each
+// other. All other methods are safe for concurrent use, unless their comment states otherwise.
 type Log struct {
 	// Set by Open, then read only.
 	fs          vfs.FS
@@ -29,9 +28,8 @@ type Log struct {
 	current   *segment // the last one of segments
 	err       error    // reason why the log accepts no writes; ErrNoSpace is temporary
 	baseMoved bool     // index.base has changed since the last base record
-	// failedAppend is the number of the write that Append could not complete because the
-	// disk was full. appended is set if recover finds this write in the log: the next
-	// Append, which repeats the call, then has nothing to do.
+	// failedAppend is the number of a write that failed because the disk was full. appended is set
+	// if Log.recover finds this write complete on disk; the repeated Append then writes nothing.
 	failedAppend uint64
 	appended     bool
 	lastSync     time.Duration
@@ -56,8 +54,7 @@ func (l *Log) Snapshot() Position {
 	return l.index.snapshot
 }
 
-// FirstIndex returns the index of the first entry, or LastIndex()+1 if the log is
-// empty.
+// FirstIndex returns the index of the first entry, or LastIndex()+1 if the log is empty.
 func (l *Log) FirstIndex() uint64 {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -71,9 +68,8 @@ func (l *Log) LastIndex() uint64 {
 	return l.index.last
 }
 
-// Term returns the term of entry i, of the entry before the first one, or of the last
-// entry in the last snapshot. For other indexes it returns ErrCompacted or
-// ErrUnavailable.
+// Term returns the term of entry i, of the entry before the first one, or of the last entry in the
+// last snapshot. For other indexes it returns ErrCompacted or ErrUnavailable.
 func (l *Log) Term(i uint64) (uint64, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -214,14 +210,14 @@ func (l *Log) validate(batches []Batch) (int64, error) {
 	return size, nil
 }
 
-// beginWrite starts a write of size bytes of payload. If the current segment would then have fewer
-// free sectors than spare, beginWrite first starts a new segment.
+// beginWrite starts a write with size bytes of payload. It switches to a new segment unless the
+// given number of spare sectors would remain free in the current segment.
 func (l *Log) beginWrite(size, spare int64) error {
 	preparer := l.preparer.Load()
 	if err := preparer.failure(); err != nil {
 		return l.fail(err)
 	}
-	// fixed is the maximum total size of the five records begin, base, snapshot, state and commit.
+	// fixed is the maximum size in bytes of the begin, base, snapshot, state and commit records.
 	const fixed = 5 * (recordHeaderSize + maxBodySize)
 	sectors := (size+fixed)/payloadSize + 2
 	seg, sector := l.current, l.current.used.Load()
@@ -238,8 +234,8 @@ func (l *Log) beginWrite(size, spare int64) error {
 	fresh := sector == 1
 	l.encoder.seq++
 	l.encoder.begin(seg, sector, sectors*sectorSize)
-	// The first write of each segment repeats Raft's hard state and the snapshot
-	// position, so that older segments can be removed.
+	// The first write of each segment stores Raft's hard state and the snapshot position again, so
+	// that the log does not depend on older segments for them.
 	if fresh || l.baseMoved {
 		l.encoder.base(l.index.base, l.index.oldestSegment, l.index.last)
 	}
@@ -252,7 +248,7 @@ func (l *Log) beginWrite(size, spare int64) error {
 	return nil
 }
 
-// commitWrite completes and syncs the write, and then applies its changes to the index.
+// commitWrite finishes and syncs the current write, and then updates l.index.
 func (l *Log) commitWrite() error {
 	e := &l.encoder
 	used, err := e.finish()
@@ -290,8 +286,8 @@ func (l *Log) fail(err error) error {
 	return l.err
 }
 
-// recover returns nil if the log accepts writes. After a write that failed because the disk was
-// full (only on copy-on-write file systems), it first reads the log again.
+// recover returns nil if the log accepts writes. If a write failed with ErrNoSpace, which happens
+// only on copy-on-write file systems, recover first reopens the log.
 func (l *Log) recover() error {
 	if !errors.Is(l.err, ErrNoSpace) {
 		return l.err

@@ -9,11 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// pooledBuffers is the maximum number of read buffers that a log reuses.
 const pooledBuffers = 4
 
-// withDefaults replaces zero values by their defaults and rounds sizes to whole
-// sectors.
 func (o Options) withDefaults() Options {
 	const smallest = 4 * sectorSize
 	if o.SegmentSize == 0 {
@@ -98,9 +95,8 @@ func (f *recovery) repair() error {
 	return nil
 }
 
-// rewriteLastWrite writes the last write again and syncs it. A sync alone is not
-// sufficient: after a failed sync, the kernel regards pages as clean although they are
-// not on disk.
+// rewriteLastWrite writes the sectors of the last complete write again and syncs them. A sync alone
+// is not sufficient: after a failed sync, the kernel marks unwritten pages as clean.
 func (f *recovery) rewriteLastWrite(buf []byte) error {
 	seg := f.segments[f.lastUsed]
 	end := seg.used.Load() * sectorSize

@@ -16,20 +16,18 @@ import (
 
 const (
 	firstSegmentSize = 4 << 20
-	// zeroStep is the number of zero bytes written between two syncs. Larger syncs
-	// would delay the syncs of Append.
+	// zeroStep is the number of bytes between two syncs while a new segment is filled with zeros.
+	// Larger steps would delay the syncs of Append.
 	zeroStep = 512 << 10
-	// zeroLead is the number of zero bytes that are written to a new segment without
-	// throttling.
+	// zeroLead is the number of bytes of a new segment that are zeroed before throttling starts.
 	zeroLead = 1 << 20
 )
 
 var errStopped = errors.New("stopped")
 
-// preparer creates the next segment before it is needed: it allocates the blocks, fills
-// them with zeros and makes the file name durable. A background goroutine does this at
-// twice the rate at which the current segment fills. With Options.Synchronous, the
-// callers of preparer do this work instead.
+// preparer creates the next segment in advance: it allocates the file, fills it with zeros and
+// makes its name durable. A background goroutine writes the zeros twice as fast as the current
+// segment fills. With Options.Synchronous, the methods of Log do this work instead.
 type preparer struct {
 	fs       vfs.FS
 	dir      string
@@ -134,8 +132,8 @@ func (p *preparer) hasWork() bool {
 
 func (p *preparer) needsReserve() bool { return !p.hasReserve && p.options.Reserve > 0 }
 
-// prepare removes obsolete segments, and creates the next segment and the reserve file if
-// they are missing. The caller holds fileMu.
+// prepare removes obsolete segments. It then creates the next segment and the reserve file (see
+// Options.Reserve) if they are missing. The caller holds fileMu.
 func (p *preparer) prepare() {
 	p.mu.Lock()
 	if p.stop {
@@ -168,7 +166,7 @@ func (p *preparer) prepare() {
 	}
 }
 
-// makeNext creates the next segment, if possible from the recycled file.
+// makeNext creates the next segment. It reuses the file of an obsolete segment if there is one.
 func (p *preparer) makeNext() error {
 	p.mu.Lock()
 	size, path := p.nextSize, p.recycled
@@ -211,14 +209,13 @@ func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err err
 	return p.publish(f, path, size)
 }
 
-// smallSize is the size of a new segment on a full disk without a reserve file: 1 MiB by
-// default. Every allocation leaves at least this amount of space free, because file
-// systems with quotas also need space to overwrite allocated blocks.
+// smallSize returns the segment size for a full disk without a reserve file: 1 MiB by default.
+// Every allocation also leaves this much disk space free, because file systems with quotas need
+// free space even to overwrite allocated blocks.
 func (p *preparer) smallSize() int64 {
 	return max(p.options.SegmentSize/16/sectorSize, 4) * sectorSize
 }
 
-// allocate allocates blocks for a file of the given size.
 func (p *preparer) allocate(f vfs.File, size int64) error {
 	if err := f.Allocate(0, size+p.smallSize()); err != nil {
 		return err
@@ -226,8 +223,7 @@ func (p *preparer) allocate(f vfs.File, size int64) error {
 	return f.Truncate(size)
 }
 
-// publish writes the header into a prepared file, renames the file to its segment name,
-// and makes both durable.
+// publish turns a prepared file into a segment: it durably writes the header and renames the file.
 func (p *preparer) publish(f vfs.File, path string, size int64) (*segment, error) {
 	p.mu.Lock()
 	number := p.nextNumber
@@ -254,8 +250,8 @@ func (p *preparer) publish(f vfs.File, path string, size int64) (*segment, error
 	return newSegment(head, name, f, size), nil
 }
 
-// writeZeros fills the file with zeros, because writes to initialized blocks are faster
-// than writes to blocks that are only allocated.
+// writeZeros fills a new segment file with zeros, because writes to initialized blocks are faster
+// than writes to blocks that are only allocated. used is true if the file contains old data.
 func (p *preparer) writeZeros(f vfs.File, size int64, used bool) error {
 	zeros := make([]byte, min(zeroStep, size))
 	for off := int64(0); off < size; off += int64(len(zeros)) {
@@ -279,9 +275,9 @@ func (p *preparer) writeZeros(f vfs.File, size int64, used bool) error {
 	return nil
 }
 
-// throttle delays the background write of zeros at offset off of the next segment, until
-// the current segment is full enough. In an idle log, this never happens. Therefore
-// throttle removes obsolete segments, except one whose file prepare can reuse.
+// throttle blocks the zeroing of the next segment at offset off until the current segment is full
+// enough. In an idle log, the wait never ends. throttle therefore removes obsolete segments while
+// it waits, and keeps one of them for reuse.
 func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -306,7 +302,7 @@ func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	return p.urgent > 0, nil
 }
 
-// setCurrent records how full the current segment is.
+// setCurrent records the used size of the current segment, on which throttle depends.
 func (p *preparer) setCurrent(seg *segment) {
 	p.mu.Lock()
 	p.currentUsed, p.currentSize = seg.used.Load()*sectorSize, seg.size
@@ -397,8 +393,8 @@ func (p *preparer) popReady() *segment {
 	return seg
 }
 
-// prepareNow creates the next segment immediately. On a full disk, the segment is the
-// reserve file or, without it, a small segment.
+// prepareNow creates the next segment immediately. If the disk is full, it converts the reserve
+// file into a segment. If that is not possible, it creates a segment of smallSize bytes.
 func (p *preparer) prepareNow() (*segment, error) {
 	p.lockUrgent()
 	defer p.unlockUrgent()
@@ -423,8 +419,7 @@ func (p *preparer) prepareNow() (*segment, error) {
 	return p.makeSegment("", p.smallSize())
 }
 
-// lockUrgent locks fileMu for an Append that waits for a segment. Until unlockUrgent is
-// called, throttle does not wait.
+// lockUrgent locks fileMu for a caller that must not wait. It disables throttle until unlockUrgent.
 func (p *preparer) lockUrgent() {
 	p.mu.Lock()
 	p.urgent++
@@ -440,7 +435,6 @@ func (p *preparer) unlockUrgent() {
 	p.mu.Unlock()
 }
 
-// retry prepares the next segment and the reserve file again after the disk was full.
 func (p *preparer) retry() {
 	p.lockUrgent()
 	p.prepare()
@@ -488,7 +482,7 @@ func (p *preparer) removeFiles(segs []*segment, reuse bool) error {
 	if len(segs) == 0 {
 		return nil
 	}
-	// The removal of the old name must be durable before the file is overwritten.
+	// Sync the directory: a reused file must not be overwritten until its rename is durable.
 	if err := p.fs.SyncDir(p.dir); err != nil {
 		return fmt.Errorf("remove log segment: %w", err)
 	}
@@ -501,7 +495,6 @@ func (p *preparer) failure() error {
 	return p.err
 }
 
-// close stops the background goroutine and closes the prepared segments.
 func (p *preparer) close() error {
 	p.mu.Lock()
 	p.stop = true

@@ -2,7 +2,7 @@ package wal
 
 const (
 	readBufferSize = 128 << 10
-	// arenaSize is the size in bytes of an allocation that small entries share.
+	// arenaSize is the size in bytes of a buffer that holds the data of several small entries.
 	arenaSize = 64 << 10
 )
 
@@ -61,8 +61,8 @@ func (l *Log) Entries(lo, hi uint64, maxBytes int64) ([]Entry, error) {
 	return c.entries, nil
 }
 
-// locate returns a range of one segment that contains entry lo and ends at hi or
-// earlier. The caller must release the segment.
+// locate returns consecutive entries of one segment that include index lo and end before index hi.
+// The caller must release the segment.
 func (l *Log) locate(lo, hi uint64) (segmentRange, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -90,7 +90,6 @@ func (l *Log) locate(lo, hi uint64) (segmentRange, error) {
 	return st, nil
 }
 
-// collector collects the entries that [Log.Entries] returns.
 type collector struct {
 	entries   []Entry
 	bytesLeft int64
@@ -98,7 +97,7 @@ type collector struct {
 	arena     []byte
 }
 
-// read adds the log entries in the range st to the collector, starting at index lo.
+// read reads the entries of st and collects those with an index >= lo.
 func (c *collector) read(st segmentRange, lo uint64, buf []byte) error {
 	s := newScanner(st.segment, buf)
 	s.chainUnknown = true
@@ -132,7 +131,6 @@ func (c *collector) read(st segmentRange, lo uint64, buf []byte) error {
 	return nil
 }
 
-// readEntry reads entry e, or skips it if its index is below lo.
 func (c *collector) readEntry(s *scanner, e Entry, lo uint64) error {
 	n := int64(s.dataLeft)
 	if e.Index >= lo {
@@ -155,8 +153,8 @@ func (c *collector) readEntry(s *scanner, e Entry, lo uint64) error {
 	return s.asCorrupt(s.skip())
 }
 
-// asCorrupt replaces the error errUnwritten by a CorruptError, because the index of the
-// log shows that the sector was written.
+// asCorrupt converts errUnwritten to a CorruptError. Use it for sectors that the entryIndex refers
+// to, because these sectors must have been written.
 func (s *scanner) asCorrupt(err error) error {
 	if err == errUnwritten {
 		return s.corrupt("the sector is unwritten, but the log has data there")
@@ -164,7 +162,6 @@ func (s *scanner) asCorrupt(err error) error {
 	return err
 }
 
-// alloc returns a slice of n bytes. Small slices share an allocation.
 func (c *collector) alloc(n int) []byte {
 	if n == 0 {
 		return nil

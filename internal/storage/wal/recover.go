@@ -11,7 +11,6 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// maxScanBuffer limits the read buffer of recovery, in bytes.
 const maxScanBuffer = 1 << 20
 
 func (f *recovery) newBuffer() []byte {
@@ -22,7 +21,7 @@ func (f *recovery) newBuffer() []byte {
 	return make([]byte, min(size, maxScanBuffer))
 }
 
-// recovery is the content of a log directory. Reading does not change the files.
+// recovery is the result of scanning a log directory. The scan does not change any file.
 type recovery struct {
 	fs        vfs.FS
 	dir       string
@@ -34,11 +33,10 @@ type recovery struct {
 	chain     uint64 // chain after the last complete write; valid if chainKnown
 	// chainKnown is set after the first write was read.
 	chainKnown bool
-	// The last complete write occupies the sectors from lastWriteStart to the end of
-	// the used part of segments[lastUsed].
+	// lastWriteStart is the first sector of the last complete write, in segments[lastUsed].
 	lastWriteStart int64
-	// torn is set if there are sectors of an incomplete write. lastTouched is the index
-	// of the last segment with such sectors, or lastUsed if there is none.
+	// torn is set if an incomplete write left sectors on disk. lastTouched is the index of the last
+	// segment with such sectors; without them, it equals lastUsed.
 	torn        bool
 	lastTouched int
 	hasReserve  bool
@@ -77,9 +75,8 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	return f, f.checkComplete()
 }
 
-// listSegments returns the numbers of the newest segments without a gap, in ascending
-// order. Segments before a gap are leftovers; checkComplete verifies that the log does
-// not need them.
+// listSegments returns the last consecutive run of segment numbers, in ascending order. It adds
+// older segments to f.leftovers; checkComplete verifies that the log does not need them.
 func (f *recovery) listSegments() ([]uint64, error) {
 	names, err := f.fs.ReadDir(f.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -112,8 +109,8 @@ func (f *recovery) listSegments() ([]uint64, error) {
 	return numbers[max(k, 0):], nil
 }
 
-// readWrites reads all complete writes. It returns an error if anything except one
-// incomplete write follows.
+// readWrites reads all complete writes of the log. At most one incomplete write may follow them;
+// any other data is an error.
 func (f *recovery) readWrites(buf []byte) error {
 	f.lastUsed = 0
 	if err := f.readFirstWrite(buf); err != nil {
@@ -131,9 +128,8 @@ func (f *recovery) readWrites(buf []byte) error {
 	return f.checkTail(buf)
 }
 
-// readFirstWrite determines the position of the first segment in the log. It skips
-// segments that contain only an incomplete write; checkComplete verifies that the log
-// does not need them.
+// readFirstWrite reads the write number and entry index at which the oldest segment starts. It
+// skips segments with only an incomplete write; checkComplete verifies that they are not needed.
 func (f *recovery) readFirstWrite(buf []byte) error {
 	if f.segments[0].header.number == 1 {
 		f.chainKnown = true
@@ -225,8 +221,8 @@ func (f *recovery) checkTail(buf []byte) error {
 	return nil
 }
 
-// addGap adds the position of the first unwritten sector to a damage report, because
-// that sector may be the actual damage.
+// addGap adds the position of the first unwritten sector to err, if err is a CorruptError. That
+// sector may be the real location of the damage.
 func (f *recovery) addGap(err error) error {
 	var c *CorruptError
 	if f.gap != "" && errors.As(err, &c) {
@@ -235,8 +231,8 @@ func (f *recovery) addGap(err error) error {
 	return err
 }
 
-// checkComplete returns an error if a required segment or entry is missing. It drops
-// segments that the log does not need.
+// checkComplete returns an error if a segment or entry that the log needs is missing. It moves
+// obsolete segments from f.segments to f.leftovers.
 func (f *recovery) checkComplete() error {
 	x := &f.index
 	if f.segments[0].header.number > x.oldestSegment || x.first() < x.lowestFound {
@@ -252,7 +248,7 @@ func (f *recovery) checkComplete() error {
 	return nil
 }
 
-// missingSegment returns the error that the segment before the oldest segment on disk is lost.
+// missingSegment returns a CorruptError for the missing predecessor of the oldest segment.
 func (f *recovery) missingSegment(why string) error {
 	return &CorruptError{File: segmentPath(f.dir, f.segments[0].header.number-1), Reason: "the segment is lost: " + why}
 }

@@ -91,7 +91,6 @@ func (s *scanner) startWrite(seq uint64, number int64) error {
 	return nil
 }
 
-// nextSector continues with the next sector of the same write.
 func (s *scanner) nextSector() error {
 	if s.sectorType != sectorFirst && s.sectorType != sectorMiddle {
 		return s.corrupt("a record extends past the last sector of its write")
@@ -134,8 +133,7 @@ func (s *scanner) skip() error {
 	return nil
 }
 
-// record is a decoded record. The data of an entry is still unread; scanner.dataLeft is
-// its length.
+// record is a decoded log record. It excludes the data of an entry, which the scanner reads next.
 type record struct {
 	kind      byte
 	offset    int64 // in the payload of the segment
@@ -200,8 +198,8 @@ func (s *scanner) checkCommit(r record, before uint64) error {
 	return nil
 }
 
-// readWrite reads the next write of the log, and appends the resulting changes of the
-// index x to ops. It returns errUnwritten if the write is missing or incomplete.
+// readWrite reads the records of the next write, and appends to ops the changes that they cause in
+// x. It returns errUnwritten if the write is missing or incomplete.
 func (s *scanner) readWrite(x *entryIndex, ops []op, chained bool) ([]op, error) {
 	r, err := s.nextRecord()
 	if err != nil {
@@ -214,8 +212,7 @@ func (s *scanner) readWrite(x *entryIndex, ops []op, chained bool) ([]op, error)
 		return ops, s.corrupt("write %d does not follow the previous write", s.seq)
 	}
 	if !chained {
-		// Start with the recorded checksum of the previous writes. nextSector adds this
-		// sector to it.
+		// The chain (the hash of all earlier sectors) is unknown, so take it from the begin record.
 		s.chain = r.numbers[1]
 	}
 	w := writeChecker{scanner: s, base: x.base.Index, last: x.last, lastLocation: s.segment.lastLocation}

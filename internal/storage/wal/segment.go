@@ -21,7 +21,7 @@ type segment struct {
 
 	// used is the number of sectors that contain data, including the header.
 	used atomic.Int64
-	// refs is the number of users of the file: the log and active readers.
+	// refs is the reference count of the file: one for the log and one for each active reader.
 	refs atomic.Int32
 }
 

@@ -21,8 +21,7 @@ type Report struct {
 // SegmentInfo describes one segment file.
 type SegmentInfo struct {
 	File string
-	// Size is the length of the file. Used is the length of the log data in it. Both
-	// are in bytes.
+	// Size is the length of the file. Used is the length of the log data in it. Both are in bytes.
 	Size, Used int64
 	// First and Last are the lowest and highest entry index in the file, including
 	// replaced entries. Both are 0 if the file has no entries.

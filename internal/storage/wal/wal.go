@@ -27,9 +27,8 @@ type Batch struct {
 	Entries []Entry
 	// State replaces the stored hard state of Raft. The zero State changes nothing.
 	State State
-	// Snapshot records that a snapshot on disk includes all entries up to this
-	// position. The zero Position changes nothing. Unless Reset is set, the position
-	// must be that of an existing entry or of the entry before the first one.
+	// Snapshot is the last entry that a snapshot on disk includes; the zero Position changes
+	// nothing. Unless Reset is set, its index must be from FirstIndex()-1 to the last index.
 	Snapshot Position
 	// Reset removes all existing entries before Entries are added. Reset requires
 	// Snapshot: the next entry follows the position of that snapshot.
@@ -38,9 +37,8 @@ type Batch struct {
 
 // Options configures a log. The zero value is suitable for a server.
 type Options struct {
-	// SegmentSize is the maximum size of a segment file in bytes; 0 means 16 MiB.
-	// Segments start at 4 MiB and double in size up to this maximum. Only a larger
-	// Append creates a larger segment.
+	// SegmentSize is the maximum size of a segment file in bytes; 0 means 16 MiB. Segments start at
+	// 4 MiB and double in size up to this maximum. Only a larger Append creates a larger segment.
 	SegmentSize int64
 	// Reserve is the size in bytes of a reserve file, which the log uses when the disk
 	// is full. 0 means SegmentSize; a negative value disables the file.
@@ -71,8 +69,7 @@ var (
 
 // CorruptError means that the log is damaged. The files were not changed.
 type CorruptError struct {
-	// File is the path of the damaged file. Offset is the position of the damage in
-	// bytes.
+	// File is the path of the damaged file. Offset is the position of the damage in bytes.
 	File   string
 	Offset int64
 	Reason string

@@ -25,11 +25,9 @@ type Method struct {
 	received, sent atomic.Uint64
 }
 
-// codeCount is the number of gRPC status codes. Calls with any other code are counted as
-// Unknown.
+// codeCount is the number of gRPC status codes. Calls with any other code are counted as Unknown.
 const codeCount = codes.Unauthenticated + 1
 
-// unary is the value of Method.kind for methods without streams.
 const unary = "unary"
 
 // AddMethod adds counters for a gRPC method. kind is unary, server_stream, client_stream or
@@ -125,11 +123,10 @@ func (m *Metrics) MethodStats(service string, methods ...string) (stats kv.CallS
 
 var methodLabels = []string{"grpc_type", "grpc_service", "grpc_method"}
 
-// exported reports whether the counter value n of a method is exported. The value 0 is
-// exported only for streams, because etcd's dashboards subtract finished from started streams.
+// exported reports whether a call counter with the value n is exported. Streaming methods also
+// export 0, because etcd's dashboards subtract finished streams from started streams.
 func (c *Method) exported(n uint64) bool { return n > 0 || c.kind != unary }
 
-// perMethod returns a function that exports one value for each gRPC method.
 func perMethod(value func(c *methodCounts) uint64) func(s *sample, put func(v float64, labels ...string)) {
 	return func(s *sample, put func(v float64, labels ...string)) {
 		for i := range s.methods {

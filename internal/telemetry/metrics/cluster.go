@@ -231,13 +231,11 @@ func peerValues(value func(p *kv.PeerStats) float64) func(s *sample, put func(v 
 	}
 }
 
-// counter returns a function that reads Events.counters[i] from a sample.
 func counter(i int) func(s *sample) float64 {
 	return func(s *sample) float64 { return float64(s.events.counters[i].Load()) }
 }
 
-// labeledCounters returns a function that exports consecutive elements of Events.counters,
-// from index first on. names contains the label value of each element.
+// labeledCounters returns a function that exports Events.counters[first+i] with label names[i].
 func labeledCounters(first int, names ...string) func(s *sample, put func(v float64, labels ...string)) {
 	return func(s *sample, put func(v float64, labels ...string)) {
 		for i, name := range names {
@@ -253,7 +251,6 @@ func oneIf(b bool) float64 {
 	return 0
 }
 
-// nanIfNegative returns v, or NaN if v is negative, which means that the value is unknown.
 func nanIfNegative(v int64) float64 {
 	if v < 0 {
 		return math.NaN()

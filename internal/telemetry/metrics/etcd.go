@@ -151,8 +151,6 @@ func etcdHistogram(name, help string, read func(s *sample) *kv.DurationHistogram
 	return Family{Name: name, Help: help, Kind: Histogram, Topic: topicEtcd, histograms: singleHistogram(read)}
 }
 
-// etcdPeer returns a metric with one counter for each other member. The label contains the ID
-// of that member.
 func etcdPeer(name, help, label string, read func(p *kv.PeerStats) float64) Family {
 	return Family{
 		Name: name, Help: help, Kind: Counter, Topic: topicEtcd, Labels: []string{label},
@@ -164,7 +162,6 @@ func etcdPeer(name, help, label string, read func(p *kv.PeerStats) float64) Fami
 	}
 }
 
-// callTotal returns a function that reads how many calls of these operations have finished.
 func callTotal(ops ...observe.Op) func(s *sample) float64 {
 	return func(s *sample) (n float64) {
 		for _, op := range ops {

@@ -48,7 +48,6 @@ var etcdUnusedFamilies = []Family{
 	unused(Histogram, "etcd_mvcc_hash_rev_duration_seconds", "The latency distribution of storage hash by revision operation."),
 }
 
-// unused returns a metric without labels that is always 0.
 func unused(kind Kind, name, help string) Family {
 	f := Family{Name: name, Help: help, Kind: kind, Topic: TopicUnused}
 	if kind == Histogram {

@@ -178,8 +178,7 @@ func (e *Events) membership(m observe.Membership) {
 	e.countKind(membersAdded, int(m.Kind), int(observe.MemberUpdated))
 }
 
-// countKind counts an event. Events.counters[first] is the counter for kind 1. Kinds that are not
-// from 1 to last are ignored.
+// countKind increments the counter of an event kind. Valid kinds are 1 to last; others are ignored.
 func (e *Events) countKind(first, kind, last int) {
 	if kind >= 1 && kind <= last {
 		e.counters[first+kind-1].Add(1)

@@ -87,9 +87,8 @@ type histogram struct {
 // Desc implements [prometheus.Metric].
 func (h *histogram) Desc() *prometheus.Desc { return h.desc }
 
-// The bucket bounds of classic histograms are powers of two, from 2^firstBoundExponent ms
-// (62.5 µs) to 2^lastBoundExponent ms (8.192 s). The bounds from 1 ms on are those of etcd's
-// disk histograms.
+// The bucket bounds of classic histograms are powers of two, from 2^firstBoundExponent ms (62.5 µs)
+// to 2^lastBoundExponent ms (8.192 s). The bounds from 1 ms on are those of etcd's disk histograms.
 const firstBoundExponent, lastBoundExponent = -4, 13
 
 // Write implements [prometheus.Metric].

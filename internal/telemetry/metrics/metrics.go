@@ -42,8 +42,7 @@ type Server struct {
 	AuthRevision uint64
 	// Quota is the storage quota in bytes; 0 means no quota.
 	Quota int64
-	// CertificateExpiry is when the server certificate for clients expires; zero without
-	// TLS.
+	// CertificateExpiry is when the server certificate for clients expires; zero without TLS.
 	CertificateExpiry time.Time
 }
 
@@ -77,9 +76,8 @@ func New(source Source) *Metrics {
 // Events returns the event counters. Register their Observer with the member.
 func (m *Metrics) Events() *Events { return m.events }
 
-// ServeHTTP returns the current metrics. The Accept header selects Prometheus's text
-// format, OpenMetrics or protocol buffers. Only protocol buffers contain native
-// histograms.
+// ServeHTTP returns the current metrics. The Accept header selects Prometheus's text format,
+// OpenMetrics or protocol buffers. Only protocol buffers contain native histograms.
 func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) { m.handler.ServeHTTP(w, r) }
 
 // Gather implements [prometheus.Gatherer].

@@ -49,8 +49,6 @@ func grpcParent(ctx context.Context) trace.SpanContext {
 	return extractParent(ctx, headerCarrier{ctx})
 }
 
-// extractParent returns the parent span from the headers, or an invalid span if they contain
-// none.
 func extractParent(ctx context.Context, headers propagation.TextMapCarrier) trace.SpanContext {
 	return trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.WithoutCancel(ctx), headers))
 }
@@ -97,8 +95,7 @@ func (t *Tracer) unary(service string, m *grpc.MethodDesc) {
 	}
 }
 
-// startCall starts the span of a gRPC call. If the call is not sampled, the returned span
-// is nil.
+// startCall starts the span of a gRPC call. If the call is not sampled, the returned span is nil.
 func (t *Tracer) startCall(ctx context.Context, name string, attrs []attribute.KeyValue) (context.Context, trace.Span) {
 	parent := grpcParent(ctx)
 	if !t.shouldSample(parent) {
@@ -171,7 +168,7 @@ func (t *Tracer) Handler(next http.Handler) http.Handler {
 		parent := extractParent(r.Context(), headers)
 		sampled := t.shouldSample(parent)
 		if !sampled && gateway {
-			// The HTTP request is not sampled, so prevent that its gRPC call is sampled.
+			// Mark the gateway's gRPC call as not sampled, like the HTTP request that causes it.
 			setGatewayParent(r, "00-"+unsampledParent+"-00")
 		}
 		if !sampled {
@@ -201,7 +198,7 @@ func (t *Tracer) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// spanName returns the name of a route: the path of a request can contain a key.
+// spanName prefers the route pattern as the span name, because a URL path can contain a key.
 func spanName(r *http.Request) string {
 	if strings.Contains(r.Pattern, " ") { // method and path
 		return r.Pattern
@@ -209,10 +206,9 @@ func spanName(r *http.Request) string {
 	return r.Method + " " + r.URL.Path
 }
 
-// unsampledParent contains the trace ID and the span ID of a parent that is never exported.
+// unsampledParent is a placeholder trace ID and span ID for requests that are not sampled.
 const unsampledParent = "00000000000000000000000000000001-0000000000000001"
 
-// setGatewayParent sets the parent span of the gRPC call that the gateway sends for r.
 func setGatewayParent(r *http.Request, parent string) {
 	r.Header = r.Header.Clone()
 	r.Header.Set("Grpc-Metadata-Traceparent", parent)

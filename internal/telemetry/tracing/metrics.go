@@ -24,9 +24,8 @@ import (
 // Prometheus. MetricExporter is safe for concurrent use.
 type MetricExporter struct{ provider *metric.MeterProvider }
 
-// SendMetrics starts to send the metrics of source. If interval is 0,
-// OTEL_METRIC_EXPORT_INTERVAL applies, or one minute. SendMetrics does not wait for the
-// collector, and ignores cfg.Sample.
+// SendMetrics starts to send the metrics of source. If interval is 0, OTEL_METRIC_EXPORT_INTERVAL
+// applies, or one minute. SendMetrics does not wait for the collector, and ignores cfg.Sample.
 func SendMetrics(ctx context.Context, cfg Config, interval time.Duration, source prometheus.Gatherer) (*MetricExporter, error) {
 	cfg.Sample = 0
 	if err := cfg.Check(); err != nil {
@@ -101,7 +100,6 @@ func (c Config) endpointURL(path string) (string, error) {
 	return u.String(), nil
 }
 
-// gathererProducer reads the metrics of a Prometheus gatherer for each export.
 type gathererProducer struct {
 	source  prometheus.Gatherer
 	version string

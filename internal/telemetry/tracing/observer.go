@@ -15,7 +15,6 @@ import (
 // ID and flags.
 const traceSize = len(trace.TraceID{}) + len(trace.SpanID{}) + 1
 
-// pack encodes a span context as an [observe.Trace].
 func pack(c trace.SpanContext) observe.Trace {
 	id, span := c.TraceID(), c.SpanID()
 	var b [traceSize]byte
@@ -43,7 +42,6 @@ func (t *Tracer) Observer() observe.Observer {
 	return observe.Observer{Traces: observe.Traces{Traced: t.recordCall, Proposal: t.recordProposal}}
 }
 
-// recordCall records a finished API call. A client request can cause several API calls.
 func (t *Tracer) recordCall(e observe.API) {
 	if !isSpanContext(&e.Trace) {
 		return
@@ -57,14 +55,13 @@ func (t *Tracer) recordCall(e observe.API) {
 	}
 	ctx := trace.ContextWithSpanContext(context.Background(), unpack(&e.Trace))
 	ctx = t.record(ctx, e.Name(), e.Start, e.Duration, attributes...)
-	// The method recordProposal records the phases between "queue" and "answer".
+	// Record the first and the last phase of a write. recordProposal records the other phases.
 	if p := &e.Phases; p.Applied != 0 {
 		t.record(ctx, "queue", e.Start, p.Queued)
 		t.record(ctx, "answer", e.Start.Add(p.Applied), p.Answered-p.Applied)
 	}
 }
 
-// recordProposal records the phases in which this member replicated and applied a write.
 func (t *Tracer) recordProposal(e observe.Proposal) {
 	if !isSpanContext(&e.Trace) {
 		return
@@ -73,7 +70,7 @@ func (t *Tracer) recordProposal(e observe.Proposal) {
 	ctx = t.record(ctx, e.Name(), e.Start, e.Phases.Applied,
 		attribute.String("concord.member", formatID(e.Member)), attribute.String("concord.role", e.Role),
 		attribute.Int64("concord.index", int64(e.Index)), attribute.Int64("concord.term", int64(e.Term)))
-	// A phase whose end is unknown (0) is recorded as a part of the next phase.
+	// If the end of a phase is unknown (0), the span of the next phase includes its duration.
 	start := time.Duration(0)
 	for _, phase := range [...]struct {
 		name string
@@ -86,8 +83,6 @@ func (t *Tracer) recordProposal(e observe.Proposal) {
 	}
 }
 
-// record records a finished span as a child of the span in ctx. The returned context contains
-// the new span, so that it can have children.
 func (t *Tracer) record(ctx context.Context, name string, start time.Time, duration time.Duration, attributes ...attribute.KeyValue) context.Context {
 	ctx, span := t.tracer.Start(ctx, name, trace.WithTimestamp(start), trace.WithAttributes(attributes...))
 	span.End(trace.WithTimestamp(start.Add(max(0, duration))))

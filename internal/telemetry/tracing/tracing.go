@@ -78,14 +78,14 @@ func (c Config) Check() error {
 		return fmt.Errorf("invalid protocol %q: must be grpc or http", c.Protocol)
 	}
 	if c.Sample > 1 || math.IsNaN(c.Sample) {
-		return fmt.Errorf("invalid sample %v: must be 0 to 1, for example 0.01 for 1 %% of the requests", c.Sample)
+		return fmt.Errorf("invalid sample ratio %v: must be 0 to 1, for example 0.01 for 1 %% of the requests", c.Sample)
 	}
 	return nil
 }
 
 type sampling struct {
 	ratio float64 // of the requests without a parent span
-	// ignoreParent applies the field ratio to all requests, even to requests with a parent span.
+	// ignoreParent makes sampling.ratio apply to all requests, even to those with a parent span.
 	ignoreParent bool
 }
 
