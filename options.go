@@ -24,7 +24,6 @@ type config struct {
 	registry registry.Config
 }
 
-// newConfig applies opts to the defaults.
 func newConfig(dir string, opts []Option) config {
 	c := config{Config: member.Config{Dir: dir, RegistryPrefix: layout.Root}}
 	for _, opt := range opts {
@@ -33,9 +32,8 @@ func newConfig(dir string, opts []Option) config {
 	return c
 }
 
-// Name sets the member's name. The default is "n1". For a member of a [Cluster] the
-// default is the host name, with the port if it is not 2380; the member keeps that
-// name.
+// Name sets the member's name. The default is "n1". For a member of a [Cluster] the default is the
+// host name, with the port if it is not 2380; the member keeps that name.
 func Name(name string) Option { return func(c *config) { c.Name = name } }
 
 // ClientAddrs sets the addresses at which this program serves clients. They are
@@ -46,8 +44,7 @@ func ClientAddrs(addrs ...string) Option { return func(c *config) { c.ClientAddr
 // Logger sets the logger of the member. The default discards all log output.
 func Logger(l *slog.Logger) Option { return func(c *config) { c.Logger = l } }
 
-// Limits sets the largest requests that the member accepts. See [kv.Limits] for the
-// defaults.
+// Limits sets the largest requests that the member accepts. See [kv.Limits] for the defaults.
 func Limits(l kv.Limits) Option { return func(c *config) { c.Limits = l } }
 
 // MemoryLimit sets how much memory the process may use, in bytes, at least 64 MiB.
@@ -67,9 +64,8 @@ func MemoryLimit(bytes int64) Option { return func(c *config) { c.MemoryLimit = 
 // default is 64 MiB or the size of the last snapshot, whichever is larger.
 func SnapshotEvery(bytes int64) Option { return func(c *config) { c.SnapshotBytes = bytes } }
 
-// Timing sets the heartbeat interval (default 100ms) and the election timeout (default
-// 1s, at least five heartbeat intervals). All members need the same values. 0 means
-// the default.
+// Timing sets the heartbeat interval (default 100ms) and the election timeout (default 1s, at least
+// five heartbeat intervals). All members need the same values. 0 means the default.
 func Timing(heartbeat, election time.Duration) Option {
 	return func(c *config) { c.Heartbeat, c.ElectionTimeout = heartbeat, election }
 }
@@ -140,20 +136,19 @@ func SecretFile(path string) Option { return func(c *config) { c.Cluster.SecretF
 // NewSecret returns a new random secret: letters and digits with 130 bits of entropy.
 func NewSecret() string { return secret.New() }
 
-// Rejoin allows a member that is new, or whose data directory is damaged, to join its
-// cluster with a new member ID. It joins as a learner, copies the data from the other
-// members, and is then promoted. A damaged directory is renamed, not deleted. An intact
-// directory is used unchanged, unless Open has returned [ErrClusterConflict] for it before.
-// Rejoin needs [Cluster] or [Peers].
+// Rejoin allows a member that is new, or whose data directory is damaged, to join its cluster with
+// a new member ID. It joins as a learner, copies the data from the other members, and is then
+// promoted. A damaged directory is renamed, not deleted. An intact directory is used unchanged,
+// unless Open has returned [ErrClusterConflict] for it before. Rejoin needs [Cluster] or [Peers].
 func Rejoin() Option { return func(c *config) { c.Rejoin = true } }
 
-// KeepData selects the data of this member if another cluster has the same name and secret, but
-// other data. Without KeepData, a member that is the only voter then rejects writes, so that
-// two stores never look like one. Start the members with the other data with [Rejoin].
+// KeepData resolves a conflict between two clusters with the same name and secret: the data of this
+// member remains valid. Start the members of the other cluster with [Rejoin]. Without KeepData, a
+// single voter rejects writes during a conflict, so that clients do not use two stores as one.
 func KeepData() Option { return func(c *config) { c.KeepData = true } }
 
-// ServeConflict lets [Open] return a member that rejects writes, instead of [ErrClusterConflict].
-// The member serves reads, and its conditions describe the problem.
+// ServeConflict makes [Open] return a member instead of the error [ErrClusterConflict]. This member
+// serves reads, rejects writes, and reports the conflict in its health conditions.
 func ServeConflict() Option { return func(c *config) { c.ServeConflict = true } }
 
 // Peers forms a cluster from a fixed list of members. all maps the name of every member,
@@ -163,18 +158,16 @@ func Peers(own string, all map[string]string) Option {
 	return func(c *config) { c.PeerAddr, c.Peers = own, all }
 }
 
-// PeerListener sets the listener for connections from other members, instead of the listen
-// address of [Peers] or [Listen]. The member closes the listener. The member may need to
-// listen a second time, for example after it has renamed a damaged data directory. For
-// that, it calls the listener's method Again() (net.Listener, error). If there is no such
-// method, it listens on the same address.
+// PeerListener sets the listener for connections from other members, instead of the address of
+// [Peers] or [Listen]. The member closes l. The member may need a new listener, for example after
+// it has renamed a damaged data directory. It then calls the method Again() (net.Listener, error)
+// of l or, if l has no such method, listens on the address of l.
 func PeerListener(l net.Listener) Option { return func(c *config) { c.PeerListener = l } }
 
-// PeerTLS sets the TLS configuration for all connections between members. All members need
-// it. server is used for incoming connections and must define which client certificates are
-// accepted. client is called for every outgoing connection, so it can return changed
-// certificates. If client returns an empty ServerName, the member uses the host name of the
-// address.
+// PeerTLS sets the TLS configuration for all connections between members. All members need it.
+// server is used for incoming connections and must define which client certificates are accepted.
+// client is called for every outgoing connection, so it can return changed certificates. If client
+// returns an empty ServerName, the member uses the host name of the address.
 func PeerTLS(server *tls.Config, client func() *tls.Config) Option {
 	return func(c *config) { c.PeerTLS = member.TLSConfig{Server: server, Client: client} }
 }
@@ -183,17 +176,16 @@ func PeerTLS(server *tls.Config, client func() *tls.Config) Option {
 // form a cluster together from their lists of [Peers]. The default is empty.
 func ClusterToken(token string) Option { return func(c *config) { c.Token = token } }
 
-// OperatorManaged disables autopilot for a member that uses [Peers], as in etcd: an
-// operator adds, promotes and removes members. The member does not join a cluster that
-// was formed without it, and ends when it has been removed. It uses the addresses of the
-// member list, not those of [Peers].
+// OperatorManaged disables autopilot for a member that uses [Peers]: as in etcd, an operator adds,
+// promotes and removes members. The member does not join a cluster that was formed without it, and
+// stops after its removal. It connects to the addresses in the cluster's member list, not to those
+// in [Peers].
 func OperatorManaged() Option { return func(c *config) { c.OperatorManaged = true } }
 
-// JoinExisting makes a new node the member that was added with [Admin].AddMember for its
-// peer address, as etcd does with initial-cluster-state "existing". Open asks the other
-// members of [Peers]. It fails if none of them knows the added member, or if that member
-// was already started before. JoinExisting implies [OperatorManaged]. It has no effect on a
-// member that has data.
+// JoinExisting starts a member that an operator has added with [Admin].AddMember, like etcd's
+// initial-cluster-state "existing". Open requests the member with this peer address from the other
+// [Peers]. Open fails if no peer has such a member, or if that member was started before.
+// JoinExisting implies [OperatorManaged]. It has no effect on a member that has data.
 func JoinExisting() Option {
 	return func(c *config) { c.OperatorManaged, c.JoinExisting = true, true }
 }
@@ -203,15 +195,13 @@ type ClusterOption func(*clusterConfig)
 
 type clusterConfig member.ClusterConfig
 
-// Size sets how many processes form the cluster. The default is 3. All processes need the
-// same size. It must be more than half of the processes that start with empty directories:
-// this prevents two separate clusters. Autopilot maintains that number of voters, unless
-// [Settings] define another.
+// Size sets how many processes form the cluster; default 3. All processes need the same value. To
+// prevent two separate clusters, n must be more than half the number of processes that start with
+// empty data directories. Autopilot maintains n voters, unless [Settings] define another number.
 func Size(n int) ClusterOption { return func(c *clusterConfig) { c.Size = n } }
 
-// Join adds peer addresses (HOST or HOST:PORT, default port 2380) of processes of this
-// cluster. One reachable address is sufficient. The list can contain the member's own
-// address.
+// Join adds peer addresses (HOST or HOST:PORT, default port 2380) of processes of this cluster. One
+// reachable address is sufficient. The list can contain the member's own address.
 func Join(addrs ...string) ClusterOption {
 	return func(c *clusterConfig) { c.SeedAddrs = append(c.SeedAddrs, addrs...) }
 }

@@ -11,9 +11,8 @@ type Settings struct {
 	// Retention is how long old revisions are retained, for reads at old revisions
 	// and for watches that resume. Default: 10 minutes.
 	Retention time.Duration
-	// HistoryBytes limits the size of retained old revisions. If the existing keys
-	// are larger than HistoryBytes, their size is the limit instead. Default: 256
-	// MiB.
+	// HistoryBytes limits the total size of the retained old revisions; default 256 MiB. If the
+	// current data is larger than HistoryBytes, the size of the current data is the limit.
 	HistoryBytes int64
 	// Autopilot allows the leader to manage members: it promotes learners and
 	// replaces dead members. Default: on. It has no effect with [OperatorManaged].
@@ -29,8 +28,7 @@ type Settings struct {
 // Compaction defines how much history this member retains while it is the leader, as
 // the auto-compaction options of etcd do. The zero value retains all history.
 type Compaction struct {
-	// Age is how long history is retained. Compaction may run up to a tenth of Age
-	// later.
+	// Age is how long history is retained. Compaction may run up to a tenth of Age later.
 	Age time.Duration
 	// Revisions is the number of latest revisions that are retained, if Age is 0.
 	// Compaction runs every five minutes.

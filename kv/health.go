@@ -69,8 +69,8 @@ func (o *Overview) Health() Health {
 	return h
 }
 
-// summarized contains the conditions for which [Overview.Health] has its own text,
-// instead of [Condition.Reason].
+// summarized lists the health conditions whose [Condition.Reason] [Overview.Health] replaces with
+// its own text.
 var summarized = []string{"leader", "caught_up", "disk_writes", "disk_space", "memory"}
 
 func (c *Condition) nextStep() string {
@@ -262,7 +262,6 @@ func names(members []*MemberOverview) []string {
 	return out
 }
 
-// join joins parts with commas, but uses word, such as "and", before the last part.
 func join(parts []string, word string) string {
 	if len(parts) < 2 {
 		return strings.Join(parts, "")

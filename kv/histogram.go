@@ -6,14 +6,12 @@ import (
 	"time"
 )
 
-// The buckets of a [DurationHistogram]. Of the nine bounds per power of two, eight are
-// those of Prometheus's native histograms with schema 3 (source: Prometheus, "Native
-// Histograms", schemas). The ninth adds the common values 1 ms, 2 ms, 4 ms and so on.
+// The buckets of a [DurationHistogram] have nine bounds per power of two. Eight are the bounds of
+// Prometheus's native histograms with schema 3 (source: Prometheus, "Native Histograms", schemas).
+// The ninth bound is at the common values 1 ms, 2 ms, 4 ms and so on.
 const (
-	// boundsPerOctave is the number of bucket bounds per power of two.
 	boundsPerOctave = 9
-	// The bucket bounds are between 2^firstOctave seconds, about 1 µs, and 2^lastOctave
-	// seconds, 64 s.
+	// The bucket bounds are between 2^firstOctave seconds, about 1 µs, and 2^lastOctave seconds, 64 s.
 	firstOctave, lastOctave = -20, 6
 
 	// DurationBuckets is the number of buckets of a [DurationHistogram].
@@ -61,8 +59,7 @@ func DurationBucket(d time.Duration) int {
 	if fraction == 1 {
 		return bucket - 1
 	}
-	// The four highest bits of the mantissa select the first bound to compare. At most two
-	// comparisons are necessary.
+	// A table lookup by the four highest bits of the mantissa leaves at most two comparisons.
 	at := firstBounds[bits>>48&15]
 	for fraction > octaveBounds[at] {
 		at++
@@ -70,9 +67,8 @@ func DurationBucket(d time.Duration) int {
 	return bucket + int(at)
 }
 
-// firstBounds divides the range from a power of two to the next one into 16 equal
-// parts. For each part, it contains the index in octaveBounds of the first bound that
-// is not below the start of the part.
+// firstBounds is a lookup table for 16 equal parts of the interval [1, 2). Element i is the index
+// of the first element of octaveBounds that is at least 1 + i/16.
 var firstBounds = [16]uint8{0, 1, 2, 2, 3, 4, 4, 5, 5, 6, 6, 7, 7, 7, 8, 8}
 
 // DurationBucketBound returns the upper bound of bucket i in seconds. For the last

@@ -8,20 +8,17 @@ import (
 	"time"
 )
 
-// MaxTTL is the longest TTL of a lease or key: the largest number of whole seconds that
-// a time.Duration can represent. etcd's maximum for leases is slightly lower,
-// 9,000,000,000 s.
+// MaxTTL is the longest TTL of a lease or key: the largest number of whole seconds that a
+// time.Duration can represent. etcd's maximum for leases is slightly lower, 9,000,000,000 s.
 const MaxTTL = 9_223_372_036 * time.Second
 
-// Limits are the maximum sizes of requests. Zero fields mean the defaults. A member
-// checks a request before it appends the command to the log, and not when it applies
-// the command.
+// Limits are the maximum sizes of requests. Zero fields mean the defaults. A member checks a
+// request before it appends the command to the log, and not when it applies the command.
 type Limits struct {
 	// KeyBytes is the maximum length of a key that is put or watched; default 1,024, at
 	// most 65,536. Other operations accept longer keys.
 	KeyBytes int
-	// RequestBytes is the maximum size of all keys and values of a request; default 64
-	// MiB.
+	// RequestBytes is the maximum size of all keys and values of a request; default 64 MiB.
 	RequestBytes int64
 	// Ops is the maximum number of comparisons, and of operations in each branch, of a
 	// transaction; default 10,000. Nested transactions are counted separately.
@@ -56,7 +53,7 @@ func (l Limits) CheckRange(r *Range) error {
 		return ErrInvalidSort
 	}
 	if r.Limit < 0 {
-		return Errorf(InvalidArgument, "invalid limit %d: must not be negative; 0 means no limit", r.Limit)
+		return Errorf(InvalidArgument, "invalid limit %d in a range request: must not be negative; 0 means no limit", r.Limit)
 	}
 	if r.Level > Eventual {
 		return Errorf(InvalidArgument, "invalid read level %d", r.Level)
@@ -64,8 +61,7 @@ func (l Limits) CheckRange(r *Range) error {
 	return nil
 }
 
-// CheckTxn returns the size of the keys and values of t in bytes, and an error if t is
-// invalid.
+// CheckTxn returns the size of the keys and values of t in bytes, and an error if t is invalid.
 func (l Limits) CheckTxn(t *Txn) (size int64, err error) {
 	size, err = l.checkTxn(t, 1)
 	if err != nil {
@@ -90,7 +86,7 @@ func (l Limits) checkTxn(t *Txn, depth int) (size int64, err error) {
 		return 0, Errorf(InvalidArgument, "nested transactions are deeper than the limit of %d", l.Depth)
 	}
 	if most := max(len(t.Compare), len(t.Success), len(t.Failure)); most > l.Ops {
-		return 0, Errorf(InvalidArgument, "%d comparisons or operations exceed the limit of %d (max-txn-ops): %w", most, l.Ops, ErrTooManyOps)
+		return 0, Errorf(InvalidArgument, "transaction with %d comparisons or operations is too large; the limit is %d (max-txn-ops): %w", most, l.Ops, ErrTooManyOps)
 	}
 	for i := range t.Compare {
 		c := &t.Compare[i]

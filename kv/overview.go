@@ -8,8 +8,7 @@ type Overview struct {
 	Cluster ClusterID
 	// Asked is the member that collected the reports.
 	Asked MemberID
-	// Leader is the leader according to the report with the newest term, or 0 if there is
-	// no leader.
+	// Leader is the leader according to the report with the newest term, or 0 if there is no leader.
 	Leader MemberID
 	Term   Term
 	// Members contains the members of the cluster, sorted by name and ID.
@@ -26,16 +25,15 @@ type MemberOverview struct {
 	Err    string
 	// Connected is true if the member is the leader or connected to the leader.
 	Connected bool
-	// Silent is the time since a responding member last received a message from this
-	// member. If this member itself responded or the time is unknown, Silent is 0.
+	// Silent is the time since the members that sent a Report last received a message from this
+	// member. It is 0 if this member also sent a Report, or if the time is unknown.
 	Silent time.Duration
 	// RoundTrip is the last measured round-trip time between the leader and this
 	// member, or 0 if it is unknown. It is also 0 for the leader.
 	RoundTrip time.Duration
-	// Lag is the number of committed entries that the member has not applied. Behind is
-	// the time since the first of these entries was committed. Both are 0 if there is
-	// no leader. A small lag is normal under load, because the members report at
-	// slightly different times.
+	// Lag is the number of committed entries that the member has not applied. Behind is the time since
+	// the first of these entries was committed. Both are 0 if there is no leader. A small lag is
+	// normal under load, because the members report at slightly different times.
 	Lag    Index
 	Behind time.Duration
 }
@@ -65,20 +63,17 @@ type MemberReport struct {
 	// DiskFull is true if the disk is full; the member then rejects puts. DiskStalled
 	// is true if a log write takes longer than the election timeout.
 	DiskFull, DiskStalled bool
-	// MemoryLimit is the memory limit in bytes, or 0 if there is none. MemoryUsed is
-	// the memory that counts towards it. If MemoryFull is true, all members reject
-	// writes that add data.
+	// MemoryLimit is the memory limit in bytes, or 0 if there is none. MemoryUsed is the memory that
+	// counts towards it. If MemoryFull is true, all members reject writes that add data.
 	MemoryLimit, MemoryUsed int64
 	MemoryFull              bool
-	// Processor is the CPU time that the process has used. A negative value means
-	// unknown.
+	// Processor is the CPU time that the process has used. A negative value means unknown.
 	Processor time.Duration
 	// Peers describes the connections to the other members.
 	Peers []PeerReport
 	// Wrong contains the health conditions that the member does not meet.
 	Wrong []Condition
-	// Figures contains the statistics of the member, and Served the statistics of its
-	// server.
+	// Figures contains the statistics of the member, and Served the statistics of its server.
 	Figures Stats
 	Served  ServerStats
 }

@@ -19,8 +19,7 @@ type Range struct {
 	// Bounds for the modification and creation revisions of the returned keys; 0 means
 	// no bound. They do not affect [RangeResult.Count].
 	MinMod, MaxMod, MinCreate, MaxCreate Revision
-	// KeysOnly excludes the values from the result. CountOnly returns no keys, only
-	// their number.
+	// KeysOnly excludes the values from the result. CountOnly returns no keys, only their number.
 	KeysOnly, CountOnly bool
 	// NoCount allows the store to return 0 as [RangeResult.Count]. A read with a Limit
 	// then does not need to count the rest of the range.
@@ -71,9 +70,9 @@ type RangeResult struct {
 	Count int64
 }
 
-// Prefix returns the End of the range of all keys that start with prefix. If prefix
-// is empty or contains only 0xff bytes, the range has no upper bound. The Key of a range
-// must not be empty, so that an unset variable never selects all keys: use "\x00" instead.
+// Prefix returns the [Range.End] that selects all keys that start with prefix. If prefix is empty
+// or contains only 0xff bytes, the range has no upper bound. For an empty prefix, set [Range.Key]
+// to "\x00": an empty Key is invalid, so that an unset variable never selects all keys.
 func Prefix(prefix []byte) []byte {
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if prefix[i] < 0xff {

@@ -18,12 +18,11 @@ type SharedEvent struct {
 	encoded [encodings]atomic.Pointer[[]byte]
 }
 
-// encodings is the number of different encodings of an event that a [SharedEvent] can store.
 const encodings = 2
 
-// Encoded returns the encoded event. A server can use two encodings, with the numbers 0 and 1. The first call for
-// each encoding calls encode and stores the result, which must not be modified. Concurrent first calls can call
-// encode several times.
+// Encoded returns the result of encode for this event, and caches it. The argument encoding, 0 or
+// 1, selects one of two caches. The caller must not modify the result. Concurrent calls with an
+// empty cache can each call encode.
 func (e *SharedEvent) Encoded(encoding int, encode func(*Event) []byte) []byte {
 	if data := e.encoded[encoding].Load(); data != nil {
 		return *data

@@ -2,8 +2,7 @@ package kv
 
 import "time"
 
-// StatsReporter is an optional interface of a [Cluster] that returns the statistics of
-// a member.
+// StatsReporter is an optional interface of a [Cluster] that returns the statistics of a member.
 type StatsReporter interface {
 	// Figures returns the statistics of this member. The call reads only local memory.
 	Figures() Stats
@@ -90,19 +89,16 @@ type SnapshotStats struct {
 
 // StateStats describes the keys and their memory usage in bytes.
 type StateStats struct {
-	// Puts and Deletes are the numbers of put and deleted keys, by requests to any
-	// member. Both restart at 0 when the member starts or installs a snapshot of
-	// another member.
+	// Puts and Deletes are the numbers of put and deleted keys, by requests to any member. Both
+	// restart at 0 when the member starts or installs a snapshot of another member.
 	Puts, Deletes uint64
-	// Versions is the number of versions in memory: of existing keys, history and
-	// deletions.
+	// Versions is the number of versions in memory: of existing keys, history and deletions.
 	Versions int64
-	// Pinned is the size of old versions that are retained only for reads and watches
-	// in progress.
+	// Pinned is the size of old versions that are retained only for reads and watches in progress.
 	Pinned int64
-	// Keys, Records, Tree, Hash and Index are parts of [Status.MemoryBytes]: the keys,
-	// the versions with their values, the ordered index of keys, the hash index of
-	// keys, and the index of revisions.
+	// These fields are parts of [Status.MemoryBytes]. Keys is the memory of the keys, and Records that
+	// of the versions with their values. Tree is the ordered index of keys, Hash the hash index of
+	// keys, and Index the index of revisions.
 	Keys, Records, Tree, Hash, Index int64
 }
 
@@ -179,8 +175,7 @@ type ServerStatsSink interface {
 	TellServed(source func() ServerStats)
 }
 
-// ServerStats contains the counters of a server since its start, and its current
-// connections.
+// ServerStats contains the counters of a server since its start, and its current connections.
 type ServerStats struct {
 	// Connections is the number of open client connections. Under is the number of
 	// calls and streams in progress.
@@ -193,8 +188,7 @@ type ServerStats struct {
 	Reads, Writes CallStats
 }
 
-// CallStats contains the number of finished calls, the number of failed ones, and their
-// durations.
+// CallStats contains the number of finished calls, the number of failed ones, and their durations.
 type CallStats struct {
 	Failed uint64
 	Took   DurationHistogram

@@ -24,17 +24,15 @@ type Store interface {
 
 // KV reads and writes keys.
 type KV interface {
-	// Range returns the keys in the range r. It returns [ErrCompacted] if
-	// r.Revision has been compacted, and [ErrFutureRevision] if it is higher than
-	// the current revision.
+	// Range returns the keys in the range r. It returns [ErrCompacted] if r.Revision has been
+	// compacted, and [ErrFutureRevision] if it is higher than the current revision.
 	Range(ctx context.Context, r Range) (RangeResult, error)
 	// Txn evaluates the comparisons of t and executes one of its branches. If an
 	// operation fails, no change is made. Otherwise all changes have the same revision.
 	Txn(ctx context.Context, t Txn) (TxnResult, error)
-	// Compact deletes the history before rev. Reads at earlier revisions then
-	// return [ErrCompacted]; rev itself stays readable. Compact returns
-	// [ErrCompacted] if rev has already been compacted, and [ErrFutureRevision] if
-	// it is higher than the current revision.
+	// Compact deletes the history before rev. Reads at earlier revisions then return [ErrCompacted];
+	// rev itself stays readable. Compact returns [ErrCompacted] if rev has already been compacted, and
+	// [ErrFutureRevision] if it is higher than the current revision.
 	Compact(ctx context.Context, rev Revision) (Header, error)
 }
 
@@ -89,8 +87,7 @@ type CallbackWatch interface {
 	AskProgress() bool
 }
 
-// Leaser manages leases. When a lease expires, the store deletes the keys that are
-// attached to it.
+// Leaser manages leases. When a lease expires, the store deletes the keys that are attached to it.
 type Leaser interface {
 	// Grant creates a lease. It returns [ErrLeaseExists] if g.ID is in use.
 	Grant(ctx context.Context, g Grant) (LeaseResult, error)
@@ -104,8 +101,7 @@ type Leaser interface {
 	// that are attached to it. It returns [ErrLeaseNotFound] if the lease does not
 	// exist. The read is linearizable.
 	TimeToLive(ctx context.Context, id LeaseID, keys bool) (LeaseResult, error)
-	// Leases returns the leases that have not expired, sorted by ID. The read is
-	// linearizable.
+	// Leases returns the leases that have not expired, sorted by ID. The read is linearizable.
 	Leases(ctx context.Context) (LeasesResult, error)
 }
 
@@ -113,8 +109,7 @@ type Leaser interface {
 type Grant struct {
 	// ID is the ID of the new lease; 0 means that the store chooses it.
 	ID LeaseID
-	// TTL is the time after which the lease expires unless it is renewed: 1 ms to
-	// [MaxTTL].
+	// TTL is the time after which the lease expires unless it is renewed: 1 ms to [MaxTTL].
 	TTL time.Duration
 }
 
@@ -140,10 +135,9 @@ type LeasesResult struct {
 type WatchRequest struct {
 	// Key and End select the keys, see [Range].
 	Key, End []byte
-	// Start is the first revision of the watch; 0 means the revision after the current
-	// one. Start can be in the future. The watch ends with a [CompactedError] if Start
-	// has been compacted, or if a compaction deletes changes that the watch has not
-	// yielded yet.
+	// Start is the first revision of the watch; 0 means the revision after the current one. Start can
+	// be in the future. The watch ends with a [CompactedError] if Start has been compacted, or if a
+	// compaction deletes changes that the watch has not yielded yet.
 	Start Revision
 	// PrevKV sets [Event.Prev] to the state of the key before each change.
 	PrevKV bool
@@ -200,7 +194,7 @@ func (t EventType) String() string {
 type Match uint8
 
 const (
-	// MatchInitial means that the key matched when the watch started.
+	// MatchInitial means that the key matched the filter of the watch when the watch started.
 	MatchInitial Match = iota + 1
 	// MatchEnter means that the key starts to match.
 	MatchEnter
@@ -221,8 +215,7 @@ type Event struct {
 	Type EventType
 	// Match is set by watches with a filter; otherwise it is 0.
 	Match Match
-	// KV is the key after the change. For a delete, only Key and ModRevision are
-	// set.
+	// KV is the key after the change. For a delete, only Key and ModRevision are set.
 	KV KeyValue
 	// Prev is the key before the change. It is nil if it was not requested, if the
 	// key did not exist, or if the revision before the change has been compacted.

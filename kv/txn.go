@@ -19,9 +19,8 @@ type Txn struct {
 	Compare []Compare
 	Success []Op
 	Failure []Op
-	// ID makes retries safe: the store executes a transaction only once per ID. For a
-	// retry it returns the first result again, including the results of reads. The
-	// zero ID disables this.
+	// ID makes retries safe: the store executes a transaction only once per ID. For a retry it returns
+	// the first result again, including the results of reads. The zero ID disables this.
 	ID RequestID
 	// Reserve limits the memory for the results of reads, like [Range.Reserve]. For a transaction that
 	// writes, the store calls Reserve before the transaction is executed.

@@ -7,9 +7,8 @@ import (
 )
 
 type (
-	// Revision is a position in the history of the key space. A new store has
-	// revision 1. Each transaction that changes a key increments it by one. In
-	// a request, 0 means the latest revision.
+	// Revision is a position in the history of the key space. A new store has revision 1. Each
+	// transaction that changes a key increments it by one. In a request, 0 means the latest revision.
 	Revision int64
 
 	// Index is a position in the replicated log. Every entry has an index,
@@ -23,17 +22,15 @@ type (
 	// address of the member changes, and is never reused.
 	MemberID uint64
 
-	// ClusterID identifies a cluster and never changes. A data directory belongs
-	// to one cluster.
+	// ClusterID identifies a cluster and never changes. A data directory belongs to one cluster.
 	ClusterID uint64
 
 	// LeaseID identifies a lease; 0 means no lease.
 	LeaseID int64
 
-	// Time is cluster time, the replicated clock, in milliseconds. It starts near 0
-	// when the cluster is created, never decreases, and stops while there is no leader.
-	// It is unrelated to the time of day. The expiry of leases and keys depends on this
-	// clock.
+	// Time is cluster time, the replicated clock, in milliseconds. It starts near 0 when the cluster
+	// is created, never decreases, and stops while there is no leader. It is unrelated to the time of
+	// day. The expiry of leases and keys depends on this clock.
 	Time int64
 )
 
@@ -55,8 +52,7 @@ func (id ClusterID) LogValue() slog.Value { return slog.StringValue(id.String())
 // LogValue makes logs in text and JSON contain the ID in hexadecimal.
 func (id LeaseID) LogValue() slog.Value { return slog.StringValue(id.String()) }
 
-// Add returns t+d. It rounds d up to milliseconds, so that a deadline is never
-// too early.
+// Add returns t+d. It rounds d up to milliseconds, so that a deadline is never too early.
 func (t Time) Add(d time.Duration) Time {
 	return t + Time((d+time.Millisecond-1)/time.Millisecond)
 }
@@ -74,8 +70,7 @@ type KeyValue struct {
 	CreateRevision Revision
 	// ModRevision is the revision of the last change to the key.
 	ModRevision Revision
-	// Version is the number of puts since the key was created, including the
-	// first one.
+	// Version is the number of puts since the key was created, including the first one.
 	Version int64
 	// Lease is the lease to which the key is attached, or 0.
 	Lease LeaseID

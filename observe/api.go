@@ -60,8 +60,7 @@ func (o Op) String() string {
 // member's server.
 type API struct {
 	Op Op
-	// Level is the level of a read: "strong", "leader" or "eventual". It is empty for a
-	// write.
+	// Level is the level of a read: "strong", "leader" or "eventual". It is empty for a write.
 	Level string
 	// Result is "ok" or the name of the error's kv.Code, as in "permission denied".
 	Result string
@@ -71,8 +70,7 @@ type API struct {
 	Duration time.Duration
 	// Phases is set only for a write that this member has applied.
 	Phases Phases
-	// Keys is the number of operations of a write, or the number of keys that a read
-	// returned.
+	// Keys is the number of operations of a write, or the number of keys that a read returned.
 	Keys int
 	// Bytes is the size of the keys and values of the request.
 	Bytes int64

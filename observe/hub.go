@@ -36,7 +36,6 @@ func (h *Hub) OnChange(f func(*Observer)) {
 	f(h.Load())
 }
 
-// none is the result of [Hub.Load] while there are no observers.
 var none = [1]Observer{}
 
 // Load returns an Observer that passes each event to all observers. Its function for a type of

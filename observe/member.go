@@ -41,8 +41,7 @@ const proposalName = "operation.replicated"
 // applied the write.
 type Proposal struct {
 	Trace Trace
-	// Member is the ID of the member that reports the event. Role is its Raft role, as in
-	// [State].
+	// Member is the ID of the member that reports the event. Role is its Raft role, as in [State].
 	Member uint64
 	Role   string
 	// Index and Term identify the log entry that contains the write.
@@ -122,8 +121,7 @@ type Status struct {
 	// Bytes is the size of the data with its history. Resident is the memory of the process
 	// that is in RAM.
 	Bytes, Resident int64
-	// DiskFree is the free space of the file system of the data directory, or -1 if it
-	// is unknown.
+	// DiskFree is the free space of the file system of the data directory, or -1 if it is unknown.
 	DiskFree int64
 	Leases   int
 	Watches  int

@@ -67,7 +67,6 @@ func Names() []string {
 	return names
 }
 
-// nameOf returns the event name for kind, or an empty string if kind is unknown.
 func nameOf[K ~uint8](table []string, kind K) string {
 	if int(kind) < len(table) {
 		return table[kind]

@@ -11,7 +11,7 @@ const (
 	WatchCancelled
 	// WatchDispatched: the watch received events.
 	WatchDispatched
-	// WatchLagging: the watch received only a part of the new changes. It will read the others next.
+	// WatchLagging: the watch is behind. It has received only a part of the new changes so far.
 	WatchLagging
 )
 
@@ -64,8 +64,8 @@ const expiryName = "ttl.cleanup"
 
 // Expiry is the deletion of keys whose TTL has expired.
 type Expiry struct {
-	// Keys is the number of expired keys. It includes keys that remain because they were put
-	// again before the deletion.
+	// Keys is the number of keys whose TTL has expired. It includes keys that were not deleted because
+	// a new put arrived first.
 	Keys     int
 	Revision int64
 	// Duration is the time to apply the log entry.
@@ -135,8 +135,7 @@ var limitNames = [...]string{"", "limit.hit", "limit.cleared"}
 // Limit is a limit that was reached.
 type Limit struct {
 	Kind LimitKind
-	// Limit is the name of the limit: for example "memory", "rate", "waiting" or "request
-	// size".
+	// Limit is the name of the limit: for example "memory", "rate", "waiting" or "request size".
 	Limit string
 	// Who is the user, token or address whose request was rejected. It is empty if the limit
 	// applies to all callers.

@@ -46,7 +46,6 @@ func (s *Subscription) Dropped() uint64 { return s.dropped.Load() }
 // Close ends the subscription. Events in the buffer can still be received.
 func (s *Subscription) Close() { s.remove() }
 
-// observer returns an observer that adds the subscribed events to the buffer.
 func (s *Subscription) observer() Observer {
 	return Observer{
 		API: enqueue[API](s, apiNames[1:]...), Apply: enqueue[Apply](s, applyNames[1:]...),

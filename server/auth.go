@@ -37,10 +37,10 @@ func (c AuthConfig) tokens() (etcdapi.Tokens, error) { return etcdapi.ParseToken
 type routes struct {
 	mux *http.ServeMux
 	api *etcdapi.API
-	// requirements maps the URL pattern of each page to what its callers need: "nothing", "right"
-	// or "method" (the rights of gRPC methods). Only tests read this map.
+	// requirements maps each URL pattern to its access rule: "nothing", "user", "right" or "method"
+	// (the gRPC method checks the rights). Only tests read this map.
 	requirements map[string]string
-	// rest contains the routes whose name is the rest of the path. The key is the path before it.
+	// rest maps a path prefix to the routes that use the remainder of the path as a parameter.
 	rest map[string]restRoutes
 	// apiRoutes contains the routes of Concord's own API. Only tests read it.
 	apiRoutes []httpapi.Route
@@ -71,7 +71,7 @@ func (p *routes) requireMethodRights(pattern string, h http.Handler) {
 	p.mux.Handle(pattern, h)
 }
 
-// requireRight registers a page. need is the right that its callers must have.
+// requireRight registers an HTTP handler that only callers with the given right may use.
 func (p *routes) requireRight(pattern string, need kv.Right, h http.Handler) {
 	p.requirements[pattern] = "right"
 	p.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {

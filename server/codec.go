@@ -31,7 +31,7 @@ const (
 type boundedCodec struct {
 	encoding.CodecV2
 	ops int // kv.Limits.Ops
-	// decoding limits the total number of operations in the large transactions that are decoded at the same time.
+	// decoding limits how many operations of large transactions are decoded at the same time.
 	decoding *semaphore.Weighted
 	// releaseFunc returns the function to call after the response was sent, or nil if there is none.
 	releaseFunc func(response any) func()
@@ -44,7 +44,7 @@ func newBoundedCodec(ops int) *boundedCodec {
 // Marshal implements [encoding.CodecV2].
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
-	// A small message can also have a release function: its result can need more memory than the message.
+	// A small response can also have reserved memory: its result can be larger than its encoding.
 	release := c.releaseFunc(v)
 	switch {
 	case release == nil:
@@ -57,8 +57,8 @@ func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	return data, err
 }
 
-// marshal encodes v. The package etcdapi sets encoded events as the unknown fields of a watch response. They can be
-// shared by many responses, so marshal does not copy them.
+// marshal encodes v. A watch response can contain already encoded events as unknown protobuf
+// fields. Many responses share these bytes, so marshal does not copy them.
 func (c *boundedCodec) marshal(v any) (mem.BufferSlice, error) {
 	r, ok := v.(*pb.WatchResponse)
 	if !ok || len(r.Events) > 0 {
@@ -112,8 +112,8 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 			most := maxElements(c.ops)
 			n := countElements(flat.ReadOnlyData(), most, 0)
 			if n > most {
-				// Return more operations than allowed, so that the API rejects the transaction with
-				// the right error.
+				// Replace the request with one that exceeds the limit of operations by one, so that the API
+				// returns its usual error for too many operations.
 				r.Success = make([]*pb.RequestOp, c.ops+1)
 				return nil
 			}
@@ -141,8 +141,8 @@ const (
 	maxDepth = protowire.DefaultRecursionLimit
 )
 
-// countElements counts the comparisons and operations of an encoded transaction. It stops when the
-// number is greater than the parameter most, or at malformed data, which the decoder then reports.
+// countElements counts the comparisons and operations of an encoded transaction. It stops counting
+// above the given maximum, or at malformed data, which the decoder reports later.
 func countElements(txn []byte, most, depth int) (n int) {
 	if depth > maxDepth {
 		return 0 // the decoder rejects the message

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// Messages above 1<<minPooledBits bytes and up to 1<<maxPooledBits bytes use a messagePool. For each of
-	// them, gRPC's own pool would clear a buffer of 1 MiB.
+	// A messagePool provides the buffers for sizes above 1<<minPooledBits and up to 1<<maxPooledBits
+	// bytes. gRPC's own pool would clear 1 MiB for each such message.
 	minPooledBits, maxPooledBits = 15, 20
 	// minSharedValue is the minimum size of values that are sent without a copy.
 	minSharedValue = 8 << 10
 )
 
-// largeCodec encodes and decodes large messages without clearing memory that it then overwrites.
+// largeCodec is a codec for large messages that avoids the cost of zeroing their buffers.
 type largeCodec struct {
 	encoding.CodecV2 // for other messages
 	pool             messagePool

@@ -48,8 +48,7 @@ type gateway struct {
 	limit      int64 // bytes per request body, or per message of a stream
 	incomplete *incompleteLimit
 
-	// When the context stopping is canceled, the requests of websocket clients end. When the
-	// context killed is canceled, the websocket connections are closed.
+	// Canceling stopping ends the requests of websockets. Canceling killed closes the websockets.
 	stopping, killed  context.Context
 	stopReading, kill context.CancelFunc
 
@@ -81,7 +80,6 @@ func newGateway(limit int64, ops int, incomplete *incompleteLimit) (*gateway, er
 	return g, errors.Join(g.register(), g.registerLockAndElection())
 }
 
-// register adds the routes of etcd's generated gateway.
 func (g *gateway) register() error {
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler,
@@ -94,7 +92,6 @@ func (g *gateway) register() error {
 	return nil
 }
 
-// jsonMarshaler converts between JSON and protobuf as etcd's gateway does.
 type jsonMarshaler struct {
 	*runtime.HTTPBodyMarshaler
 	limit    int64 // bytes per message
@@ -136,8 +133,8 @@ func (s jsonMarshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// boundedReader reads JSON. It returns an error if the JSON has more bytes than left, or more opening
-// braces and commas than elements: many small JSON elements use far more memory than their text.
+// boundedReader limits a JSON text to left bytes. Its field elements limits the number of opening
+// braces and commas, because small JSON values use far more memory than their text.
 type boundedReader struct {
 	reader   io.Reader
 	left     int64
@@ -159,9 +156,8 @@ func (r *boundedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Marshal encodes a response or an error as JSON. It removes the details of errors,
-// because etcd's gateway does not send them. It includes the fields that etcd does not
-// have. A response contains them only if the client requested them.
+// Marshal encodes a response or an error as JSON. Like etcd's gateway, it omits error details. It
+// includes Concord's extension fields, which are set only if the client requested them.
 func (s jsonMarshaler) Marshal(v any) ([]byte, error) {
 	switch v := v.(type) {
 	case *spb.Status:
@@ -189,7 +185,6 @@ func (s jsonMarshaler) withExtensions(m proto.Message) proto.Message {
 	return extended
 }
 
-// registerLockAndElection adds the routes of the services Lock and Election.
 func (g *gateway) registerLockAndElection() error {
 	schema := lockpb.New()
 	for _, service := range []protoreflect.ServiceDescriptor{schema.Lock, schema.Election} {
@@ -210,7 +205,6 @@ func (g *gateway) registerLockAndElection() error {
 	return nil
 }
 
-// httpResponse contains the writer, the request and the encoding of a response.
 type httpResponse struct {
 	w   http.ResponseWriter
 	r   *http.Request
@@ -278,8 +272,8 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.serveWebsocket(w, r)
 		return
 	}
-	// A stream may stay open, so it has no read deadline. Errors are ignored: a connection that
-	// does not support deadlines never has a deadline.
+	// A bidirectional stream may stay open, so it has no read deadline. SetReadDeadline fails only if
+	// the connection does not support deadlines, which is harmless.
 	c := http.NewResponseController(w)
 	large, _ := r.Body.(*largeBody)
 	if bidirectional[r.URL.Path] {

@@ -37,7 +37,7 @@ type checkResult struct {
 
 func (v checkResult) failed() bool { return v.reason != "" && !v.warning }
 
-// line returns the result v of the check with this name as a line in etcd's format.
+// line formats v as one line of etcd's health pages.
 func (v checkResult) line(name string) string {
 	next := ""
 	if v.next != "" {
@@ -139,7 +139,6 @@ func corruptionResult(m member) checkResult {
 	return checkResult{reason: "alarm activated: " + kv.AlarmCorrupt.String()} // etcd's text
 }
 
-// tryRead reads one key with the given consistency level, and returns the error of the read.
 func tryRead(ctx context.Context, store kv.Store, level kv.ReadLevel, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -153,7 +152,6 @@ func (s *Server) Live(ctx context.Context) error { return firstFailure(ctx, s.re
 // Ready returns an error if the page /readyz reports a failed check.
 func (s *Server) Ready(ctx context.Context) error { return firstFailure(ctx, s.ready.ready) }
 
-// firstFailure runs the checks until one fails, and returns the reason.
 func firstFailure(ctx context.Context, checks []check) error {
 	for _, c := range checks {
 		if v := c.run(ctx); v.failed() {
@@ -163,7 +161,6 @@ func firstFailure(ctx context.Context, checks []check) error {
 	return nil
 }
 
-// install adds /livez and /readyz to pages.
 func (r *readiness) install(pages *routes) {
 	installChecks(pages, "/livez", r.live)
 	installChecks(pages, "/readyz", r.ready)

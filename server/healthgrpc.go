@@ -21,14 +21,13 @@ type healthService struct {
 	*health.Server
 	ready *readiness
 
-	// services contains the names of the services that have the status of /readyz. It does
-	// not change after the start of the method run.
+	// services lists the gRPC services whose status follows /readyz. It is constant after run starts.
 	services map[string]bool
-	// The context ended is canceled when the service stops. This also cancels running checks.
+	// ended is canceled when the health service stops, which cancels running checks.
 	ended context.Context
 	end   context.CancelFunc
 
-	// refreshing makes simultaneous requests share one run of the health checks.
+	// refreshing combines concurrent runs of the health checks into one run.
 	refreshing singleflight.Group
 }
 
@@ -39,7 +38,6 @@ func newHealthService(ready *readiness) *healthService {
 	return h
 }
 
-// addServices adds the services of a server.
 func (h *healthService) addServices(services map[string]grpc.ServiceInfo) {
 	for name := range services {
 		h.services[name] = true

@@ -24,7 +24,6 @@ func newHTTP(api *etcdapi.API, m member, ready *readiness, counts *metrics.Metri
 	return pages
 }
 
-// getOnly rejects all methods except GET.
 func getOnly(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {
@@ -78,7 +77,6 @@ func serveHealth(m member, count func(ok bool)) http.HandlerFunc {
 	}
 }
 
-// writeHealth writes the response of etcd's page /health. reason is empty if the member is healthy.
 func writeHealth(w http.ResponseWriter, reason string) {
 	if reason != "" {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8") // etcd sends this type, too

@@ -17,12 +17,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// minStreamsForKVStream is the lowest value of [Config.Streams] at which the server offers the service KVStream. With
-// a lower limit, the open streams of this service could delay the other calls of a connection.
+// The server offers the gRPC service KVStream only if [Config.Streams] is at least this value. With
+// a lower limit, the open streams of KVStream could delay the other calls of a connection.
 const minStreamsForKVStream = 256
 
-// kvStreams serves the service KVStream of api/kvstream.proto. It passes each request to the final handler of etcd's
-// method, which checks the rate limit and the permissions, and counts and traces the request.
+// kvStreams serves the gRPC service KVStream (api/kvstream.proto). It passes each request to the
+// handler of the matching unary etcd method, including its rate limit, permission check, metrics
+// and tracing.
 type kvStreams struct {
 	next     grpc.ServiceRegistrar
 	codec    encoding.CodecV2
@@ -30,7 +31,6 @@ type kvStreams struct {
 	stopping context.Context
 }
 
-// withKVStream returns a registrar that registers services with g, and adds KVStream to the service KV.
 func (s *Server) withKVStream(g grpc.ServiceRegistrar, codec encoding.CodecV2) grpc.ServiceRegistrar {
 	if s.cfg.Streams < minStreamsForKVStream {
 		return g
@@ -55,7 +55,7 @@ func (k *kvStreams) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	}
 }
 
-// serve serves one stream. The stream replaces a unary call, so it does not count towards [ClientLimits.Streams].
+// serve serves one KVStream stream. It replaces unary calls, so [ClientLimits.Streams] ignores it.
 func (k *kvStreams) serve(name string, srv any, handle grpc.MethodHandler, stream grpc.ServerStream) error {
 	if !k.limits.open.admit(k.limits.open.connOf(stream.Context())) {
 		return etcdapi.StatusOf(kv.ErrTooManyStreams)
@@ -79,21 +79,19 @@ func (k *kvStreams) serve(name string, srv any, handle grpc.MethodHandler, strea
 	}, stream, 0)
 }
 
-// kvStream is one stream of the service KVStream.
 type kvStream struct {
 	*kvStreams
 	srv    any
 	handle grpc.MethodHandler
-	// Both fields are the same stream. requests has no rate limit, because handle applies it.
+	// Both fields wrap the same gRPC stream. requests skips the rate limit, which handle applies.
 	requests, responses grpc.ServerStream
 
-	// busy is locked while a request is executed and answered. It guards end, which is the status of the stream.
-	// No request is executed after end is set.
+	// busy guards end, and is locked while a request is executed and answered. The field end is the
+	// final status of the stream; after it is set, no request is executed.
 	busy sync.Mutex
 	end  error
 }
 
-// answerAll answers requests until the stream ends or a request fails.
 func (s *kvStream) answerAll() error {
 	var request encodedMessage
 	decode := func(v any) error {
@@ -104,7 +102,7 @@ func (s *kvStream) answerAll() error {
 		return nil
 	}
 	for {
-		// The handler must not wait for the request, because its duration is measured.
+		// Receive the request before the handler starts, so that the latency metrics exclude the wait.
 		if err := s.requests.RecvMsg(&request); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
@@ -131,8 +129,8 @@ func (s *kvStream) answer(decode func(any) error) error {
 	return s.end
 }
 
-// stop waits for the request in progress, and returns the status of the stream. "Server stopped" means for clients
-// that the server has not executed their last request.
+// stop waits for the request in progress and returns the status of the stream. With the status
+// ErrGRPCStopped, a client knows that its last request was not executed.
 func (s *kvStream) stop() error {
 	s.busy.Lock()
 	defer s.busy.Unlock()

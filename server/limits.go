@@ -120,16 +120,14 @@ func newLimits(cfg Config) *limits {
 	return l
 }
 
-// keyedCounter counts the open resources of each client, such as its streams, up to max per
-// client; 0 means no limit. counts contains only clients with at least one resource.
+// keyedCounter limits the number of open streams, watches or connections of each client to max. If
+// max is 0, there is no limit.
 type keyedCounter struct {
 	max    int
 	mu     sync.Mutex
 	counts map[uint64]int
 }
 
-// acquire adds one resource to the count of the client with this key and returns true. If the count
-// has already reached the maximum, acquire returns false.
 func (t *keyedCounter) acquire(key uint64) bool {
 	if t.max == 0 {
 		return true
@@ -146,7 +144,6 @@ func (t *keyedCounter) acquire(key uint64) bool {
 	return true
 }
 
-// release subtracts one resource from the count of the client with this key.
 func (t *keyedCounter) release(key uint64) {
 	if t.max == 0 {
 		return
@@ -167,7 +164,6 @@ type address struct {
 
 const ipv6NetworkBits = 64
 
-// isLocal reports whether the client runs on this machine.
 func (a address) isLocal() bool { return !a.ip.IsValid() || a.ip.IsLoopback() }
 
 // String returns the address for log lines.
@@ -228,8 +224,8 @@ func callAddress(ctx context.Context) address {
 // pipeNetwork is the network name of the in-process connection between the JSON gateway and gRPC.
 const pipeNetwork = "bufconn"
 
-// callerKey returns the key under which a call is counted. Until a token has been verified, its
-// calls count for the client's address, afterwards for the token's user.
+// callerKey returns the hash that identifies the caller for the per-caller limits. A call with a
+// token counts for the client's address until the token is verified, and then for its user.
 func (l *limits) callerKey(ctx context.Context) uint64 {
 	token, certificate := etcdapi.Credentials(ctx)
 	if token == "" && certificate != "" {
@@ -262,12 +258,11 @@ func (l *limits) callerKey(ctx context.Context) uint64 {
 	return key
 }
 
-// limitReached reports that the limit with this name was reached. The limit has the value most.
+// limitReached reports the name and the value of a reached limit to the observers.
 func (l *limits) limitReached(name string, most int64) {
 	l.reportLimit(observe.Limit{Kind: observe.LimitHit, Limit: name, Max: most})
 }
 
-// rateError returns the error for a caller that must wait before its next request.
 func (l *limits) rateError(wait time.Duration) error {
 	l.limitReached("rate", int64(l.cfg.Burst))
 	return kv.WithNextStep(fmt.Errorf("%w", kv.ErrRateLimited), fmt.Sprintf("wait %v, or raise --rate-limit", wait.Round(time.Millisecond)))
@@ -294,7 +289,6 @@ func (l *limits) waitForRate(ctx context.Context, key uint64) error {
 // unlimitedServices have no rate limit: monitoring must work when the member is overloaded.
 var unlimitedServices = map[string]bool{"grpc.health.v1.Health": true}
 
-// limitCalls returns a registrar that adds the limits to each service and then registers it with s.
 func (l *limits) limitCalls(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return handlers.Wrap(s, l.limitUnary, l.limitStream)
 }
@@ -319,8 +313,6 @@ func (l *limits) limitStream(service string, m *grpc.StreamDesc) {
 	}
 }
 
-// openStream serves a stream, or returns an error if the caller has reached the
-// limit for requests or for open streams.
 func (l *limits) openStream(name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream) error {
 	key := l.callerKey(stream.Context())
 	if l.requestRate != nil {
@@ -365,8 +357,8 @@ func (l *limits) connectionRejected(c net.Conn) {
 	}
 }
 
-// connectionClosed reports the n-th connection that was closed because of its incomplete messages.
-// It writes a log message only for the 1st, 2nd, 4th, 8th, … such connection.
+// connectionClosed reports that the limit for incomplete messages has closed a connection, for the
+// n-th time. It logs a warning only if n is a power of two.
 func (l *limits) connectionClosed(n uint64) {
 	l.limitReached("arriving", l.cfg.ArrivingBytes)
 	if n&(n-1) == 0 {
@@ -402,8 +394,8 @@ func (l *limits) AddWatch(ctx context.Context) (remove func(), err error) {
 	}, nil
 }
 
-// limitPages applies the rate limit to HTTP requests. Health checks have no rate limit, and
-// requests to the JSON gateway are counted as gRPC calls.
+// limitPages applies the rate limit to HTTP requests, except health checks. Requests to the JSON
+// gateway are limited later, as gRPC calls.
 func (l *limits) limitPages(next http.Handler) http.Handler {
 	if l.requestRate == nil {
 		return next
@@ -436,7 +428,6 @@ func httpCallContext(r *http.Request) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{Addr: remoteAddr(r.RemoteAddr), LocalAddr: local})
 }
 
-// remoteAddr implements [net.Addr]. It contains the text of [http.Request.RemoteAddr].
 type remoteAddr string
 
 // Network implements [net.Addr].

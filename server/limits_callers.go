@@ -6,18 +6,16 @@ import (
 	"time"
 )
 
-// A callerTable is a set-associative cache with a fixed size: shards with one lock each, which
-// contain sets of 8 entries. A seeded hash selects the set of a caller. A new caller replaces the
-// entry that has the lowest value in its set. Any number of callers therefore uses the same memory,
-// and a client cannot choose the entry that it replaces.
+// A callerTable is a set-associative cache of a fixed size, so its memory does not grow with the
+// number of callers. Each shard has one lock. A new caller evicts the entry with the lowest value
+// in its set. A seeded hash selects the set, so that a client cannot choose the evicted entry.
 const (
 	tableShards = 64
 	tableSets   = 64
 	tableWays   = 8
 )
 
-// callerEntry is the state of one caller. The types rateLimiter and loginLimiter define the
-// meaning of the fields value and extra.
+// callerEntry is the state of one caller. See rateLimiter and loginLimiter for its fields.
 type callerEntry struct {
 	key   uint64
 	value int64
@@ -35,8 +33,8 @@ type callerTable struct {
 
 func newCallerTable() *callerTable { return &callerTable{seed: maphash.MakeSeed()} }
 
-// lock returns the entry of key. If there is none, lock replaces the entry of another caller. The
-// caller of lock must unlock the returned mutex.
+// lock locks and returns the table entry for key. A missing entry is created by evicting another
+// entry. The returned mutex must be unlocked after use.
 func (t *callerTable) lock(key uint64) (p *callerEntry, unlock *sync.Mutex) {
 	shard := &t.shards[key%tableShards]
 	set := &shard.places[key/tableShards%tableSets]
@@ -63,7 +61,6 @@ func (t *callerTable) key(kind byte, name string) uint64 {
 	return max(1, h.Sum64())
 }
 
-// addressKey returns the key of an address.
 func (t *callerTable) addressKey(a address) uint64 {
 	if !a.ip.IsValid() {
 		return t.key('a', a.name)
@@ -72,9 +69,8 @@ func (t *callerTable) addressKey(a address) uint64 {
 	return max(1, maphash.Bytes(t.seed, bytes[:]))
 }
 
-// rateLimiter limits the request rate per caller. In its table, the value of an entry is the time
-// at which all earlier requests of the caller would have finished at the allowed rate. Source:
-// generic cell rate algorithm, ITU-T I.371, annex A, virtual scheduling.
+// rateLimiter limits the request rate per caller with the generic cell rate algorithm (ITU-T I.371,
+// annex A, virtual scheduling). callerEntry.value is the theoretical arrival time.
 type rateLimiter struct {
 	*callerTable
 	epoch           time.Time

@@ -10,19 +10,19 @@ import (
 // therefore counts the operations while it reads a transaction, and reserves memory before the decoder runs.
 const (
 	elementBytes = 768
-	// fewElements is the number of operations and conditions that need no reservation.
+	// A transaction with at most fewElements operations and conditions needs no memory reservation.
 	fewElements = 256
-	// elementMemory is the memory in bytes for the operations of all JSON transactions in progress. A transaction that
-	// needs more waits until it is the only one.
+	// elementMemory is the size in bytes of the pool for the decoded operations of all JSON
+	// transactions. A larger transaction waits until it can reserve the whole pool.
 	elementMemory = 32 << 20
 )
 
-// elementCounter counts the operations and conditions of a JSON transaction.
 type elementCounter struct {
 	pool *memoryPool
-	// most is the highest count that the memory limit allows.
+	// most is the maximum number of operations and conditions, derived from the memory limit.
 	most int64
-	// nested is true if operations can contain operations. Otherwise, objects in an operation are values.
+	// nested is true if the JSON format allows nested transactions. Then every JSON object and array
+	// counts as an operation.
 	nested bool
 
 	count             int64
@@ -31,7 +31,7 @@ type elementCounter struct {
 	memory            *reservation
 }
 
-// countElements returns a counter for a transaction that can have many operations, otherwise nil.
+// countElements returns a counter for the operations of r, or nil if r is not a large transaction.
 func (l *limits) countElements(r *http.Request) *elementCounter {
 	path := r.URL.Path
 	gateway := strings.HasPrefix(path, "/v3") && strings.HasSuffix(path, "/kv/txn")
@@ -45,7 +45,6 @@ func (l *limits) countElements(r *http.Request) *elementCounter {
 	return e
 }
 
-// add counts the elements in the next part of the JSON text.
 func (e *elementCounter) add(text []byte) {
 	const listDepth = 2 // of the lists of a transaction
 	for _, c := range text {
@@ -69,8 +68,8 @@ func (e *elementCounter) add(text []byte) {
 	}
 }
 
-// admitElements counts the elements in the next part of the body. As soon as there are more than fewElements, it
-// waits for the memory of all elements that the body can contain.
+// admitElements counts the transaction operations and conditions in the next part of the body. When
+// the count exceeds fewElements, it reserves memory for the highest count that the body can reach.
 func (b *largeBody) admitElements(text []byte) (err error) {
 	e := b.elements
 	switch e.add(text); {
@@ -79,7 +78,7 @@ func (b *largeBody) admitElements(text []byte) (err error) {
 	case e.count <= fewElements || e.memory != nil:
 		return nil
 	}
-	// All requests use the two pools in the same order, so that no two requests wait for each other.
+	// To prevent a deadlock, always reserve in the request pool before the pool for operations.
 	if b.memory == nil && b.isLarge() {
 		if err := b.wait(); err != nil {
 			return err

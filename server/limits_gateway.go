@@ -8,12 +8,13 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// gatewayMessages is the number of messages of one stream that can be between the JSON gateway and the handler, in
-// each direction. The flow control of gRPC alone would allow tens of thousands of small messages.
+// gatewayMessages is the maximum number of messages in transit between the JSON gateway and a gRPC
+// handler, per stream and direction. gRPC's flow control allows tens of thousands of small
+// messages.
 const gatewayMessages = 4
 
-// gatewayWindow limits the messages of one stream of the JSON gateway. Each channel contains one value for each
-// message that was sent but not yet received.
+// gatewayWindow is the flow control of one stream of the JSON gateway. Each channel is a semaphore
+// that counts the messages in transit.
 type gatewayWindow struct{ requests, responses chan struct{} }
 
 // enter waits until another message can be sent. It returns false if ctx ends first.
@@ -34,7 +35,6 @@ func leave(messages chan struct{}) {
 	}
 }
 
-// gatewayStream is the gateway's side of a stream to the gRPC server.
 type gatewayStream struct {
 	grpc.ClientStream
 	conn   *conn
@@ -71,7 +71,6 @@ func (s gatewayStream) RecvMsg(m any) error {
 	return s.ClientStream.RecvMsg(m)
 }
 
-// gatewayHandlerStream is the handler's side of a stream of the JSON gateway.
 type gatewayHandlerStream struct {
 	grpc.ServerStream
 	window *gatewayWindow

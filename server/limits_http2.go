@@ -17,10 +17,10 @@ const (
 	flagEndStream, flagPadded           = 1, 8
 )
 
-// Memory that gRPC uses for incomplete messages. Until the first message of a call is complete, the
-// call uses memory for a goroutine and for headers. Each DATA frame uses memory for list entries
-// and for a buffer. A buffer over 1 KiB has one of the fixed sizes of gRPC's buffer pool. Source:
-// grpc-go 1.85, mem.defaultBufferPoolSizeExponents and framer.readDataFrame.
+// Memory that gRPC uses for incomplete messages: a goroutine and headers per call, until its first
+// message is complete, and list entries and a buffer per DATA frame. gRPC rounds buffers over 1 KiB
+// up to the sizes of its buffer pool. Source: grpc-go 1.85, mem.defaultBufferPoolSizeExponents and
+// framer.readDataFrame.
 const (
 	pendingCallMemory = 4 << 10
 	frameOverhead     = 128
@@ -47,8 +47,8 @@ type frameReader struct {
 	payloadLeft int // bytes that follow of the current frame's payload
 }
 
-// next reads from b a part of a frame's payload, which it returns as piece, or a part of a frame's
-// header. header is true if f.header is now complete. rest contains the unread bytes of b.
+// next consumes the start of b and returns the remainder as rest. It consumes either payload bytes,
+// returned as piece, or bytes of a frame header. The result header is true if f.header is complete.
 func (f *frameReader) next(b []byte) (piece, rest []byte, header bool) {
 	if f.payloadLeft > 0 {
 		n := min(f.payloadLeft, len(b))
@@ -71,43 +71,42 @@ func (f *frameReader) endsStream() bool { return f.header[4]&flagEndStream != 0 
 func (f *frameReader) isPadded() bool   { return f.header[4]&flagPadded != 0 }
 func (f *frameReader) streamID() uint32 { return binary.BigEndian.Uint32(f.header[5:]) &^ (1 << 31) }
 
-// incompleteConn counts the memory that gRPC uses for incomplete messages of one connection. gRPC
-// has no limit or hook for this memory. Therefore incompleteConn parses the HTTP/2 frames as the
-// connection reads and writes them. It delays only the WINDOW_UPDATE frames of large messages.
+// incompleteConn counts the memory that gRPC uses for the incomplete messages of one connection. It
+// parses the HTTP/2 frames in both directions, because gRPC has no limit or hook for this memory.
+// All frames pass immediately, except the WINDOW_UPDATE frames of large messages.
 type incompleteConn struct {
 	incompleteSource
 	fromClient, fromServer frameReader
 	added                  bool // only used by the goroutine that reads the connection
 
-	// Set before the connection is used. send writes to the connection. requests is the memory for large messages,
-	// and waiters counts the goroutines that wait for this memory.
+	// These fields are set before the connection is used. send writes to the client. requests is the
+	// pool for large messages, and waiters counts the goroutines that wait for this pool.
 	conn     *conn
 	send     func(p []byte) (int, error)
 	usage    *connUsage
 	requests *memoryPool
 	waiters  *sync.WaitGroup
-	// addQueued adds bytes to the memory of the connection, see callQueues. hasStreams is true after a handler
-	// has reported a message.
+	// addQueued adds the bytes of queued messages to the memory use of the connection. hasStreams is
+	// true after the first report of a queuedStream.
 	addQueued  func(bytes int64)
 	hasStreams atomic.Bool
 
 	large atomic.Int64 // number of calls with a large message
-	// writing is locked while frames are sent. It guards fromServer and windows, which contains WINDOW_UPDATE frames
-	// to send after the current frame.
+	// writing is locked while frames are sent, and guards fromServer and windows. The field windows
+	// contains the WINDOW_UPDATE frames to send after the current frame.
 	writing sync.Mutex
 	windows []byte
 
-	// Guarded by incompleteSource.mu. calls contains the calls that the server has not ended, by stream ID.
+	// calls contains the calls in progress by stream ID. incompleteSource.mu guards these fields.
 	calls  map[uint32]*pendingCall
 	spare  *pendingCall // an ended call, for reuse
 	memory int64
-	// current is the call of the current DATA frame, or nil if the call has ended. padding is the
-	// length of the frame's padding, or -1 until the length byte is read.
+	// current is the call to which the DATA frame being read belongs, or nil if the call has ended.
+	// padding is the length of this frame's padding, or -1 until the Pad Length field is read.
 	current *pendingCall
 	padding int
 }
 
-// pendingCall is a call in progress.
 type pendingCall struct {
 	complete    bool // the client sends no more messages
 	memory      int64
@@ -181,7 +180,6 @@ func (i *incompleteConn) frameStart() {
 	}
 }
 
-// frameEnd processes the end of a client's frame.
 func (i *incompleteConn) frameEnd() {
 	i.current = nil
 	switch kind := i.fromClient.frameType(); {
@@ -219,7 +217,7 @@ func (i *incompleteConn) payload(piece []byte) {
 	if i.padding < 0 {
 		i.padding, piece = int(piece[0]), piece[1:]
 	}
-	// The padding is at the end of the frame. Remove the part of the padding that piece contains.
+	// Remove the frame's trailing padding from piece.
 	if more := i.padding - i.fromClient.payloadLeft; more > 0 {
 		piece = piece[:max(0, len(piece)-more)]
 	}
@@ -257,8 +255,8 @@ func (i *incompleteConn) payload(piece []byte) {
 	}
 }
 
-// onWrite reads the HTTP/2 frames that the server sent, and removes each call that such
-// a frame ends. A response ends the large request of its call. Only one goroutine may call onWrite.
+// onWrite parses the HTTP/2 frames that the server sent. It removes the calls that have ended, and
+// releases the memory of a large request when its response starts. Only one goroutine may call it.
 func (i *incompleteConn) onWrite(b []byte) {
 	for len(b) > 0 {
 		var header bool

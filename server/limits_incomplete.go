@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// incompleteLimit limits the memory of incomplete client messages. gRPC buffers a message until it
-// is complete, and the sender is unknown until then. While the memory is above the limit,
-// closeLargest closes gRPC connections and HTTP/1 requests: first the one with the largest product
-// of buffered bytes and age. Clients that send quickly are therefore closed last.
+// incompleteLimit limits the memory of incomplete client messages. gRPC buffers each message
+// completely before the server can identify its sender. Above the limit, the server closes gRPC
+// connections and HTTP/1 requests in descending order of buffered bytes times age. Clients that
+// send quickly are therefore closed last.
 type incompleteLimit struct {
 	// Set by newIncompleteLimit, then read only.
 	max     int64 // bytes; 0 is no limit
@@ -25,9 +25,8 @@ type incompleteLimit struct {
 	sources map[*incompleteSource]struct{} // all sources that have had incomplete messages
 }
 
-// minAge is added to the age of each connection or request, so that new ones are compared mainly
-// by size. The value is small: a client that sends a large message quickly is closed after
-// clients that have stopped sending.
+// minAge is added to the age of each connection or request, so that new ones are ranked mainly by
+// buffered bytes. It is small, so that stalled clients are closed before fast senders.
 const minAge = 10 * time.Millisecond
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {
@@ -42,12 +41,11 @@ type incompleteSource struct {
 	mu      sync.Mutex
 	ended   bool // closed by the limit, or released
 	counted int64
-	// size is a copy of the field counted, for other goroutines. since is the time at
-	// which size became greater than 0, in nanoseconds after limit.epoch.
+	// size is an atomic copy of the field counted. since is the time at which the buffering of the
+	// current bytes began, in nanoseconds after limit.epoch.
 	size, since atomic.Int64
 }
 
-// set changes the number of buffered bytes of the source a to n.
 func (a *incompleteSource) set(n int64) {
 	a.mu.Lock()
 	full := a.setLocked(n)
@@ -57,8 +55,8 @@ func (a *incompleteSource) set(n int64) {
 	}
 }
 
-// setLocked sets the number of buffered bytes of the source a to n, and updates the total. The
-// caller holds a.mu. If full is true, the caller must unlock a.mu and call closeLargest.
+// setLocked sets the number of buffered bytes to n. The caller holds a.mu. If the result is true,
+// the limit is exceeded: the caller must unlock a.mu and call closeLargest.
 func (a *incompleteSource) setLocked(n int64) (full bool) {
 	change := n - a.counted
 	if change == 0 || a.ended || a.limit.max == 0 {
@@ -83,7 +81,6 @@ func (a *incompleteSource) release() {
 	a.limit.mu.Unlock()
 }
 
-// add registers a connection or request, so that closeLargest can close it.
 func (l *incompleteLimit) add(a *incompleteSource) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,8 +91,7 @@ func (l *incompleteLimit) add(a *incompleteSource) {
 	}
 }
 
-// closeLargest closes connections and requests until the incomplete messages of all clients are within
-// their memory limit. It starts with the one that has the largest product of buffered bytes and age.
+// closeLargest closes connections and requests until the incomplete messages are within the limit.
 func (l *incompleteLimit) closeLargest() {
 	var late []*incompleteSource
 	l.mu.Lock()
@@ -141,14 +137,13 @@ const jsonBufferFactor = 2
 
 var errIncompleteLimit = errors.New("request canceled: incomplete client requests use too much memory; try again")
 
-// newBody wraps a request body to count its bytes. The limit calls closeSource to end
-// the request.
+// newBody wraps a request body to count its buffered bytes. closeSource must abort the request.
 func (l *incompleteLimit) newBody(from io.ReadCloser, closeSource func()) *countedBody {
 	return &countedBody{ReadCloser: from, source: incompleteSource{limit: l, closeSource: closeSource}}
 }
 
-// Read implements [io.Reader]. It does not count small messages, because the
-// connection itself has buffers of about the same size as such a message.
+// Read implements [io.Reader]. Messages up to smallMessage bytes do not count towards the memory
+// limit, because the buffers of the connection are about as large.
 func (b *countedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)
@@ -170,8 +165,6 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// messageComplete sets the number of buffered bytes to 0 after the decoder has
-// returned a complete message.
 func (b *countedBody) messageComplete() {
 	b.read = 0
 	if b.added {

@@ -15,12 +15,12 @@ import (
 //     from any address, but never rejected. A user with the right password can
 //     therefore always log in from another address.
 const (
-	// The number of failed logins after which further logins are rejected (per address) or
-	// delayed (per user).
+	// After this many failed logins, the logins from an address are rejected, and the logins of a user
+	// are delayed.
 	freeFailuresPerAddress = 10
 	freeFailuresPerUser    = 5
-	// The first rejection of logins lasts minRejection, and the first delay of a login minDelay.
-	// Each further failed login doubles the time, up to the maximum.
+	// The duration of a rejection or delay starts at its minimum, and doubles with each further failed
+	// login up to its maximum.
 	minRejection = time.Second
 	maxRejection = time.Minute
 	minDelay     = 50 * time.Millisecond
@@ -32,8 +32,8 @@ const (
 	maxDelayedLogins = 1000
 )
 
-// loginLimiter counts failed logins per address and per user. In its tables, the field value is the
-// time of the last failure, and the field extra is the number of failures.
+// loginLimiter counts failed logins per address and per user. callerEntry.value is the time of the
+// last failure, and callerEntry.extra is the number of failures.
 type loginLimiter struct {
 	epoch            time.Time
 	addresses, users *callerTable
@@ -62,8 +62,7 @@ func (l *loginLimiter) addFailure(t *callerTable, key uint64) {
 	p.extra++
 }
 
-// backOff returns how long to reject or delay a login after count failures: 0 if count < free, and the
-// duration least if count == free. Each further failure doubles the time, up to the duration most.
+// backOff returns how long to reject or delay a login after count failures.
 func backOff(count, free int64, least, most time.Duration) time.Duration {
 	over := count - free
 	if over < 0 {

@@ -27,9 +27,9 @@ const (
 )
 
 const (
-	// Clients may use 13/16 of the memory limit, minus the memory of the stored data and processMemory,
-	// but always at least 1/clientShare of the limit. Writes are rejected only when less than 1/8 of
-	// the limit is free.
+	// The memory budget of all clients is 13/16 of the memory limit, minus the stored data and
+	// processMemory. The budget is at least 1/clientShare of the limit. For comparison, the member
+	// rejects writes at 7/8 of the limit.
 	processMemory = 48 << 20
 	clientShare   = 8
 )
@@ -48,15 +48,15 @@ type connTable struct {
 
 	mu   sync.Mutex
 	open map[uint64]*conn // by ID
-	// descriptors is the highest file descriptor that client connections may use; 0 is no limit.
-	// Higher file descriptors are for the disk and for connections to other members.
+	// descriptors is the lowest file descriptor number that is reserved for the disk and for
+	// connections to other members; 0 means that none is reserved.
 	descriptors int
 
-	// budget is the memory that all clients may use; 0 is no limit. used is the memory that they use.
-	// largest is the memory of the largest connection while used is near the budget, otherwise 0. All
-	// are in bytes, and are updated by limitMemory.
+	// budget is the memory limit of all clients together in bytes, or 0 for none. used is their memory
+	// use. largest is the memory use of the largest connection while memory is scarce, otherwise 0.
+	// limitMemory updates these fields.
 	budget, used, largest atomic.Int64
-	// exceeded receives a value if used has exceeded the budget between two checks.
+	// exceeded wakes up watchMemory when the memory use exceeds the budget.
 	exceeded chan struct{}
 }
 
@@ -64,7 +64,7 @@ type connTable struct {
 // quarter of all file descriptors of the process is less, only this quarter is reserved.
 const reservedDescriptors = 256
 
-// closeBatch is the number of idle connections that are closed for a new connection.
+// closeBatch is the number of connections that the server closes at once to admit a new connection.
 const closeBatch = 16
 
 func newConnTable() *connTable {
@@ -91,14 +91,12 @@ func (t *connTable) remove(c *conn) {
 	delete(t.open, c.id)
 }
 
-// contains reports whether c is in the table.
 func (t *connTable) contains(c *conn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.open[c.id] == c
 }
 
-// connUsage counts the calls and watches of one client connection.
 type connUsage struct {
 	calls    atomic.Int64 // calls and streams in progress
 	watches  atomic.Int64
@@ -151,13 +149,13 @@ func (t *connTable) closeIdle(size int64) (closed int) {
 	return t.closeFirst(idle, size)
 }
 
-// newConnTime is the time for which a connection is new. It is sufficient for a short request.
+// A connection counts as new for newConnTime, which is long enough for a short request.
 const newConnTime = time.Second
 
 func (c *conn) isNew() bool { return time.Since(c.opened) < newConnTime }
 
-// busiestAddress returns the connections with calls in progress of the address that has the most of them. It returns
-// nil if no address has more than closeBatch such connections.
+// busiestAddress finds the client address with the most connections that have calls in progress. It
+// returns these connections, or nil if there are at most closeBatch.
 func (t *connTable) busiestAddress() (conns []*conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -173,15 +171,14 @@ func (t *connTable) busiestAddress() (conns []*conn) {
 	return conns
 }
 
-// closeBusy closes connections with calls in progress until size bytes of memory are free. It begins with the newest
-// of conns, so that the older clients on the same host remain connected. It does not close new connections.
+// closeBusy closes connections from conns until size bytes of memory are free, youngest first, so
+// that the older clients of a host remain connected. It skips connections younger than newConnTime.
 func (t *connTable) closeBusy(conns []*conn, size int64) (closed int) {
 	conns = slices.DeleteFunc(conns, (*conn).isNew)
 	slices.SortFunc(conns, func(a, b *conn) int { return cmp.Compare(b.id, a.id) })
 	return t.closeFirst(conns, size)
 }
 
-// closeFirst closes the first connections of conns until size bytes of memory are free.
 func (t *connTable) closeFirst(conns []*conn, size int64) (closed int) {
 	for _, c := range conns {
 		if size <= 0 {
@@ -195,9 +192,8 @@ func (t *connTable) closeFirst(conns []*conn, size int64) (closed int) {
 	return closed
 }
 
-// sum adds up the memory of the open connections. total is the memory of all connections. idle is the
-// memory of the connections without calls in progress. largest is the connection with calls in progress
-// that uses the most memory; it is nil if all connections are idle.
+// sum returns the connection with calls in progress that uses the most memory, or nil. It also
+// returns the memory of all connections and of the idle connections.
 func (t *connTable) sum() (largest *conn, total, idle int64) {
 	size := int64(0)
 	t.mu.Lock()
@@ -217,9 +213,9 @@ func (t *connTable) sum() (largest *conn, total, idle int64) {
 	return largest, total, idle
 }
 
-// watchMemory limits the memory of client connections, so that enough memory remains for writes. Without
-// a memory limit, watchMemory only closes the connections of slow clients: there is always a limit for the total size
-// of large requests, so a slow client can delay the large requests of other clients.
+// watchMemory limits the memory of client connections, so that enough memory remains for writes. It
+// closes the connections of slow clients even without a memory limit, because large requests always
+// share a limited pool.
 func (s *Server) watchMemory(ctx context.Context) error {
 	limited := s.member.caps.Stats != nil
 	for {
@@ -258,7 +254,6 @@ func (s *Server) limitClientMemory() bool {
 	return true
 }
 
-// memoryUsage returns the memory use of the member.
 func (s *Server) memoryUsage() kv.MemoryStats {
 	if m, ok := s.member.caps.Stats.(kv.MemoryReporter); ok {
 		return m.MemoryUsage()
@@ -325,9 +320,9 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 	}
 }
 
-// makeRoom reports whether the server can accept the new connection c. If there is not enough memory
-// or no free file descriptor, makeRoom first closes connections without calls in progress. If there are none, it
-// closes connections of the address that has the most.
+// makeRoom reports whether the server can accept the new connection c. If memory or file
+// descriptors are scarce, it first closes idle connections. Without idle connections, it closes
+// connections of the client address with the most busy connections.
 func (t *connTable) makeRoom(c net.Conn) bool {
 	if budget := t.budget.Load(); (budget == 0 || t.used.Add(connMemory) <= budget) && !t.needsDescriptor(c) {
 		return true
@@ -347,8 +342,8 @@ func (t *connTable) admit(c *conn) bool {
 	return largest == 0 || c == nil || c.usage.bytes() < largest/2
 }
 
-// addMemory counts memory of the connection c until remove is called. It returns nil if all clients together would use
-// too much memory. c can be nil.
+// addMemory adds bytes to the memory use of the connection c, which can be nil, until remove is
+// called. It returns nil if this would exceed the memory budget of all clients.
 func (t *connTable) addMemory(c *conn, bytes int64) (remove func()) {
 	if c == nil {
 		return func() {}
@@ -364,8 +359,8 @@ func (t *connTable) addMemory(c *conn, bytes int64) (remove func()) {
 	}
 }
 
-// addUsed counts memory that the connection c already uses; negative bytes release it. If all clients together then
-// use too much memory, the next check starts early.
+// addUsed adds bytes, which can be negative, to the memory use of the connection c. If this exceeds
+// the memory budget of all clients, watchMemory wakes up early.
 func (t *connTable) addUsed(c *conn, bytes int64) {
 	c.usage.other.Add(bytes)
 	if budget := t.budget.Load(); t.used.Add(bytes) > budget && budget > 0 && bytes > 0 {
@@ -376,7 +371,7 @@ func (t *connTable) addUsed(c *conn, bytes int64) {
 	}
 }
 
-// connAddr is the local address of a client connection. It also contains the connection itself.
+// connAddr is a local address that also refers to its client connection, see connTable.connOf.
 type connAddr struct {
 	net.Addr
 	conn *conn
@@ -403,13 +398,11 @@ func (t *connTable) connOf(ctx context.Context) *conn {
 	return nil
 }
 
-// httpConn returns the client connection of an HTTP request, or nil.
 func httpConn(ctx context.Context) *conn {
 	a, _ := ctx.Value(http.LocalAddrContextKey).(connAddr)
 	return a.conn
 }
 
-// connMetadata returns metadata with the ID of the client connection of a gateway request.
 func connMetadata(_ context.Context, r *http.Request) metadata.MD {
 	if c := httpConn(r.Context()); c != nil {
 		return metadata.Pairs(connHeader, strconv.FormatUint(c.id, 10))
@@ -417,11 +410,10 @@ func connMetadata(_ context.Context, r *http.Request) metadata.MD {
 	return nil
 }
 
-// connMemory includes the first smallHeader bytes of an HTTP/1 header. Each further byte needs headerCopies bytes until
-// the request has ended: for the text and for its parsed form.
+// The first smallHeader bytes of an HTTP/1 header are included in connMemory. Further bytes count
+// headerCopies times until the request ends, because the server stores them as text and parsed.
 const smallHeader, headerCopies = 4 << 10, 2
 
-// countHeader adds bytes to the size of the header of the current HTTP/1 request.
 func (c *conn) countHeader(bytes int64) {
 	size := c.headerBytes.Add(bytes)
 	if change := max(size, smallHeader) - max(size-bytes, smallHeader); change != 0 {

@@ -9,35 +9,37 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// While other calls wait for memory, the server closes the connection of a client that has not sent its
-// request or has not received its result within transferGrace, plus one second per minTransferRate bytes.
+// While other calls wait for memory, a client must transfer its request or result within
+// transferGrace plus one second per minTransferRate bytes. Otherwise its connection is closed.
 const (
 	transferGrace   = 10 * time.Second
 	minTransferRate = 4 << 20
-	// stallGrace is how long a client can send no data of its large requests, or block the write of a result, while
-	// other calls wait for memory. Then the server closes the connection.
+	// While other calls wait for memory, the server closes a connection whose large request or result
+	// makes no progress for the duration stallGrace.
 	stallGrace = 2 * time.Second
 )
 
-// memoryPool is memory that large requests or large results share. If there is not enough free memory, calls
-// wait in the order of their arrival, but the client addresses take turns. A call that needs more than the whole pool waits until it is the only one.
+// memoryPool is a memory budget that large requests or results share. Calls that wait for memory
+// are served round robin by client address, and in arrival order per address. A call that is larger
+// than the pool waits until it can reserve the whole pool.
 type memoryPool struct {
 	// max is the size of the pool in bytes; 0 means no limit. max and free never change.
 	max  int64
 	free *semaphore.Weighted
-	// stallGrace is the constant stallGrace for requests, and 0 for other pools. It never changes.
+	// stallGrace is how long a client may pause during a request, or 0 for no limit. It is constant.
 	stallGrace time.Duration
 
-	// Safe for concurrent use. largest is the free memory in bytes for a single call, if it is more than max.
+	// used is the reserved memory, and waiting the number of calls that wait for memory. One
+	// reservation may exceed max, up to largest bytes.
 	used, waiting, largest atomic.Int64
 
 	mu   sync.Mutex
 	held map[*reservation]struct{}
-	// turns contains a queue for each client address with waiting calls.
+	// turns contains the waiting calls, in one queue per client address.
 	turns map[uint64]*turn
 }
 
-// turn lets one call of an address at a time wait for the memory of a pool.
+// turn is the queue of one client address. Only the first call in it waits for the pool's memory.
 type turn struct {
 	first *semaphore.Weighted
 	calls int // guarded by the mutex of the pool
@@ -48,13 +50,14 @@ type reservation struct {
 	conn  *conn // nil if it is unknown
 	size  int64
 	since time.Time
-	// transferred is true if the member no longer waits for data from the client.
+	// transferred is true after the whole request has arrived.
 	transferred atomic.Bool
-	// received is the value of conn.largeBytes at the time receivedAt. After add, only slowConns uses these fields.
+	// received is the last observed value of conn.largeBytes, and receivedAt the time of its last
+	// change. Only slowConns updates these fields.
 	received   int64
 	receivedAt time.Time
-	// writes is the value of conn.writes during a write that has been blocked since blockedAt. blockedAt is zero if
-	// no write was blocked at the last check. Only slowConns uses these fields.
+	// blockedAt is the time at which slowConns first observed the current blocked write, or zero.
+	// writes identifies this write by the value of conn.writes. Only slowConns uses these fields.
 	writes    int64
 	blockedAt time.Time
 }
@@ -63,7 +66,6 @@ func newMemoryPool(most int64) *memoryPool {
 	return &memoryPool{max: most, free: semaphore.NewWeighted(most), held: map[*reservation]struct{}{}, turns: map[uint64]*turn{}}
 }
 
-// tryReserve reserves size bytes for a call of the connection c, or returns nil if there is not enough memory.
 func (p *memoryPool) tryReserve(c *conn, size int64) *reservation {
 	if !p.free.TryAcquire(min(size, p.max)) {
 		return nil
@@ -71,7 +73,6 @@ func (p *memoryPool) tryReserve(c *conn, size int64) *reservation {
 	return p.add(c, size)
 }
 
-// reserve waits until it has reserved size bytes for a call of the connection c, or until ctx ends.
 func (p *memoryPool) reserve(ctx context.Context, c *conn, size int64) (*reservation, error) {
 	p.waiting.Add(1)
 	defer p.waiting.Add(-1)
@@ -91,7 +92,8 @@ func (p *memoryPool) reserve(ctx context.Context, c *conn, size int64) (*reserva
 	return p.add(c, size), nil
 }
 
-// joinQueue returns the semaphore that the first waiting call of an address holds. The caller must call leave.
+// joinQueue adds a call to the queue of a client address, until leave is called. The call must
+// acquire the returned semaphore before it waits for memory.
 func (p *memoryPool) joinQueue(address uint64) (first *semaphore.Weighted, leave func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

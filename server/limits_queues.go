@@ -17,11 +17,11 @@ import (
 const (
 	// Approximate memory of a queued message, in addition to its bytes.
 	requestOverhead, responseOverhead = 64, 256
-	// uncountedQueues is the memory of the queues of a call that callMemory includes.
+	// The first uncountedQueues bytes of a call's queues are already included in callMemory.
 	uncountedQueues = callMemory
 )
 
-// messageQueue estimates the memory of one queue. length is a number of messages or of bytes.
+// messageQueue estimates the memory of one gRPC queue. See callQueues for the unit of length.
 type messageQueue struct{ length, memory int64 }
 
 func (q *messageQueue) add(length, memory int64) {
@@ -29,7 +29,6 @@ func (q *messageQueue) add(length, memory int64) {
 	q.memory += memory
 }
 
-// remove removes a part of the queue, and the same share of its memory.
 func (q *messageQueue) remove(length int64) {
 	if length >= q.length {
 		*q = messageQueue{}
@@ -39,7 +38,6 @@ func (q *messageQueue) remove(length int64) {
 	q.length -= length
 }
 
-// callQueues contains the queues of one call.
 type callQueues struct {
 	requests  messageQueue // in messages, without the first one
 	responses messageQueue // in bytes
@@ -65,7 +63,7 @@ func (i *incompleteConn) requestArrived(c *pendingCall) {
 	i.countQueues(c)
 }
 
-// responseWritten removes bytes from the queue of the responses of a stream.
+// responseWritten subtracts sent bytes from the response queue of a stream.
 func (i *incompleteConn) responseWritten(stream uint32, bytes int) {
 	i.changeQueues(stream, func(q *callQueues) { q.responses.remove(int64(bytes)) })
 }
@@ -79,8 +77,8 @@ func (i *incompleteConn) changeQueues(stream uint32, change func(*callQueues)) {
 	}
 }
 
-// withQueueLimit returns a stream whose queues count towards the memory of its connection. The queues of a stream of
-// the JSON gateway are short instead.
+// withQueueLimit returns a stream whose queued messages count towards the memory of its connection.
+// For a stream of the JSON gateway, it limits the number of queued messages instead.
 func (l *limits) withQueueLimit(stream grpc.ServerStream) grpc.ServerStream {
 	switch c := l.open.connOf(stream.Context()); {
 	case c == nil:
@@ -92,8 +90,8 @@ func (l *limits) withQueueLimit(stream grpc.ServerStream) grpc.ServerStream {
 	return stream
 }
 
-// queuedStream reports to its connection which messages the handler has received and sent. It does not report the
-// first request and a small first response, because many streams have no other messages.
+// queuedStream updates the queue sizes of its call after each message. It skips the first request
+// and a small first response, because many streams have no other messages.
 type queuedStream struct {
 	grpc.ServerStream
 	conn                     *incompleteConn

@@ -14,8 +14,8 @@ import (
 // Source: grpc-go 1.85, inFlow.maybeAdjust.
 
 const (
-	// requestCopies is how many bytes each byte of a large request needs: for the received and the decoded
-	// message. requestCopiesJSON is the same for HTTP requests.
+	// A large request needs requestCopies times its size in memory: for the received and the decoded
+	// message. requestCopiesJSON is the factor for HTTP requests.
 	requestCopies     = 2
 	requestCopiesJSON = 4
 )
@@ -50,7 +50,7 @@ func (i *incompleteConn) write(p []byte) (int, error) {
 	return len(p), i.sendWindows()
 }
 
-// sendWindows sends the delayed frames of messages for which there is memory now. The caller holds i.writing.
+// sendWindows sends the delayed WINDOW_UPDATE frames in i.windows. The caller holds i.writing.
 func (i *incompleteConn) sendWindows() error {
 	if len(i.windows) == 0 || i.fromServer.headerRead > 0 || i.fromServer.payloadLeft > 0 {
 		return nil // the frame of gRPC is not complete; the next write continues it
@@ -60,7 +60,7 @@ func (i *incompleteConn) sendWindows() error {
 	return err
 }
 
-// delayWindows returns p without the WINDOW_UPDATE frames that must wait for memory.
+// delayWindows returns p without the WINDOW_UPDATE frames of messages that must wait for memory.
 func (i *incompleteConn) delayWindows(p []byte) []byte {
 	var kept []byte
 	done := 0 // number of bytes of p that were examined and copied to kept
@@ -95,8 +95,8 @@ func (i *incompleteConn) announceMessage(c *pendingCall, size int64) {
 	}
 }
 
-// admitMessage reserves memory for a message of size bytes. If it returns false, there is not enough memory. The
-// server then sends window, the WINDOW_UPDATE frame of the message, as soon as there is.
+// admitMessage reserves memory for a message of size bytes. Without enough memory, it returns false
+// and sends the message's WINDOW_UPDATE frame later, when the memory is reserved.
 func (i *incompleteConn) admitMessage(stream uint32, size int64, window []byte) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -116,7 +116,8 @@ func (i *incompleteConn) admitMessage(stream uint32, size int64, window []byte) 
 	return false
 }
 
-// waitForMemory waits for the memory of m, the large message of the call c. Then it sends the frame window.
+// waitForMemory reserves size bytes for the large message m of the call c. Then it sends the
+// delayed WINDOW_UPDATE frame, so that the client continues to send.
 func (i *incompleteConn) waitForMemory(ctx context.Context, c *pendingCall, m *largeMessage, size int64, window []byte) {
 	r, err := i.requests.reserve(ctx, i.conn, size)
 	if err != nil {
@@ -138,8 +139,8 @@ func (i *incompleteConn) waitForMemory(ctx context.Context, c *pendingCall, m *l
 	_ = i.sendWindows() // after an error, gRPC closes the connection
 }
 
-// setReservation records that the memory r is reserved for the large message of the call c. The received part of
-// this message then does not count towards the limit for incomplete messages. The caller holds i.mu.
+// setReservation assigns r to the large message of the call c. The message then no longer counts
+// towards the limit for incomplete messages. The caller holds i.mu.
 func (i *incompleteConn) setReservation(c *pendingCall, r *reservation) {
 	c.large.reservation = r
 	i.charge(c, -c.memory)
@@ -179,7 +180,7 @@ type largeBody struct {
 	pool    *memoryPool
 	request *http.Request
 	control *http.ResponseController
-	// elements is nil unless the request is a transaction.
+	// elements counts the operations of a large transaction. It is nil for other requests.
 	elements *elementCounter
 
 	read   int64
@@ -231,8 +232,7 @@ func (b *largeBody) isLarge() bool {
 	return b.request.ContentLength < 0 || b.request.ContentLength > streamWindow
 }
 
-// wait reserves memory for the request. If the length of the request is unknown, wait reserves all memory for
-// large requests.
+// wait reserves memory for the request: the whole pool if the request has no Content-Length.
 func (b *largeBody) wait() (err error) {
 	size := b.pool.max
 	if b.request.ContentLength > 0 {
@@ -242,7 +242,7 @@ func (b *largeBody) wait() (err error) {
 	return err
 }
 
-// reserve waits until it has reserved size bytes of p.
+// reserve blocks until it has reserved size bytes in the pool p.
 func (b *largeBody) reserve(p *memoryPool, size int64) (r *reservation, err error) {
 	c := httpConn(b.request.Context())
 	start := time.Now()

@@ -11,12 +11,11 @@ import (
 )
 
 const (
-	// The results of all calls together may use 1/resultShare of the memory limit. A single result may use more: the
-	// process can then exceed its memory limit by 1/singleShare.
+	// The results of all calls together may use 1/resultShare of the memory limit. A single result may
+	// be larger, as long as the process exceeds its memory limit by at most 1/singleShare.
 	resultShare, singleShare = 2, 4
-	// resultCopies is how many bytes each byte of a result needs: for the copied keys and the encoded
-	// response. resultCopiesJSON is the same for the JSON gateway, which also decodes and converts the
-	// response.
+	// A result needs resultCopies times its size in memory: for the copied keys and the encoded
+	// response. The factor is higher for the JSON gateway, which decodes and converts the response.
 	resultCopies     = 2
 	resultCopiesJSON = 10
 )
@@ -43,7 +42,8 @@ func (l *limits) ReserveResult(ctx context.Context, bytes int64, wait bool) (rel
 	}
 	m := l.memoryOf(ctx)
 	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
-	// releaseConn releases the memory after the HTTP response, unless the connection was closed before the reservation.
+	// For the JSON gateway, memoryPool.releaseConn releases the memory after the HTTP response. If the
+	// connection is already closed, the caller must release the memory.
 	if err == nil && m.gateway && m.conn != nil && l.open.contains(m.conn) {
 		return func() {}, nil
 	}
@@ -58,7 +58,8 @@ func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release f
 	return m.reserve(ctx, bytes, true, "watch fewer keys, watch without previous values, or raise --memory-limit")
 }
 
-// reserve reserves memory for a result. next is the next step for a client whose result is too large.
+// reserve reserves memory for a result. If the result is too large, the error contains the argument
+// next as advice for the client.
 func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
 	p := m.limits.results
 	size := bytes * resultCopies
@@ -91,22 +92,21 @@ func (m clientMemory) Add(bytes int64) (remove func(), err error) {
 	return remove, nil
 }
 
-// AfterDelivery implements [etcdapi.StreamMemory]. The JSON gateway still has to convert and send a response that
-// gRPC has sent.
+// AfterDelivery implements [etcdapi.StreamMemory]. For a call from the JSON gateway, it delays f
+// until the gateway has sent the response to the HTTP client.
 func (m clientMemory) AfterDelivery(f func()) {
 	if !m.gateway || m.conn == nil || !m.conn.afterResponse.add(f) {
 		f()
 	}
 }
 
-// deferredCalls contains functions that are called later. It is safe for concurrent use.
 type deferredCalls struct {
 	mu    sync.Mutex
 	calls []func()
 	ended bool
 }
 
-// add adds f. It returns false after the last call of the method run.
+// add stores f for a later call. It returns false if run(true) was already called.
 func (d *deferredCalls) add(f func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

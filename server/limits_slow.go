@@ -12,14 +12,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// slowReaderChecks is how many times a blocked write is checked within [ClientLimits.SlowReader].
+// slowReaderChecks is the number of checks for blocked writes per [ClientLimits.SlowReader].
 const slowReaderChecks = 4
 
-// slowReaders aborts writes that have waited too long for their client to read. The start and the
-// end of a write cost only one atomic store each, because only the method run reads the clock.
+// slowReaders aborts writes that block for too long because the client does not read. Writes do not
+// read the clock, so their start and end cost only one atomic store each.
 type slowReaders struct {
 	interval time.Duration
-	// tick counts the calls of the method check, and is the time unit of pendingWrite.since.
+	// tick is a coarse clock for pendingWrite.since. It advances once per interval.
 	tick atomic.Uint64
 
 	mu     sync.Mutex
@@ -39,7 +39,7 @@ func newSlowReaders(most time.Duration) *slowReaders {
 func (p *slowReaders) begin(w *pendingWrite) { w.since.Store(p.tick.Load() + 1) }
 func (w *pendingWrite) end()                 { w.since.Store(0) }
 
-// add makes the method check monitor the write w, until the returned function is called.
+// add monitors w for blocked writes until forget is called.
 func (p *slowReaders) add(w *pendingWrite) (forget func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,7 +51,7 @@ func (p *slowReaders) add(w *pendingWrite) (forget func()) {
 	}
 }
 
-// run calls the method check periodically until ctx ends.
+// run aborts blocked writes periodically until ctx ends.
 func (p *slowReaders) run(ctx context.Context) error {
 	tick := time.NewTicker(p.interval)
 	defer tick.Stop()
@@ -65,7 +65,7 @@ func (p *slowReaders) run(ctx context.Context) error {
 	}
 }
 
-// check aborts the writes that have been blocked during the last slowReaderChecks calls of check.
+// check aborts each write that has been blocked for slowReaderChecks ticks.
 func (p *slowReaders) check() {
 	now := p.tick.Add(1)
 	var late []*pendingWrite
@@ -82,9 +82,8 @@ func (p *slowReaders) check() {
 	}
 }
 
-// endsWithContext contains the methods whose handler returns when the context of the stream ends.
-// The handlers of all other methods can block in SendMsg until gRPC has ended the stream, so
-// serveStream does not wait for them.
+// endsWithContext lists the gRPC methods whose handler returns when the stream's context ends.
+// serveStream does not wait for other handlers, which can block in SendMsg until the stream ends.
 var endsWithContext = map[string]bool{
 	"/etcdserverpb.Watch/Watch":          true,
 	"/etcdserverpb.Lease/LeaseKeepAlive": true,
@@ -94,7 +93,7 @@ var endsWithContext = map[string]bool{
 	"/concord.KVStream/Txn":              true,
 }
 
-// serveStream serves a stream and ends the stream if the client does not read the responses.
+// serveStream runs the handler of a stream, and cancels it if the client stops reading responses.
 func (l *limits) serveStream(name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream, key uint64) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
@@ -123,7 +122,6 @@ func (l *limits) serveStream(name string, serve func(grpc.ServerStream) error, s
 	return err
 }
 
-// limitedStream is a gRPC stream to which the limits of its caller apply.
 type limitedStream struct {
 	grpc.ServerStream
 	ctx           context.Context

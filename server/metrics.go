@@ -70,7 +70,6 @@ func streamKind(s grpc.StreamDesc) string {
 	return "server_stream"
 }
 
-// countedStream counts the messages of a stream.
 type countedStream struct {
 	grpc.ServerStream
 	call *metrics.Method
@@ -94,7 +93,6 @@ func (s countedStream) RecvMsg(m any) error {
 	return err
 }
 
-// newMetrics returns the metrics of this server and its member.
 func (s *Server) newMetrics() *metrics.Metrics {
 	source := metrics.Source{Status: s.member.cluster.Status, Server: s.serverMetrics}
 	if s.member.caps.Stats != nil {
@@ -117,7 +115,6 @@ func (c *healthCounts) count(ok bool) {
 	}
 }
 
-// serverMetrics returns the values that the server itself measures.
 func (s *Server) serverMetrics() metrics.Server {
 	authRevision := uint64(1) // etcd's value without users
 	if auth := s.member.caps.Auth; auth != nil {

@@ -22,7 +22,6 @@ func addProfiles(p *routes) {
 // redacted is printed instead of a secret.
 const redacted = "***"
 
-// redactSecrets returns a command line without the values of secret flags.
 func redactSecrets(args []string) []string {
 	shown := make([]string, 0, len(args))
 	next := false // arg is the value of a secret flag

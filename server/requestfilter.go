@@ -42,11 +42,10 @@ type HTTPConfig struct {
 // requestFilter checks the Host and Origin header of each HTTP request, and
 // translates old gateway paths. etcd does the same in server/embed/serve.go.
 type requestFilter struct {
-	cfg HTTPConfig
-	// hostnames contains the names of this machine.
+	cfg         HTTPConfig
 	hostnames   []string
 	authEnabled func() bool
-	// eventPaths contains the paths of event streams. Requests for them have the same checks as websockets.
+	// eventPaths contains the paths of event streams, which are filtered like websocket requests.
 	eventPaths map[string]bool
 	next       http.Handler
 }
@@ -163,7 +162,7 @@ func (a *requestFilter) isCrossSite(r *http.Request) bool {
 	return isFromOtherSite(r)
 }
 
-// isEventPath reports whether a route with an event stream serves a path.
+// isEventPath reports whether path belongs to an event stream of the HTTP API.
 func (a *requestFilter) isEventPath(path string) bool {
 	for pattern := range a.eventPaths { // the order has no effect
 		if prefix, _, wildcard := strings.Cut(pattern, "{"); path == pattern || wildcard && strings.HasPrefix(path, prefix) {
@@ -215,8 +214,8 @@ func allowOrigin(h http.Header, path, origin string) {
 	h.Add("Access-Control-Allow-Headers", headers)
 }
 
-// tlsKey is the context key for the TLS state of a connection. net/http does not know this state,
-// because the splitter does the TLS handshake.
+// tlsKey is the context key for the TLS state of a connection. [http.Request.TLS] is unset, because
+// the TLS handshake ends before net/http receives the connection.
 type tlsKey struct{}
 
 func contextWithTLS(ctx context.Context, c net.Conn) context.Context {

@@ -44,11 +44,10 @@ func serveOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	_, _ = w.Write(api.OpenAPI) // the client may have closed the connection
 }
 
-// restRoutes contains the routes whose name is the rest of the path, by method. Their requests do not
-// reach the ServeMux, because it redirects paths that contain // or .. segments.
+// restRoutes maps HTTP methods to the handlers of a route that ends with a multi-segment parameter,
+// such as a key. These routes bypass the ServeMux, which redirects paths that contain // or "..".
 type restRoutes map[string]http.HandlerFunc
 
-// serveOtherMethod rejects a method that has no route.
 func (m restRoutes) serveOtherMethod(w http.ResponseWriter, r *http.Request) {
 	var allowed []string
 	for _, method := range []string{http.MethodGet, http.MethodPut, http.MethodPost, http.MethodPatch, http.MethodDelete} {
@@ -79,8 +78,7 @@ func (p *routes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mux.ServeHTTP(w, r)
 }
 
-// handleREST serves a route to callers that have the right that the route
-// needs. It adds the caller to the context of the request.
+// handleREST registers a route. Its handler authorizes the caller and adds it to the context.
 func (p *routes) handleREST(route *httpapi.Route) {
 	pattern := route.Method + " " + route.Path
 	if p.requirements[pattern] = "right"; route.Right == kv.AnyUser {
@@ -109,7 +107,6 @@ func (p *routes) handleREST(route *httpapi.Route) {
 	}
 }
 
-// countREST returns a function that serves a route and counts its requests.
 func (p *routes) countREST(route *httpapi.Route, pattern string) func(w http.ResponseWriter, r *http.Request, name string) {
 	counts := p.metrics.AddRoute(pattern)
 	return func(w http.ResponseWriter, r *http.Request, name string) {
@@ -135,8 +132,8 @@ func (p *routes) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	return route.Handle(w, request)
 }
 
-// limitBody applies the limits of gRPC messages to a large request body. The caller must call release when
-// the request has ended.
+// limitBody applies the minimum transfer rate and the limit for incomplete messages to the body of
+// r. The caller must call release when the request has ended.
 func (p *routes) limitBody(w http.ResponseWriter, r *http.Request) (release func()) {
 	c := http.NewResponseController(w)
 	held := p.incomplete.newBody(newMinRateBody(r, c), func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })

@@ -158,19 +158,19 @@ type Server struct {
 	ready     *readiness
 }
 
-// member contains the interfaces through which a server uses its member.
+// member is the API of the cluster member that this server serves.
 type member struct {
 	store   kv.Store
 	cluster kv.Cluster
 	caps    kv.Capabilities
 }
 
-// New listens on all addresses, or returns an error. To close a Server without serving, call Run
-// with a canceled context.
+// New returns a Server that listens on all addresses in cfg. To close a Server without serving,
+// call Run with a canceled context.
 //
-// Usually, one [github.com/concord-kv/concord.Node] is both store and cluster. Wrappers may
-// implement only [kv.Store] and [kv.Cluster]: see [kv.CapabilitiesOf]. With wrappers, too, the
-// member rejects clients without credentials if authentication is on.
+// Usually, one [github.com/concord-kv/concord.Node] is both store and cluster. A wrapper of a Node
+// needs only the methods of [kv.Store] and [kv.Cluster], see [kv.CapabilitiesOf]. The member still
+// rejects clients without credentials if authentication is on.
 func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) {
 	cfg = cfg.withDefaults()
 	m := member{store, cluster, kv.CapabilitiesOf(store, cluster)}
@@ -232,7 +232,6 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	return s, nil
 }
 
-// newHTTPServer returns the server for all HTTP/1 requests.
 func (s *Server) newHTTPServer() *http.Server {
 	pages := newHTTP(s.api, s.member, s.ready, s.metrics)
 	s.pages = pages
@@ -322,7 +321,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	s.api.Register(all)
 	s.health = newHealthService(s.ready)
 	healthpb.RegisterHealthServer(s.api.CheckRights(all), s.health)
-	// The global registry has no descriptors of the services Lock and Election.
+	// The services Lock and Election are not in protobuf's global registry; lockpb describes them.
 	options := reflection.ServerOptions{Services: g, DescriptorResolver: lockpb.New()}
 	reflectionv1.RegisterServerReflectionServer(all, reflection.NewServerV1(options))
 	reflectionv1alpha.RegisterServerReflectionServer(all, reflection.NewServer(options)) //nolint:staticcheck // for old clients
@@ -378,7 +377,6 @@ func (s *Server) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// shutdown stops all servers after the context of Run has ended.
 func (s *Server) shutdown() {
 	if err := closeListeners(s.listeners); err != nil {
 		s.cfg.Logger.Warn("cannot close a listener", "err", err)

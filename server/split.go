@@ -40,7 +40,6 @@ func newSplitter(cfg Config, addr net.Addr, l *limits) *splitter {
 	return &splitter{cfg: cfg, limits: l, open: newConnTable(), grpc: newConnQueue(addr), http: newConnQueue(addr)}
 }
 
-// accept accepts connections from l until ctx ends.
 func (s *splitter) accept(ctx context.Context, l net.Listener) error {
 	own, ok := l.(*listener)
 	if !ok {
@@ -62,8 +61,7 @@ func (s *splitter) accept(ctx context.Context, l net.Listener) error {
 			s.admit(ctx, raw, own)
 			s.open.waitForClosing(ctx)
 		case errors.As(err, &temporary) && temporary.Temporary():
-			// The process probably has no free file descriptors. Retry after a pause, as
-			// net/http does.
+			// The process probably has no free file descriptors. Retry after a pause, as net/http does.
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 			s.cfg.Logger.Warn("cannot accept a connection", "err", err, "retry", pause)
 			select {
@@ -114,7 +112,7 @@ func (s *splitter) admit(ctx context.Context, raw net.Conn, from *listener) {
 
 func isTLSError(err error) bool { return strings.Contains(err.Error(), "tls: ") }
 
-// After a failed TLS handshake, the server discards up to alertBytes of the client for up to alertTime.
+// After a failed TLS handshake, the server reads and discards client data within these limits.
 const alertBytes, alertTime = 64 << 10, time.Second / 2
 
 // waitForAlert waits until the client has read the TLS alert and has closed the connection. If the server closed the
@@ -174,7 +172,7 @@ func (s *splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 	if err := c.serving.allows(grpc); err != nil {
 		return err
 	}
-	// After this point, the end of ctx must not affect the connection.
+	// Stop the handshake timeout, so that it cannot interrupt the established connection.
 	if !unbind() {
 		return ctx.Err()
 	}
@@ -192,7 +190,6 @@ func (s *splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 // tlsHandshake is the first byte of every TLS connection (RFC 8446, section 5.1).
 const tlsHandshake = 22
 
-// replayConn is a connection whose first bytes have been read. Read returns them again.
 type replayConn struct {
 	net.Conn
 	first []byte
@@ -210,7 +207,6 @@ func (c *replayConn) Read(p []byte) (int, error) {
 // wait blocks until all protocol detections have ended. Their context must already be canceled.
 func (s *splitter) wait() { s.detecting.Wait() }
 
-// conn is a client connection whose first bytes have been read.
 type conn struct {
 	net.Conn
 	// peeked contains the bytes that were read to detect the protocol. The next Read returns them.
@@ -232,15 +228,14 @@ type conn struct {
 	writes atomic.Int64
 	// afterResponse contains the functions that release the memory of responses of the JSON gateway.
 	afterResponse deferredCalls
-	// gatewayWindow belongs to the last stream of the JSON gateway on this connection, or is nil.
+	// gatewayWindow is the flow control of this connection's latest JSON gateway stream, or nil.
 	gatewayWindow atomic.Pointer[gatewayWindow]
 	closeOnce     sync.Once
 	onClose       func()
-	// slowReaders closes the connection if the client does not read the data of a write in time.
-	// pendingWrite is the write in progress.
+	// slowReaders closes the connection if pendingWrite, the current write, blocks for too long.
 	slowReaders  *slowReaders
 	pendingWrite pendingWrite
-	// traffic and incomplete are nil for HTTP/1. Both are set before other goroutines use the connection.
+	// The fields traffic and incomplete are nil for HTTP/1, and are set before concurrent use.
 	traffic    *traffic
 	incomplete *incompleteConn
 }
@@ -264,7 +259,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// maxWrite is the number of bytes that a client must read within [ClientLimits.SlowReader].
+// A client must read at least maxWrite bytes of a blocked write within [ClientLimits.SlowReader].
 const maxWrite = 256 << 10
 
 // Write implements [net.Conn]. If the client does not read the data in time, Write closes the connection.
@@ -300,7 +295,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// LocalAddr returns an address from which the method connOf can get the connection c.
+// LocalAddr returns the local address, with a reference to c for connTable.connOf.
 func (c *conn) LocalAddr() net.Addr { return connAddr{c.Conn.LocalAddr(), c} }
 
 // connQueue is a [net.Listener] that accepts the connections passed to put.
@@ -331,7 +326,7 @@ func (q *connQueue) put(ctx context.Context, c *conn) error {
 	}
 }
 
-// Accept waits for the next call of put and returns its connection.
+// Accept implements [net.Listener].
 func (q *connQueue) Accept() (net.Conn, error) {
 	select {
 	case c := <-q.conns:

@@ -80,7 +80,8 @@ func (s *Starting) text() string {
 	return "the member does not serve requests yet: " + *s.reason.Load()
 }
 
-// unavailable returns the error of gRPC calls. Concord's clients repeat calls that fail with STARTING.
+// unavailable returns the error for all gRPC calls during the start. Its reason STARTING makes
+// Concord's clients retry the call.
 func (s *Starting) unavailable() error {
 	st := status.New(codes.Unavailable, s.text())
 	detailed, err := st.WithDetails(&errdetails.ErrorInfo{
@@ -116,7 +117,8 @@ func (s *Starting) pages(cfg HTTPConfig) http.Handler {
 	return mux
 }
 
-// serve starts to serve a listener. It ignores a listener whose Accept cannot be interrupted.
+// serve serves l in the background. It skips a listener without SetDeadline, because Stop could not
+// interrupt its Accept.
 func (s *Starting) serve(l net.Listener, cfg *tls.Config) {
 	if own, ok := l.(*listener); ok {
 		l, cfg = own.Listener, own.tls

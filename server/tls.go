@@ -35,7 +35,6 @@ func ListenOptionalTLS(l net.Listener, cfg *tls.Config, what Serving) net.Listen
 	return &listener{l, withProtocols(cfg, what), what, true}
 }
 
-// listener is a listener with its own TLS configuration and its own selection of protocols.
 type listener struct {
 	net.Listener
 	tls     *tls.Config
@@ -85,10 +84,8 @@ func (what Serving) allows(http2 bool) error {
 	return nil
 }
 
-// healthOnlyKey is the context key that marks requests to an OnlyHealth listener.
 type healthOnlyKey struct{}
 
-// contextWithServing adds healthOnlyKey to ctx if the listener of c serves only health checks.
 func contextWithServing(ctx context.Context, c net.Conn) context.Context {
 	if s, ok := c.(*conn); ok && s.serving == OnlyHealth {
 		ctx = context.WithValue(ctx, healthOnlyKey{}, true)

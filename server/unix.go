@@ -29,7 +29,6 @@ func listenUnix(path string) (net.Listener, error) {
 	return net.Listen("unix", path)
 }
 
-// isStaleSocket reports whether path is a socket without a listener.
 func isStaleSocket(path string) bool {
 	if info, err := os.Lstat(path); err != nil || info.Mode().Type() != fs.ModeSocket {
 		return false

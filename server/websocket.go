@@ -10,12 +10,10 @@ import (
 	"golang.org/x/net/websocket"
 )
 
-// isWebsocket reports whether r requests a websocket (RFC 6455, section 4.1).
 func isWebsocket(r *http.Request) bool {
 	return hasToken(r.Header, "Connection", "upgrade") && hasToken(r.Header, "Upgrade", "websocket")
 }
 
-// hasToken reports whether a comma-separated header contains word, ignoring case.
 func hasToken(h http.Header, name, word string) bool {
 	for _, line := range h.Values(name) {
 		for token := range strings.SplitSeq(line, ",") {
@@ -27,7 +25,6 @@ func hasToken(h http.Header, name, word string) bool {
 	return false
 }
 
-// websocketChunk is the maximum number of bytes that one read from a websocket returns.
 const websocketChunk = 4 << 10
 
 // bearer is the first websocket subprotocol of clients that send their token as the second
@@ -55,7 +52,6 @@ func (g *gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	}.ServeHTTP(w, r)
 }
 
-// serveMessages serves one websocket until the client or the server ends it.
 func (g *gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	body, messages := io.Pipe()
@@ -63,7 +59,7 @@ func (g *gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 	// The end of ctx closes the websocket, which also ends the goroutine below and blocked writes.
 	defer context.AfterFunc(ctx, func() { _ = ws.Close() })()
 	defer context.AfterFunc(g.killed, cancel)()
-	// When the server stops, discard an incomplete request. gRPC ends the running streams itself.
+	// When the server stops, discard a partly received request. gRPC ends the open streams.
 	defer context.AfterFunc(g.stopping, func() { _ = messages.CloseWithError(http.ErrServerClosed) })()
 	request := r.Clone(ctx)
 	held := g.incomplete.newBody(body, cancel)
@@ -106,7 +102,6 @@ func websocketHeader(r *http.Request) http.Header {
 	return h
 }
 
-// lineWriter is a response writer that sends each complete line as one websocket message.
 type lineWriter struct {
 	send    func(line []byte) error
 	header  http.Header

@@ -74,8 +74,8 @@ type Catalog struct {
 	services map[string]map[string]*entry // by name and ID
 }
 
-// entry contains the decoded keys of one instance: the instance key, the retained copy and the health key. Each
-// of these keys can be missing.
+// entry contains the decoded keys of one instance, each of which can be missing: its registration,
+// its health state, and the copy of the registration that is retained after a mass failure.
 type entry struct {
 	instance *Instance
 	invalid  *InvalidKey // not nil if the instance key is invalid; the field instance is then nil
@@ -147,7 +147,6 @@ func (e *entry) set(kind layout.Kind, r layout.Ref, k *kv.KeyValue) {
 	}
 }
 
-// get returns the instance with its state. ok is false if the instance does not exist.
 func (e *entry) get() (in Instance, ok bool) {
 	switch {
 	case e == nil:

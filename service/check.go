@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/registry/target"
 )
 
-// Check is a health check. Up to three members run the check, and the majority decides the state of the
-// instance. One execution of a check is called a test. Only the field URL is required.
+// Check is a health check. Up to three members execute the check, and the majority decides the
+// state of the instance. Only the field URL is required.
 type Check struct {
 	// URL contains the type and the target of the check:
 	//   - tcp://HOST:PORT succeeds if the port accepts a connection.
@@ -25,13 +25,13 @@ type Check struct {
 	// A registration also accepts the short forms "tcp", "grpc" and "/PATH" (HTTP). These forms use the address
 	// and the port of the instance.
 	URL string
-	// Interval is the time between two tests by one member, at least 100 ms; default 5 s.
+	// Interval is the time between two executions on one member, at least 100 ms; default 5 s.
 	Interval time.Duration
-	// Timeout is the time limit of one test, at most 30 s; default 2 s.
+	// Timeout is the time limit of one execution of the check, at most 30 s; default 2 s.
 	Timeout time.Duration
-	// UpAfter is the number of consecutive successful tests after which the instance is up; default 2.
+	// UpAfter is the number of consecutive successes that mark the instance as up; default 2.
 	UpAfter int
-	// DownAfter is the number of consecutive failed tests after which the instance is down; default 3.
+	// DownAfter is the number of consecutive failures that mark the instance as down; default 3.
 	DownAfter int
 	// RemoveAfter is the time after which the members deregister an instance that is down; 0 means never.
 	RemoveAfter time.Duration
@@ -55,8 +55,8 @@ func ParseCheck(value []byte) (Check, error) {
 	return c.complete("")
 }
 
-// complete returns the check with all defaults, or an error if the check is invalid. hostPort is the
-// address of the instance for the short forms of the URL. If hostPort is empty, short forms are invalid.
+// complete validates the check and returns it with all defaults. It expands a short URL, such as
+// "tcp", with hostPort, the address of the instance. If hostPort is empty, short URLs are invalid.
 func (c Check) complete(hostPort string) (Check, error) {
 	switch {
 	case hostPort == "":
@@ -125,7 +125,6 @@ func quoteURL(text string) string {
 	return quote(text)
 }
 
-// jsonCheck is the JSON format of a check.
 type jsonCheck struct {
 	URL         string       `json:"url"`
 	Interval    jsonDuration `json:"interval,omitempty"`

@@ -40,8 +40,8 @@ type State string
 const (
 	Up   State = "up"
 	Down State = "down"
-	// Unknown is the state of a new or recovering instance until its tests reach [Check.UpAfter] or
-	// [Check.DownAfter].
+	// Unknown is the state of a new or recovering instance until its health check has succeeded
+	// [Check.UpAfter] times or failed [Check.DownAfter] times.
 	Unknown State = "unknown"
 )
 
@@ -122,7 +122,6 @@ func (in Instance) Validate() (_ Instance, err error) {
 	return in, nil
 }
 
-// validateValue validates the fields that the key of the instance contains, and sets their defaults.
 func (in *Instance) validateValue() (err error) {
 	if in.Address, err = parseHost(in.Address); err != nil {
 		return err
@@ -191,7 +190,6 @@ func parseHost(host string) (string, error) {
 	return strings.ToLower(name), nil
 }
 
-// parseInstance returns the instance that a key contains.
 func parseInstance(r layout.Ref, value []byte) (Instance, error) {
 	if name, err := ParseName(r.Service); err != nil {
 		return Instance{}, err

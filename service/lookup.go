@@ -68,11 +68,11 @@ func read(ctx context.Context, s kv.KV, prefix string, level []kv.ReadLevel) (*C
 }
 
 const (
-	// The minimum time between two results of Watch is pausePerInstance times the number of instances. Each
-	// result contains all instances, so a result for each change would need quadratic time in a large service.
+	// Watch pauses between two results for pausePerInstance per instance of the service. Each result
+	// contains all instances, so one result per change would take quadratic time.
 	pausePerInstance = 20 * time.Microsecond
-	// massFailureDelay is the time for which Watch delays a result that can be a mass failure. During this
-	// time, the leader writes the retained copies of the instances.
+	// If most instances disappear at once, Watch delays its result by massFailureDelay. During this
+	// time, the leader can detect a mass failure and retain the instances.
 	massFailureDelay = 50 * time.Millisecond
 )
 
@@ -120,19 +120,18 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 	}
 }
 
-// clone returns a copy whose list of instances the caller can modify.
 func (s Service) clone() Service {
 	s.Instances = slices.Clone(s.Instances)
 	return s
 }
 
-// halved reports whether a change has removed more than half of the healthy instances. Such a change can be a
-// mass failure for which the leader has not written the retained copies yet.
+// halved reports whether more than half of the healthy instances have disappeared. This can be a
+// mass failure whose instances the leader has not yet retained.
 func halved(before, after Service) bool {
 	return len(before.Instances) >= 5 && !after.MassFailure && 2*len(after.Healthy()) < len(before.Healthy())
 }
 
-// watcher follows the keys of one service while the caller of Watch processes an earlier state.
+// watcher receives the changes of one service in the background, while the caller of Watch is busy.
 type watcher struct {
 	name    string
 	changed chan struct{} // closed when the method follow has returned
@@ -171,7 +170,6 @@ func (w *watcher) follow(ctx context.Context, s kv.Store) {
 	}
 }
 
-// pause waits for a duration. It returns false if ctx ends first.
 func pause(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

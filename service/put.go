@@ -57,9 +57,9 @@ func invalidTTL(ttl time.Duration) error {
 	return invalidf("invalid TTL %v: must be at least %v", ttl, MinTTL)
 }
 
-// validate validates an instance. If the store returns a member list, validate also rejects a health check
-// whose target is a port of a member. The user then receives the error at the registration. Each member validates
-// the target again before each connection.
+// validate validates an instance. If s provides the member list, validate also rejects a health
+// check of a member's port, so that the registration reports this error. The members repeat this
+// validation before each connection of a check.
 func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 	in, err := in.Validate()
 	cluster, ok := s.(interface {
@@ -79,8 +79,8 @@ func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 	return in, nil
 }
 
-// renewUnchanged renews the lease of an instance. The result done is false if the stored instance differs from
-// the argument in, or has another TTL.
+// renewUnchanged renews the lease of an instance that is already registered with the same fields
+// and TTL. Otherwise it returns false.
 func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Duration) (done bool, err error) {
 	stored, err := kv.Get(ctx, s, in.ref().InstanceKey(), kv.Strong)
 	if err != nil || !bytes.Equal(stored.Value, in.Value()) || stored.Expires != 0 {
@@ -103,7 +103,6 @@ func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Durat
 	return err == nil && renewed.TTL == ttl.Truncate(time.Millisecond), ignore(err, kv.ErrLeaseNotFound, kv.ErrPermissionDenied)
 }
 
-// ignore returns nil if err is one of the expected errors, otherwise err.
 func ignore(err error, expected ...error) error {
 	for _, e := range expected {
 		if errors.Is(err, e) {
@@ -126,7 +125,7 @@ func DryRun(ctx context.Context, s kv.Store, in Instance) error {
 	if err != nil {
 		return err
 	}
-	// The store checks the permissions for both branches. Without a comparison, the branch Failure never runs.
+	// The store checks the permissions for the branch Failure, but never executes it here.
 	_, err = s.Txn(ctx, kv.Txn{Failure: putOps(in, 0)})
 	return explainPermission(in, err)
 }
@@ -162,8 +161,7 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) error {
 		return explainPermission(in, err)
 	}
 	r := in.ref()
-	// An earlier registration with this ID can have a health check. The check remains if the caller has no
-	// permission to delete the check.
+	// Delete the health check of an earlier registration with this ID, if the caller is permitted to.
 	if _, err = kv.Get(ctx, s, r.HealthKey(), kv.Strong); err == nil {
 		_, err = kv.Delete(ctx, s, r.CheckKey())
 	}

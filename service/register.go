@@ -43,12 +43,11 @@ type Registration struct {
 	instances map[layout.Ref]Instance
 	// missing contains the instances that must be written again, because their lease has expired.
 	missing map[layout.Ref]bool
-	// uncertain contains the instances for which Add returned an error. The store can have written their keys.
+	// uncertain contains the instances for which Add failed. Their keys may exist in the store.
 	uncertain map[layout.Ref]bool
 	closed    bool
 }
 
-// errClosed is returned by the methods of a registration after Close.
 var errClosed = &kv.Error{Code: kv.FailedPrecondition, Message: "the registration is closed"}
 
 // Register registers an instance, and renews its lease once per third of the TTL. If the lease expires,
@@ -156,10 +155,9 @@ func (r *Registration) delete(ctx context.Context, ref layout.Ref) error {
 	return err
 }
 
-// closeTimeout is the time limit of Close if its context has already ended.
 const closeTimeout = 5 * time.Second
 
-// revokeRetries is sufficient for a cluster of five members in which two members have failed.
+// revokeRetries is how often Close retries a revocation: enough for two failed members out of five.
 const revokeRetries = 2
 
 // Close deregisters all instances of the registration. If ctx has already ended, Close has its own time limit
@@ -197,7 +195,6 @@ func (r *Registration) Close(ctx context.Context) error {
 	return err
 }
 
-// retryPause is the time between a failed renewal and the next attempt.
 const retryPause = 200 * time.Millisecond
 
 // keepAlive renews the lease until ctx ends. A renewal without a response does not delay the next renewal.
@@ -227,7 +224,7 @@ func (r *Registration) keepAlive(ctx context.Context) {
 			case err != nil && !failing:
 				r.log.Warn("cannot renew the lease of the service instances; retrying", "error", err)
 			case err == nil && failing:
-				r.log.Info("the renewal of the lease of the service instances succeeds again")
+				r.log.Info("renewed the lease of the service instances after earlier failures")
 			}
 			if failing = err != nil; kv.CodeOf(err) == kv.Unavailable && !errors.Is(err, kv.ErrClosed) {
 				timer.Reset(min(retryPause, interval()))

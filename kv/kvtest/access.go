@@ -65,7 +65,6 @@ func (a *tokenEnv) must(_ kv.Header, err error) {
 	}
 }
 
-// create creates an access token, and returns a context for calls with this token.
 func (a *tokenEnv) create(n kv.NewAccessToken) (context.Context, kv.TokenID) {
 	a.Helper()
 	id, err := kv.ParseSecretToken(kv.NewSecretToken())
@@ -82,12 +81,11 @@ func (a *tokenEnv) create(n kv.NewAccessToken) (context.Context, kv.TokenID) {
 		want.Expires = h.Time.Add(n.TTL)
 	}
 	if got.ID != want.ID || got.Name != want.Name || got.Created != want.Created || got.Expires != want.Expires || !slices.Equal(got.Roles, slices.Sorted(slices.Values(n.Roles))) {
-		a.Errorf("created %+v, which does not match the request %+v", got, n)
+		a.Errorf("the created access token %+v does not match the request %+v", got, n)
 	}
 	return kv.WithTokenID(a.ctx, id), id
 }
 
-// wantError fails the test unless err matches want. If want is nil, err must be nil.
 func (a *tokenEnv) wantError(what string, err, want error) {
 	a.Helper()
 	if !errors.Is(err, want) || (err == nil) != (want == nil) {
@@ -150,7 +148,7 @@ func accessRights(a *tokenEnv) {
 			}
 			v, err := a.store.Can(ctx, kv.AccessQuery{Token: id, Access: access, Key: []byte(c.key), End: []byte(c.end)})
 			if err != nil || v.Allowed != (want == nil) || v.Allowed != (v.Because == kv.ReasonPermissions || v.Because == kv.ReasonRoot) {
-				a.Errorf("%s: the method Can for %v access returned %+v, %v", name, access, v, err)
+				a.Errorf("%s: AccessTokenStore.Can for %v access returned %+v, %v", name, access, v, err)
 			}
 		}
 	}
@@ -184,7 +182,7 @@ func accessRefused(a *tokenEnv) {
 	a.wantError("revoke an unknown token", err, kv.ErrTokenNotFound)
 	v, err := a.store.Can(a.ctx, kv.AccessQuery{Token: other, Key: []byte("k")})
 	if err != nil || v.Allowed || v.Because != kv.ReasonUnknownCaller {
-		a.Errorf("the method Can for an unknown token returned %+v, %v", v, err)
+		a.Errorf("AccessTokenStore.Can for an unknown token returned %+v, %v", v, err)
 	}
 	reads, writes := a.tryAccess(kv.WithTokenID(a.ctx, other), "k", "")
 	for _, answers := range []map[string]error{reads, writes} {
@@ -295,8 +293,7 @@ func accessManager(a *tokenEnv) {
 	a.wantError("revoke a token", err, nil)
 }
 
-// The last token with the role root cannot be revoked, even if another token has this
-// role but will expire.
+// The last root token without a TTL cannot be revoked, even if a root token with a TTL exists.
 func accessLastRoot(a *tokenEnv) {
 	list, _, err := a.store.AccessTokens(a.root)
 	if err != nil {

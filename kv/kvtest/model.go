@@ -9,9 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Model is a simple [kv.Store] in memory, for tests of programs and as a reference for
-// other stores. Its cluster time advances only by [Model.Advance]. Model is safe for
-// concurrent use.
+// Model is a simple [kv.Store] in memory, for tests of programs and as a reference for other
+// stores. Its cluster time advances only by [Model.Advance]. Model is safe for concurrent use.
 type Model struct {
 	limits kv.Limits
 
@@ -61,9 +60,8 @@ func NewModel(limits kv.Limits) *Model {
 	}
 }
 
-// Advance advances cluster time by d. First, leases expire in the order of their
-// deadlines and IDs, each at its own revision. Then all keys whose TTL has expired are
-// deleted at one revision.
+// Advance advances cluster time by d. First, leases expire in the order of their deadlines and IDs,
+// each at its own revision. Then all keys whose TTL has expired are deleted at one revision.
 func (m *Model) Advance(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -161,7 +159,6 @@ func (m *Model) deleteKeys(keys []string) {
 	m.commit(events)
 }
 
-// at returns the keys at the revision rev.
 func (m *Model) at(rev kv.Revision) map[string]kv.KeyValue {
 	keys := map[string]kv.KeyValue{}
 	for _, batch := range m.history {

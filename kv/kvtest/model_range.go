@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// rangeIn returns the result of the range request r, without checking r.Revision. keys
-// contains the current keys, and seen is the current revision.
+// rangeIn executes r on a store with the given keys and the current revision seen. It does not
+// check that r.Revision is readable.
 func (m *Model) rangeIn(keys map[string]kv.KeyValue, seen kv.Revision, r *kv.Range) kv.RangeResult {
 	if r.Revision != 0 {
 		keys = m.at(r.Revision)
@@ -37,7 +37,6 @@ func (m *Model) rangeIn(keys map[string]kv.KeyValue, seen kv.Revision, r *kv.Ran
 	return res
 }
 
-// selectKeys returns the keys in a range, sorted.
 func selectKeys(keys map[string]kv.KeyValue, key, end []byte) []kv.KeyValue {
 	var found []kv.KeyValue
 	for _, k := range keys {

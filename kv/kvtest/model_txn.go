@@ -74,9 +74,8 @@ func setHeaders(res *kv.TxnResult, h kv.Header) {
 	}
 }
 
-// branch evaluates the comparisons of t and returns the operations of the selected
-// branch. Comparisons of a nested transaction use the state before the outermost
-// transaction, because m.keys changes only at the end.
+// branch evaluates the comparisons of t and returns the operations of the selected branch. Nested
+// transactions also compare with m.keys, which is unchanged until the outermost transaction ends.
 func (m *Model) branch(t *kv.Txn) (ops []kv.Op, succeeded bool) {
 	for i := range t.Compare {
 		if !m.holds(&t.Compare[i]) {
@@ -89,8 +88,7 @@ func (m *Model) branch(t *kv.Txn) (ops []kv.Op, succeeded bool) {
 func (m *Model) holds(c *kv.Compare) bool {
 	found := selectKeys(m.keys, c.Key, c.End)
 	if len(found) == 0 {
-		// A missing key has no value to compare. Its version, revisions and lease are
-		// 0.
+		// A missing key has no value to compare. Its version, revisions and lease are 0.
 		return c.Target != kv.CompareValue && related(cmp.Compare(0, c.Number), c.Relation)
 	}
 	for _, k := range found {
@@ -161,7 +159,6 @@ func (m *Model) checkPut(op *kv.Op) error {
 	return nil
 }
 
-// modelTxn executes a transaction on a copy of the keys.
 type modelTxn struct {
 	m      *Model
 	keys   map[string]kv.KeyValue
@@ -246,8 +243,7 @@ func (tx *modelTxn) change(ev kv.Event) {
 	replay(tx.keys, ev)
 }
 
-// cloneResult returns a deep copy of res, so that callers cannot modify retained
-// results.
+// cloneResult returns a deep copy of res, so that callers cannot modify retained results.
 func cloneResult(res kv.TxnResult) kv.TxnResult {
 	ops := make([]kv.OpResult, len(res.Ops))
 	for i, op := range res.Ops {

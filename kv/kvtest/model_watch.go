@@ -23,7 +23,6 @@ func (m *Model) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.Watch
 	}
 }
 
-// follow yields all batches whose revision is at least next, until ctx is canceled.
 func (m *Model) follow(ctx context.Context, w *kv.WatchRequest, next kv.Revision, yield func(kv.WatchBatch, error) bool) {
 	idle := newIdleTimer(w.Progress)
 	defer idle.stop()
@@ -59,8 +58,8 @@ func (m *Model) follow(ctx context.Context, w *kv.WatchRequest, next kv.Revision
 	}
 }
 
-// openWatch checks w. It returns the revision from which the watch searches for changes, and the
-// revision of the first batch.
+// openWatch validates w. It returns the first revision to search for changes, and the revision of
+// the initial empty batch.
 func (m *Model) openWatch(ctx context.Context, w *kv.WatchRequest) (next, first kv.Revision, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, 0, err
@@ -79,9 +78,8 @@ func (m *Model) openWatch(ctx context.Context, w *kv.WatchRequest) (next, first 
 	return w.Start, min(w.Start-1, m.revision), nil
 }
 
-// nextBatch returns the first batch that has events for w and whose revision is at least next. If
-// there is none yet, it returns an empty batch with the current revision, and a channel that is
-// closed after the next change.
+// nextBatch returns the first batch with events for w at revision next or later. If there is none,
+// the batch is empty and has the current revision. The next change of the store closes the channel.
 func (m *Model) nextBatch(ctx context.Context, w *kv.WatchRequest, next kv.Revision) (batch kv.WatchBatch, changed <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -125,8 +123,7 @@ func (m *Model) wanted(w *kv.WatchRequest, b kv.WatchBatch) []kv.Event {
 	return events
 }
 
-// idleTimer expires when a watch has yielded no batch for the duration d; 0 means
-// never.
+// idleTimer expires after a watch has yielded no batch for the duration d, unless d is 0.
 type idleTimer struct {
 	d     time.Duration
 	timer *time.Timer

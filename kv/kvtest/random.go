@@ -13,8 +13,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// runRandom executes the same random calls on a store and on the model, and compares
-// the results.
 func runRandom(t *testing.T, open func(t *testing.T) kv.Store, o Options) {
 	if o.Seeds == 0 {
 		o.Seeds = 8
@@ -143,7 +141,6 @@ type generator struct {
 	sent      []kv.Txn
 }
 
-// update reads the revisions of the model.
 func (g *generator) update(m *Model) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -179,7 +176,6 @@ func (g *generator) value() []byte {
 	return []byte(values[g.rng.IntN(len(values))])
 }
 
-// The method at returns a random revision, which is usually readable.
 func (g *generator) at() kv.Revision {
 	switch g.rng.IntN(10) {
 	case 0:

@@ -35,7 +35,7 @@ func compactStep(rev kv.Revision) step {
 	}}
 }
 
-// leaseStep returns a call of the n-th method of kv.Leaser for the lease id.
+// leaseStep returns a test step for the lease id. n selects the method of kv.Leaser.
 func leaseStep(n int, id kv.LeaseID) step {
 	calls := []step{
 		{"grant", func(ctx context.Context, s kv.Store) string {

@@ -14,8 +14,7 @@ type Options struct {
 	// Limits are the limits of the store. Zero fields mean the defaults. The suite does
 	// not test a RequestBytes above 8 MiB.
 	Limits kv.Limits
-	// Advance advances the cluster time of s by d. If it is nil, the suite waits in
-	// real time.
+	// Advance advances the cluster time of s by d. If it is nil, the suite waits in real time.
 	Advance func(s kv.Store, d time.Duration)
 	// Patience is the time limit per test case; 0 means one minute. Only a failing test
 	// case takes this long.
@@ -100,7 +99,6 @@ func (e *testEnv) watchAll() kv.WatchRequest {
 	return kv.WatchRequest{Key: r.Key, End: r.End}
 }
 
-// put writes a key. It ends the test after an error.
 func (e *testEnv) put(name, value string, opts ...kv.PutOption) kv.PutResult {
 	e.Helper()
 	res, err := kv.Put(e.ctx, e.store, e.key(name), value, opts...)
@@ -118,7 +116,6 @@ func (e *testEnv) puts(names ...string) {
 	}
 }
 
-// get reads an existing key.
 func (e *testEnv) get(name string) kv.KeyValue {
 	e.Helper()
 	k, err := kv.Get(e.ctx, e.store, e.key(name), kv.Strong)
@@ -128,7 +125,6 @@ func (e *testEnv) get(name string) kv.KeyValue {
 	return k
 }
 
-// wantNoKey reports an error if the key exists.
 func (e *testEnv) wantNoKey(name string) {
 	e.Helper()
 	if k, err := kv.Get(e.ctx, e.store, e.key(name), kv.Strong); err == nil {
@@ -179,17 +175,15 @@ func (e *testEnv) revision() kv.Revision {
 	return e.read(kv.Range{Key: e.key("revision"), CountOnly: true}).Revision
 }
 
-// keepsRevision fails the test if f changes the revision of the store.
 func (e *testEnv) keepsRevision(f func()) {
 	e.Helper()
 	before := e.revision()
 	f()
 	if after := e.revision(); after != before {
-		e.Errorf("the revision changed from %d to %d", before, after)
+		e.Errorf("the revision of the store changed from %d to %d, want no change", before, after)
 	}
 }
 
-// wantError fails the test unless err matches want and has the same code.
 func (e *testEnv) wantError(err error, want *kv.Error) {
 	e.Helper()
 	if !isError(err, want) {
@@ -215,7 +209,6 @@ func (e *testEnv) equal(what string, got, want any) {
 	}
 }
 
-// names returns the keys of res without their prefix.
 func (e *testEnv) names(res kv.RangeResult) string { return e.join(res.KVs) }
 
 func (e *testEnv) join(keys []kv.KeyValue) string {
@@ -229,7 +222,6 @@ func (e *testEnv) join(keys []kv.KeyValue) string {
 	return out
 }
 
-// advance calls [Options.Advance]. If it is nil, advance does nothing, and the tests wait in real time.
 func (e *testEnv) advance(d time.Duration) {
 	if e.opts.Advance != nil {
 		e.opts.Advance(e.store, d)

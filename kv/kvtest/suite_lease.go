@@ -32,7 +32,6 @@ func (e *testEnv) timeToLive(id kv.LeaseID) kv.LeaseResult {
 	return res
 }
 
-// leaseHas checks the keys of a lease.
 func (e *testEnv) leaseHas(id kv.LeaseID, names ...string) {
 	e.Helper()
 	var want [][]byte

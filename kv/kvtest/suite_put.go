@@ -215,7 +215,7 @@ func onceRefused(e *testEnv) {
 	t := e.once("c", 1, success(op))
 	e.rejects(kv.ErrKeyNotFound, t)
 	e.put("a", "1")
-	// After an error, a retry can return this error again or execute the transaction.
+	// A retry of a failed transaction may either return the same error or be executed.
 	if _, err := e.store.Txn(e.ctx, t); err != nil {
 		e.wantError(err, kv.ErrKeyNotFound)
 	}

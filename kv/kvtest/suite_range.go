@@ -85,7 +85,7 @@ func rangeBytes(e *testEnv) {
 	}
 	for i := 1; i < len(res.KVs); i++ {
 		if string(res.KVs[i-1].Key) >= string(res.KVs[i].Key) {
-			e.Errorf("key %q before key %q, want sorted keys", res.KVs[i-1].Key, res.KVs[i].Key)
+			e.Errorf("the range result has key %q before key %q, want sorted keys", res.KVs[i-1].Key, res.KVs[i].Key)
 		}
 	}
 }
@@ -200,8 +200,8 @@ func rangeBounds(e *testEnv) {
 	a := e.put("a", "").Revision
 	e.puts("b", "c")
 	e.put("a", "")
-	// The creation revisions of the keys a, b and c are a, a+1 and a+2. Their
-	// modification revisions are a+3, a+1 and a+2.
+	// Relative to the revision in the variable a, the keys "a", "b" and "c" were created at +0, +1 and
+	// +2, and last modified at +3, +1 and +2.
 	for _, c := range []struct {
 		name string
 		r    kv.Range

@@ -32,7 +32,6 @@ func watchCases() []testCase {
 	}
 }
 
-// watching is an open watch whose first batch was received.
 type watching struct {
 	e     *testEnv
 	pull  func() (kv.WatchBatch, error, bool)
@@ -52,7 +51,6 @@ func (e *testEnv) watch(w kv.WatchRequest) *watching {
 	return out
 }
 
-// The method any returns the next batch of the watch, with or without events.
 func (w *watching) any() kv.WatchBatch {
 	w.e.Helper()
 	batch, err, ok := w.pull()
@@ -116,7 +114,6 @@ func (e *testEnv) watchFails(w kv.WatchRequest, want *kv.Error) {
 	e.wantError(last, want)
 }
 
-// events returns the events of a batch as text, without the key prefix.
 func (e *testEnv) events(batch kv.WatchBatch) string {
 	e.Helper()
 	var out []string

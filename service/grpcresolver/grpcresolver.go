@@ -50,7 +50,6 @@ func (b builder) Build(t resolver.Target, cc resolver.ClientConn, opts resolver.
 	return w, nil
 }
 
-// watcher passes the instances of one service to one gRPC client.
 type watcher struct {
 	store  kv.Store
 	name   string
@@ -61,7 +60,6 @@ type watcher struct {
 	done   chan struct{}
 }
 
-// retryPause is the time between a failed watch and the next watch.
 const retryPause = 5 * time.Second
 
 func (w *watcher) run(ctx context.Context) {

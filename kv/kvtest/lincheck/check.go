@@ -118,8 +118,7 @@ func checkAnswers(ops []Operation) error {
 	return nil
 }
 
-// changed reports whether o certainly changed its key and the revision of this change
-// is known.
+// changed reports whether o certainly changed its key and the revision of this change is known.
 func (o Operation) changed() bool {
 	return !o.Unknown && o.Answer.Revision != 0 && (o.Kind == Put || o.Kind != Get && o.Answer.Done)
 }
@@ -150,7 +149,7 @@ func checkRevisions(ops []Operation) error {
 		slices.Sort(revs)
 	}
 	for _, op := range ops {
-		// Ignore reads without a result: a delete with an unknown outcome may have deleted the key.
+		// Skip reads that found no key: a delete with an unknown outcome may have deleted it.
 		if op.Kind != Get || !op.Answer.Done || op.Answer.Revision == 0 {
 			continue
 		}
@@ -191,18 +190,17 @@ func checkRealTime(ops []Operation) error {
 			low++
 		}
 		if op.Answer.Revision < low {
-			return fmt.Errorf("a later operation has an older revision: after\n  %v\ncame\n  %v", latest, op)
+			return fmt.Errorf("the second operation started after the first ended, but has an older revision:\n  %v\n  %v", latest, op)
 		}
 	}
 	return nil
 }
 
-// pinUnknown replaces the unknown outcome of a write if a read proves that the write
-// was executed. This is the case if the read returned the value of the write, and no
-// other write of the key has this value. The write was then executed before the read
-// returned, at the modification revision of the read. Without pinUnknown, each unknown
-// write could be executed at any time until the end of the history. The time of the
-// search would be exponential in the number of these writes.
+// pinUnknown replaces the unknown outcome of a write if a read proves that the write was executed.
+// This is the case if the read returned the value of the write, and no other write of the key has
+// this value. The write was then executed before the read returned, at the modification revision of
+// the read. Without pinUnknown, each unknown write could be executed at any time until the end of
+// the history. The time of the search would be exponential in the number of these writes.
 func pinUnknown(ops []Operation) []Operation {
 	type written struct{ key, value string }
 	writers := map[written]int{}

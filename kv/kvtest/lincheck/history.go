@@ -32,8 +32,7 @@ const Never = math.MaxInt64
 
 // Operation is a call of a client with its result.
 type Operation struct {
-	// Client is the number of the client, from 0. A client has only one call in
-	// progress.
+	// Client is the number of the client, from 0. A client has only one call in progress.
 	Client int
 	Kind   Kind
 	Key    string
@@ -45,9 +44,8 @@ type Operation struct {
 	// Call and Return are the times when the operation started and ended. Its changes
 	// were made between these times. All operations of a history use the same clock.
 	Call, Return int64
-	// Unknown is true if the operation may or may not have been executed. Return and
-	// Answer are then ignored. Do not add failed reads, or writes that were certainly
-	// not executed.
+	// Unknown is true if the operation may or may not have been executed. Return and Answer are then
+	// ignored. Do not add failed reads, or writes that were certainly not executed.
 	Unknown bool
 	Answer  Answer
 }

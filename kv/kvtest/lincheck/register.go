@@ -12,13 +12,12 @@ import (
 type register struct {
 	exists bool
 	value  string
-	// at is the revision of the last change of the key. If loose is true, that revision
-	// is unknown, and at is a lower bound.
+	// at is the revision of the key's last change, or only a lower bound for it if loose is true.
 	at    kv.Revision
 	loose bool
 }
 
-// The method may reports whether rev can be the revision of the last change of the key.
+// may reports whether the key's last change can have the revision rev.
 func (r register) may(rev kv.Revision) bool {
 	if r.loose {
 		return rev > r.at
@@ -26,12 +25,11 @@ func (r register) may(rev kv.Revision) bool {
 	return rev == r.at
 }
 
-// The method before reports whether a change at rev can be newer than the last known
-// change of the key. If rev is 0, the revision of the change is unknown.
+// before reports whether the last known change of the key can precede a change at rev. A rev of 0
+// means an unknown revision.
 func (r register) before(rev kv.Revision) bool { return rev == 0 || rev > r.at }
 
-// registers returns the model of a store for the linearizability check. The check
-// processes each key separately.
+// registers returns a porcupine model in which each key is an independent register.
 func registers() porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
@@ -148,6 +146,5 @@ func (o Operation) remove(r register) register {
 	return register{at: o.at(r), loose: o.Answer.Revision == 0}
 }
 
-// The method at returns the revision at which the operation o changed the key, or a lower
-// bound if the revision is unknown.
+// at returns the revision at which o changed the key, or a lower bound if it is unknown.
 func (o Operation) at(r register) kv.Revision { return max(o.Answer.Revision, r.at) }
