@@ -18,8 +18,8 @@ import (
 // busyHistograms matches the histograms that receive values while clients write.
 var busyHistograms = regexp.MustCompile(`concord_(api|write_phase|log_write|log_sync|apply|peer_round_trip)_seconds`)
 
-// checkDashboard runs each query of the Grafana dashboard. No query may fail, and each query of a busy
-// histogram must return a number.
+// checkDashboard runs each query of the Grafana dashboard. No query may fail, and a query that
+// matches busyHistograms must return a number.
 func (c *testCluster) checkDashboard(ctx context.Context) error {
 	var dashboard struct {
 		Panels []struct {
@@ -35,7 +35,7 @@ func (c *testCluster) checkDashboard(ctx context.Context) error {
 		return err
 	}
 	if classic, err := hasNumber(ctx, "concord_log_write_seconds_count"); err != nil || classic == c.native {
-		return fmt.Errorf("got classic histograms: %v (error: %v), want %v", classic, err, !c.native)
+		return fmt.Errorf("classic histograms exist in Prometheus: %v (query error: %v), want %v", classic, err, !c.native)
 	}
 	variables := strings.NewReplacer("$job", ".+", "$instance", ".+", "$__rate_interval", "15s")
 	queries, histograms := 0, 0

@@ -18,13 +18,13 @@ type fault struct {
 	description  string
 	inject, heal func(context.Context) error
 	alerts       []alert
-	// readyz is text that one line of the response of the member readyzOf to /readyz?verbose must
-	// contain. If readyz starts with [-], the status of the response must be an error, otherwise 200.
-	// readyzOf is nil if no member runs.
+	// The response of the member readyzOf to /readyz?verbose must contain the text readyz in one line.
+	// The HTTP status must be an error if this text starts with [-], otherwise 200. readyzOf is nil if
+	// no member runs.
 	readyzOf *cluster.Member
 	readyz   string
-	// status is text that 'concord cluster status' and 'concord top' must print within one line
-	// when they connect to the member statusOf.
+	// 'concord cluster status' and 'concord top' connect to the member statusOf. One line of their
+	// output must contain the text in the field status.
 	statusOf *cluster.Member
 	status   string
 }
@@ -35,13 +35,12 @@ type alert struct {
 	labels map[string]string
 }
 
-// reportedBy returns the labels of an alert that member m reports about itself. If other members
-// report the alert, use the function about.
+// reportedBy returns the labels of an alert that member m reports about itself.
 func reportedBy(m *cluster.Member) map[string]string { return map[string]string{"instance": m.Name} }
 
 func about(m *cluster.Member) map[string]string { return map[string]string{"peer": m.Name} }
 
-// faults contains a function per fault. Each function selects the affected members.
+// faults maps the name of a fault to a function that selects the affected members.
 var faults = map[string]func(*testCluster, context.Context) (*fault, error){
 	"all":      (*testCluster).killAll,
 	"kill":     (*testCluster).killLeader,

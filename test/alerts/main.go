@@ -69,8 +69,7 @@ func main() {
 	}
 }
 
-// runChild builds the program under test, and runs the test in a child process with its own
-// network namespace.
+// runChild builds Concord and restarts this test program in a new network namespace.
 func runChild(ctx context.Context, o options) error {
 	if err := o.Prepare(ctx); err != nil {
 		return err

@@ -23,7 +23,7 @@ import (
 // prometheusAddr is the address of Prometheus in the test's network namespace.
 const prometheusAddr = "127.0.0.1:9090"
 
-// Patterns for the durations in the alert rules. The test replaces these by shorter ones.
+// Patterns for the durations in the Prometheus alert rules, which this program shortens.
 var (
 	forPattern  = regexp.MustCompile(`(?m)^( +for:) \S+$`)
 	ratePattern = regexp.MustCompile(`\[(5|15)m\]`)

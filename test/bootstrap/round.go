@@ -20,7 +20,7 @@ import (
 // machine, so that a busy machine does not cause an error.
 const timeout = 2 * time.Minute
 
-// partitions is the number of parts into which the network can be divided.
+// partitions is the maximum number of groups of hosts in a network partition.
 const partitions = 3
 
 // round tests one cluster.
@@ -267,7 +267,7 @@ func (r *round) loseDisk(ctx context.Context) (time.Duration, error) {
 		want := r.allVoters()
 		out, err := r.command(ctx, other, "cluster", "status")
 		if got, _, _ := strings.Cut(out, "\n"); err == nil && got != want {
-			err = fmt.Errorf("cluster status prints %q, want %q", got, want)
+			err = fmt.Errorf("the first line of the cluster status is %q, want %q", got, want)
 		}
 		return err
 	}
@@ -316,8 +316,8 @@ func (r *round) memberID(i int) (string, error) {
 	return fmt.Sprintf("%x", file.ID), err
 }
 
-// allVoters returns the expected first line of 'concord cluster status' after autopilot has
-// promoted all voters.
+// allVoters returns the first line of 'concord cluster status' that is expected after all
+// promotions.
 func (r *round) allVoters() string {
 	switch {
 	case r.processes < 3:

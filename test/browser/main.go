@@ -207,7 +207,7 @@ type stream struct {
 	Closed bool
 }
 
-// page serves the page, and receives the state of its streams.
+// page is an HTTP server for the test page. The page reports the state of its event streams to it.
 type page struct {
 	server   *http.Server
 	listener net.Listener
@@ -249,8 +249,8 @@ func (p *page) Close() { _ = p.server.Close() }
 
 func (p *page) origin() string { return "http://" + p.listener.Addr().String() }
 
-// show sets the members for the streams of the page. The last stream starts at the member with the
-// index first.
+// show writes the members' endpoints into the test page. The last event stream of the page
+// initially connects to endpoints[first].
 func (p *page) show(endpoints []string, first int) {
 	var members []string
 	for _, e := range endpoints {
@@ -262,7 +262,7 @@ func (p *page) show(endpoints []string, first int) {
 	p.text = strings.NewReplacer("MEMBERS", string(list), "START", fmt.Sprint(first)).Replace(pageText)
 }
 
-// wait waits until all streams have received the first n keys, each once and in order.
+// wait waits until each event stream in the browser has received n changes, once and in order.
 func (p *page) wait(ctx context.Context, n int) error {
 	var streams []stream
 	err := cluster.Retry(ctx, timeout, func(context.Context) error {

@@ -82,7 +82,7 @@ func NewNetwork(hub Namespace, hosts, bridges int) (*Network, error) {
 // Addr returns the address of a host in a subnet.
 func Addr(subnet, host int) string { return fmt.Sprintf("10.77.%d.%d", subnet, 11+host) }
 
-// SetSubnet replaces the addresses of all hosts by those in another subnet.
+// SetSubnet moves all hosts to another subnet: host i gets the IP address Addr(subnet, i).
 func (n *Network) SetSubnet(subnet int) error {
 	for i, host := range n.Hosts {
 		if err := errors.Join(host.IP("addr flush dev eth0 scope global"), host.IP("addr add "+Addr(subnet, i)+"/24 dev eth0")); err != nil {

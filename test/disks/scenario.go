@@ -84,7 +84,7 @@ func (t *test) restart(ctx context.Context) error {
 	return t.start(ctx)
 }
 
-// put writes the next value of a key. The value starts with the number of the write.
+// put overwrites the next key. The value starts with the sequence number of the write.
 func (t *test) put(ctx context.Context) error {
 	t.writes++
 	key := fmt.Sprint("key", t.writes%keys)

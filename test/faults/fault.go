@@ -42,8 +42,8 @@ func isSilent(kind string) bool { return kind == pauseLeader || isCut(kind) }
 // timeout. It is long enough for the election of a new leader.
 const silentDuration = 3
 
-// maxSilentOutage is the longest outage that is expected after a member was paused or disconnected,
-// as a multiple of half the election timeout. The program prints longer outages.
+// maxSilentOutage is the longest expected time without a successful write after a member was paused
+// or disconnected. The unit is half an election timeout. Longer outages are printed.
 const maxSilentOutage = 5
 
 // injectFault injects a fault under load. It waits until writes succeed and all members are
@@ -132,7 +132,6 @@ func (c *testCluster) runPlanned(ctx context.Context, kind string, leader *membe
 	return nil
 }
 
-// selectMembers returns the members that a fault affects.
 func (c *testCluster) selectMembers(kind string, leader *member, rng *rand.Rand) []*member {
 	switch kind {
 	case killMember:

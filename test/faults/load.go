@@ -18,11 +18,11 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// keysPerRound is the number of keys that the clients of a round use. Many keys make the
-// history of each key short, and the check fast.
+// keysPerRound is the number of keys in one test round. With many keys, the history of each key is
+// short and the linearizability check is fast.
 const keysPerRound = 200
 
-// load sends the requests of one round. Each round has its own keys.
+// load sends the client requests of one test round. Each round uses different keys.
 type load struct {
 	round   int
 	history *lincheck.History
@@ -40,8 +40,8 @@ func startLoad(ctx context.Context, c *testCluster, o options, round int) *load 
 	l := &load{round: round, history: lincheck.NewHistory(nil)}
 	ctx, l.cancel = context.WithCancel(ctx)
 	for i := range o.clients {
-		// Each of the first clients uses only one member, so that every member always receives requests.
-		// The other clients use all members.
+		// Each member has one dedicated client, so that it always receives requests. The remaining
+		// clients use all members.
 		var endpoints []string
 		for j := range c.members {
 			endpoints = append(endpoints, c.members[(i+j)%len(c.members)].ClientAddr)

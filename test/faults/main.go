@@ -116,7 +116,7 @@ func run(ctx context.Context, o options) error {
 	return o.Remove()
 }
 
-// test executes all rounds, and then compares the states of the members.
+// test runs all rounds of fault injection, and then checks that all members have the same state.
 func (o options) test(ctx context.Context, c *testCluster) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -63,8 +63,7 @@ func newProxy(targets []string) (_ *proxy, err error) {
 // addr returns the address at which the proxy accepts connections to a member.
 func (p *proxy) addr(member int) string { return p.entries[member].listener.Addr().String() }
 
-// setID tells the proxy the ID of a member. Without this ID, the proxy cannot identify connections
-// from this member.
+// setID registers a member ID, which the proxy needs to identify connections from this member.
 func (p *proxy) setID(id uint64, member int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -167,8 +166,8 @@ func (p *proxy) accept(e *entry) {
 	}
 }
 
-// Format of the first message on a connection between members: eight bytes, the cluster ID,
-// and the member ID of the sender. Source: internal/cluster/transport, hello.
+// The first message on a connection between members contains a preamble, the cluster ID and the
+// sender's member ID, with 8 bytes each. Source: internal/cluster/transport, hello.
 const (
 	helloSize      = 24
 	helloMemberPos = 16

@@ -104,7 +104,7 @@ func (b *badClients) openWatches(ctx context.Context) error {
 	return nil
 }
 
-// checkWatchesEnded returns an error unless the member has ended each watch with the documented error.
+// checkWatchesEnded returns an error unless each unread watch has ended with kv.ErrSlowReader.
 func (b *badClients) checkWatchesEnded(ctx context.Context) error {
 	if err := cluster.Pause(ctx, 2*slowReaderTimeout); err != nil {
 		return err

@@ -115,7 +115,7 @@ func (b *badClients) readRanges(ctx context.Context) error {
 	})
 }
 
-// readTransactions sends transactions that each read all keys 20 times.
+// readTransactions sends transactions that each contain 20 range reads of the prefix "big/".
 func (b *badClients) readTransactions(ctx context.Context) error {
 	r := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("big/"), RangeEnd: []byte("big0")}}}
 	txn := &pb.TxnRequest{}

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// put writes a key that is deleted after the current step.
+// put writes a temporary key, which deleteStepKeys deletes after the current test step.
 func (b *badClients) put(ctx context.Context, key, value string) (kv.Revision, error) {
 	c, err := client.New(client.Config{Endpoints: []string{b.ClientAddr}, Timeout: timeout})
 	if err != nil {

@@ -108,8 +108,8 @@ func run(ctx context.Context, o options) error {
 	return o.Remove()
 }
 
-// runAll starts all kinds of misbehaving clients, and checks the writers and the memory of
-// the member after each kind.
+// runAll runs each kind of misbehaving client in turn. After each kind, it checks the member's
+// memory usage and the puts of the well-behaved clients.
 func (c *badClients) runAll(ctx context.Context, w *writers) error {
 	for _, step := range []struct {
 		name string

@@ -119,14 +119,15 @@ func numberAfter(text, prefix string) (int, error) {
 	return int(n), err
 }
 
-// reconnectTime is how long the member may reject the connection for its metrics.
+// reconnectTime is the time limit for retrying a failed request to /metrics.
 const reconnectTime = 5 * time.Second
 
 // metric returns the value of a metric of the member. The name includes the labels.
 func (m *member) metric(name string) (int, error) {
 	client := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + m.ClientAddr + "/metrics")
-	// The misbehaving clients have the same address. While they use all memory, the member can close a new connection.
+	// Retry: the member can close new connections from this IP address while the misbehaving clients,
+	// which have the same address, use all memory.
 	for start := time.Now(); err != nil && time.Since(start) < reconnectTime; {
 		time.Sleep(reconnectTime / 50)
 		resp, err = client.Get("http://" + m.ClientAddr + "/metrics")

@@ -17,10 +17,9 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// settleTime is how long the clients of a step keep their connections open after their last request.
+// settleTime is how long misbehaving clients keep their connections open after the last request.
 const settleTime = 3 * time.Second
 
-// settle waits for settleTime, and then closes all connections.
 func (b *badClients) settle(ctx context.Context) error {
 	defer b.close()
 	return cluster.Pause(ctx, settleTime)
@@ -35,13 +34,13 @@ func (b *badClients) sendUnread(n int, request func(i int) (method, path, body s
 			return err
 		}
 		method, path, body := request(i)
-		// After an error, the member has closed the connection because of a limit.
+		// Ignore errors: the member closes the connection when a limit is reached.
 		_, _ = fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n%s", method, path, b.ClientAddr, len(body), body)
 	}
 	return nil
 }
 
-// putEvents writes a large value, and returns its revision.
+// putEvents writes a 6 MiB value to create a large watch event, and returns its revision.
 func (b *badClients) putEvents(ctx context.Context) (kv.Revision, error) {
 	return b.put(ctx, "event", strings.Repeat("x", 6<<20))
 }
@@ -106,7 +105,8 @@ func (b *badClients) openUnreadWatches(ctx context.Context) error {
 	return b.settle(ctx)
 }
 
-// longCondition returns a condition with the largest regular expressions. The conditions for different i are different.
+// longCondition returns a distinct watch condition for each i, with the largest regular
+// expressions.
 func longCondition(i int) string {
 	return fmt.Sprintf("version == %d", i) + strings.Repeat(` || raw matches "\\d{400}"`, 4)
 }

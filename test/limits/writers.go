@@ -15,14 +15,14 @@ import (
 // putTimeout is the time after which a put fails.
 const putTimeout = 30 * time.Second
 
-// writers are eight clients that write without a break.
+// writers are eight well-behaved clients that send puts continuously.
 type writers struct {
 	puts    atomic.Int64
 	slowest atomic.Int64 // longest put in nanoseconds since the last check
 	failed  atomic.Pointer[error]
 	stop    func()
 
-	// lastTime is the time of the last summary, and lastPuts the number of puts until then.
+	// lastTime and lastPuts are the time and the put count at the last call of summary.
 	lastTime time.Time
 	lastPuts int64
 }

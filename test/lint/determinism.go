@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// deterministic lists the packages that must compute equal results on all members.
+// deterministic lists the packages whose results must depend only on their input.
 var deterministic = []string{"internal/state/machine", "internal/state/mvcc", "internal/state/lease", "internal/state/auth", "internal/cluster/bootstrap", "internal/replica"}
 
 // corePrefix maps packages to a file name prefix: only files with this prefix must be deterministic.
@@ -65,7 +65,7 @@ func (t *tree) checkDeterminism(f *file, info *types.Info) []finding {
 // clocks lists the functions of package time that read the clock or wait.
 var clocks = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTicker", "NewTimer"}
 
-// clockFunc returns the name of the called function if it is in the list clocks, otherwise "".
+// clockFunc returns the name of the selected function if it reads the clock or waits, otherwise "".
 func clockFunc(sel *ast.SelectorExpr, info *types.Info) string {
 	fn, ok := info.Uses[sel.Sel].(*types.Func)
 	if ok && fn.Pkg() != nil && fn.Pkg().Path() == "time" && slices.Contains(clocks, fn.Name()) && fn.Signature().Recv() == nil {

@@ -56,7 +56,7 @@ func isEmbedded(doc *ast.CommentGroup) bool {
 	return doc != nil && strings.Contains(doc.List[len(doc.List)-1].Text, "//go:embed")
 }
 
-// tableMakers lists the functions whose results checkGlobals accepts as constant tables.
+// tableMakers lists the functions that may initialize a package variable with a constant table.
 var tableMakers = map[string]bool{
 	"crc32.MakeTable": true, "crc64.MakeTable": true, "regexp.MustCompile": true, "append": true,
 	"strings.NewReplacer": true,

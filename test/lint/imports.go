@@ -16,7 +16,7 @@ var mayImport = map[string]string{
 	"kv":        "observe",
 	"kv/kvtest": "kv",
 
-	// Text files of the user, programs that the user starts, and the operating system.
+	// Access to the user's text files, to child processes and to the operating system.
 	"internal/textfile":     "",
 	"internal/configfile":   "kv internal/configfile internal/textfile",
 	"internal/childprocess": "",
@@ -24,7 +24,7 @@ var mayImport = map[string]string{
 	"internal/descriptors":  "",
 	"internal/stack":        "",
 
-	// Storage, state and replication. They must not import packages that are listed after this group.
+	// Storage, state and replication. These packages must not import those in the groups below.
 	"internal/storage":       "internal/storage/vfs",
 	"internal/testhooks":     "internal/storage/vfs",
 	"internal/cluster":       "internal/cluster/peertls internal/textfile",
@@ -43,7 +43,7 @@ var mayImport = map[string]string{
 	"internal/member/watch":    "kv observe internal/state",
 	".":                        "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
 
-	// Service discovery. It uses a member only through kv and one interface.
+	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
 	"internal/registry/target": "kv",
 	"service":                  "kv config service internal/registry/layout internal/registry/target",

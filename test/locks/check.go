@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// hold is the period from the time at which a worker acquired a lock to the time at which it stopped its work.
+// hold is the period during which a worker used a lock.
 type hold struct {
 	lock       string
 	token      int64
@@ -23,13 +23,13 @@ type hold struct {
 // result is the result of the test.
 type result struct {
 	holds, killed, frozen int
-	// handOver is the longest time from the kill of a holder to the next holder, without the cases in
-	// which another fault started during this time.
+	// handOver is the longest time from the kill of a lock holder until another worker acquired the
+	// lock. Periods in which another fault started are ignored.
 	handOver time.Duration
 	overlaps []error
 }
 
-// holdsOf returns the holds that the output of a worker describes.
+// holdsOf parses the output of a worker and returns the periods in which it used a lock.
 func holdsOf(w *worker, number int) (all []*hold) {
 	for line := range strings.Lines(w.Output()) {
 		var what, lock string
@@ -54,7 +54,7 @@ func holdsOf(w *worker, number int) (all []*hold) {
 	return all
 }
 
-// check compares the holds of all workers. faults contains the start of each fault.
+// check detects workers that used the same lock at once. faults contains the faults' start times.
 func check(workers []*worker, faults []time.Time) (r result) {
 	byLock := map[string][]*hold{}
 	for i, w := range workers {
@@ -75,7 +75,7 @@ func check(workers []*worker, faults []time.Time) (r result) {
 				continue
 			}
 			if last != nil && h.start.Before(last.end) {
-				r.overlaps = append(r.overlaps, fmt.Errorf("%s: worker %d started with token %d %v before worker %d with token %d ended",
+				r.overlaps = append(r.overlaps, fmt.Errorf("lock %s: worker %d (token %d) acquired it %v before worker %d (token %d) stopped using it",
 					lock, h.worker, h.token, last.end.Sub(h.start), last.worker, last.token))
 			}
 			disturbed := func(at time.Time) bool { return i > 0 && at.After(holds[i-1].end) && at.Before(h.start) }

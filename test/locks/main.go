@@ -94,7 +94,7 @@ func run(ctx context.Context, o options) (err error) {
 	}
 	fmt.Printf("%d overlaps, %d fenced writes accepted by mistake\n", len(r.overlaps), len(accepted))
 	if r.holds < o.workers {
-		return errors.New("too few locks were held for a result; use a longer -duration")
+		return errors.New("the workers acquired too few locks for a valid test; use a longer -duration")
 	}
 	return errors.Join(append(r.overlaps, accepted...)...)
 }

@@ -54,7 +54,7 @@ func (p *proxy) accept() {
 	}
 }
 
-// connect opens the second half of a connection and forwards the data in both directions.
+// connect dials the member for an accepted connection and forwards data in both directions.
 func (p *proxy) connect(from net.Conn) {
 	defer from.Close()
 	if !p.wait(from) {
@@ -79,8 +79,8 @@ func (p *proxy) connect(from net.Conn) {
 	both.Wait()
 }
 
-// wait waits until the proxy is not cut. It registers a new connection, so that close can close it, and
-// returns false if the proxy is closed.
+// wait blocks while forwarding is interrupted, and returns false if the proxy is closed. A non-nil
+// connection is registered, so that it is closed with the proxy.
 func (p *proxy) wait(add net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -93,7 +93,7 @@ func (p *proxy) wait(add net.Conn) bool {
 	return !p.closed
 }
 
-// gate writes to a connection while the proxy is not cut.
+// gate is a writer that blocks while the proxy simulates a network interruption.
 type gate struct {
 	proxy *proxy
 	conn  net.Conn

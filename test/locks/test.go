@@ -141,7 +141,7 @@ func (t *test) injectFaults(ctx context.Context) error {
 	return nil
 }
 
-// target returns a random worker that runs. It prefers workers that hold a lock.
+// target selects a random running worker for a fault. It prefers workers that hold a lock.
 func (t *test) target(rng *rand.Rand) *worker {
 	for {
 		w := t.workers[rng.IntN(len(t.workers))]
@@ -196,7 +196,7 @@ func (t *test) lateWrites(ctx context.Context) (late []error, writes int, err er
 	w := kv.WatchRequest{Key: []byte(fenceKeys), End: kv.Prefix([]byte(fenceKeys)), Start: 1, Progress: time.Second}
 	for b, err := range t.client.Watch(ctx, w) {
 		if err != nil {
-			return nil, 0, fmt.Errorf("read the history of the fenced writes: %w", err)
+			return nil, 0, fmt.Errorf("cannot read the history of the writes with fencing tokens: %w", err)
 		}
 		for _, e := range b.Events {
 			token, err := strconv.ParseInt(string(e.KV.Value), 10, 64)

@@ -27,8 +27,8 @@ const workerArgument = "worker"
 // the lock, and the value is the fencing token.
 const fenceKeys = "fence/"
 
-// The words that a worker prints when it starts and ends to use a lock. The name of the lock, the
-// fencing token, and the time in nanoseconds follow.
+// A worker prints holdStart when it starts to use a lock, and holdEnd when it stops. The line
+// continues with the lock name, the fencing token and the time in nanoseconds.
 const (
 	holdStart = "start"
 	holdEnd   = "end"
@@ -63,8 +63,8 @@ func runWorker(args []string) error {
 	return c.Close()
 }
 
-// use writes with the lock for up to a second, or sometimes for longer than the TTL. If the lock is lost,
-// it tries another write, which the store must reject.
+// use sends fenced writes for up to one second, or sometimes for longer than the TTL. If the lock
+// is lost, it sends one more write, which the store must reject.
 func use(l *coord.Lock, c *client.Client, name string, ttl time.Duration) {
 	print := func(what string) { fmt.Println(what, name, int64(l.Token()), time.Now().UnixNano()) }
 	write := func(ctx context.Context) error {

@@ -29,8 +29,8 @@ const (
 	etcdAddr    = "127.0.0.1:12379"
 )
 
-// benchCorefile contains a second server with a cache, as a reference. This server can return
-// stopped instances for 30 seconds.
+// benchCorefile configures two CoreDNS servers. The second is only a reference: its cache can
+// return stopped service instances for 30 seconds.
 const benchCorefile = `concord:1053 {
     etcd {
         endpoint http://` + etcdAddr + `
@@ -44,7 +44,7 @@ concord:1054 {
 }
 `
 
-// dnsServer is a server in the benchmark, with the processes that work for its queries.
+// dnsServer is a DNS server under test, with all processes whose CPU time counts for it.
 type dnsServer struct {
 	name, addr string
 	processes  []*cluster.Process
@@ -82,7 +82,7 @@ func (t *test) benchDNS(ctx context.Context) error {
 			fmt.Printf("%-4s %-28s %10.0f %15.1f µs %9.1f\n", recordType, s.name, median(rates[i]), median(costs[i])*1e6, median(rates[i])/median(rates[1]))
 		}
 		if ratio := median(rates[0]) / median(rates[1]); ratio < targetRatio {
-			err = errors.Join(err, fmt.Errorf("for the type %s, Concord is %.1f times as fast as CoreDNS, want %d", recordType, ratio, targetRatio))
+			err = errors.Join(err, fmt.Errorf("for %s queries, Concord is %.1f times as fast as CoreDNS, want at least %d times", recordType, ratio, targetRatio))
 		}
 	}
 	return err
@@ -126,7 +126,8 @@ func (t *test) startDNSServers(ctx context.Context) ([]dnsServer, error) {
 	return servers, nil
 }
 
-// writeBenchRecords writes the instances to Concord and to etcd, and returns the addresses of the last service.
+// writeBenchRecords registers services in Concord and etcd. It returns the last service's
+// addresses.
 func (t *test) writeBenchRecords(ctx context.Context) (addrs []string, _ error) {
 	etcd, err := client.New(client.Config{Endpoints: []string{etcdAddr}, Timeout: patience})
 	if err != nil {
@@ -154,7 +155,7 @@ var dnsperfResult = regexp.MustCompile(`(?s)Response codes: +NOERROR (\d+) \(100
 func (s dnsServer) measure(queries string) (rate, cost float64, _ error) {
 	host, port, _ := net.SplitHostPort(s.addr)
 	before, err := cpuTime(s.processes...)
-	// The source address is a loopback address, because other clients have a rate limit.
+	// Send from a loopback address, because Concord limits the query rate of other addresses.
 	out, runErr := cluster.Run("dnsperf", "-a", "127.0.0.1", "-s", host, "-p", port, "-d", queries, "-l", benchSeconds, "-c", "4", "-q", "100")
 	after, afterErr := cpuTime(s.processes...)
 	if err := errors.Join(err, runErr, afterErr); err != nil {

@@ -74,7 +74,6 @@ func forEachClient(f func(i int) error) error {
 	return group.Wait()
 }
 
-// registerInstances registers the instances of client i.
 func registerInstances(ctx context.Context, c *client.Client, i int) (r *service.Registration, err error) {
 	for j := 0; j < instancesPerClient && err == nil; j++ {
 		in := service.Instance{
@@ -89,7 +88,8 @@ func registerInstances(ctx context.Context, c *client.Client, i int) (r *service
 	return r, err
 }
 
-// measureRenewals measures for one TTL. The revision must not change, because each expiry creates a revision.
+// measureRenewals measures the members' CPU usage for one TTL. An unchanged revision proves that no
+// lease has expired.
 func (t *test) measureRenewals(ctx context.Context) error {
 	all := kv.Range{Key: []byte(service.Prefix), End: kv.Prefix([]byte(service.Prefix)), CountOnly: true}
 	first, err := t.client.Range(ctx, all)
@@ -110,7 +110,7 @@ func (t *test) measureRenewals(ctx context.Context) error {
 	}
 	last, err := t.client.Range(ctx, all)
 	if err == nil && (last.Count != leaseClients*instancesPerClient || last.Revision != first.Revision) {
-		err = fmt.Errorf("%d instances remain, and the revision has changed from %d to %d; want no change", last.Count, first.Revision, last.Revision)
+		err = fmt.Errorf("the registrations changed during the measurement: %d service instances exist, revision %d before and %d after", last.Count, first.Revision, last.Revision)
 	}
 	if now, leaderErr := t.leader(ctx, nil); now != leader {
 		err = errors.Join(err, leaderErr, errors.New("the leader has changed during the measurement"))

@@ -26,7 +26,7 @@ import (
 // realClient is a program that finds the instances of the service "web".
 type realClient struct {
 	name string
-	// find returns a text that contains the addresses of the instances that the program uses.
+	// find returns text with the addresses of the service instances that this client currently uses.
 	find func(context.Context) (string, error)
 }
 
@@ -46,8 +46,8 @@ var realClients = []realClient{
 // forwarderPort is the port of the CoreDNS that forwards queries to the members.
 const forwarderPort = "1053"
 
-// clients kills each member in turn. While a member is stopped, two instances start, one instance
-// exits, and one instance crashes. Each client must then use exactly the running instances.
+// clients tests service discovery with real client programs while each member is killed in turn.
+// Each program must use exactly the running instances after instances start, exit and crash.
 func (t *test) clients(ctx context.Context) error {
 	running, err := t.startService(ctx, "web", 4)
 	if err != nil {
@@ -80,7 +80,7 @@ func (t *test) clients(ctx context.Context) error {
 	if err := errors.Join(endAll(running, syscall.SIGTERM), awaitClients(ctx, "exit of all instances", nil)); err != nil {
 		return err
 	}
-	// The A records of 40 instances do not fit into 512 bytes, and their SRV records do not fit into 1,232 bytes.
+	// With 40 instances, a DNS response exceeds 512 bytes for A records and 1,232 bytes for SRV.
 	if running, err = t.addInstances(ctx, nil, 40); err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func addrsIn(text string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(instanceAddr.FindAllString(text, -1))))
 }
 
-// awaitClients waits until each client uses exactly the running instances, and prints the times.
+// awaitClients measures the time until each client program uses exactly the running instances.
 func awaitClients(ctx context.Context, event string, running []*instance) error {
 	began, want := time.Now(), addrsOf(running)
 	times, errs := make([]time.Duration, len(realClients)), make([]error, len(realClients))
@@ -138,8 +138,8 @@ func awaitClients(ctx context.Context, event string, running []*instance) error 
 	return errors.Join(errs...)
 }
 
-// startResolvers starts the three resolvers with the output of 'concord dns setup', in the files
-// that this output names. The file /etc/resolv.conf of the sandbox selects dnsmasq.
+// startResolvers configures dnsmasq, systemd-resolved and CoreDNS as 'concord dns setup' describes,
+// and starts them. In the sandbox, /etc/resolv.conf points to dnsmasq.
 func (t *test) startResolvers() error {
 	corefile := filepath.Join(t.dir, "Corefile")
 	files := map[string]string{
@@ -221,7 +221,7 @@ func findWithGo(ctx context.Context) (text string, _ error) {
 	return text, nil
 }
 
-// checkLargeService checks that the C library receives all addresses of a service with 1,000 instances.
+// checkLargeService checks that libc's resolver returns all 1,000 addresses of a large service.
 func (t *test) checkLargeService(ctx context.Context) error {
 	const size = 1000
 	var group errgroup.Group
@@ -240,7 +240,7 @@ func (t *test) checkLargeService(ctx context.Context) error {
 		return cluster.Retry(ctx, patience, func(context.Context) error {
 			out, err := cluster.Run("getent", "ahostsv4", "large.service.concord")
 			if got := len(addrsIn(out)); err == nil && got != size {
-				err = fmt.Errorf("got %d addresses, want %d", got, size)
+				err = fmt.Errorf("getent returned %d addresses, want %d", got, size)
 			}
 			return err
 		})

@@ -71,7 +71,7 @@ func (t *test) awaitAnswer(ctx context.Context, name string, want answer) error 
 	return cluster.Retry(ctx, patience, func(ctx context.Context) error { return t.checkAnswer(ctx, name, want) })
 }
 
-// holdAnswer returns an error unless each running member returns want during the whole duration.
+// holdAnswer checks that all running members return the expected DNS answer for the whole duration.
 func (t *test) holdAnswer(ctx context.Context, name string, want answer, duration time.Duration) error {
 	for began := time.Now(); time.Since(began) < duration; {
 		if err := t.checkAnswer(ctx, name, want); err != nil {

@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	// faultInstances is large enough that the crashes of ten seconds are not a mass failure.
+	// faultInstances is so large that the instance crashes within 10 s never count as a mass failure.
 	faultInstances = 12
 	queryInterval  = 5 * time.Millisecond
 )
 
-// faults stops members and instances at the same time, while it queries each member. At the end,
-// it compares all responses with the lifetimes of the instances.
+// faults stops members and service instances concurrently, and sends DNS queries to each member. At
+// the end, it compares all responses with the lifetimes of the instances.
 func (t *test) faults(ctx context.Context) error {
 	fmt.Printf("seed %d, %d instances with a TTL of %v, faults for %v\n", t.seed, faultInstances, t.ttl, t.duration)
 	running, err := t.startService(ctx, "web", faultInstances)
@@ -71,8 +71,8 @@ func between(rng *rand.Rand, low, high time.Duration) time.Duration {
 	return low + time.Duration(rng.Int64N(int64(high-low)))
 }
 
-// replaceInstances replaces one instance after another until the time end. Each group of four
-// replacements contains both signals for both registrars.
+// replaceInstances replaces service instances one at a time until the end time. Each group of four
+// replacements covers SIGKILL and SIGTERM for both registration methods.
 func (t *test) replaceInstances(ctx context.Context, end time.Time, running []*instance) error {
 	rng := rand.New(rand.NewPCG(t.seed, 1))
 	for time.Now().Before(end) {
@@ -97,7 +97,7 @@ func (t *test) replaceInstances(ctx context.Context, end time.Time, running []*i
 	return nil
 }
 
-// awaitRegistered waits until at least one member returns an instance.
+// awaitRegistered waits until the DNS response of at least one member contains the instance.
 func awaitRegistered(ctx context.Context, in *instance) error {
 	return cluster.Retry(ctx, patience, func(ctx context.Context) error {
 		for _, server := range memberAddrs(dnsPort) {
@@ -137,7 +137,7 @@ func (t *test) stopMembers(ctx context.Context, end time.Time, h *history) error
 	}
 }
 
-// inject stops a member for at least the given duration, and records the times in f.
+// inject stops a member for at least the given duration. It stores the fault's timestamps in f.
 func (t *test) inject(ctx context.Context, f *fault, duration time.Duration) (err error) {
 	m := t.members[f.member]
 	f.began = time.Now()

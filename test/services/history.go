@@ -26,7 +26,7 @@ func (p period) overlaps(other period) bool {
 	return p.from.Before(other.to) && other.from.Before(p.to)
 }
 
-// sample is one DNS query with its result. The member has created the response within the period.
+// sample is the result of one DNS query, and the period between the query and its response.
 type sample struct {
 	period
 	answer
@@ -38,10 +38,10 @@ type fault struct {
 	member int
 	leader bool
 	signal syscall.Signal
-	// began is the time before the signal. At the time elected, another member was the leader; for
-	// a follower, elected equals began.
+	// began is the time just before the signal was sent. elected is the time when a new leader was
+	// observed; it equals began if the signal was sent to a follower.
 	began, elected time.Time
-	// The member was restarted or resumed at the time resumed, and was up to date at the time current.
+	// The member was restarted or continued at f.resumed, and had caught up at f.current.
 	resumed, current time.Time
 }
 
@@ -49,17 +49,17 @@ func (f fault) String() string {
 	return fmt.Sprintf("%s of n%d (leader: %t) at %s", unix.SignalName(f.signal), f.member+1, f.leader, f.began.Format(clockFormat))
 }
 
-// absence returns the period in which the DNS server of the member may fail or lag.
+// absence returns the period in which the affected member's DNS responses may fail or be stale.
 func (f fault) absence() period { return period{f.began, f.current.Add(cleanLimit)} }
 
-// excuses reports whether the fault exempts a sample of its member from the checks. A restarted member
-// may reject queries until it is up to date, but its other responses must be correct.
+// excuses reports whether the fault permits a failed or stale DNS response from its member. A
+// restarted member may reject queries until it has caught up, but must not return stale data.
 func (f fault) excuses(s sample) bool {
 	afterRestart := f.signal != syscall.SIGSTOP && s.from.After(f.resumed)
 	return f.absence().overlaps(s.period) && (s.err != nil || !afterRestart)
 }
 
-// history contains the events and the DNS responses of the part faults.
+// history records the service instances, member faults and DNS responses of the test "faults".
 type history struct {
 	ttl       time.Duration
 	instances []*instance
@@ -73,16 +73,16 @@ type result struct {
 	missing  []error // a running instance disappeared
 	failed   []error // a query failed, or its response reported a mass failure
 
-	// The times from the signal to the removal from all members, for instances that stopped while no
-	// member had a fault, and for the other instances.
+	// The delays from the signal to an instance until no member returns it in DNS. The fields with the
+	// suffix InFault contain the delays that overlap a fault of a member.
 	cleanExits, crashes, cleanExitsInFault, crashesInFault []time.Duration
 	// lagging counts the responses that contained an error because the member was not yet up to date.
 	responses, lagging int
 }
 
-// check compares the responses with the guarantees. It makes two exceptions, which follow from the
-// design: leases do not expire without a leader, and a member responds from its old state for a moment
-// after SIGCONT.
+// check finds DNS responses that violate the guarantees of service discovery. There are two
+// exceptions by design: leases do not expire without a leader, and a member briefly returns stale
+// data after SIGCONT.
 func (h *history) check() (r result) {
 	var current [memberCount][]sample
 	for member, samples := range h.samples {
@@ -113,14 +113,14 @@ func (h *history) check() (r result) {
 	return r
 }
 
-// lags reports whether a response contains an instance after its deadline.
+// lags reports whether a DNS response contains a stopped instance after its removal deadline.
 func (h *history) lags(s sample) bool {
 	return slices.ContainsFunc(h.instances, func(in *instance) bool {
 		return !in.stopped.IsZero() && slices.Contains(s.addrs, in.addr) && s.from.After(h.deadline(in))
 	})
 }
 
-// deadline returns the time after which no response may contain a stopped instance.
+// deadline returns the time after which no DNS response may contain the stopped instance.
 func (h *history) deadline(in *instance) time.Time {
 	deadline := in.exited.Add(cleanLimit)
 	if in.crashed {
@@ -152,7 +152,7 @@ func (h *history) checkPresence(in *instance, samples [memberCount][]sample) err
 	return nil
 }
 
-// checkRemoval adds the time until the removal of a stopped instance to r, and a violation if the removal was late.
+// checkRemoval records in r how long a stopped instance remained in DNS, and any missed deadline.
 func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *result) {
 	last, removed := in.stopped, in.stopped // the last response with the instance, and the next response
 	for _, samples := range samples {
@@ -169,7 +169,7 @@ func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *r
 		}
 	}
 	if deadline := h.deadline(in); last.After(deadline) {
-		r.outdated = append(r.outdated, fmt.Errorf("the instance %s (crashed: %t) exited at %s, and was returned %v after its deadline; %s",
+		r.outdated = append(r.outdated, fmt.Errorf("the instance %s (crashed: %t) exited at %s, but was still in a DNS response %v after the deadline for its removal; %s",
 			in.addr, in.crashed, in.exited.Format(clockFormat), last.Sub(deadline).Round(time.Millisecond), h.lastFault(last)))
 	}
 	inFault := slices.ContainsFunc(h.faults, func(f fault) bool { return f.absence().overlaps(period{in.stopped, removed}) })

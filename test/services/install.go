@@ -15,14 +15,14 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// goPrograms contains the module directory and the main package of each program that the test builds.
+// goPrograms maps each program that is built from source to its module directory and main package.
 var goPrograms = map[string][2]string{
 	"coredns": {"test/services/coredns", "."},
 	"etcd":    {"test/compat", "go.etcd.io/etcd/server/v3"},
 }
 
-// install places the programs of the selected parts in the workspace. It returns the environment
-// in which the sandbox finds these programs.
+// install builds or downloads the programs that the selected tests need. It returns the environment
+// variables that locate these programs in the sandbox.
 func install(ctx context.Context, o *options) (env []string, err error) {
 	if o.Dir, err = filepath.Abs(o.Dir); err != nil {
 		return nil, err

@@ -26,12 +26,12 @@ import (
 )
 
 const (
-	// instanceArgument is the first argument of the process of an instance.
+	// instanceArgument is the command-line argument that runs this program as a service instance.
 	instanceArgument = "instance"
 	instancePort     = 8080
 )
 
-// registrar is the way in which an instance is registered.
+// registrar is the method by which a service instance is registered.
 type registrar int
 
 const (
@@ -40,14 +40,14 @@ const (
 	byTest                     // the process does not register itself
 )
 
-// instance is the process of an instance. Each instance has its own IP address.
+// instance is a process that acts as a service instance, with its own IP address.
 type instance struct {
 	*cluster.Process
 	addr      string
 	registrar registrar
 
-	// stopped is the time before the test sent the signal, and exited the time after the process
-	// had ended. Both are zero while the instance runs.
+	// stopped is the time just before the signal was sent, and exited the time just after the process
+	// ended. Both are zero while the instance runs.
 	stopped, exited time.Time
 	crashed         bool // the signal was SIGKILL
 }
@@ -81,8 +81,8 @@ func (t *test) startProcess(in *instance, name, endpoints string) error {
 	return err
 }
 
-// startService starts n instances, alternately with both registrars, and waits until all running
-// members return the instances.
+// startService starts n instances, alternating between the two registration methods. It waits until
+// the DNS responses of all running members contain the instances.
 func (t *test) startService(ctx context.Context, name string, n int) (instances []*instance, _ error) {
 	for i := range n {
 		in, err := t.startInstance(name, registrar(i%2))

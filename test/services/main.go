@@ -35,11 +35,11 @@ type options struct {
 	seed     uint64
 }
 
-// part is a test or a benchmark. Each part has a new cluster.
+// part is a test or benchmark that can be selected by name. It runs on a new cluster.
 type part struct {
 	name, about string
 	run         func(*test, context.Context) error
-	// packages contains the Debian packages that the part needs, and programs the keys of goPrograms.
+	// The required Debian packages, and the names of the required entries of goPrograms.
 	packages, programs []string
 }
 
@@ -117,10 +117,10 @@ func parseFlags(args []string) (o options) {
 	return o
 }
 
-// run obtains all programs, because the sandbox has no network. Then it runs the parts in the sandbox.
+// run installs the required programs first, because the tests run in a sandbox without a network.
 func run(ctx context.Context, o options) error {
 	if os.Geteuid() != 0 {
-		return errors.New("the test needs root, because it creates namespaces")
+		return errors.New("this program must run as root, because it creates Linux namespaces")
 	}
 	if err := o.Prepare(ctx); err != nil {
 		return err
@@ -135,7 +135,7 @@ func run(ctx context.Context, o options) error {
 	return o.Remove()
 }
 
-// runParts runs in the sandbox. It continues after a part has failed.
+// runParts runs the selected tests inside the sandbox. It continues after a failed test.
 func runParts(ctx context.Context, o options) error {
 	if err := prepareSandbox(); err != nil {
 		return err

@@ -19,8 +19,8 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// prometheusConfig uses one host name for all members. With one URL per member, Prometheus would
-// retain the last targets of a member that has stopped.
+// prometheusConfig has one service discovery URL, whose host name resolves to all members. With one
+// URL per member, Prometheus would keep the stale targets from a stopped member.
 const prometheusConfig = `scrape_configs:
   - job_name: web
     scrape_interval: 1s
@@ -63,7 +63,7 @@ func findWithPrometheus(ctx context.Context) (string, error) {
 	return fmt.Sprint(response.Data.ActiveTargets), err
 }
 
-// nginxConfig replaces the main file of Debian, which uses directories that the sandbox does not have.
+// nginxConfig replaces Debian's nginx.conf, which uses directories that the sandbox does not have.
 const nginxConfig = `pid /run/nginx.pid;
 error_log stderr;
 events {}
@@ -111,7 +111,7 @@ func (t *test) startHAProxy() error {
 	return err
 }
 
-// findWithHAProxy returns the servers of HAProxy that are in operation.
+// findWithHAProxy returns the addresses of the backend servers that HAProxy reports as running.
 func findWithHAProxy(ctx context.Context) (servers string, _ error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", "/run/haproxy.sock")
 	if err != nil {
@@ -142,7 +142,7 @@ func checkProxy(ctx context.Context, url string, want []string) error {
 		responses += body + " "
 	}
 	if got := addrsIn(responses); !slices.Equal(got, want) {
-		return fmt.Errorf("the requests to %s reached %v, but its configuration contains %v", url, got, want)
+		return fmt.Errorf("the proxy %s forwarded requests to %v, but its configured backends are %v", url, got, want)
 	}
 	return nil
 }

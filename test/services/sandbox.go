@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// sandboxArgument is the first argument of the process that runs the parts.
+// sandboxArgument is the command-line argument that marks the child process inside the sandbox.
 const sandboxArgument = "sandbox"
 
 // runInSandbox runs this program as the first process of new namespaces. When this process ends,

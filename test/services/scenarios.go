@@ -21,8 +21,8 @@ func (t *test) quorum(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A member writes the commit index to disk with a delay. After a restart without a quorum, the
-	// member applies its log only up to this index.
+	// Wait until the members have written the commit index to disk. After a restart without a quorum,
+	// a member applies its log only up to the stored commit index.
 	if err := cluster.Pause(ctx, time.Second); err != nil {
 		return err
 	}
@@ -61,8 +61,8 @@ func (t *test) killMembers(except *cluster.Member) {
 	}
 }
 
-// startMassFailure kills four of six instances of the service "web", and waits until the members
-// report a mass failure.
+// startMassFailure kills 4 of 6 instances of "web" and waits until the members report a mass
+// failure.
 func (t *test) startMassFailure(ctx context.Context) (survivors []*instance, retained answer, _ error) {
 	instances, err := t.startService(ctx, "web", 6)
 	if err != nil {
@@ -112,7 +112,7 @@ func (t *test) massFailure(ctx context.Context) error {
 	)
 }
 
-// retention checks that a mass failure ends after five minutes.
+// retention checks that the members stop returning failed instances 5 minutes after a mass failure.
 func (t *test) retention(ctx context.Context) error {
 	const limit, early = 5 * time.Minute, 10 * time.Second
 	survivors, retained, err := t.startMassFailure(ctx)
@@ -130,7 +130,7 @@ func (t *test) retention(ctx context.Context) error {
 	)
 }
 
-// healthChecks checks that two members can decide the state of instances without a lease.
+// healthChecks tests health checks of instances that have no lease, while only two members run.
 func (t *test) healthChecks(ctx context.Context) error {
 	checks := []string{"tcp", "/health", "grpc"}
 	var instances []*instance
@@ -168,13 +168,13 @@ func (t *test) healthChecks(ctx context.Context) error {
 	)
 }
 
-// awaitUp waits until instances have the state up. DNS alone is not sufficient, because DNS also
-// returns instances with an unknown state if no instance is up.
+// awaitUp waits until all instances have the state service.Up. A DNS query cannot prove this,
+// because DNS returns instances with an unknown state if no instance is up.
 func (t *test) awaitUp(ctx context.Context, name string, instances []*instance) error {
 	err := cluster.Retry(ctx, patience, func(ctx context.Context) error {
 		s, err := service.Lookup(ctx, t.client, name)
 		if err == nil && slices.ContainsFunc(s.Instances, func(in service.Instance) bool { return in.State != service.Up }) {
-			err = fmt.Errorf("not all instances are up: %+v", s.Instances)
+			err = fmt.Errorf("not all service instances have the state up: %+v", s.Instances)
 		}
 		return err
 	})

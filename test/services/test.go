@@ -40,14 +40,14 @@ func memberAddrs(port string) (addrs []string) {
 	return addrs
 }
 
-// endpointsFrom returns the client addresses of all members, starting with member i modulo the
-// number of members. A client uses its first endpoint until this endpoint fails.
+// endpointsFrom returns the members' client addresses, rotated left by i. The order matters,
+// because a client uses its first endpoint until this endpoint fails.
 func endpointsFrom(i int) []string {
 	addrs := memberAddrs(clientPort)
 	return slices.Concat(addrs[i%memberCount:], addrs[:i%memberCount])
 }
 
-// test contains the cluster and the other processes of one part.
+// test contains the cluster and the other processes of one test or benchmark.
 type test struct {
 	options
 	dir     string
@@ -155,7 +155,7 @@ func (t *test) killLeader(ctx context.Context) error {
 	return err
 }
 
-// start starts a program that runs at most until the end of the part. Its output is in NAME.log.
+// start starts a program that is stopped with the current test. Its output is written to NAME.log.
 func (t *test) start(name, program string, args ...string) (*cluster.Process, error) {
 	cmd := exec.Command(program, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -201,5 +201,4 @@ func runSteps(steps ...step) error {
 	return nil
 }
 
-// firstErrors joins the first errors of a list, which can be long.
 func firstErrors(errs []error) error { return errors.Join(errs[:min(len(errs), 10)]...) }

@@ -55,8 +55,8 @@ func (a *authAdmin) drawAuthChange() auth.Change {
 	}
 }
 
-// drawCaller returns a random caller for a write: a user or an access token. Nil means the program
-// that embeds the member, which has all permissions.
+// drawCaller returns a random user or access token for a write. It returns nil for a write by the
+// program that embeds Concord, which has all permissions.
 func (c *client) drawCaller() *kv.Caller {
 	r := c.sim.clientRand
 	if !c.useCallers || r.chance(0.3) {

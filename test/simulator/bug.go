@@ -37,8 +37,7 @@ func (b *Bug) splitAction(a *autopilot.Action) []*autopilot.Action {
 	return []*autopilot.Action{a}
 }
 
-// replicaBug selects errors in the simulator's code around the replica core. This code replaces the
-// goroutines of replica.Replica.
+// replicaBug selects bugs to inject into the simulated goroutines of replica.Replica.
 type replicaBug struct {
 	// ackBeforeWrite reports log writes to the replica core as complete before they have started.
 	ackBeforeWrite bool

@@ -30,7 +30,8 @@ func (m *member) recordContact(id uint64) {
 // maxPromotionLag is the maximum number of entries that a learner may lack when it is promoted.
 const maxPromotionLag = 16
 
-// checkAction reports a violation if the autopilot's action does not fit the state of the members.
+// checkAction reports a violation if the autopilot promotes a lagging or lost learner, removes a
+// member too early, or reduces the failure tolerance.
 func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	conf := p.member.expectedLog.conf
 	newVoters := slices.Clone(conf.GetVoters())
@@ -66,8 +67,8 @@ func (m *member) knowsLossOf(other *member) bool {
 	return other.retired && time.Duration(m.sim.loop.now-m.contacts.received[other.id]) > 2*m.sim.settings.election
 }
 
-// failureTolerance returns how many more voters can fail before the cluster loses its quorum. It
-// ignores failures that m cannot have detected yet.
+// failureTolerance returns how many more voters can fail before the cluster loses its quorum. A
+// failed voter counts as available until m must have detected the failure.
 func (m *member) failureTolerance(voters []uint64) int {
 	available := 0
 	for _, id := range voters {

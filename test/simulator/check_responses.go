@@ -62,9 +62,9 @@ type response struct {
 	err    error
 }
 
-// checkRead checks the response to a read. The keys must be equal to the model's keys at the
-// revision of the response. Except for eventual reads, this revision must not be older than
-// notBefore, the newest version that was acknowledged before the read started.
+// checkRead checks that a read returned the same keys as the model at the revision of the response.
+// Only an eventual read may be older than notBefore, the newest version acknowledged before it
+// started.
 func (s *simulation) checkRead(m *member, request *kv.Range, notBefore stateVersion, got response) {
 	if err := got.err; err != nil {
 		switch {

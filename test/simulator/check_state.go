@@ -71,9 +71,8 @@ func (s *simulation) checkFinalState() {
 	s.workload.checkedOps = s.clientHistory.check(2 * time.Second)
 }
 
-// waitForApply extends the run if a member that started late must still apply entries. The
-// extension is 400*applyTime plus 3*applyTime per missing entry, because an entry that is applied
-// alone takes 2*applyTime on average.
+// waitForApply extends the simulation until members that started late can have applied all entries.
+// It allows 3*applyTime per entry, because applying a single entry takes 2*applyTime on average.
 func (s *simulation) waitForApply() {
 	last, behind := s.raft.lastCommitted(), uint64(0)
 	for _, m := range s.members {

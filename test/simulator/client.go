@@ -80,7 +80,7 @@ func (c *client) chooseAction() action {
 	return actGet
 }
 
-// write sends a transaction. Some transactions have a caller, whose permissions are checked.
+// write sends a transaction, sometimes as a user or with an access token to test permission checks.
 func (c *client) write(t *kv.Txn, as []registerInput) {
 	c.sendTxn(&command{txn: t, caller: c.drawCaller()}, as)
 }
@@ -170,8 +170,8 @@ func (c *client) read(rangeRequest *kv.Range, seen func(*kv.RangeResult)) {
 	c.start(r)
 }
 
-// propose sends a command that is never repeated after an unknown outcome. After the
-// response, it calls the function then, with ok set if the command was successful.
+// propose sends a command and does not retry it after an unknown outcome. At the end, the callback
+// receives true if the command succeeded.
 func (c *client) propose(cmd *command, then func(ok bool)) {
 	s := c.sim
 	cmd = s.registerCommand(cmd)

@@ -41,8 +41,8 @@ type clientHistory struct {
 	limit int // maximum number of operations per key, because the check can take exponential time
 }
 
-// keyHistory contains the operations on one key. When it is full, it ignores new operations and
-// the results of unfinished ones, as if the test had ended at this time.
+// keyHistory contains the operations on one key. At its size limit, it stops recording operations
+// and results, as if the simulation had ended.
 type keyHistory struct {
 	ops    []porcupine.Operation
 	closed bool
@@ -102,8 +102,8 @@ var registerModel = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprintf("%+v -> %+v", input, output) },
 }
 
-// check reports a violation if the history of a key is not linearizable. If a key needs more than
-// its share of the time budget, the history counts as correct; other checks cover its revisions.
+// check reports a violation if the history of a key is not linearizable. A history that cannot be
+// checked within the time budget per key counts as correct; other checks cover its revisions.
 func (h *clientHistory) check(budget time.Duration) (checked int) {
 	keys := make([]string, 0, len(h.byKey))
 	for k := range h.byKey {

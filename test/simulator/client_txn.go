@@ -65,7 +65,7 @@ func (c *client) newTxn(a action) (*kv.Txn, []registerInput) {
 	return t, as
 }
 
-// addKeys adds operations on keys other than first to t, and then a read of all keys.
+// addKeys adds puts and deletes of random keys, except the given key, and a final range read to t.
 func (c *client) addKeys(t *kv.Txn, first string) (as []registerInput) {
 	seen := map[string]bool{first: true}
 	for range 1 + c.sim.clientRand.IntN(4) {

@@ -24,9 +24,8 @@ type command struct {
 	caller      *kv.Caller // nil: the embedding program, which has all permissions
 	expiryBug   bool       // the revoke is an expiry by an injected bug, not a request
 
-	// proposedAt is the virtual time at which the command was first proposed, and proposed is the
-	// number of its proposals. applied is the number of applied log entries with this command.
-	// modelResults contains the result of the model for each of these entries.
+	// proposedAt is the virtual time of the command's first proposal. proposed and applied count its
+	// proposals and its applied log entries. modelResults has the model's result for each entry.
 	proposedAt        int64
 	proposed, applied int
 	modelResults      []any
@@ -38,15 +37,15 @@ type piece struct {
 	data []byte
 }
 
-// expiry contains the leases and keys that the leader has decided to expire.
+// expiry is the leader's command to delete expired leases and keys.
 type expiry struct {
 	term   kv.Term
 	leases []machine.ExpiredLease
 	keys   []machine.ExpiredKey
 }
 
-// registerCommand encodes a command and stores it under the encoded bytes. The model uses these
-// bytes to find the command when a member applies it.
+// registerCommand encodes a command and adds it to a map whose key is the encoding. The model uses
+// this map to find the command of an applied log entry.
 func (s *simulation) registerCommand(c *command) *command {
 	switch {
 	case c.txn != nil && c.upload != machine.UploadID{}:

@@ -67,8 +67,8 @@ func (m *member) checkRecoveredLog(p *process) {
 	for i := max(m.expectedLog.acknowledged.first, recovered.first); i < m.expectedLog.acknowledged.end(); i++ {
 		want, _ := m.expectedLog.acknowledged.termAt(i)
 		got, ok := recovered.termAt(i)
-		// A log as the core has issued it is correct: an unacknowledged write of a newer leader can
-		// delete an acknowledged entry, or replace it by an entry with a lower term.
+		// Accept the latest write that the replica core requested, even if it is unacknowledged: a newer
+		// leader can delete an acknowledged entry, or replace it by one with a lower term.
 		if issued, wrote := m.expectedLog.issued.termAt(i); ok == wrote && got == issued {
 			continue
 		}

@@ -43,10 +43,9 @@ type FormationResult struct {
 	Err      error
 	At       time.Duration
 	Settings string
-	// Clusters counts new clusters, Bootstrapped their initial members, and Joined the processes that
-	// joined later. Duplicates counts the pairs of separate clusters that members detected. Blocked
-	// counts processes that cannot continue, because they accepted the proposal of a process that then
-	// lost its disk.
+	// Clusters counts new clusters, and Bootstrapped counts their initial members. Joined counts
+	// processes that joined later. Duplicates counts the pairs of separate clusters that members
+	// detected. Blocked counts processes that accepted a proposal whose proposer lost its disk.
 	Clusters, Bootstrapped, Joined, Duplicates, Blocked int
 	// Duration is the virtual time from the end of the faults until all processes are members.
 	Duration time.Duration
@@ -63,8 +62,7 @@ func (r FormationResult) String() string {
 		r.Kind, r.Seed, r.Hash, r.Events, r.Clusters, r.Bootstrapped, r.Joined, r.Duplicates, r.Blocked, r.Duration, verdict)
 }
 
-// formation is one run: processes without data that bootstrap a cluster, their faults, and the
-// state for the checks.
+// formation is one simulation of the cluster bootstrap, with its processes, faults and checks.
 type formation struct {
 	options  FormationOptions
 	settings formationSettings
@@ -188,7 +186,7 @@ func (s *formation) scheduleFaults() {
 	repeat(s.settings.partitionInterval, func(*formationProcess) { s.partition() })
 }
 
-// loseDisk deletes the data of a process and restarts it later, if the run allows more lost disks.
+// loseDisk deletes the data of a process and restarts it later, up to maxDiskLosses times in total.
 func (s *formation) loseDisk(p *formationProcess) {
 	if s.settings.maxDiskLosses > 0 && !s.faultsEnded {
 		s.settings.maxDiskLosses--

@@ -10,9 +10,8 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 )
 
-// addMember adds a process to the cluster. If the cluster already has a voter with this name, the
-// process replaces it. This voter is either an ID that was reserved for the name, or the same
-// process before it lost its disk.
+// addMember adds a process as a voter. It replaces any voter with the same name: a placeholder with
+// a reserved ID, or the same process before it lost its disk.
 func (c *formedCluster) addMember(p *formationProcess) {
 	place := slices.ContainsFunc(c.proposal.Members, func(m bootstrap.Member) bool { return m.Placeholder && m.ID == p.record.ID })
 	if place && c.usedPlaceholders[p.record.ID] {
@@ -53,9 +52,8 @@ func (s *formation) checkRecord(p *formationProcess) {
 	s.checkSingleCluster()
 }
 
-// checkPromise reports a violation if a process has left its cluster. A process that has
-// accepted the proposal of a new cluster, but is not a member yet, must also not abandon this
-// cluster while the cluster has a member other than the proposer.
+// checkPromise reports a violation if a member leaves its cluster. It also reports a process that
+// drops an accepted bootstrap proposal after a process other than the proposer became a member.
 func (s *formation) checkPromise(p *formationProcess) {
 	old := p.previousRecord.Proposal
 	if old == nil || p.record.Proposal != nil && p.record.Proposal.Cluster == old.Cluster {
@@ -71,7 +69,7 @@ func (s *formation) checkPromise(p *formationProcess) {
 	}
 }
 
-// checkNewCluster checks a new cluster when the process that proposed the cluster forms it.
+// checkNewCluster checks and records the cluster that p has just formed from its own proposal.
 func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	x := p.record.Proposal
 	c := &formedCluster{sim: s, id: x.Cluster, proposal: x, voters: map[uint64]string{}, usedPlaceholders: map[uint64]bool{}}
@@ -133,7 +131,7 @@ func (s *formation) checkSingleCluster() {
 	}
 }
 
-// recordDuplicate records that a member has reported another cluster.
+// recordDuplicate records that a member has detected a second, separate cluster.
 func (s *formation) recordDuplicate(p *formationProcess, r *bootstrap.DuplicateCluster) {
 	if r.Cluster == r.Other || !belongsTo(&p.record, r.Cluster) || s.clusterByID(r.Other) == nil {
 		violate("%v reports a duplicate cluster that does not exist: %v", p, r)

@@ -59,8 +59,8 @@ func (c *formedCluster) hasQuorum() bool {
 	return 2*n > len(c.voters)
 }
 
-// joinID returns the ID with which a process joins the cluster. This is the ID that the cluster has
-// reserved for the name of the process, if this ID is unused, and otherwise the process's own ID.
+// joinID returns the member ID with which p joins: the unused ID that the cluster has reserved for
+// the name of p or, if there is none, the ID of p.
 func (c *formedCluster) joinID(p *formationProcess) uint64 {
 	if !c.sim.settings.usePlaceholders {
 		return p.record.ID

@@ -144,7 +144,7 @@ func (p *formationProcess) loseDisk() {
 	p.sim.logf("%s has lost its disk, and its new ID is %v", p.name, p)
 }
 
-// addTargets adds discovered addresses. The process queries all of them periodically.
+// addTargets adds discovered peer addresses, whose bootstrap status p then requests periodically.
 func (p *formationProcess) addTargets(addrs ...string) {
 	r := p.memory
 	if p.settings.Peers != nil {
@@ -168,7 +168,7 @@ func (p *formationProcess) addTarget(t *queryTarget) {
 	p.query(t)
 }
 
-// query periodically sends the bootstrap status of the process to a target.
+// query periodically exchanges the bootstrap status with the peer t.
 func (p *formationProcess) query(t *queryTarget) {
 	r := p.memory
 	if t.waiting {
@@ -213,7 +213,7 @@ func (p *formationProcess) query(t *queryTarget) {
 
 func (p *formationProcess) status() *bootstrap.Status { return p.memory.machine.Status() }
 
-// handleResponse processes the status s that a target has returned. After a timeout, s is nil.
+// handleResponse processes the bootstrap status s from the peer t. After a timeout, s is nil.
 func (p *formationProcess) handleResponse(t *queryTarget, call int, s *bootstrap.Status) {
 	if !t.waiting || t.lastQuery != call {
 		return
@@ -241,8 +241,8 @@ func (p *formationProcess) queryAgain(t *queryTarget, call int) {
 	}
 }
 
-// step sends an input to the bootstrap state machine and executes the output. When the output is
-// durable, step calls the function then.
+// step passes an input to the bootstrap state machine and executes the output. The callback runs
+// when the output is durable.
 func (p *formationProcess) step(in bootstrap.Input, then func()) {
 	r, s := p.memory, p.sim
 	in.Now = time.Duration(s.loop.now - r.startedAt)
@@ -279,7 +279,7 @@ func (p *formationProcess) step(in bootstrap.Input, then func()) {
 	})
 }
 
-// finishStep executes the actions that must wait until the bootstrap record is durable.
+// finishStep executes the part of the output that must wait until the bootstrap state is on disk.
 func (p *formationProcess) finishStep(out bootstrap.Output, then func()) {
 	r := p.memory
 	if out.Duplicate != nil {
@@ -310,9 +310,7 @@ func (p *formationProcess) store(rec bootstrap.Record) {
 	p.sim.checkRecord(p)
 }
 
-// join adds the process to an existing cluster, when a majority of the cluster's voters is running
-// and reachable. If the cluster has reserved an ID for the name of the process, the process uses
-// this ID.
+// join adds the process to an existing cluster as soon as a majority of its voters is reachable.
 func (p *formationProcess) join() {
 	r := p.memory
 	var existing *bootstrap.ClusterExistsError

@@ -12,15 +12,15 @@ import (
 // formationSettings contains the settings that a seed selects for a run.
 type formationSettings struct {
 	processes int
-	// expect is the number of initial members; 0 means that all processes have a list of peers.
+	// expect is the number of initial members, or 0 if the processes use a static list of peers.
 	expect     int
 	timeouts   bootstrap.Timeouts
 	startTimes []time.Duration
-	// misconfigured is true if the processes have different settings. single is true if each
-	// process may bootstrap a cluster alone; it must search for other processes first.
+	// misconfigured is true if the processes have different settings. single is true if a process may
+	// bootstrap a one-member cluster after it has searched for other processes.
 	misconfigured, single bool
-	// usePlaceholders is true if the cluster reserves IDs for the names of missing processes. A process
-	// that starts late then joins with its reserved ID. Without placeholders, it joins with a new ID.
+	// usePlaceholders is true if a new cluster reserves member IDs for processes that have not started
+	// yet. Otherwise, these processes join with new IDs.
 	usePlaceholders bool
 	changeAddrs     bool
 	formationIO
@@ -69,7 +69,8 @@ func (set *formationSettings) bootstrapSettings(p *formationProcess) bootstrap.S
 	return s
 }
 
-// allowsOneCluster reports whether processes with this number of IDs can form at most one cluster.
+// allowsOneCluster reports whether the settings prevent a second cluster, given the number of
+// member IDs that the processes have created.
 func (set *formationSettings) allowsOneCluster(identities int) bool {
 	return set.expect == 0 && !set.misconfigured || set.single || 2*set.expect > identities
 }
@@ -145,8 +146,8 @@ func kindThree(set *formationSettings, seed uint64, r random) {
 	}
 }
 
-// staggerStarts selects the order and the delays of three starts. Consecutive seeds go through all
-// combinations.
+// staggerStarts selects the start order and start times of three processes. Consecutive seeds
+// enumerate all combinations.
 func (set *formationSettings) staggerStarts(seed uint64) {
 	delays := []time.Duration{0, 10 * time.Millisecond, 300 * time.Millisecond, time.Second, 2 * time.Second, 3 * time.Second, 4 * time.Second, 10 * time.Second}
 	n := uint64(len(delays))
@@ -178,8 +179,7 @@ func kindList(set *formationSettings, _ uint64, r random) {
 	}
 }
 
-// kindWiped lets processes lose their disks. As many disks are lost as possible without a
-// risk that the processes form a second cluster.
+// kindWiped configures the maximum number of disk losses that cannot lead to a second cluster.
 func kindWiped(set *formationSettings, _ uint64, r random) {
 	set.expect = pick(r, 3, 4, 5)
 	set.processes = set.expect + r.IntN(2)
@@ -188,7 +188,7 @@ func kindWiped(set *formationSettings, _ uint64, r random) {
 	set.drawStartTimes(r)
 }
 
-// kindRelist is like kindList, but processes lose their disks.
+// kindRelist configures a static list of peers, like kindList, and adds disk losses.
 func kindRelist(set *formationSettings, seed uint64, r random) {
 	kindList(set, seed, r)
 	set.processes = max(set.processes, 2)
@@ -207,7 +207,7 @@ func kindIslands(set *formationSettings, _ uint64, r random) {
 	set.drawStartTimes(r)
 }
 
-// kindLate selects short timeouts, so processes give up proposals and receive old messages.
+// kindLate configures short timeouts, so processes abandon proposals and receive stale messages.
 func kindLate(set *formationSettings, _ uint64, r random) {
 	set.processes, set.expect = 5, pick(r, 3, 4)
 	set.timeouts = bootstrap.Timeouts{Lost: 300 * time.Millisecond, Search: -1}

@@ -19,8 +19,8 @@ func membershipFaults(r random) []fault {
 	}
 }
 
-// configureAutopilot adds the membership faults to a run with the autopilot. It removes random
-// membership changes, and extends the healthy phase so that the autopilot can finish.
+// configureAutopilot replaces random membership changes by faults that the autopilot must repair.
+// It extends the final phase without faults, so that the autopilot can finish.
 func (s *simulation) configureAutopilot() {
 	if !s.settings.autopilot.enabled {
 		return
@@ -103,9 +103,8 @@ func (m *member) name() string {
 	return m.String()
 }
 
-// canLose reports whether the cluster survives the loss of m. It returns false during a membership
-// change, because the change can make the cluster depend on m. It also returns false until a
-// majority has stored that the last change is committed.
+// canLose reports whether the cluster keeps its quorum without m. A membership change can make the
+// cluster depend on m, so the result is false until a majority has stored the change as committed.
 func (s *simulation) canLose(m *member) bool {
 	if m.retired || len(s.conf.GetVotersOutgoing()) > 0 || s.confChangePending() || !s.confIsKnown() {
 		return false

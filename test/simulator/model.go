@@ -37,8 +37,8 @@ type storedResult struct {
 	result *kv.TxnResult
 }
 
-// clientRequests contains the results of a client's requests, ordered by sequence number. Results
-// are discarded up to discardedSeq, which is 64 less than the highest executed sequence number.
+// clientRequests contains a client's results, ordered by sequence number. Only the results of the
+// last 64 sequence numbers are kept: those above discardedSeq.
 type clientRequests struct {
 	results      []storedResult
 	discardedSeq uint64
@@ -107,8 +107,8 @@ func (txn *modelTxn) keys(key, end []byte) []string {
 	return out
 }
 
-// txn executes a transaction, or returns the stored result of an earlier execution. complete
-// is true if all pieces of the uploaded values were received.
+// txn executes a transaction, or returns the stored result if its request ID was already executed.
+// complete is false if pieces of an uploaded value are missing.
 func (m *model) txn(t *kv.Txn, complete bool) (*kv.TxnResult, error) {
 	if t.ID.IsZero() {
 		return m.runTxn(t, complete)

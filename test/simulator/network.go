@@ -52,8 +52,8 @@ type network struct {
 	links    [maxMembers][maxMembers][channelCount]link
 	cuts     [maxMembers][maxMembers]cutMode
 
-	// deliver is called for each message that arrives. disconnected is called when one member has
-	// lost its connection to another; at and peer are the numbers of these two members.
+	// deliver is called for each message that arrives. disconnected is called when the member with the
+	// number at loses its connection to the member with the number peer.
 	deliver      func(r route, payload []byte)
 	disconnected func(at, peer int)
 
@@ -140,7 +140,7 @@ func (n *network) heal(from, to int) {
 	}
 }
 
-// deliverHeld delivers the messages that a cut has delayed, unless the link was reset or cut again.
+// deliverHeld delivers the messages that a partition delayed, unless the link has failed again.
 func (n *network) deliverHeld(r route, epoch uint64) {
 	l := n.link(r)
 	if l.connection != epoch || n.cuts[r.from][r.to] != cutNone {

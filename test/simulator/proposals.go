@@ -26,15 +26,14 @@ type proposals struct {
 	autopilotBusy  bool // a change by the autopilot is in progress
 }
 
-// localProposal is a proposal that becomes invalid when the term of the leader ends.
+// localProposal is a leader's own proposal, which is valid only in the current term.
 type localProposal struct {
 	group *replica.Group
 	done  callback
 }
 
-// propose proposes a command on a member. Some errors guarantee that the command was not executed.
-// After such an error, propose checks that members have not applied the command more often than its
-// other proposals permit.
+// propose proposes a command on a member. If an error guarantees that this attempt was not
+// executed, the command must not have been applied more often than the number of other attempts.
 func (m *member) propose(cmd *command, answer callback) {
 	generation := m.generation
 	cmd.proposed++
@@ -124,8 +123,7 @@ func (p *process) proposeGroup(g *replica.Group, callbacks []callback) {
 	p.step(replica.Input{Kind: replica.InputPropose, Group: g})
 }
 
-// resolve calls the callbacks of a group of commands, or of a membership change, after this member
-// has applied the entry.
+// resolve passes the results of an applied log entry to the callbacks of its proposals.
 func (p *process) resolve(r replica.Result) {
 	calls := &p.proposals
 	if r.Change {

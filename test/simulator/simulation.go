@@ -31,7 +31,7 @@ type simulation struct {
 	faultsEnded, clientsStopped bool
 }
 
-// observations contains the facts about the cluster that the checks use.
+// observations contains the recorded histories and the expected state for the invariant checks.
 type observations struct {
 	raft          *raftHistory
 	model         *model

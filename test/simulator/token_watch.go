@@ -2,8 +2,8 @@ package simulator
 
 import "github.com/concord-kv/concord/kv"
 
-// tokenWatch is a watch that uses an access token. Only a change of permissions wakes the watch,
-// not an event. The watch must end when the token loses the permission.
+// tokenWatch is a watch that must end when its access token loses the read permission. It reacts
+// only to permission changes, not to key changes.
 type tokenWatch struct {
 	caller     *kv.Caller
 	request    kv.WatchRequest

@@ -47,7 +47,7 @@ func (c *credential) caller() *kv.Caller {
 	return &kv.Caller{User: kv.TokenUser(c.id, c.name), Token: c.id.Mark()}
 }
 
-// maxCredentials is the maximum number of access tokens that clients use. They use the newest.
+// maxCredentials is the number of most recently created access tokens that clients use.
 const maxCredentials = 8
 
 // drawTokenCommand returns a random change of the access tokens. Some changes are requested with an
@@ -122,8 +122,8 @@ func (m *model) advanceTime(s *simulation, now kv.Time) {
 	m.auth, _ = m.auth.ExpireAccessTokens(m.now)
 }
 
-// subject returns the permissions of a caller. It reports a violation if the authentication tables
-// and the model disagree on the validity of an access token.
+// subject returns the permissions of a user or access token. It reports a violation if package auth
+// and the model disagree on whether the token is valid.
 func (m *model) subject(c *kv.Caller) auth.Subject {
 	if c.Token == 0 {
 		return m.auth.Subject([]byte(c.User), c.AuthRevision)

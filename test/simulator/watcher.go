@@ -8,7 +8,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// watcher watches a range of keys like Node.Watch, and switches between members. It must receive
+// watcher simulates Node.Watch on a key range and reconnects to random members. It must receive
 // every change exactly once and in order.
 type watcher struct {
 	sim          *simulation
@@ -31,7 +31,7 @@ func (s *simulation) startWatcher(i int) {
 	s.workload.watchers = append(s.workload.watchers, w)
 }
 
-// runWatchers wakes the watchers of a member after it has applied entries.
+// runWatchers lets the watchers on m read their events after m has applied log entries.
 func (s *simulation) runWatchers(m *member) {
 	for _, w := range s.workload.watchers {
 		if w.member == nil || !w.member.running() || w.member.generation != w.generation || s.clientRand.chance(0.001) {
@@ -62,8 +62,8 @@ func (w *watcher) detach() {
 // Wake implements [mvcc.Waker]. It does nothing, because runWatchers wakes all watchers.
 func (*watcher) Wake() {}
 
-// readIfWoken reads new changes. It reports a violation if the member has not notified the watcher
-// of the revision of one of these changes.
+// readIfWoken reads new changes. It reports a violation if the watcher missed a notification for
+// one.
 func (w *watcher) readIfWoken() {
 	select {
 	case <-w.replaced:
@@ -119,8 +119,7 @@ func (w *watcher) read() (seen int) {
 	return seen
 }
 
-// expected returns the changes in the watched range that the watcher has not read yet, up to the
-// revision in the parameter to.
+// expected returns the unread changes in the watched range, up to and including the given revision.
 func (w *watcher) expected(to kv.Revision) (out []keyChange) {
 	if to > w.sim.model.revision {
 		violate("watcher %d: %s is at revision %d, but the last committed revision is %d", w.id, w.member, to, w.sim.model.revision)

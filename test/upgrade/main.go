@@ -111,7 +111,7 @@ func (t *upgradeTest) test(ctx context.Context) error {
 	})
 }
 
-// withCluster forms a cluster with one member per program, and runs steps while clients write.
+// withCluster forms a cluster with one member per binary, and calls steps while clients write.
 func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) error {
 	t.name, t.members, t.peerAddrs = name, nil, nil
 	for range programs {
@@ -167,8 +167,8 @@ func (t *upgradeTest) addMember(program, peerAddr string) error {
 	return m.Start()
 }
 
-// checkStatus runs 'concord cluster status' of both versions with each member, until the
-// output shows that all members run.
+// checkStatus waits until 'concord cluster status' shows all members as running. It tests the old
+// and the new binary against each member.
 func (t *upgradeTest) checkStatus(ctx context.Context, step string) error {
 	start := time.Now()
 	err := cluster.Retry(ctx, timeout, func(ctx context.Context) error {
@@ -189,8 +189,8 @@ func (t *upgradeTest) checkStatus(ctx context.Context, step string) error {
 	return nil
 }
 
-// checkOutput returns an error if the output of 'concord cluster status' does not contain
-// three running voters and a line for each member.
+// checkOutput checks that the output of 'concord cluster status' shows 3 of 3 voters and each
+// member.
 func (t *upgradeTest) checkOutput(out string) error {
 	if !regexp.MustCompile(`^3 of 3 voters`).MatchString(out) {
 		return errors.New("first line of the cluster status does not report 3 of 3 voters")

@@ -15,14 +15,14 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// advice is the part of 'concord cluster status' that describes an upgrade.
+// advice is the upgrade section in the JSON output of 'concord cluster status'.
 type advice struct {
 	CanReplace bool `json:"can_replace"`
 	Reason     string
 	Reversible bool
 }
 
-// roll upgrades a cluster of three released members, and downgrades it as far as possible.
+// roll upgrades three members from the released version one at a time, and tests downgrades.
 func (t *upgradeTest) roll(ctx context.Context) error {
 	before, err := t.advice(ctx)
 	if err != nil {
@@ -30,7 +30,7 @@ func (t *upgradeTest) roll(ctx context.Context) error {
 	}
 	fmt.Printf("before the upgrade, the new program reports reversible: %v\n", before.Reversible)
 	n1, n2, n3 := t.members[0], t.members[1], t.members[2]
-	// A downgrade is always possible while n3 runs the released version.
+	// A downgrade is possible as long as one member, here n3, still runs the released version.
 	for _, step := range []struct {
 		program string
 		members []*cluster.Member
@@ -87,7 +87,8 @@ func (t *upgradeTest) replace(ctx context.Context, program string, members ...*c
 	return nil
 }
 
-// stopWhenAdvised stops m as soon as a member can be replaced. Afterwards, the advice must be negative.
+// stopWhenAdvised stops m as soon as the cluster status reports can_replace. While m is stopped,
+// can_replace must be false.
 func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (waited time.Duration, err error) {
 	start := time.Now()
 	err = cluster.Retry(ctx, timeout, func(ctx context.Context) error {
@@ -106,12 +107,12 @@ func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (w
 	}
 	a, err := t.advice(ctx)
 	if err == nil && (a.CanReplace || a.Reason != m.Name+" does not respond") {
-		err = fmt.Errorf("while %s is stopped, the advice is %+v", m.Name, a)
+		err = fmt.Errorf("while %s is stopped, the upgrade status is %+v; want CanReplace false because this member does not respond", m.Name, a)
 	}
 	return waited, err
 }
 
-// advice runs 'concord cluster status' of the new program until the cluster has a leader.
+// advice returns the upgrade section of the cluster status. It retries until there is a leader.
 func (t *upgradeTest) advice(ctx context.Context) (advice, error) {
 	var status struct{ Upgrade advice }
 	err := cluster.Retry(ctx, timeout, func(ctx context.Context) error {
@@ -124,7 +125,7 @@ func (t *upgradeTest) advice(ctx context.Context) (advice, error) {
 	return status.Upgrade, err
 }
 
-// concord runs a command of the new program with the endpoints of all running members.
+// concord runs a client command of the new binary against all running members.
 func (t *upgradeTest) concord(ctx context.Context, input, args string) (string, error) {
 	var endpoints []string
 	for _, m := range t.members {
@@ -142,8 +143,8 @@ func (t *upgradeTest) concord(ctx context.Context, input, args string) (string, 
 	return string(out), nil
 }
 
-// writeAllFormats stores leases, users, tokens, settings and large values, once in a snapshot of each
-// member and once in the log after that snapshot.
+// writeAllFormats writes leases, users, tokens, settings and large values twice, so that both the
+// snapshot and the Raft log of each member contain them.
 func (t *upgradeTest) writeAllFormats(ctx context.Context) error {
 	large := strings.Repeat("large value ", 3<<20/12)
 	write := func(name string) error {
@@ -200,7 +201,7 @@ func (t *upgradeTest) readAllFormats(ctx context.Context) (string, error) {
 		}
 		state.WriteString(args + ":\n" + out)
 	}
-	// Remaining TTLs and ages change over time, and so does the width of their columns.
+	// Remove durations and column padding, because remaining TTLs and ages change over time.
 	return regexp.MustCompile(` +([0-9.]+m?[ms])+\b *| +`).ReplaceAllString(state.String(), " "), nil
 }
 
@@ -218,7 +219,7 @@ func (t *upgradeTest) checkDowngradeFails(ctx context.Context, m *cluster.Member
 		return fmt.Errorf("the released program runs %s, although the upgrade cannot be undone", m.Name)
 	}
 	if m.Cmd.ProcessState.Success() {
-		return fmt.Errorf("the released program did not report an error:\n%s", m.Output())
+		return fmt.Errorf("the released version exited with code 0, but must reject the upgraded data directory:\n%s", m.Output())
 	}
 	m.Program = t.Program
 	if err := m.Start(); err != nil {

@@ -164,7 +164,7 @@ func compare(file string, fset *token.FileSet, current map[string]*types.Package
 		}
 	}
 	if changes > 0 {
-		return fmt.Errorf("%d incompatible changes since the release; keep earlier names as aliases in deprecated.go", changes)
+		return fmt.Errorf("%d incompatible API changes since the last release; keep the old names as aliases in deprecated.go", changes)
 	}
 	return nil
 }
@@ -189,7 +189,7 @@ func restoreNames(old, current *types.Package) {
 	}
 }
 
-// set sets an unexported field of object, because go/types has no function for it.
+// set writes an unexported field of a types.TypeName, because go/types has no setter for it.
 func set[T any](object *types.TypeName, field string, value T) {
 	f := reflect.ValueOf(object).Elem().FieldByName(field)
 	*(*T)(unsafe.Pointer(f.UnsafeAddr())) = value

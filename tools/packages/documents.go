@@ -30,7 +30,7 @@ var completionPaths = [][2]string{
 	{"fish", "/usr/share/fish/vendor_completions.d/concord.fish"},
 }
 
-// documents creates all documents with the program at path.
+// documents generates the manual pages and completion scripts with the concord binary at path.
 func documents(path string, r *release) (all []document, err error) {
 	for _, c := range completionPaths {
 		script, err := output(path, "completion", c[0])
@@ -51,7 +51,7 @@ func documents(path string, r *release) (all []document, err error) {
 	return append(all, pages...), err
 }
 
-// output runs the program with an empty environment, because defaults in the help can depend on variables.
+// output runs concord without environment variables, which could change the defaults in help texts.
 func output(path string, args ...string) ([]byte, error) {
 	cmd := exec.Command(path, args...)
 	cmd.Env, cmd.Stderr = []string{}, os.Stderr
@@ -79,7 +79,7 @@ func (f flagValue) String() string   { return f.Default }
 func (f flagValue) Set(string) error { return nil }
 func (f flagValue) Type() string     { return f.flagInfo.Type }
 
-// cobra converts c to the type that package doc requires.
+// cobra converts c to a cobra.Command, from which package cobra/doc generates manual pages.
 func (c *command) cobra() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: c.Use, Short: c.Short, Long: preformatted(c.Long), Example: c.Example, Aliases: c.Aliases,

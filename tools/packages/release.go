@@ -29,7 +29,7 @@ func (p *program) setting(key string) string {
 	return ""
 }
 
-// copy does the same as build, for the platform of p.
+// copy copies the binary p to path. It has the signature of build and avoids a second build.
 func (p program) copy(path, _ string) (program, error) {
 	data, err := os.ReadFile(p.path)
 	p.path = path
@@ -43,8 +43,8 @@ func build(path, platform string) (program, error) {
 		return program{}, fmt.Errorf("invalid platform %q: must be GOOS/GOARCH, for example linux/amd64", platform)
 	}
 	fmt.Println("build", platform)
-	// The go command takes the version from git. Without -trimpath, the program would contain the path of
-	// the clone. All variables that change the program are set to the defaults of Go.
+	// -buildvcs embeds the version from git, and -trimpath removes the path of the clone. Environment
+	// variables that affect the binary are set to the defaults of Go.
 	cmd := exec.Command("go", "build", "-buildvcs=true", "-trimpath", "-ldflags=-s -w", "-o", path, "./cmd/concord")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+arch, "GOFLAGS=", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOWORK=off")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
@@ -55,7 +55,7 @@ func build(path, platform string) (program, error) {
 	return program{path, platform, info}, err
 }
 
-// release describes the commit from which all files are created.
+// release contains the version, the git commit and the generated content of a release.
 type release struct {
 	version string    // in the packages, without hyphens: 0.1.0 or 0.1.0~20260102150405.0123456789ab
 	commit  string    // complete hash
@@ -85,14 +85,13 @@ func newRelease(host program) (*release, error) {
 	return r, err
 }
 
-// untagged matches the version that Go gives to a commit without a tag. Its groups are the version after the
-// last tag, which is 0.0.0 if there is no tag, the name of a pre-release, the time and hash of the commit, and
-// +dirty if files were changed. Source: go.dev/ref/mod, "Pseudo-versions".
+// untagged matches a pseudo-version (go.dev/ref/mod, "Pseudo-versions"). The submatches are the
+// next version (0.0.0 if there is no tag), the pre-release name, the commit time and hash, and
+// "+dirty".
 var untagged = regexp.MustCompile(`^v(\d+\.\d+\.\d+)-(?:(.+\.)?0\.)?(\d{14}-[0-9a-f]{12})(\+dirty)?$`)
 
-// packageVersion returns the version for package managers. printed is the version that the program
-// prints, and module the version that Go derived from git. Package managers sort a version with ~
-// before the version without it.
+// packageVersion derives the deb and rpm version from the version that concord prints and the Go
+// module version. Pre-releases contain "~", so that package managers sort them before the release.
 func packageVersion(printed, module string) (string, error) {
 	if m := untagged.FindStringSubmatch(module); m != nil {
 		next := m[1]

@@ -33,7 +33,7 @@ func (m *member) measureApply(context.Context) error {
 	})
 }
 
-// levelNames is the number of names on the first level of the keys of keyName.
+// levelNames is the number of different key prefixes before the first "/".
 const levelNames = 100
 
 func keyName(i int) string { return fmt.Sprintf("%03d/%08d", i%levelNames, i) }
@@ -94,7 +94,7 @@ func (m *member) timePuts(ctx context.Context, prefix string, n int) (time.Durat
 	return time.Since(start), errors.Join(errs...)
 }
 
-// measureLevel lists the first level of many keys, over HTTP and with 'concord ls'.
+// measureLevel measures the listing of top-level key prefixes, over HTTP and with 'concord ls'.
 func (m *member) measureLevel(context.Context) error {
 	path, err := m.writeLines(m.keys)
 	if err == nil {

@@ -16,10 +16,11 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// cleanExits is the number of measured hand-overs after a clean exit.
+// cleanExits is the number of measurements in which the lock holder exits normally.
 const cleanExits = 50
 
-// measureHandOver measures the time from the end of a holder until the program of the next 'concord lock' runs.
+// measureHandOver measures the time from the exit of a lock holder until the next waiting 'concord
+// lock' starts its child process.
 func (m *member) measureHandOver(ctx context.Context) error {
 	err := report("hand-over after the program of the holder has ended", cleanExits, func(int) (time.Duration, error) {
 		return m.handOver(ctx, func(h *holder) error { return h.input.Close() })
@@ -45,8 +46,8 @@ func (m *member) measureHandOver(ctx context.Context) error {
 
 const lockName = "handover"
 
-// holder is a process of 'concord lock'. Its program cat copies a line when it has the lock, and ends at the end
-// of its input.
+// holder is a 'concord lock' process that runs cat while it holds the lock. A line of output shows
+// that the lock is acquired. Closing the standard input ends the process.
 type holder struct {
 	cmd    *exec.Cmd
 	input  io.WriteCloser
@@ -69,7 +70,7 @@ func (m *member) startHolder() (*holder, error) {
 	return h, h.cmd.Start()
 }
 
-// awaitProgram waits until the program of the holder runs.
+// awaitProgram waits until 'concord lock' has acquired the lock and started its child process.
 func (h *holder) awaitProgram() error {
 	_, err := h.output.ReadString('\n')
 	return err
@@ -80,8 +81,8 @@ func (h *holder) stop() {
 	_ = h.cmd.Wait()    // the holder may have been killed
 }
 
-// handOver starts a holder and a second process that waits for the lock. It returns the time from the call of end
-// until the program of the second process runs.
+// handOver starts two 'concord lock' processes and stops the lock holder with the function end. It
+// returns the time until the second process has started its child process.
 func (m *member) handOver(ctx context.Context, end func(*holder) error) (time.Duration, error) {
 	first, err := m.startHolder()
 	if err != nil {

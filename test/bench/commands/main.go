@@ -65,7 +65,7 @@ func main() {
 	}
 }
 
-// member is a member in its own process, with a directory for the files of a measurement.
+// member is a 'concord serve' process with a temporary directory for one measurement.
 type member struct {
 	settings
 	process   *cluster.Process
@@ -73,7 +73,6 @@ type member struct {
 	client    *client.Client
 }
 
-// measure starts a member and calls the function run.
 func (s settings) measure(ctx context.Context, run func(*member, context.Context) error) (err error) {
 	m := &member{settings: s}
 	if m.dir, err = os.MkdirTemp("", "concord-commands-"); err != nil {
@@ -118,7 +117,7 @@ func (m *member) timeCommand(args ...string) (time.Duration, error) {
 	return time.Since(start), nil
 }
 
-// report calls once n times, and prints the minimum, the median and the maximum of its results.
+// report repeats a measurement n times and prints the minimum, median and maximum duration.
 func report(what string, n int, once func(round int) (time.Duration, error)) (err error) {
 	all := make([]time.Duration, n)
 	for i := range all {

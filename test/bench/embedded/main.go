@@ -188,8 +188,8 @@ type writers struct {
 }
 
 type writer struct {
-	// lastWritten contains the last number that each writer wrote to each of its keys. In insert
-	// mode it covers only the first checkedInserts keys of a writer.
+	// lastWritten contains, for each key of this writer, the number in the last written value. In
+	// insert mode, it covers only the first checkedInserts keys.
 	lastWritten []uint64
 	keys        [][]byte
 	latencies   []time.Duration
@@ -260,8 +260,7 @@ func (w *writers) write(ctx context.Context, i int, stop *atomic.Bool) (n int64,
 	return n, nil
 }
 
-// number returns the key number for the n-th write of writer i. per is the number of keys per
-// writer.
+// number returns the key number for write n of writer i. Each writer has per keys.
 func (w *writers) number(i int, n int64, per int) int64 {
 	if w.load.insert {
 		return int64(i) + n*int64(len(w.mine))

@@ -16,8 +16,8 @@ import (
 // writerLoad configures measureWriter, which compares the latency of puts and direct disk writes.
 type writerLoad struct {
 	rounds, calls int
-	// record is the size of a direct disk write in bytes. It should equal the number of
-	// bytes that the log writes for one put.
+	// record is the size in bytes of a write that bypasses Concord. It should equal the size of the
+	// Raft log record for one put.
 	record, value int
 }
 

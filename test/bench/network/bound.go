@@ -34,11 +34,11 @@ func (s *settings) measureEmpty(ctx context.Context, clusters []*cluster) (line 
 	return compareLine("throughput of renewals, 100 clients, divided by the upper bound: a server that does nothing", ratios), nil
 }
 
-// boundRecord is the size of a write to the disk and of a message in the lower bound: one sector.
+// boundRecord is the size in bytes of each disk write and message in bareWrites: one sector.
 const boundRecord = 512
 
-// measureBound compares the latency of a single client's put on three members with a lower bound. The bound is the
-// sum of two medians: a read that only the client's member executes, and a replicated write without any logic.
+// measureBound compares the put latency of one client on three members with a lower bound. The
+// bound is the median latency of a serializable read plus the median latency of bareWrites.
 func (s *settings) measureBound(ctx context.Context, clusters []*cluster) (line string, err error) {
 	ratios := make([][]float64, len(clusters))
 	for range s.rounds {

@@ -133,8 +133,8 @@ func (s *settings) withCluster(ctx context.Context, name string, f func(context.
 	return f(ctx, c)
 }
 
-// startTwin starts a second cluster of the same store, for a comparison. Only the second cluster
-// receives the additional load that more describes.
+// startTwin starts a second cluster of the same store, to compare it with and without an additional
+// load. The argument more names this load.
 func (s *settings) startTwin(ctx context.Context, of *cluster, more string) (*cluster, error) {
 	return s.start(ctx, of.name+"+"+more)
 }

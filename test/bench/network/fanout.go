@@ -23,7 +23,7 @@ type fanout struct {
 	pause    time.Duration // between two puts; 0 means that all puts start at once
 }
 
-// fanouts contains the operations that measure events instead of calls.
+// fanouts contains the benchmarks that measure watch events instead of requests.
 var fanouts = map[string]fanout{
 	"fanout":        {watchers: 1000, puts: 100},
 	"fanout-steady": {watchers: 1000, puts: 200, pause: 10 * time.Millisecond},
@@ -65,8 +65,8 @@ func (s *settings) measureFanout(ctx context.Context, clusters []*cluster, op st
 	return results, nil
 }
 
-// measure writes the key and waits until each watcher has received every change. An operation of the
-// measurement is one event, and its latency is the time from the start of the put to the event.
+// measure writes fanoutKey and waits until each watcher has received every change. Each watch event
+// counts as one operation. Its latency is measured from the start of the put.
 func (f fanout) measure(ctx context.Context, c *cluster, receivers []*eventCounter, size int) (measurement, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -122,7 +122,7 @@ type eventCounter struct {
 	revisions map[int64]int64 // last revision of each watch
 }
 
-// openCounter opens stream n of a cluster and creates its watches.
+// openCounter opens a watch stream on connection n and creates watchesPerStream watches on it.
 func openCounter(ctx context.Context, c *cluster, n int) (*eventCounter, error) {
 	stream, err := c.conns[n%len(c.conns)].ActiveConnection().NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true},
 		pb.Watch_Watch_FullMethodName, grpc.ForceCodecV2(rawCodec{}))
@@ -140,7 +140,7 @@ func openCounter(ctx context.Context, c *cluster, n int) (*eventCounter, error) 
 		}
 		var r pb.WatchResponse
 		if err := proto.Unmarshal(data, &r); err != nil || !r.Created || r.Canceled {
-			return nil, fmt.Errorf("cannot create a watch: %v %w", &r, err)
+			return nil, fmt.Errorf("cannot create a watch: response %v, decoding error %w", &r, err)
 		}
 	}
 	return &eventCounter{stream, map[int64]int64{}}, nil
@@ -176,7 +176,7 @@ func (e *eventCounter) receive(n int) (took []time.Duration, err error) {
 	return took, nil
 }
 
-// parseEvent returns the revision of an encoded event, and its value: the time of the put.
+// parseEvent returns the revision of an encoded watch event and the start time of its put.
 func parseEvent(event []byte) (revision, put int64) {
 	eachField(event, func(num protowire.Number, pair []byte, _ uint64) {
 		if num != 2 { // Event.kv

@@ -259,8 +259,8 @@ func (l *leases) failOver(ctx context.Context) error {
 	return l.c.launch(victim)
 }
 
-// all returns an error unless want leases and want keys exist. If want is not 0, it also
-// returns an error if a renewal found no lease.
+// all returns an error unless the numbers of leases and of their keys both equal the argument want.
+// Unless this number is 0, a renewal of a missing lease is also an error.
 func (l *leases) all(ctx context.Context, want int) error {
 	got, err := l.c.conns[0].Leases(ctx)
 	if err != nil {

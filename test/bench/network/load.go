@@ -88,8 +88,8 @@ var operations = map[string]call{
 	},
 }
 
-// oldRevision is the revision that the operation limit-old reads. It was current shortly before the last of 100,000
-// keys was written.
+// oldRevision is the revision that the benchmark "limit-old" reads. The store reaches this revision
+// shortly before all 100,000 keys are loaded.
 const oldRevision = 99_000
 
 // renewedLeases is the number of leases for the operation keepalive. Their IDs start at 1.

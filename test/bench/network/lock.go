@@ -18,8 +18,8 @@ import (
 // lockFunc acquires a lock and returns the function that releases it.
 type lockFunc func(ctx context.Context, name string) (unlock func(context.Context) error, err error)
 
-// lockers contains one function per caller. For etcd, each caller has a session of etcd's package
-// concurrency, and for Concord the callers use package coord.
+// lockers contains one lock function per concurrent caller. The functions use a concurrency.Session
+// for etcd, and package coord for Concord.
 type lockers struct {
 	all   []lockFunc
 	close func() error
@@ -102,7 +102,7 @@ func lockPairs(ctx context.Context, c *cluster, l load, duration time.Duration) 
 		}
 		return unlock(ctx)
 	}
-	// The sessions for etcd already have their connections and leases. Package coord creates both for its first lock.
+	// Warm up: package coord creates its connection and lease on first use, unlike an etcd session.
 	if err := runAll(l.callers, pair); err != nil {
 		return measurement{}, errors.Join(err, lockers.close())
 	}
@@ -121,8 +121,8 @@ func lockPairs(ctx context.Context, c *cluster, l load, duration time.Duration) 
 	}, lockers.close)
 }
 
-// lockQueue measures how fast waiting callers receive one lock. Each caller releases it immediately.
-// The latency of an operation is the time from the first release.
+// lockQueue measures how fast one lock passes through a queue of callers that release it
+// immediately. Each latency is measured from the first release of the lock.
 func lockQueue(ctx context.Context, c *cluster, l load, _ time.Duration) (measurement, error) {
 	const name = "queue"
 	lockers, err := newLockers(c, load{l.callers + 1, l.conns})
@@ -165,8 +165,8 @@ func lockQueue(ctx context.Context, c *cluster, l load, _ time.Duration) (measur
 	}, lockers.close)
 }
 
-// timed calls do and then end, and measures the time and the CPU time of do. do stores the latencies
-// in took.
+// timed measures the duration and the servers' CPU time of the function do, which must store its
+// latencies in *took. The function end runs after the measurement.
 func (c *cluster) timed(took *[][]time.Duration, do, end func() error) (measurement, error) {
 	before, err := c.cpu()
 	if err != nil {

@@ -38,7 +38,7 @@ type settings struct {
 	dir            string
 	only           string // part of the names of the rows to measure
 	prefix         string // of the keys that are written and read
-	// The numbers of watchers, of leases, and of the gRPC streams that serve them.
+	// The numbers of watchers and leases, and the number of gRPC streams that they share.
 	watchers, leases, streams int
 	ttl                       time.Duration
 }
@@ -96,7 +96,7 @@ func numbers(name, list string) (all []int) {
 	return all
 }
 
-// run measures the selected operations, or the table that peers selects.
+// run measures the selected operations or, if the flag -peers is set, compares Concord with etcd.
 func (s *settings) run(ctx context.Context, peers string) (err error) {
 	if s.dir == "" {
 		if s.dir, err = os.MkdirTemp("", "concord-network-"); err != nil {
@@ -203,8 +203,7 @@ func (s *settings) alternate(ctx context.Context, clusters []*cluster, op string
 	return results, nil
 }
 
-// round measures every cluster once, divided into s.turns short measurements. It appends the result
-// of each cluster to the earlier results of that cluster.
+// round measures each cluster in s.turns short intervals, and appends one result per cluster.
 func (s *settings) round(ctx context.Context, clusters []*cluster, order []int, op string, l load, results [][]result) error {
 	seen, errs := make([]measurement, len(clusters)), make([]error, len(clusters))
 	for range s.turns {
@@ -253,8 +252,8 @@ func (s *settings) refresh(ctx context.Context, clusters []*cluster) error {
 	return nil
 }
 
-// report prints the medians of each cluster. In each round, it compares the first cluster with
-// every other cluster.
+// report prints the median results of each cluster, and the ratios between the results of the first
+// cluster and each other cluster.
 func report(clusters []*cluster, results [][]result, what string) {
 	for i, c := range clusters {
 		fmt.Printf("%s  %-12s %8.0f ops/s  p50 %-8v p99 %-8v  %6.1f µs server CPU/op\n", what, c.name,

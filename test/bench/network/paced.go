@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// pacedLoad is a load with a fixed rate: each client makes one call per pacedPeriod, even if other calls are late.
+// pacedLoad sends one request per client in each pacedPeriod, without waiting for responses.
 type pacedLoad struct {
 	clients int
 	// prepare creates the data and the connections of the clients. The connections end with ctx.
@@ -48,12 +48,12 @@ type pacedResult struct {
 	result
 	// busy is the CPU time of all members, and leaderBusy that of the leader, in % of a core.
 	busy, leaderBusy float64
-	// failed is the number of calls that failed. Each is repeated once; failedAgain counts the failed repetitions.
+	// failed counts failed first attempts. Each is retried once; failedAgain counts failed retries.
 	failed, failedAgain int64
 }
 
-// measurePaced measures the load op on one new cluster of each store after the other. The clusters do not run at the
-// same time, because the clients of a waiting cluster would lose their leases.
+// measurePaced measures the fixed-rate load named op on a new cluster of each store. Only one
+// cluster runs at a time, because the leases of a waiting cluster would expire.
 func (s *settings) measurePaced(ctx context.Context, stores []string, op string) (results [][]pacedResult, err error) {
 	for _, name := range stores {
 		err := s.withCluster(ctx, name, func(ctx context.Context, c *cluster) error {
@@ -117,7 +117,8 @@ func (l pacedLoad) measureRound(ctx context.Context, c *cluster, do pacedCall, f
 	return r, nil
 }
 
-// run makes a number of calls, beginning with the client first. A latency starts at the time when the call was due.
+// run sends requests at a fixed rate, starting with the client whose index is first. Each latency
+// is measured from the scheduled start of the request.
 func (l pacedLoad) run(ctx context.Context, do pacedCall, first, calls int) (m measurement, failed, failedAgain int64) {
 	var failures [2]atomic.Int64
 	var all sync.WaitGroup
@@ -214,8 +215,8 @@ func prepareRenewals(ctx context.Context, c *cluster, clients int) (pacedCall, e
 	}, err
 }
 
-// prepareHeartbeats imitates three API servers of Kubernetes. Each API server is connected to all members, and
-// watches the Lease objects of all nodes. A call updates the object of a node if its revision is unchanged.
+// prepareHeartbeats simulates three Kubernetes API servers that watch all node Lease objects. The
+// returned function updates the Lease object of one node if its revision is unchanged.
 func prepareHeartbeats(ctx context.Context, c *cluster, nodes int) (pacedCall, error) {
 	const prefix = "/registry/leases/kube-node-lease/"
 	revisions, value := make([]atomic.Int64, nodes), strings.Repeat("v", 450)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// row is one row of the comparison with etcd that the flag -peers selects.
+// row is one benchmark in the table that compares Concord with etcd (flag -peers).
 type row struct {
 	name    string
 	members int
@@ -45,12 +45,12 @@ var rows = []row{
 	{name: "events: 1,000 watches of one key, 100 puts at once", members: 3, op: "fanout", value: 256, more: true},
 }
 
-// selects reports whether to measure a row. all selects the rows that take longer, too.
+// selects reports whether to run the benchmark r. If all is true, slow benchmarks are included.
 func (s *settings) selects(r row, all bool) bool {
 	return (all || !r.more) && strings.Contains(r.name, s.only)
 }
 
-// pacedRows contains the rows of the table of loads with a fixed rate.
+// pacedRows lists the benchmarks that send requests at a fixed rate.
 var pacedRows = []row{
 	{name: "5,000 connections renew a lease with 10 keys every 10 s", members: 3, op: "renewals"},
 	{name: "heartbeats of 10,000 Kubernetes nodes", members: 1, op: "heartbeats"},
@@ -60,7 +60,7 @@ var pacedRows = []row{
 	{name: "heartbeats of 10,000 Kubernetes nodes, leader killed in each round", members: 3, op: "heartbeats-failover", more: true},
 }
 
-// measurePeers prints the tables that compare Concord with etcd. all selects the rows that take longer, too.
+// measurePeers compares Concord with etcd. If all is true, slow benchmarks are included.
 func (s *settings) measurePeers(ctx context.Context, all bool) error {
 	fmt.Printf("Each ratio is Concord / etcd: the median and the range of %d alternating rounds of %v.\n\n", s.rounds, s.duration)
 	fmt.Println("| members | operation | Concord | etcd | throughput ratio | CPU time ratio | median latency ratio |")
@@ -127,7 +127,7 @@ func (s *settings) measurePacedRows(ctx context.Context, all bool) error {
 	return nil
 }
 
-// measurePeerRows measures the rows for one cluster size. It returns the lines of the table of resources.
+// measurePeerRows runs the benchmarks for one cluster size and returns resource usage table rows.
 func (s *settings) measurePeerRows(ctx context.Context, members int, all bool) (used []string, err error) {
 	withIdle, withBound := s.selects(row{name: "CPU time without load"}, all), s.selects(row{name: "lower bound, upper bound"}, all)
 	if !withIdle && !withBound && !slices.ContainsFunc(rows, func(r row) bool { return r.members == members && s.selects(r, all) }) {

@@ -18,7 +18,7 @@ import (
 // peerStores contains the stores of the tables that the flag -peers selects.
 var peerStores = []string{"concord", "etcd"}
 
-// compareLine returns a line of the table of resources. values contains the rounds of each store.
+// compareLine formats a resource usage table row. values[i][j] is the result of store i in round j.
 func compareLine(name string, values [][]float64) string {
 	ratios := make([]float64, len(values[0]))
 	for i := range ratios {
@@ -30,7 +30,7 @@ func compareLine(name string, values [][]float64) string {
 	return fmt.Sprintf("| %s | %.2f | %.2f | %s |", name, values[0][middle], values[1][middle], shortRatio(ratios))
 }
 
-// idleCPU measures the CPU time of clusters without requests, in % of a core.
+// idleCPU measures the CPU usage of idle clusters, in percent of one core.
 func idleCPU(rounds int, duration time.Duration, clusters ...*cluster) (used [][]float64, err error) {
 	used = make([][]float64, len(clusters))
 	for range rounds {
@@ -52,7 +52,7 @@ func idleCPU(rounds int, duration time.Duration, clusters ...*cluster) (used [][
 	return used, nil
 }
 
-// compareEach calls measure with a new cluster of each store, and returns a line of the table of resources.
+// compareEach runs a measurement on a new cluster of each store and returns a Markdown table row.
 func (s *settings) compareEach(ctx context.Context, name string, members int, measure func(context.Context, *cluster) ([]float64, error)) ([]string, error) {
 	own := *s
 	own.members = members

@@ -33,7 +33,7 @@ func programOf(store string) string {
 	return store
 }
 
-// hasSuffix reports whether the name of a store contains the suffix what: concord-tls contains tls.
+// hasSuffix reports whether a store name has a given suffix, such as "tls" in "concord-tls".
 func hasSuffix(store, what string) bool {
 	store, _, _ = strings.Cut(store, "+")
 	return slices.Contains(strings.Split(store, "-")[1:], what)
@@ -42,8 +42,8 @@ func hasSuffix(store, what string) bool {
 // login contains the credentials of the clients. If it is empty, clients do not authenticate.
 type login struct{ user, password, token string }
 
-// protect enables authentication and sets the credentials of the clients: a user with a
-// password, or an access token. One of the user's four roles permits all measured keys.
+// protect enables authentication. Clients then use an access token if token is true, otherwise a
+// password. The user has four roles, of which one permits access to all keys.
 func (c *cluster) protect(ctx context.Context, token bool) error {
 	client, err := clientv3.New(clientv3.Config{Endpoints: c.endpoints, TLS: c.tls, DialTimeout: 30 * time.Second})
 	if err != nil {

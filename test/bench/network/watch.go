@@ -26,10 +26,9 @@ const (
 	settle = time.Minute
 )
 
-// measureWatchers measures puts while many watchers watch other keys. It uses two
-// clusters of the same store, of which only one has the watchers, and measures them
-// alternately. There are three phases: no watched key changes; watched keys change
-// continuously; additional watchers of all written keys never read their events.
+// measureWatchers compares puts on two clusters of the same store, with and without many watchers
+// of other keys. In phase 1, no watched key changes. In phase 2, watched keys change continuously.
+// In phase 3, additional watchers of all written keys never read their events.
 func (s *settings) measureWatchers(ctx context.Context, clusters []*cluster) error {
 	for _, plain := range clusters {
 		for _, prefix := range []bool{false, true} {
@@ -80,8 +79,8 @@ func (s *settings) watchingOne(ctx context.Context, plain *cluster, prefix bool)
 	return s.changing(ctx, w, plain, func() error { return s.compare(ctx, pair, "put") })
 }
 
-// changing calls the function measure, and writes watched keys until measure returns. It prints the
-// latency of the events, and returns an error unless every event arrived exactly once.
+// changing writes to watched keys while the function measure runs. It prints the latency of the
+// watch events, and returns an error unless every event arrived exactly once.
 func (s *settings) changing(ctx context.Context, w *watchers, plain *cluster, measure func() error) error {
 	w.reset()
 	before, err := memoryOf(w.c, plain)
@@ -185,8 +184,8 @@ func (w *watchers) open(ctx context.Context, streams int) error {
 	return nil
 }
 
-// openStream opens one stream and creates the watches with the numbers first, first+streams,
-// first+2*streams and so on. It counts their events in the background.
+// openStream opens a watch stream and creates its share of the watches: every watch whose number
+// modulo streams equals first. It counts their events in the background.
 func (w *watchers) openStream(ctx context.Context, first, streams int) error {
 	stream, err := pb.NewWatchClient(w.c.conns[first%len(w.c.conns)].ActiveConnection()).Watch(ctx)
 	if err != nil {
@@ -218,7 +217,7 @@ func (w *watchers) openStream(ctx context.Context, first, streams int) error {
 	return nil
 }
 
-// receive counts events. The value of an event is the start time of its put.
+// receive counts watch events and records their latency. Each value is the start time of its put.
 func (w *watchers) receive(ctx context.Context, stream pb.Watch_WatchClient) {
 	for {
 		r, err := stream.Recv()
@@ -259,8 +258,7 @@ func (w *watchers) neverRead(ctx context.Context, i int) error {
 	return err
 }
 
-// change writes watched keys at changeRate until ctx ends. It counts the writes only if the
-// watchers use the cluster c.
+// change writes to watched keys at changeRate until ctx ends. It counts only writes to w.c.
 func (w *watchers) change(ctx context.Context, c *cluster) error {
 	const putters = 10
 	return runAll(putters, func(i int) error {

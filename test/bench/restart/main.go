@@ -81,7 +81,7 @@ func run(ctx context.Context) error {
 	if err := m.restarts(ctx, "first put after kill -9, new snapshot"); err != nil {
 		return err
 	}
-	// Write half of the keys again. The log then contains these writes after the snapshot.
+	// Overwrite half of the keys, so that a restart must replay these writes from the Raft log.
 	if err := m.load(ctx, 0, *keys/2); err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func (m *member) kill() {
 	}
 }
 
-// load writes all keys whose number n is in the range from <= n < to, with many concurrent writers.
+// load writes the keys with numbers in [from, to), with many concurrent writers.
 func (m *member) load(ctx context.Context, from, to int) error {
 	c, err := client.New(client.Config{Endpoints: []string{m.addr}, Timeout: time.Minute})
 	if err != nil {
