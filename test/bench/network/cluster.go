@@ -80,7 +80,7 @@ func (s *settings) start(ctx context.Context, name string) (*cluster, error) {
 	}
 	for i := range s.members {
 		dir, member := filepath.Join(s.dir, fmt.Sprint(name, i)), fmt.Sprint("n", i)
-		args := []string{"serve", "--name", member, "--data-dir", dir, "--client-addr", clients[i], "--log-level", "warn"}
+		args := []string{"serve", "--name", member, "--data-dir", dir, "--client-addr", clients[i], "--log-level", "error"}
 		certFlag, keyFlag := "--tls-cert", "--tls-key"
 		if s.members > 1 {
 			args = append(args, "--peers", strings.Join(concordPeers, ","))

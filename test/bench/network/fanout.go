@@ -139,8 +139,11 @@ func openCounter(ctx context.Context, c *cluster, n int) (*eventCounter, error) 
 			return nil, err
 		}
 		var r pb.WatchResponse
-		if err := proto.Unmarshal(data, &r); err != nil || !r.Created || r.Canceled {
-			return nil, fmt.Errorf("cannot create a watch: response %v, decoding error %w", &r, err)
+		if err := proto.Unmarshal(data, &r); err != nil {
+			return nil, err
+		}
+		if !r.Created || r.Canceled {
+			return nil, fmt.Errorf("the server did not create the watch: %v", &r)
 		}
 	}
 	return &eventCounter{stream, map[int64]int64{}}, nil

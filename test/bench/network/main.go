@@ -49,7 +49,7 @@ func main() {
 	flag.StringVar(&concord, "concord", "concord", "path of the concord program, or a comma-separated list of builds; with -fresh each restart uses the next build, because the position of functions in a program changes the results by about 1 %")
 	flag.StringVar(&etcd, "etcd", "", "path of the etcd program; if empty, etcd is built from its Go module")
 	flag.StringVar(&baseline, "baseline", "", "path of the concord program for the store baseline, or a comma-separated list of builds")
-	flag.StringVar(&stores, "stores", "concord,etcd", "comma-separated list of stores: concord, etcd, baseline, each also with the suffix -tls, -auth (a user with a password), -token (an access token) or -observed (all metrics are read every 5 s, 1 % of the calls are traced), for example concord-tls; the first store is compared with each other store")
+	flag.StringVar(&stores, "stores", "concord,etcd", "comma-separated list of stores: minimal (a server that stores no keys); concord, etcd, baseline, each also with the suffix -tls, -auth (a user with a password), -token (an access token) or -observed (all metrics are read every 5 s, 1 % of the calls are traced), for example concord-tls; the first store is compared with each other store")
 	flag.StringVar(&ops, "ops", "put,get", "comma-separated list of operations: "+strings.Join(opNames(), ", ")+", stream, watchers, leases, fanout, fanout-steady, fanout-large; or one of "+strings.Join(slices.Sorted(maps.Keys(pacedLoads)), ", "))
 	flag.StringVar(&clients, "clients", "1,100,1000", "comma-separated list: numbers of concurrent callers, each measured separately")
 	flag.StringVar(&conns, "conns", "100", "comma-separated list: maximum numbers of connections that the callers share, each measured separately")
@@ -106,6 +106,11 @@ func (s *settings) run(ctx context.Context, peers string) (err error) {
 	}
 	if s.programs["etcd"] == "" && slices.ContainsFunc(s.stores, func(name string) bool { return programOf(name) == "etcd" }) {
 		if s.programs["etcd"], err = s.build(ctx, "etcd", "go.etcd.io/etcd/server/v3"); err != nil {
+			return err
+		}
+	}
+	if peers != "" || slices.Contains(s.stores, minimal) {
+		if s.programs[minimal], err = s.build(ctx, "minimal-server", "./minimal/server"); err != nil {
 			return err
 		}
 	}

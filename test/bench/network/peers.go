@@ -18,6 +18,8 @@ type row struct {
 	value   int  // bytes per value
 	keys    int  // number of keys of this size
 	more    bool // only measured with -peers all
+	// noMinimal is true if the minimal server does not support the operation.
+	noMinimal bool
 }
 
 var rows = []row{
@@ -26,9 +28,9 @@ var rows = []row{
 	{name: "put, 1,000 clients", members: 1, op: "put", load: load{1000, 100}, value: 256, more: true},
 	{name: "get, 1 client", members: 1, op: "get", load: load{1, 1}, value: 256, more: true},
 	{name: "get, 100 clients", members: 1, op: "get", load: load{100, 10}, value: 256},
-	{name: "first 10 of 100,000 keys", members: 1, op: "limit", load: load{10, 10}, value: 256},
-	{name: "first 10 of 100,000 keys at an old revision", members: 1, op: "limit-old", load: load{10, 10}, value: 256},
-	{name: "1,000 keys by prefix", members: 1, op: "prefix", load: load{10, 10}, value: 256},
+	{name: "first 10 of 100,000 keys", members: 1, op: "limit", load: load{10, 10}, value: 256, noMinimal: true},
+	{name: "first 10 of 100,000 keys at an old revision", members: 1, op: "limit-old", load: load{10, 10}, value: 256, noMinimal: true},
+	{name: "1,000 keys by prefix", members: 1, op: "prefix", load: load{10, 10}, value: 256, noMinimal: true},
 	{name: "renewal of a lease, 100 clients", members: 1, op: "keepalive", load: load{100, 10}, value: 256},
 	{name: "1,000 renewals on one stream, 10 clients", members: 1, op: "keepalive-stream", load: load{10, 10}, value: 256},
 	{name: "put of 64 KiB, 10 clients", members: 1, op: "put", load: load{10, 10}, value: 64 << 10, keys: 500},
@@ -42,7 +44,18 @@ var rows = []row{
 	{name: "put, 100 clients", members: 3, op: "put", load: load{100, 10}, value: 256},
 	{name: "get, 100 clients", members: 3, op: "get", load: load{100, 10}, value: 256},
 	{name: "renewal of a lease, 100 clients", members: 3, op: "keepalive", load: load{100, 10}, value: 256, more: true},
-	{name: "events: 1,000 watches of one key, 100 puts at once", members: 3, op: "fanout", value: 256, more: true},
+	{name: "events: 1,000 watches of one key, 100 puts at once", members: 3, op: "fanout", value: 256, more: true, noMinimal: true},
+}
+
+// minimal is the name of the store in the directory minimal/server, which shows the best possible result of a row.
+const minimal = "minimal"
+
+// stores returns the names of the stores that are measured for the row.
+func (r row) stores() []string {
+	if r.noMinimal {
+		return peerStores
+	}
+	return append(slices.Clone(peerStores), minimal)
 }
 
 // selects reports whether to run the benchmark r. If all is true, slow benchmarks are included.
@@ -52,19 +65,19 @@ func (s *settings) selects(r row, all bool) bool {
 
 // pacedRows lists the benchmarks that send requests at a fixed rate.
 var pacedRows = []row{
-	{name: "5,000 connections renew a lease with 10 keys every 10 s", members: 3, op: "renewals"},
+	{name: "5,000 connections renew a lease with 10 keys every 10 s", members: 3, op: "renewals", noMinimal: true},
 	{name: "heartbeats of 10,000 Kubernetes nodes", members: 1, op: "heartbeats"},
 	{name: "heartbeats of 10,000 Kubernetes nodes", members: 3, op: "heartbeats", more: true},
 	{name: "heartbeats of 200,000 Kubernetes nodes", members: 1, op: "heartbeats-200k", more: true},
 	{name: "heartbeats of 150,000 Kubernetes nodes", members: 3, op: "heartbeats-150k", more: true},
-	{name: "heartbeats of 10,000 Kubernetes nodes, leader killed in each round", members: 3, op: "heartbeats-failover", more: true},
+	{name: "heartbeats of 10,000 Kubernetes nodes, leader killed in each round", members: 3, op: "heartbeats-failover", more: true, noMinimal: true},
 }
 
 // measurePeers compares Concord with etcd. If all is true, slow benchmarks are included.
 func (s *settings) measurePeers(ctx context.Context, all bool) error {
-	fmt.Printf("Each ratio is Concord / etcd: the median and the range of %d alternating rounds of %v.\n\n", s.rounds, s.duration)
-	fmt.Println("| members | operation | Concord | etcd | throughput ratio | CPU time ratio | median latency ratio |")
-	fmt.Println("|---|---|---|---|---|---|---|")
+	fmt.Printf("Each ratio is relative to etcd: the median and the range of %d alternating rounds of %v.\n\n", s.rounds, s.duration)
+	fmt.Println("| members | operation | Concord | etcd | throughput ratio | CPU time ratio | median latency ratio | minimal server: throughput ratio | CPU time ratio |")
+	fmt.Println("|---|---|---|---|---|---|---|---|---|")
 	var used []string
 	for _, members := range []int{1, 3} {
 		more, err := s.measurePeerRows(ctx, members, all)
@@ -107,30 +120,33 @@ func (s *settings) measurePeers(ctx context.Context, all bool) error {
 
 // measurePacedRows prints the table of loads with a fixed rate.
 func (s *settings) measurePacedRows(ctx context.Context, all bool) error {
-	fmt.Println("\n| members | load with a fixed rate | Concord | etcd | CPU time ratio |\n|---|---|---|---|---|")
+	fmt.Println("\n| members | load with a fixed rate | Concord | etcd | CPU time ratio | minimal server | CPU time ratio |\n|---|---|---|---|---|---|---|")
 	for _, r := range pacedRows {
 		if !s.selects(r, all) {
 			continue
 		}
 		own := *s
 		own.members = r.members
-		results, err := own.measurePaced(ctx, peerStores, r.op)
+		results, err := own.measurePaced(ctx, r.stores(), r.op)
 		if err != nil {
 			return err
 		}
-		var ratios []float64
-		for i := range results[0] {
-			ratios = append(ratios, results[0][i].cpu/results[1][i].cpu)
+		cpu := func(store int) string {
+			return ratioToEtcd(results, store, func(r pacedResult) float64 { return r.cpu })
 		}
-		fmt.Printf("| %d | %s | %s | %s | %s |\n", r.members, r.name, formatPaced(results[0]), formatPaced(results[1]), shortRatio(ratios))
+		best := " | "
+		if !r.noMinimal {
+			best = formatPaced(results[2]) + " | " + cpu(2)
+		}
+		fmt.Printf("| %d | %s | %s | %s | %s | %s |\n", r.members, r.name, formatPaced(results[0]), formatPaced(results[1]), cpu(0), best)
 	}
 	return nil
 }
 
 // measurePeerRows runs the benchmarks for one cluster size and returns resource usage table rows.
 func (s *settings) measurePeerRows(ctx context.Context, members int, all bool) (used []string, err error) {
-	withIdle, withBound := s.selects(row{name: "CPU time without load"}, all), s.selects(row{name: "lower bound, upper bound"}, all)
-	if !withIdle && !withBound && !slices.ContainsFunc(rows, func(r row) bool { return r.members == members && s.selects(r, all) }) {
+	withIdle := s.selects(row{name: "CPU time without load"}, all)
+	if !withIdle && !slices.ContainsFunc(rows, func(r row) bool { return r.members == members && s.selects(r, all) }) {
 		return nil, nil
 	}
 	own := *s
@@ -145,7 +161,7 @@ func (s *settings) measurePeerRows(ctx context.Context, members int, all bool) (
 			c.stop()
 		}
 	}()
-	for _, name := range peerStores {
+	for _, name := range (row{}).stores() {
 		c, err := own.start(ctx, name)
 		clusters = append(clusters, c)
 		if err != nil {
@@ -153,7 +169,7 @@ func (s *settings) measurePeerRows(ctx context.Context, members int, all bool) (
 		}
 	}
 	if withIdle {
-		idle, err := idleCPU(3, 5*time.Second, clusters...)
+		idle, err := idleCPU(3, 5*time.Second, clusters[:len(peerStores)]...)
 		if err != nil {
 			return nil, err
 		}
@@ -163,20 +179,11 @@ func (s *settings) measurePeerRows(ctx context.Context, members int, all bool) (
 		if r.members != members || !s.selects(r, all) {
 			continue
 		}
-		if err := own.measureRow(ctx, clusters, r); err != nil {
+		if err := own.measureRow(ctx, clusters[:len(r.stores())], r); err != nil {
 			return nil, fmt.Errorf("%s: %w", r.name, err)
 		}
 	}
-	if !withBound {
-		return used, nil
-	}
-	own.keys = 1000 // the bounds do not depend on the keys
-	measure := own.measureBound
-	if members == 1 {
-		measure = own.measureEmpty
-	}
-	bound, err := measure(ctx, clusters)
-	return append(used, bound), err
+	return used, nil
 }
 
 func (s *settings) measureRow(ctx context.Context, clusters []*cluster, r row) error {
@@ -195,17 +202,23 @@ func (s *settings) measureRow(ctx context.Context, clusters []*cluster, r row) e
 	if err != nil {
 		return err
 	}
-	ratio := func(of func(result) float64) string {
-		var all []float64
-		for i := range results[0] {
-			all = append(all, of(results[0][i])/of(results[1][i]))
-		}
-		return shortRatio(all)
+	rate, cpu := func(r result) float64 { return r.rate }, func(r result) float64 { return r.cpu }
+	best := " | "
+	if !r.noMinimal {
+		best = ratioToEtcd(results, 2, rate) + " | " + ratioToEtcd(results, 2, cpu)
 	}
-	rate := func(r result) float64 { return r.rate }
-	fmt.Printf("| %d | %s | %.0f/s | %.0f/s | %s | %s | %s |\n", r.members, r.name, median(results[0], rate), median(results[1], rate),
-		ratio(rate), ratio(func(r result) float64 { return r.cpu }), ratio(func(r result) float64 { return float64(r.p50) }))
+	fmt.Printf("| %d | %s | %.0f/s | %.0f/s | %s | %s | %s | %s |\n", r.members, r.name, median(results[0], rate), median(results[1], rate),
+		ratioToEtcd(results, 0, rate), ratioToEtcd(results, 0, cpu), ratioToEtcd(results, 0, func(r result) float64 { return float64(r.p50) }), best)
 	return nil
+}
+
+// ratioToEtcd formats the ratios of a store's values to those of etcd. results[i][j] is the result of store i in round j.
+func ratioToEtcd[R any](results [][]R, store int, value func(R) float64) string {
+	var ratios []float64
+	for round, etcd := range results[slices.Index(peerStores, "etcd")] {
+		ratios = append(ratios, value(results[store][round])/value(etcd))
+	}
+	return shortRatio(ratios)
 }
 
 func shortRatio(all []float64) string {

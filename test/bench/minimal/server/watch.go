@@ -1,0 +1,94 @@
+package main
+
+import (
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+// watchStreams sends each put to all watches, regardless of their keys.
+type watchStreams struct {
+	mu       sync.Mutex
+	revision int64
+	open     map[*watchStream]bool
+	prevKV   bool // a watch has requested previous values
+}
+
+// watchStream is a gRPC stream with watches. watchStreams.mu guards its fields.
+type watchStream struct {
+	wake    chan struct{}
+	watches int64  // number of watches; their IDs start at 0
+	events  []byte // encoded events that were not sent yet
+}
+
+// publish passes the event of a put to all streams, and returns the revision of the put.
+func (w *watchStreams) publish(r *pb.PutRequest) int64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.revision++; len(w.open) == 0 {
+		return w.revision
+	}
+	event := &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: r.Key, Value: r.Value, CreateRevision: 1, ModRevision: w.revision, Version: 1}}
+	if w.prevKV {
+		event.PrevKv = event.Kv
+	}
+	encoded := encode(&pb.WatchResponse{Events: []*mvccpb.Event{event}})
+	for s := range w.open {
+		s.events = append(s.events, encoded...)
+		s.wakeUp()
+	}
+	return w.revision
+}
+
+func (s *watchStream) wakeUp() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Watch sends one response per watch for all events that are waiting.
+func (s *server) Watch(stream pb.Watch_WatchServer) error {
+	all, own := &s.streams, &watchStream{wake: make(chan struct{}, 1)}
+	all.mu.Lock()
+	all.open[own] = true
+	all.mu.Unlock()
+	defer func() {
+		all.mu.Lock()
+		defer all.mu.Unlock()
+		delete(all.open, own)
+	}()
+	go func() {
+		for r, err := stream.Recv(); err == nil; r, err = stream.Recv() {
+			all.mu.Lock()
+			all.prevKV = r.GetCreateRequest().GetPrevKv()
+			own.watches++
+			own.wakeUp()
+			all.mu.Unlock()
+		}
+	}()
+	for created := int64(0); ; {
+		select {
+		case <-stream.Context().Done():
+			return nil
+		case <-own.wake:
+		}
+		all.mu.Lock()
+		watches, events, h := own.watches, own.events, header(all.revision)
+		own.events = nil
+		all.mu.Unlock()
+		for ; created < watches; created++ {
+			if err := stream.Send(&pb.WatchResponse{Header: h, WatchId: created, Created: true}); err != nil {
+				return err
+			}
+		}
+		for id := int64(0); id < watches && len(events) > 0; id++ {
+			response := &pb.WatchResponse{Header: h, WatchId: id}
+			response.ProtoReflect().SetUnknown(events)
+			if err := stream.Send(response); err != nil {
+				return err
+			}
+		}
+	}
+}
