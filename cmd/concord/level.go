@@ -23,8 +23,8 @@ type httpLevel struct {
 	Revision kv.Revision
 }
 
-// readLevel lists the children of a prefix with one HTTP request. If the server does not support
-// this request, readLevel uses [kv.Children], which needs one request per child prefix.
+// readLevel lists the children of a prefix with one HTTP request. If the server rejects this
+// request, readLevel uses [kv.Children], which needs one request per child prefix.
 func readLevel(ctx context.Context, c *client.Client, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
 	query := url.Values{
 		"prefix": {string(r.Prefix)}, "delimiter": {"/"}, "keys-only": {"true"}, "consistency": {r.Level.String()},

@@ -31,8 +31,11 @@ func main() {
 		}
 		tuneRuntime()
 		std, flush = memberOutput()
-	} else if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
-		signals = append(signals, syscall.SIGHUP) // a closed terminal: delete temporary files
+	} else {
+		delayFirstCollection()
+		if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
+			signals = append(signals, syscall.SIGHUP) // a closed terminal: delete temporary files
+		}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	context.AfterFunc(ctx, stop) // a second signal ends the program immediately
@@ -75,7 +78,7 @@ type stdio struct {
 }
 
 func run(ctx context.Context, args []string, std stdio) int {
-	root := newRootCommand(std)
+	root := newRootCommand(std, args...)
 	root.SetArgs(args)
 	err := root.ExecuteContext(ctx)
 	if err == nil {

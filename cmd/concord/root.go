@@ -28,7 +28,9 @@ var renamedFlags = map[string]string{
 	"expect": "bootstrap-expect", "level": "consistency", "slow-reader": "slow-reader-timeout", "slow-request": "slow-request-threshold",
 }
 
-func newRootCommand(std stdio) *cobra.Command {
+// newRootCommand returns the command tree that is needed to run the command line args. Without args,
+// the tree is complete.
+func newRootCommand(std stdio, args ...string) *cobra.Command {
 	g := &globals{std: std}
 	root := newCommandGroup("concord", "A strongly consistent key-value store", rootHelp)
 	root.SilenceErrors, root.SilenceUsage, root.Version = true, true, concord.Version
@@ -54,28 +56,40 @@ func newRootCommand(std stdio) *cobra.Command {
 		}
 		return g.setOutput(cmd)
 	}
-	add := func(title string, cmds ...*cobra.Command) {
-		root.AddGroup(&cobra.Group{ID: title, Title: title})
-		for _, cmd := range cmds {
-			cmd.GroupID = title
-			root.AddCommand(cmd)
-		}
-	}
-	add("Keys and leases:", newGetCommand(g), newPutCommand(g), newDelCommand(g), newListCommand(g), newUsageCommand(g),
-		newTxnCommand(g), newFindCommand(g), newWatchCommand(g), newWaitCommand(g), newLeaseCommand(g), newLockCommand(g), newElectCommand(g))
-	add("Configuration:", newApplyCommand(g), newDumpCommand(g), newLoadCommand(g),
-		newEditCommand(g), newRunCommand(g))
-	add("Service discovery:", newServiceCommand(g), newDNSCommand(g))
-	add("Members and clusters:", newServeCommand(g), newInitCommand(g), newSecretCommand(g), newTLSCommand(g), newDevCommand(g),
-		newEtcdCommand(g), newClusterCommand(g), newTopCommand(g), newLogLevelCommand(g),
-		newAlarmCommand(g), newCompactCommand(g), newDefragCommand(g))
-	add("Backup and import:", newBackupCommand(g), newCheckCommand(g), newImportCommand(g))
-	add("Authentication and permissions:", newAuthCommand(g), newUserCommand(g), newRoleCommand(g), newTokenCommand(g), newCanCommand(g))
-	root.AddCommand(newVersionCommand(g), newCommandTreeCommand(g))
+	addCommands(root, g, args)
 	rejectUnknownTopics(root)
 	checkArgs(root)
 	g.addCompletion(root)
 	return root
+}
+
+// addCommands adds the top-level commands to root, in the order of the help. It stops after the
+// command that args[0] names, because building all commands takes 12 % of the time of 'concord get'.
+func addCommands(root *cobra.Command, g *globals, args []string) {
+	type constructors = []func(*globals) *cobra.Command
+	for _, group := range []struct {
+		title    string
+		commands constructors
+	}{
+		{"Keys and leases:", constructors{newGetCommand, newPutCommand, newDelCommand, newListCommand, newUsageCommand,
+			newTxnCommand, newFindCommand, newWatchCommand, newWaitCommand, newLeaseCommand, newLockCommand, newElectCommand}},
+		{"Configuration:", constructors{newApplyCommand, newDumpCommand, newLoadCommand, newEditCommand, newRunCommand}},
+		{"Service discovery:", constructors{newServiceCommand, newDNSCommand}},
+		{"Members and clusters:", constructors{newServeCommand, newInitCommand, newSecretCommand, newTLSCommand, newDevCommand,
+			newEtcdCommand, newClusterCommand, newTopCommand, newLogLevelCommand, newAlarmCommand, newCompactCommand, newDefragCommand}},
+		{"Backup and import:", constructors{newBackupCommand, newCheckCommand, newImportCommand}},
+		{"Authentication and permissions:", constructors{newAuthCommand, newUserCommand, newRoleCommand, newTokenCommand, newCanCommand}},
+	} {
+		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
+		for _, newCommand := range group.commands {
+			cmd := newCommand(g)
+			cmd.GroupID = group.title
+			if root.AddCommand(cmd); len(args) > 0 && args[0] == cmd.Name() {
+				return
+			}
+		}
+	}
+	root.AddCommand(newVersionCommand(g), newCommandTreeCommand(g))
 }
 
 // newCommandGroup returns a command with subcommands. Without a subcommand, it prints
