@@ -41,6 +41,8 @@ type Core struct {
 
 	now      int64 // time of the last input
 	lastTick int64
+	// emptyCacheAt is the time at which the core empties its cache of log entries, or 0.
+	emptyCacheAt int64
 	// nextTick is the last result of NextTick.
 	nextTick            int64
 	ticksSinceHeartbeat int
@@ -221,6 +223,7 @@ func (c *Core) advance(now int64) {
 	c.checkRead()
 	c.checkSnapshots()
 	c.checkCampaign()
+	c.checkCache()
 }
 
 // ready processes the output of raft.

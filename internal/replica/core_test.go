@@ -330,6 +330,28 @@ func TestIdleClusterNeedsFewTicks(t *testing.T) {
 	}
 }
 
+func TestIdleMemberEmptiesCache(t *testing.T) {
+	t.Parallel()
+	for _, members := range []int{1, 3} {
+		s := newSimulation(t, 1, members, Options{})
+		s.run(5 * time.Second)
+		leader := s.find(Leader)
+		for i := range 4 {
+			leader.propose(fmt.Sprintf("%d%*s", i, minIdleCache/2, ""))
+			s.run(idleCacheTime / 2)
+		}
+		if got := leader.core.storage.bytes; got < 2*minIdleCache {
+			t.Errorf("%d members: the cache has %d bytes during the writes, want at least %d", members, got, 2*minIdleCache)
+		}
+		s.run(idleCacheTime)
+		for _, m := range s.members {
+			if got := m.core.storage.bytes; got >= minIdleCache {
+				t.Errorf("idle member %d of %d has %d bytes in its cache, want only the last entry", m.id, members, got)
+			}
+		}
+	}
+}
+
 // A follower campaigns within two election timeouts after the last heartbeat of a leader whose connection stays open.
 func TestElectionWithFewTicks(t *testing.T) {
 	t.Parallel()

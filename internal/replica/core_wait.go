@@ -29,7 +29,7 @@ func (c *Core) findNextTick() int64 {
 	}
 	if c.isLeader() {
 		if c.conf.isOnlyVoter(c.id) && len(c.conf.state.GetLearners()) == 0 {
-			return 0
+			return c.emptyCacheAt
 		}
 		return c.lastTick + tick*int64(c.heartbeatTicks()-c.ticksSinceHeartbeat)
 	}

@@ -139,7 +139,7 @@ func (c *Core) writesDone(seq uint64) {
 		if w.install.Index != 0 {
 			c.installSnapshot(w.install)
 		}
-		c.storage.append(w.entries)
+		c.cacheEntries(w.entries)
 		c.deliverResponses(w.responses)
 		if w.truncates {
 			c.truncateLog()
@@ -191,3 +191,24 @@ func (d *logWrites) installsSnapshot(index uint64) bool {
 // areSlow reports whether log writes take more than 2 ms on average. On disks with slower writes,
 // measurements have shown a higher throughput with more log entries in progress.
 func (d *logWrites) areSlow() bool { return d.averageDuration > int64(2*time.Millisecond) }
+
+// If no entry is appended for idleCacheTime, the core empties a cache of at least minIdleCache bytes.
+// An idle member then needs up to 16 MiB less memory.
+const (
+	idleCacheTime = 2 * time.Second
+	minIdleCache  = 256 << 10
+)
+
+// cacheEntries passes durable log entries to raft's storage.
+func (c *Core) cacheEntries(entries []*raftpb.Entry) {
+	if c.storage.append(entries); len(entries) > 0 && c.storage.bytes >= minIdleCache {
+		c.emptyCacheAt = c.now + int64(idleCacheTime)
+	}
+}
+
+func (c *Core) checkCache() {
+	if c.emptyCacheAt != 0 && c.now >= c.emptyCacheAt {
+		c.emptyCacheAt = 0
+		c.storage.emptyCache()
+	}
+}

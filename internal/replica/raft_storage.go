@@ -192,6 +192,14 @@ func (s *raftStorage) evict() {
 	}
 }
 
+// emptyCache removes all entries except the last one from the cache.
+func (s *raftStorage) emptyCache() {
+	if n := len(s.cache); n > s.head {
+		last := s.cache[n-1]
+		s.cache, s.head, s.bytes = []*raftpb.Entry{last}, 0, int64(entryBytes(last))
+	}
+}
+
 // reset makes the log empty. The next entry will be the one after the position p.
 func (s *raftStorage) reset(p LogPosition) {
 	s.first, s.prevTerm, s.last = p.Index+1, p.Term, p.Index
