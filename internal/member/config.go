@@ -127,7 +127,7 @@ func (c *Config) validate() error {
 	if c.Limits.KeyBytes < 1 || c.Limits.KeyBytes > 64<<10 {
 		return kv.Errorf(kv.InvalidArgument, "invalid maximum key size of %d bytes: must be 1 to 65536", c.Limits.KeyBytes)
 	}
-	if c.Limits.Depth > machine.MaxDepth {
+	if c.Limits.Depth < 1 || c.Limits.Depth > machine.MaxDepth {
 		return kv.Errorf(kv.InvalidArgument, "invalid maximum nesting depth %d of transactions: must be 1 to %d", c.Limits.Depth, machine.MaxDepth)
 	}
 	if c.MemoryLimit != 0 && c.MemoryLimit < memlimit.Min {

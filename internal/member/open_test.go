@@ -270,6 +270,7 @@ func TestInvalidOptions(t *testing.T) {
 		{Timing(time.Second, 2*time.Second), "at least five heartbeat intervals"},
 		{Timing(time.Microsecond, time.Second), "heartbeat"},
 		{Limits(kv.Limits{KeyBytes: 1 << 20}), "1 to 65536"},
+		{Limits(kv.Limits{Depth: -1}), "nesting depth -1"},
 		{Limits(kv.Limits{Depth: 1 << 20}), "nesting"},
 		{Rejoin(), "backup restore"},
 		{Peers("127.0.0.1:1", map[string]string{"n2": "127.0.0.1:2"}), "missing in the list of peers"},
