@@ -24,6 +24,9 @@ type Capabilities struct {
 	AccessTokens AccessTokenStore
 	// CallbackWatcher serves idle watches without a goroutine per watch.
 	CallbackWatcher CallbackWatcher
+	// KeepAliveMany renews several leases in one step. The results have the order of ids. A result
+	// with the TTL 0 means that the lease was not renewed; [Leaser.KeepAlive] returns the reason.
+	KeepAliveMany func(ctx context.Context, ids []LeaseID) ([]LeaseResult, error)
 
 	// ClusterAdmin returns the state of all members.
 	ClusterAdmin ClusterAdmin
@@ -72,11 +75,11 @@ type Capabilities struct {
 //
 // Both arguments may be wrappers that hide the other methods of the member. Therefore,
 // if store does not support Auth or AccessTokens, those of cluster are used.
-// CallbackWatcher is used only if store itself implements it: the CallbackWatcher of
-// the member behind a wrapper would bypass the wrapper.
+// CallbackWatcher and KeepAliveMany are used only if store itself supports them, because
+// those of the member behind a wrapper would bypass the wrapper.
 func CapabilitiesOf(store Store, cluster Cluster) Capabilities {
 	own, c := capabilitiesOf(store), capabilitiesOf(cluster)
-	c.CallbackWatcher = own.CallbackWatcher
+	c.CallbackWatcher, c.KeepAliveMany = own.CallbackWatcher, own.KeepAliveMany
 	if own.Auth != nil {
 		c.Auth = own.Auth
 	}

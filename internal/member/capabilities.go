@@ -5,7 +5,7 @@ import "github.com/concord-kv/concord/kv"
 // Capabilities returns the interfaces that a member supports in addition to [kv.Store] and [kv.Cluster].
 func (n *Node) Capabilities() kv.Capabilities {
 	return kv.Capabilities{
-		Owner: n, Auth: n, AccessTokens: n, CallbackWatcher: n,
+		Owner: n, Auth: n, AccessTokens: n, CallbackWatcher: n, KeepAliveMany: n.keepAliveMany,
 		ClusterAdmin: n, Autopilot: n, ReadSettings: n, Alarms: n,
 		Health: n, Stats: n, ServerStats: n, Observe: n.Listen, ReportLimit: n.TellLimit,
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,

@@ -52,6 +52,31 @@ func (n *Node) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, er
 	return n.leaseCall(ctx, observe.OpLeaseKeepAlive, delay, func(dst []byte) []byte { return machine.EncodeKeepAlive(dst, id) })
 }
 
+// keepAliveMany implements [kv.Capabilities.KeepAliveMany]. Observers receive one call per renewed lease.
+func (n *Node) keepAliveMany(ctx context.Context, ids []kv.LeaseID) ([]kv.LeaseResult, error) {
+	if len(ids) == 1 { // the command for one lease has a different result
+		ids = []kv.LeaseID{ids[0], 0}
+		results, err := n.keepAliveMany(ctx, ids)
+		return results[:min(len(results), 1)], err
+	}
+	c := n.events.Begin(ctx, new(events.Call), observe.OpLeaseKeepAlive)
+	result, err := n.propose(ctx, c, func(dst []byte) []byte { return machine.EncodeKeepAlive(dst, ids...) })
+	results, ok := result.([]kv.LeaseResult)
+	if !ok && err == nil {
+		err = unexpectedResult(result)
+	}
+	if c != nil && err != nil {
+		n.events.End(ctx, c, err)
+	}
+	for i := 0; c != nil && i < len(results); i++ {
+		if results[i].TTL > 0 {
+			c.Revision = int64(results[i].Revision)
+			n.events.End(ctx, c, nil)
+		}
+	}
+	return results, err
+}
+
 func (n *Node) leaseCall(ctx context.Context, op observe.Op, delay time.Duration, encode func([]byte) []byte) (res kv.LeaseResult, err error) {
 	c := n.events.Begin(ctx, new(events.Call), op)
 	result, err := n.proposeDelayed(ctx, c, delay, encode)

@@ -99,25 +99,17 @@ func (k *keepAliveStream) answerAll(r *pb.LeaseKeepAliveRequest) {
 	}
 }
 
-// answer renews leases concurrently, and then sends the responses. A client that does not read the responses
-// therefore blocks only one goroutine.
+// answer renews leases, and then sends the responses. A client that does not read the responses therefore blocks
+// only one goroutine.
 func (k *keepAliveStream) answer(batch []*pb.LeaseKeepAliveRequest) {
 	responses := make([]*pb.LeaseKeepAliveResponse, len(batch))
-	var renewing sync.WaitGroup
-	last := len(batch) - 1
-	for i, r := range batch[:last] {
-		select {
-		case k.server.renewals <- struct{}{}:
-		case <-k.ctx.Done():
+	if len(batch) > 1 && k.server.caps.KeepAliveMany != nil {
+		if err := k.server.renewMany(k.ctx, batch, responses); err != nil {
+			k.cancel(err)
 			return
 		}
-		renewing.Go(func() {
-			defer func() { <-k.server.renewals }()
-			responses[i] = k.renew(r)
-		})
 	}
-	responses[last] = k.renew(batch[last])
-	renewing.Wait()
+	k.renewEach(batch, responses)
 	for _, resp := range responses {
 		if resp == nil {
 			return
@@ -129,13 +121,61 @@ func (k *keepAliveStream) answer(batch []*pb.LeaseKeepAliveRequest) {
 	}
 }
 
-// renew renews one lease. After an error, it ends the stream and returns nil.
-func (k *keepAliveStream) renew(r *pb.LeaseKeepAliveRequest) *pb.LeaseKeepAliveResponse {
-	resp, err := k.server.renew(k.ctx, r)
-	if err != nil {
-		k.cancel(err)
+// renewEach concurrently renews the leases that have no response yet. After an error, it ends the stream, and
+// some responses remain nil.
+func (k *keepAliveStream) renewEach(batch []*pb.LeaseKeepAliveRequest, responses []*pb.LeaseKeepAliveResponse) {
+	renew := func(i int) {
+		var err error
+		if responses[i], err = k.server.renew(k.ctx, batch[i]); err != nil {
+			k.cancel(err)
+		}
 	}
-	return resp
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	for i := range batch {
+		switch {
+		case responses[i] != nil:
+		case i == len(batch)-1:
+			renew(i)
+		default:
+			select {
+			case k.server.renewals <- struct{}{}:
+			case <-k.ctx.Done():
+				return
+			}
+			renewing.Go(func() {
+				defer func() { <-k.server.renewals }()
+				renew(i)
+			})
+		}
+	}
+}
+
+// renewMany renews leases with one command, which needs less CPU time than a goroutine and a command per lease. It
+// sets the response only for the leases that it has renewed.
+func (s *leaseServer) renewMany(ctx context.Context, batch []*pb.LeaseKeepAliveRequest, responses []*pb.LeaseKeepAliveResponse) error {
+	ids, wanted := make([]kv.LeaseID, len(batch)), make([]bool, len(batch))
+	for i, r := range batch {
+		x, err := fieldsOf[extension.Request](r)
+		if err != nil {
+			return err
+		}
+		ids[i], wanted[i] = kv.LeaseID(r.ID), x.GetWanted()
+	}
+	ctx, err := s.withCaller(ctx)
+	if err != nil {
+		return toStatus(err)
+	}
+	results, err := s.caps.KeepAliveMany(ctx, ids)
+	if err != nil {
+		return toStatus(err)
+	}
+	for i := range results {
+		if results[i].TTL > 0 {
+			responses[i] = s.renewed(ids[i], &results[i], wanted[i])
+		}
+	}
+	return nil
 }
 
 // renew renews one lease. The TTL in the response is 0 if the lease does not exist.
@@ -154,9 +194,14 @@ func (s *leaseServer) renew(ctx context.Context, r *pb.LeaseKeepAliveRequest) (*
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	resp := &pb.LeaseKeepAliveResponse{Header: s.header(res.Header, x.GetWanted()), ID: r.ID, TTL: seconds(res.TTL)}
-	if x.GetWanted() {
-		extension.Set(resp, leaseFields(&res))
+	return s.renewed(kv.LeaseID(r.ID), &res, x.GetWanted()), nil
+}
+
+// renewed returns the response for a renewed lease. If wanted is true, the response has Concord's additional fields.
+func (s *leaseServer) renewed(id kv.LeaseID, res *kv.LeaseResult, wanted bool) *pb.LeaseKeepAliveResponse {
+	resp := &pb.LeaseKeepAliveResponse{Header: s.header(res.Header, wanted), ID: int64(id), TTL: seconds(res.TTL)}
+	if wanted {
+		extension.Set(resp, leaseFields(res))
 	}
-	return resp, nil
+	return resp
 }
