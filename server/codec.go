@@ -57,22 +57,11 @@ func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	return data, err
 }
 
-// marshal encodes v. A watch response can contain already encoded events as unknown protobuf
-// fields. Many responses share these bytes, so marshal does not copy them.
 func (c *boundedCodec) marshal(v any) (mem.BufferSlice, error) {
-	r, ok := v.(*pb.WatchResponse)
-	if !ok || len(r.Events) > 0 {
-		return c.CodecV2.Marshal(v)
+	if f, ok := flatten(v); ok {
+		return f.marshal(), nil
 	}
-	m := r.ProtoReflect()
-	events := m.GetUnknown()
-	if mem.IsBelowBufferPoolingThreshold(len(events)) {
-		return c.CodecV2.Marshal(v)
-	}
-	m.SetUnknown(nil)
-	data, err := c.CodecV2.Marshal(v)
-	m.SetUnknown(events)
-	return append(data, mem.SliceBuffer(events)), err
+	return c.CodecV2.Marshal(v)
 }
 
 // releasePool is a [mem.BufferPool] that calls a function when its buffer is freed.

@@ -7,7 +7,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 )
 
 // gRPC has two queues per stream: requests that the handler has not received yet, and responses that flow control
@@ -130,8 +129,7 @@ func (s *queuedStream) RecvMsg(m any) error {
 
 // SendMsg implements [grpc.ServerStream].
 func (s *queuedStream) SendMsg(m any) error {
-	message, _ := m.(proto.Message)
-	size := int64(proto.Size(message))
+	size := int64(encodedSize(m))
 	if s.sentFirst || size > uncountedQueues {
 		memory := int64(responseOverhead)
 		if _, events := m.(*pb.WatchResponse); !events { // many watches share the bytes of an event

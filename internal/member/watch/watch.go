@@ -198,19 +198,18 @@ func (w *Watch) follow() error {
 	for {
 		// Set w.state first, so that each event is either read below or wakes the watch.
 		w.state.Store(running)
-		select {
-		case <-w.ctx.Done():
+		switch {
+		case w.ctx.Err() != nil:
 			return w.ctx.Err()
-		case <-w.signals.stopped:
+		case isClosed(w.signals.stopped):
 			return w.set.member.StopReason()
-		case <-w.signals.replaced: // continue with the history of the new state
+		case isClosed(w.signals.replaced): // continue with the history of the new state
 			w.watcher.Close()
 			rev, _ := w.register()
 			if more, err := w.read(revisions{from: w.next, to: rev}); !more || err != nil {
 				return err
 			}
 			continue
-		default:
 		}
 		if err := w.checkRights(); err != nil {
 			return err
@@ -227,6 +226,17 @@ func (w *Watch) follow() error {
 		if progress, err = w.wait(); err != nil {
 			return err
 		}
+	}
+}
+
+// isClosed reports whether c is closed. Unlike a select with several channels, it does not lock the
+// channel, which all watches share.
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 

@@ -1,0 +1,77 @@
+package server
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+)
+
+// flatResponse is a response with watch events, or the response to a lease renewal. The server
+// encodes it without the protobuf library, which would need 15 % of the CPU time of a watch event.
+type flatResponse struct {
+	header *pb.ResponseHeader
+	// The protobuf fields 2, 3 and 7. A field with the value 0 is not sent.
+	id, ttl, fragment uint64
+	// encoded contains the unknown protobuf fields. Package etcdapi stores encoded events there.
+	encoded []byte
+}
+
+// flatten returns v as a flatResponse. ok is false if v has another type or other fields.
+func flatten(v any) (f flatResponse, ok bool) {
+	switch r := v.(type) {
+	case *pb.WatchResponse:
+		if r.GetHeader() != nil && !r.Created && !r.Canceled && r.CompactRevision == 0 && r.CancelReason == "" && len(r.Events) == 0 {
+			return flatResponse{r.Header, uint64(r.WatchId), 0, protowire.EncodeBool(r.Fragment), r.ProtoReflect().GetUnknown()}, true
+		}
+	case *pb.LeaseKeepAliveResponse:
+		if r.GetHeader() != nil {
+			return flatResponse{r.Header, uint64(r.ID), uint64(r.TTL), 0, r.ProtoReflect().GetUnknown()}, true
+		}
+	}
+	return f, false
+}
+
+// flatHeadBytes is the usual maximum size of an encoded flatResponse without its field encoded.
+const flatHeadBytes = 80
+
+// appendHead appends the encoding of all fields except f.encoded.
+func (f *flatResponse) appendHead(dst []byte) []byte {
+	var buf [flatHeadBytes]byte
+	h := f.header
+	header := appendNumber(appendNumber(buf[:0], 1, h.ClusterId), 2, h.MemberId)
+	header = appendNumber(appendNumber(header, 3, uint64(h.Revision)), 4, h.RaftTerm)
+	header = append(header, h.ProtoReflect().GetUnknown()...)
+	dst = protowire.AppendBytes(protowire.AppendTag(dst, 1, protowire.BytesType), header)
+	return appendNumber(appendNumber(appendNumber(dst, 2, f.id), 3, f.ttl), 7, f.fragment)
+}
+
+func appendNumber(dst []byte, field protowire.Number, value uint64) []byte {
+	if value == 0 {
+		return dst
+	}
+	return protowire.AppendVarint(protowire.AppendTag(dst, field, protowire.VarintType), value)
+}
+
+// marshal encodes f. The result refers to f.encoded, because many responses share these bytes.
+func (f *flatResponse) marshal() mem.BufferSlice {
+	// One allocation contains all parts of the result.
+	out := new(struct {
+		head  [flatHeadBytes]byte
+		parts [2]mem.SliceBuffer
+		list  [2]mem.Buffer
+	})
+	out.parts = [2]mem.SliceBuffer{f.appendHead(out.head[:0]), f.encoded}
+	out.list = [2]mem.Buffer{&out.parts[0], &out.parts[1]}
+	return out.list[:1+min(len(f.encoded), 1)]
+}
+
+// encodedSize returns the size in bytes of the encoded response v.
+func encodedSize(v any) int {
+	if f, ok := flatten(v); ok {
+		var buf [flatHeadBytes]byte
+		return len(f.appendHead(buf[:0])) + len(f.encoded)
+	}
+	message, _ := v.(proto.Message)
+	return proto.Size(message)
+}
