@@ -270,7 +270,7 @@ func (l *Log) commitWrite() error {
 	l.index.apply(e.ops)
 	l.mu.Unlock()
 	l.baseMoved = false
-	l.preparer.Load().setCurrent(e.segment)
+	l.preparer.Load().setCurrent(e.segment, (used-e.firstSector)*sectorSize)
 	return nil
 }
 

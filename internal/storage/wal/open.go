@@ -54,7 +54,7 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	}
 	l.current = l.segments[len(l.segments)-1]
 	l.encoder.seq, l.encoder.chain = f.seq, f.chain
-	preparer.setCurrent(l.current)
+	preparer.setCurrent(l.current, 0)
 	preparer.start()
 	return l, nil
 }

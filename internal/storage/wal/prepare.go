@@ -21,6 +21,9 @@ const (
 	zeroStep = 512 << 10
 	// zeroLead is the number of bytes of a new segment that are zeroed before throttling starts.
 	zeroLead = 1 << 20
+	// While the average write has largeWrite bytes or more, new segments are not filled with zeros.
+	// For such writes, the zeros save little time, and need a fifth of the member's CPU time.
+	largeWrite = 128 << 10
 )
 
 var errStopped = errors.New("stopped")
@@ -54,6 +57,9 @@ type preparer struct {
 	err        error
 
 	currentUsed, currentSize int64 // of the current segment, in bytes
+	averageWrite             int64 // moving average of the size of a write, in bytes
+	// zeroAt is the used share of the current segment above which throttle stops waiting.
+	zeroAt float64
 }
 
 func newPreparer(fs vfs.FS, dir string, o Options, f *recovery) *preparer {
@@ -281,7 +287,8 @@ func (p *preparer) writeZeros(f vfs.File, size int64, used bool) error {
 func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for !p.stop && p.urgent == 0 && p.currentSize > 0 && float64(off-zeroLead) >= 2*float64(size)*float64(p.currentUsed)/float64(p.currentSize) {
+	p.zeroAt = float64(off-zeroLead) / float64(2*size)
+	for !p.stop && p.urgent == 0 && p.canWait() {
 		last := len(p.obsolete) - 1
 		if last < 1 {
 			p.cond.Wait()
@@ -299,19 +306,28 @@ func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	if p.stop {
 		return false, errStopped
 	}
-	return p.urgent > 0, nil
+	return p.urgent > 0 || p.averageWrite >= largeWrite, nil
 }
 
-// setCurrent records the used size of the current segment, on which throttle depends.
-func (p *preparer) setCurrent(seg *segment) {
+// canWait reports whether the next zeros for the next segment are not needed yet. The caller holds mu.
+func (p *preparer) canWait() bool {
+	return p.currentSize > 0 && float64(p.currentUsed)/float64(p.currentSize) <= p.zeroAt
+}
+
+// setCurrent records the used size of the current segment, on which throttle depends. written is the
+// size of the last write in bytes.
+func (p *preparer) setCurrent(seg *segment, written int64) {
 	p.mu.Lock()
 	p.currentUsed, p.currentSize = seg.used.Load()*sectorSize, seg.size
-	wanting := p.hasWork()
+	p.averageWrite += (written - p.averageWrite) / 16
+	hasWork, needsZeros := p.hasWork(), len(p.ready) == 0 && !p.canWait()
 	p.mu.Unlock()
-	if p.options.Synchronous && wanting {
+	if p.options.Synchronous && hasWork {
 		p.prepare()
 	}
-	p.cond.Broadcast()
+	if needsZeros { // other changes signal p.cond themselves
+		p.cond.Broadcast()
+	}
 }
 
 func (p *preparer) makeReserve() error {
@@ -463,7 +479,7 @@ func (p *preparer) removeFiles(segs []*segment, reuse bool) error {
 			return err
 		}
 		p.mu.Lock()
-		keep := reuse && last && p.recycled == "" && !p.options.Synchronous && seg.size == p.nextSize
+		keep := reuse && last && p.recycled == "" && !p.options.Synchronous && seg.size == p.nextSize && p.averageWrite < largeWrite
 		p.mu.Unlock()
 		if !keep {
 			if err := p.fs.Remove(seg.path); err != nil {

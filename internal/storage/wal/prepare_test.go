@@ -38,3 +38,30 @@ func TestIdleLogRemovesSegments(t *testing.T) {
 		}
 	})
 }
+
+// After large writes, the log prepares the next segment at once, because it writes no zeros. Small writes enable
+// the zeros again.
+func TestLargeWritesNeedNoZeros(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := new(vfs.Mem)
+		l := mustOpen(t, fs, Options{SegmentSize: 8 * zeroLead})
+		for _, c := range []struct{ size, ready int }{{4 * largeWrite, 1}, {largeWrite / 4, 0}} {
+			for segments := len(l.segments) + 3; len(l.segments) < segments; synctest.Wait() {
+				must(t, l.Append(Batch{Entries: entries(l.LastIndex()+1, l.LastIndex()+2, 1, c.size)}))
+			}
+			p := l.preparer.Load()
+			p.mu.Lock()
+			if got := len(p.ready); got != c.ready {
+				t.Errorf("writes of %d bytes: %d segments are ready at the start of a segment, want %d", c.size, got, c.ready)
+			}
+			p.mu.Unlock()
+		}
+		last := l.LastIndex()
+		must(t, l.Close())
+		l = mustOpen(t, fs, Options{SegmentSize: 8 * zeroLead})
+		defer l.Close()
+		if l.LastIndex() != last {
+			t.Errorf("after a restart, the last index is %d, want %d", l.LastIndex(), last)
+		}
+	})
+}
