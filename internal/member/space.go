@@ -22,7 +22,7 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	if n.wal.DiskFull() {
 		return kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written: free disk space: %w", kv.ErrNoSpace)
 	}
-	if size > machine.PieceBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
+	if size > machine.DirectBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
 		return nil
 	}
 	return n.memory.Admit(ctx, size)

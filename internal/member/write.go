@@ -118,7 +118,7 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 			return kv.TxnResult{}, err
 		}
 	}
-	if size > machine.PieceBytes {
+	if size > machine.DirectBytes {
 		return n.largeTxn(ctx, c, t)
 	}
 	return n.writeTxn(ctx, c, t)

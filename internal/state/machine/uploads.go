@@ -11,9 +11,12 @@ import (
 // proposed as separate commands. Then a transaction refers to the uploaded bytes.
 
 const (
-	// PieceBytes is the maximum size of a transaction without an upload, and of each
-	// piece of an upload. Writing 1 MiB to the log does not delay heartbeats.
+	// PieceBytes is the maximum size of each piece of an upload. Writing 1 MiB to the log does not
+	// delay heartbeats.
 	PieceBytes = 1 << 20
+	// DirectBytes is the maximum size of a transaction without an upload: etcd's default request
+	// limit. An upload needs additional log entries and one more copy of the value.
+	DirectBytes = 1536 << 10
 	// MaxUploadBytes is the maximum total size of all uploads, and therefore of a single value.
 	MaxUploadBytes = 512 << 20
 	// MaxUploads limits the number of uploads.
