@@ -62,6 +62,7 @@ type Core struct {
 	election   election
 	clock      clusterClock
 	flow       proposalFlow
+	commits    commitMessages
 
 	// The following fields are only used by the leader.
 
@@ -223,6 +224,7 @@ func (c *Core) advance(now int64) {
 	c.checkRead()
 	c.checkSnapshots()
 	c.checkCampaign()
+	c.checkCommits()
 	c.checkCache()
 }
 
@@ -273,6 +275,7 @@ func (c *Core) leaderChanged(old State) {
 	} else if old.Leader != raft.None {
 		c.election.leaderlessSince = c.now
 	}
+	c.sendCommits()
 	c.reads.sent = false // repeat the request, to the new leader
 	if c.state.Term == old.Term && c.state.Role == old.Role {
 		return
@@ -363,6 +366,9 @@ func (c *Core) send(m *raftpb.Message) {
 		c.sendSnapshot(m)
 		return
 	case raftpb.MsgApp, raftpb.MsgAppResp:
+		if m.GetType() == raftpb.MsgApp && c.delayAppend(m) {
+			return
+		}
 		ch = transport.Append
 	case raftpb.MsgHeartbeat:
 		header = c.heartbeatHeader(m)

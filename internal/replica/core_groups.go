@@ -207,6 +207,7 @@ const maxStreams = 4096
 // numbers, so each is accepted once and in order. A message without commands and with number 0
 // requests the next expected number. With another number, it cancels all groups up to that number.
 func (c *Core) receiveForward(from uint64, m peerMessage) error {
+	c.requestForwarded()
 	term, incarnation, stream, seq, count := m.fields[0], m.fields[1], m.fields[2], m.fields[3], m.fields[4]
 	if !c.isLeader() || term != c.state.Term {
 		return nil // the follower sends its groups again in the next term

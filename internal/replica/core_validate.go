@@ -60,6 +60,7 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 			return nil
 		}
 	case raftpb.MsgReadIndex:
+		c.requestForwarded()
 		c.receiveRead(m)
 		return nil
 	}

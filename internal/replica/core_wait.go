@@ -21,6 +21,9 @@ func (c *Core) NextTick(scheduled int64) int64 {
 
 func (c *Core) findNextTick() int64 {
 	tick, heartbeat := int64(c.options.TickInterval), int64(c.options.HeartbeatInterval)
+	if at := c.commits.sendAt; at != 0 {
+		return min(at, c.lastTick+tick)
+	}
 	if c.hasShortTimer() {
 		return c.lastTick + tick
 	}

@@ -100,6 +100,11 @@ func (r *Replica) dispatch(o Output) {
 		}
 	}
 	if len(o.Writes) > 0 {
+		if len(o.Messages) > 0 {
+			// Send the messages first. Otherwise, the goroutines that send them can wait in the run
+			// queue of a thread that is blocked in fsync, and the followers write their logs later.
+			runtime.Gosched()
+		}
 		now := r.proposals.now()
 		for _, w := range o.Writes {
 			r.writes.put(logWork{write: w, queued: now})

@@ -1,0 +1,78 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+)
+
+const (
+	// commitDelay is the longest time for which the leader delays a commit message.
+	commitDelay = 2 * time.Millisecond
+	// After a follower has forwarded a read or a write, the leader delays no commit messages for
+	// forwardingTime, because the clients of that follower wait for these messages.
+	forwardingTime = 50 * time.Millisecond
+)
+
+// commitMessages contains the commit messages that a leader has delayed. A commit message is a
+// MsgApp without entries, which only informs a follower of a new commit index.
+//
+// If a client of the leader sends one write after another, the next MsgApp soon carries the same
+// commit index. The leader then omits the commit message, which halves the messages of a write.
+type commitMessages struct {
+	delayed []*raftpb.Message // at most one per follower
+	sendAt  int64             // time at which the delayed messages are sent, or 0
+
+	// lastCommit is the time of the last commit message. sequential is true if the last MsgApp with
+	// entries followed a commit message within commitDelay/2.
+	lastCommit int64
+	sequential bool
+	// forwardedUntil is the end of the forwardingTime.
+	forwardedUntil int64
+}
+
+// delayAppend reports whether the leader has delayed the MsgApp m. Each MsgApp replaces the delayed
+// message for the same follower.
+func (c *Core) delayAppend(m *raftpb.Message) bool {
+	s := &c.commits
+	s.delayed = slices.DeleteFunc(s.delayed, func(old *raftpb.Message) bool { return old.GetTo() == m.GetTo() })
+	if len(s.delayed) == 0 {
+		s.sendAt = 0
+	}
+	if len(m.GetEntries()) > 0 {
+		s.sequential = c.now-s.lastCommit < int64(commitDelay/2)
+		return false
+	}
+	s.lastCommit = c.now
+	// A member must learn of its removal before the leader closes the connection.
+	if !s.sequential || c.now < s.forwardedUntil || c.state.Applied < c.conf.lastChange {
+		return false
+	}
+	if s.delayed = append(s.delayed, m); s.sendAt == 0 {
+		s.sendAt = c.now + int64(commitDelay)
+	}
+	return true
+}
+
+// requestForwarded is called when a follower has forwarded a read or a write to this member.
+func (c *Core) requestForwarded() {
+	c.commits.forwardedUntil = c.now + int64(forwardingTime)
+	c.sendCommits()
+}
+
+func (c *Core) checkCommits() {
+	if c.commits.sendAt != 0 && c.now >= c.commits.sendAt {
+		c.sendCommits()
+	}
+}
+
+// sendCommits sends all delayed commit messages.
+func (c *Core) sendCommits() {
+	for _, m := range c.commits.delayed {
+		c.out.Messages = append(c.out.Messages, Message{m.GetTo(), transport.Append, encodeRaft(peerMessage{kind: wireRaft}, m)})
+	}
+	c.commits.delayed, c.commits.sendAt = nil, 0
+}
