@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -124,8 +125,7 @@ type eventCounter struct {
 
 // openCounter opens a watch stream on connection n and creates watchesPerStream watches on it.
 func openCounter(ctx context.Context, c *cluster, n int) (*eventCounter, error) {
-	stream, err := c.conns[n%len(c.conns)].ActiveConnection().NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true},
-		pb.Watch_Watch_FullMethodName, grpc.ForceCodecV2(rawCodec{}))
+	stream, err := openRawWatch(ctx, c.conns[n%len(c.conns)].ActiveConnection())
 	if err != nil {
 		return nil, err
 	}
@@ -153,8 +153,7 @@ func openCounter(ctx context.Context, c *cluster, n int) (*eventCounter, error) 
 // or arrives twice.
 func (e *eventCounter) receive(n int) (took []time.Duration, err error) {
 	took = make([]time.Duration, 0, n)
-	for len(took) < n {
-		var data []byte
+	for data := []byte(nil); len(took) < n; {
 		if err := e.stream.RecvMsg(&data); err != nil {
 			return nil, err
 		}
@@ -221,7 +220,13 @@ func eachField(data []byte, f func(num protowire.Number, value []byte, number ui
 	}
 }
 
-// rawCodec encodes requests as usual, and returns responses as bytes.
+// openRawWatch opens a watch stream whose responses are not decoded.
+func openRawWatch(ctx context.Context, conn *grpc.ClientConn, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	return conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, pb.Watch_Watch_FullMethodName,
+		append(opts, grpc.ForceCodecV2(rawCodec{}))...)
+}
+
+// rawCodec encodes requests as usual, and returns responses as bytes. It reuses the slice of the caller.
 type rawCodec struct{}
 
 func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
@@ -230,7 +235,9 @@ func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
 }
 
 func (rawCodec) Unmarshal(data mem.BufferSlice, v any) error {
-	*v.(*[]byte) = data.Materialize()
+	out := v.(*[]byte)
+	*out = slices.Grow((*out)[:0], data.Len())[:data.Len()]
+	data.CopyTo(*out)
 	return nil
 }
 

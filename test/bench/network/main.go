@@ -16,6 +16,7 @@ import (
 	"maps"
 	"math"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -70,6 +71,7 @@ func main() {
 	flag.StringVar(&s.only, "rows", "", "with -peers: measure only the rows whose name contains this text")
 	flag.StringVar(&s.dir, "dir", "", "data directory on a real disk, not in memory (default: a temporary directory)")
 	flag.Parse()
+	debug.SetGCPercent(800) // the clients should leave as much CPU time as possible to the servers
 	s.programs = map[string]string{"concord": concord, "etcd": etcd, "baseline": baseline}
 	s.stores, s.ops = strings.Split(stores, ","), strings.Split(ops, ",")
 	s.clients, s.conns = numbers("clients", clients), numbers("conns", conns)

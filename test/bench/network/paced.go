@@ -38,6 +38,7 @@ const (
 var pacedLoads = map[string]pacedLoad{
 	"renewals":            {clients: 5000, prepare: prepareRenewals},
 	"heartbeats":          {clients: 10_000, prepare: prepareHeartbeats},
+	"heartbeats-100k":     {clients: 100_000, prepare: prepareHeartbeats},
 	"heartbeats-150k":     {clients: 150_000, prepare: prepareHeartbeats},
 	"heartbeats-200k":     {clients: 200_000, prepare: prepareHeartbeats},
 	"heartbeats-failover": {clients: 10_000, prepare: prepareHeartbeats, killLeader: true},
@@ -243,7 +244,8 @@ func prepareHeartbeats(ctx context.Context, c *cluster, nodes int) (pacedCall, e
 		servers[i] = client
 		go func() {
 			defer client.Close()
-			for range client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithPrevKV()) {
+			for ctx.Err() == nil {
+				discardEvents(ctx, client.ActiveConnection(), prefix)
 			}
 		}()
 	}
@@ -261,4 +263,19 @@ func prepareHeartbeats(ctx context.Context, c *cluster, nodes int) (pacedCall, e
 		}
 		return nil
 	}, nil
+}
+
+// discardEvents watches a prefix until the stream fails. It does not decode the events, because the clients share the
+// CPU cores with the servers.
+func discardEvents(ctx context.Context, conn *grpc.ClientConn, prefix string) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := openRawWatch(ctx, conn, grpc.WaitForReady(true))
+	if err == nil {
+		create := &pb.WatchCreateRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), PrevKv: true}
+		err = stream.SendMsg(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
+	}
+	for data := []byte(nil); err == nil; {
+		err = stream.RecvMsg(&data)
+	}
 }

@@ -68,6 +68,8 @@ var pacedRows = []row{
 	{name: "5,000 connections renew a lease with 10 keys every 10 s", members: 3, op: "renewals", noMinimal: true},
 	{name: "heartbeats of 10,000 Kubernetes nodes", members: 1, op: "heartbeats"},
 	{name: "heartbeats of 10,000 Kubernetes nodes", members: 3, op: "heartbeats", more: true},
+	{name: "heartbeats of 100,000 Kubernetes nodes", members: 1, op: "heartbeats-100k", more: true},
+	{name: "heartbeats of 100,000 Kubernetes nodes", members: 3, op: "heartbeats-100k", more: true},
 	{name: "heartbeats of 200,000 Kubernetes nodes", members: 1, op: "heartbeats-200k", more: true},
 	{name: "heartbeats of 150,000 Kubernetes nodes", members: 3, op: "heartbeats-150k", more: true},
 	{name: "heartbeats of 10,000 Kubernetes nodes, leader killed in each round", members: 3, op: "heartbeats-failover", more: true, noMinimal: true},

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bufio"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -15,10 +17,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncedLog writes the data of concurrent requests with one sync. In a cluster, it also sends the data to one other
-// member and waits until this member has synced it: two disks and one round trip.
+// syncedLog writes the data of concurrent requests with one sync. In a cluster, it also sends the data to the other
+// members and waits until one of them has synced it: two disks and one round trip.
 type syncedLog struct {
-	wake chan struct{}
+	wake      chan struct{}
+	followers []net.Conn
+	acks      chan int // number of writes that a follower has synced
 
 	mu      sync.Mutex
 	pending []byte        // starts with 4 bytes for its length
@@ -28,21 +32,27 @@ type syncedLog struct {
 // openLog starts the log of the member name. peers is empty, or a list of NAME=ADDRESS.
 func openLog(dir, name, peers string) *syncedLog {
 	must(os.MkdirAll(dir, 0o700))
-	l := &syncedLog{wake: make(chan struct{}, 1), pending: make([]byte, 4), synced: make(chan struct{})}
+	l := &syncedLog{wake: make(chan struct{}, 1), acks: make(chan int, 1024), pending: make([]byte, 4), synced: make(chan struct{})}
 	file := createFile(filepath.Join(dir, "log"))
-	var follower net.Conn
-	if members := strings.Split(peers, ","); len(members) > 1 {
-		i := slices.IndexFunc(members, func(m string) bool { return strings.HasPrefix(m, name+"=") })
-		_, own, _ := strings.Cut(members[i], "=")
-		_, next, _ := strings.Cut(members[(i+1)%len(members)], "=")
-		listener, err := net.Listen("tcp", own)
-		must(err)
-		go follow(listener, createFile(filepath.Join(dir, "follower")))
-		for follower, err = net.Dial("tcp", next); err != nil; follower, err = net.Dial("tcp", next) {
-			time.Sleep(10 * time.Millisecond) // the other member is still starting
+	var others []string
+	for member := range strings.SplitSeq(peers, ",") {
+		if other, addr, ok := strings.Cut(member, "="); ok && other != name {
+			others = append(others, addr)
+		} else if ok {
+			listener, err := net.Listen("tcp", addr)
+			must(err)
+			go acceptLeaders(listener, dir)
 		}
 	}
-	go l.run(file, follower)
+	for _, addr := range others {
+		conn, err := net.Dial("tcp", addr)
+		for ; err != nil; conn, err = net.Dial("tcp", addr) {
+			time.Sleep(10 * time.Millisecond) // the other member is still starting
+		}
+		l.followers = append(l.followers, conn)
+		go l.readAcks(conn)
+	}
+	go l.run(file)
 	return l
 }
 
@@ -59,43 +69,56 @@ func (l *syncedLog) append(data ...[]byte) <-chan struct{} {
 	return l.synced
 }
 
-func (l *syncedLog) run(file *logFile, follower net.Conn) {
-	data := make([]byte, 4)
+func (l *syncedLog) run(file *logFile) {
+	data, writes := make([]byte, 4), 0
 	for range l.wake {
 		runtime.Gosched() // runnable requests can still add their data to this write
 		l.mu.Lock()
 		synced := l.synced
 		data, l.pending, l.synced = l.pending, data[:4], make(chan struct{})
 		l.mu.Unlock()
-		if follower != nil {
-			binary.BigEndian.PutUint32(data, uint32(len(data)-4))
-			_, _ = follower.Write(data) // fails only at the end of the benchmark
+		binary.BigEndian.PutUint32(data, uint32(len(data)-4))
+		for _, f := range l.followers {
+			_, _ = f.Write(data) // fails only at the end of the benchmark
 		}
 		file.write(data)
-		if follower != nil {
-			_, _ = io.ReadFull(follower, data[:1])
+		for writes++; len(l.followers) > 0 && <-l.acks < writes; {
 		}
 		close(synced)
 	}
 }
 
+func (l *syncedLog) readAcks(follower net.Conn) {
+	for buf, synced := make([]byte, 64), 0; ; l.acks <- synced {
+		n, err := follower.Read(buf)
+		if synced += n; err != nil {
+			return
+		}
+	}
+}
+
+// acceptLeaders serves the other members. Each member acts as the leader for the requests of its own clients.
+func acceptLeaders(l net.Listener, dir string) {
+	for i := 0; ; i++ {
+		leader, err := l.Accept()
+		must(err)
+		go follow(leader, createFile(filepath.Join(dir, fmt.Sprint("follower", i))))
+	}
+}
+
 // follow syncs the writes of another member to disk, and acknowledges each write with one byte.
-func follow(l net.Listener, file *logFile) {
-	leader, err := l.Accept()
-	must(err)
-	for data := make([]byte, 64<<10); ; {
-		n, err := io.ReadAtLeast(leader, data, 4)
-		if err != nil {
+func follow(leader net.Conn, file *logFile) {
+	in := bufio.NewReaderSize(leader, 64<<10)
+	for data := make([]byte, 4); ; {
+		if _, err := io.ReadFull(in, data[:4]); err != nil {
 			return
 		}
-		size := 4 + int(binary.BigEndian.Uint32(data))
-		if size > len(data) {
-			data = append(data, make([]byte, size-len(data))...)
-		}
-		if _, err := io.ReadFull(leader, data[n:size]); err != nil {
+		size := int(binary.BigEndian.Uint32(data))
+		data = slices.Grow(data[:4], size)[:4+size]
+		if _, err := io.ReadFull(in, data[4:]); err != nil {
 			return
 		}
-		file.write(data[:size])
+		file.write(data)
 		_, _ = leader.Write(data[:1]) // after an error, the next read also fails
 	}
 }
