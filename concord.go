@@ -15,18 +15,19 @@ import (
 // Version is the version of this module, as x.y.z.
 const Version = member.Version
 
-// ErrRemoved is returned when this member has left the cluster or was removed from it. Its data directory
-// cannot be used again: with the option [Cluster], Open renames the directory and joins with a new member
-// ID.
+// ErrRemoved is returned when this member has left the cluster or was removed from it. Its data
+// directory cannot be used again. If the option [Cluster] is set, [Open] renames the old directory
+// and joins the cluster with a new member ID.
 var ErrRemoved = member.ErrRemoved
 
-// ErrClusterConflict is returned by [Open], by [Node.Ready] and for writes if another cluster has the same
-// name and secret, but other data, and this member is the only voter. To continue, select one of the
-// clusters with [KeepData], and open the members of the others with [Rejoin].
+// ErrClusterConflict means that another cluster has the same name and secret as this one, but
+// different data. If this member is the only voter of its cluster, [Open], [Node.Ready] and writes
+// then return this error. To resolve the conflict, select one of the clusters with [KeepData], and
+// open the members of the other clusters with [Rejoin].
 var ErrClusterConflict = member.ErrClusterConflict
 
-// memberNode is unexported so that the documentation of [Node] does not list the methods of [Admin]
-// again.
+// memberNode is an unexported alias that [Node] embeds. With an exported name, the documentation of
+// Node would repeat all methods of [Admin].
 type memberNode = member.Node
 
 // Node is a member that runs in this process. It implements [kv.Store]. All methods

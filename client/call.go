@@ -76,7 +76,8 @@ func callEndpoint[R any](ctx context.Context, e *endpoint, f request[R]) (res R,
 	return withSession(ctx, e, func() (R, bool, error) { return callOnce(ctx, e, f) })
 }
 
-// withSession calls do after a login, if needed. If the login token has expired, it repeats both.
+// withSession logs in if necessary, and then calls the function do. If the login token has expired,
+// withSession logs in again and repeats the call.
 func withSession[R any](ctx context.Context, e *endpoint, do func() (R, bool, error)) (res R, sent bool, err error) {
 	if err := e.session.ensureLogin(ctx, e); err != nil {
 		return res, false, err
@@ -137,8 +138,8 @@ func (c *Client) noEndpointError(cause error) error {
 // errNotSent is wrapped by the errors of requests that the client did not send.
 var errNotSent = errors.New("not sent")
 
-// errTimeout is the [context.Cause] of a context that [Config.Timeout] has ended. A deadline
-// that the caller has set has another cause.
+// errTimeout is the [context.Cause] of a call's context after [Config.Timeout] has expired. It
+// distinguishes this timeout from a deadline that the caller has set.
 var errTimeout = errors.New("the timeout of the client (Config.Timeout) has expired")
 
 // outcomeUnknown reports whether the server may have executed a request that failed with err. A
@@ -164,9 +165,10 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	return again == alwaysRetry || again == retryOnConcord && c.isConcord(ctx)
 }
 
-// keepUnknownOutcome returns the error of a call whose last attempt failed with err. If an earlier
-// attempt may have been executed, unknown is its error. The outcome is then reported as unknown,
-// unless err also applies to the earlier attempt.
+// keepUnknownOutcome returns the error of a call whose last attempt failed with err. If the server
+// may have executed an earlier attempt, the parameter unknown is the error of that attempt. The
+// returned error then reports an unknown outcome, unless the earlier attempt must also have failed
+// with err.
 func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	if unknown == nil || again == alwaysRetry || errors.Is(err, kv.ErrUnavailable) {
 		return err
@@ -179,8 +181,9 @@ func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	return &kv.Error{Code: kv.Unavailable, Message: fmt.Sprintf("%v; an earlier attempt of the same call failed: %v", err, unknown), Err: unknown}
 }
 
-// finalError returns the error of a call that is not retried any more. last is the error of the
-// last attempt, and unknown the error of the last attempt that may have been executed, or nil.
+// finalError returns the error of a call that is not retried any more. The parameter last is the
+// error of the last attempt. The parameter unknown is the error of the latest attempt that the
+// server may have executed, or nil if there is no such attempt.
 func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 	switch {
 	case c.ctx.Err() != nil && unknown == nil:
@@ -209,8 +212,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// fetchServerKind determines whether the server is Concord or etcd, by the header of a status
-// response.
+// fetchServerKind sends a status request. The header of the response shows whether the server is
+// Concord or etcd.
 func (c *Client) fetchServerKind(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.StatusResponse, error) {
 	req := new(pb.StatusRequest)
 	extension.Set(req, &extension.Request{Wanted: true})

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// streamPeriod is the lifetime of a reusable stream. Proxies can close long-lived streams.
+	// streamPeriod is the lifetime of a reusable stream. It is short because proxies can close
+	// streams that stay open for a long time.
 	streamPeriod = 5 * time.Second
 	// A connection opens reusable streams only after minCallsForStreams calls in one streamPeriod.
 	minCallsForStreams = 16
@@ -39,15 +40,18 @@ type connection struct {
 	closed bool
 }
 
-// streamPool contains the reusable streams of one streamPeriod. connection.mu guards it.
+// streamPool contains the reusable streams that were opened during one streamPeriod. The mutex of
+// the connection guards its fields.
 type streamPool struct {
 	end         *time.Timer
 	credentials *map[string]string       // the streams have sent this token
 	idle        map[string][]*callStream // by the name of the unary method
 	unaryCalls  int
-	// streams counts the idle, busy, opening and rejected streams of this pool.
+	// streams is the number of streams in this pool. It includes idle and busy streams, streams
+	// that are being opened, and streams that the server has rejected.
 	streams int
-	// accepted is true once the server has accepted a stream. Until then, only one is opened.
+	// accepted is true after the server has accepted a stream of this pool. Until then, the pool
+	// opens only one stream.
 	accepted bool
 }
 

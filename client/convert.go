@@ -21,8 +21,8 @@ func fromRange(r *kv.Range) *pb.RangeRequest {
 	}
 }
 
-// fromPut converts a put to a request of etcd's API. ext contains Concord's additional fields, or
-// is nil. fromPut adds the TTL to these fields.
+// fromPut converts a put operation to etcd's PutRequest. ext contains Concord's extension fields,
+// or is nil. If the operation has a TTL, fromPut adds it to the extension fields.
 func fromPut(op *kv.Op, ext *extension.WriteRequest) *pb.PutRequest {
 	r := &pb.PutRequest{
 		Key: op.Key, Value: op.Value, Lease: int64(op.Lease),

@@ -34,7 +34,7 @@ type endpoint struct {
 	dial    func() (*connection, error)
 	http    httpEndpoint // for Concord's HTTP API
 
-	// Call counters, with which watchStalls detects an unresponsive endpoint.
+	// The method watchStalls uses these counters to detect an endpoint that does not respond.
 	callsInProgress atomic.Int64
 	answeredCalls   atomic.Uint64
 
@@ -49,8 +49,9 @@ type endpoint struct {
 	conn   atomic.Pointer[connection]
 }
 
-// Sizes in bytes of the HTTP/2 flow-control windows. Fixed sizes disable gRPC's bandwidth
-// estimation, whose pings double the packets per call. connWindow is the maximum of that estimate.
+// The sizes of the HTTP/2 flow-control windows, in bytes. Without fixed sizes, gRPC estimates the
+// bandwidth with pings, which double the number of packets per call. connWindow is the largest size
+// that this estimation can choose.
 const (
 	streamWindow = 4 << 20
 	connWindow   = 16 << 20

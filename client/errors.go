@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// byReason maps the reason in the status of a Concord server to an error. It contains only errors
-// for which etcd has no message; byMessage contains the others.
+// byReason maps the reason code in a gRPC status from a Concord server to an error of package kv.
+// It contains only errors that etcd does not have. The map byMessage contains the other errors.
 var byReason = map[string]*kv.Error{
 	"REQUEST_TOO_OLD":  kv.ErrRequestTooOld,
 	"TOO_MANY_CLIENTS": kv.ErrTooManyClients,

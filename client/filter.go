@@ -79,10 +79,11 @@ type FilteredWatch struct {
 	kv.WatchRequest
 	// Where is a condition on values (see [Client.Find]). If it is empty, all keys match.
 	Where string
-	// Changed excludes puts that do not change the value.
+	// If Changed is true, the watch omits puts that do not change the value.
 	Changed bool
-	// Initial yields the keys that match at the start, as events with [kv.MatchInitial]. An empty
-	// batch follows after the last of them. Initial cannot be combined with a Start.
+	// If Initial is true, the watch first yields the keys that currently match, as events with
+	// [kv.MatchInitial]. An empty batch follows the last of these events. Initial cannot be
+	// combined with a start revision.
 	Initial bool
 }
 
@@ -126,7 +127,7 @@ type eventFilter struct {
 	where     string
 	prev      bool // the caller requested the previous state of keys
 	selection filter.Selection
-	// applied is true if the current server filters the events, so that the client need not.
+	// applied is true if the current server filters the events. Otherwise the client filters them.
 	applied bool
 }
 
@@ -141,7 +142,8 @@ func (f *eventFilter) setFields(r *pb.WatchCreateRequest) {
 	extension.Set(r, x)
 }
 
-// created records whether the server applies the filter. r is the "watch created" response.
+// created handles r, the "watch created" response. It records whether the server filters the
+// events.
 func (f *eventFilter) created(r *pb.WatchResponse) {
 	if f != nil {
 		x, _ := extension.Get[extension.WatchResponse](r)

@@ -224,8 +224,8 @@ var releasedMessages = map[string]*kv.Error{
 // tokenErrors are the errors about access tokens. Only the HTTP API returns them.
 var tokenErrors = []*kv.Error{kv.ErrTokenExists, kv.ErrTokenNotFound, kv.ErrTooManyTokens, kv.ErrLastRoot}
 
-// knownError finds the error of package kv with the message of err, or returns nil. It ignores
-// additional text after a colon.
+// knownError returns the error of package kv that has the same message as err, or nil if there is
+// none. The message of err may continue after a colon.
 func knownError(err *kv.Error) *kv.Error {
 	says := func(known *kv.Error) bool {
 		return known.Code == err.Code && (err.Message == known.Message || strings.HasPrefix(err.Message, known.Message+": "))

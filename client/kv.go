@@ -131,8 +131,9 @@ func (c *Client) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error
 	return c.header(resp.Header), nil
 }
 
-// RevisionAgo returns the revision of the store at the time now minus ago, or up to a few seconds
-// earlier. If that revision is no longer retained, the error has the code [kv.OutOfRange].
+// RevisionAgo returns the revision that the store had in the past. For example, if ago is one hour,
+// it returns the revision of one hour ago. The result can be up to a few seconds older than
+// requested. If that revision is no longer retained, the error has the code [kv.OutOfRange].
 func (c *Client) RevisionAgo(ctx context.Context, ago time.Duration) (kv.Revision, error) {
 	if ago < 0 {
 		return 0, kv.Errorf(kv.InvalidArgument, "invalid duration %v: must not be negative", ago)

@@ -63,9 +63,9 @@ func (c *Client) grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 	return res, nil
 }
 
-// lease converts m, a response about a lease, to a [kv.LeaseResult]. ttl and left are the lease's
-// TTL and remaining time in seconds, as in etcd. Concord's responses also contain both in
-// milliseconds.
+// lease converts the lease response m to a [kv.LeaseResult]. The parameters ttl and left are the
+// TTL and the remaining time in seconds, as etcd reports them. A response from Concord also
+// contains both values in milliseconds.
 func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, left int64) kv.LeaseResult {
 	res := kv.LeaseResult{
 		Header: c.header(h),
@@ -77,10 +77,10 @@ func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, l
 	return res
 }
 
-// KeepAlive implements [kv.Leaser]. If an endpoint does not respond within twice [Config.Stall], the
-// client sends the request to the next endpoint. Otherwise the lease could expire while the client
-// waits for a member that has no connection to the cluster. If ctx has an early deadline, the client
-// waits for the first endpoint for only a quarter of the time until this deadline.
+// KeepAlive implements [kv.Leaser]. If an endpoint does not respond within twice [Config.Stall],
+// the client sends the request to the next endpoint. Otherwise the lease could expire while the
+// client waits for a member that has no connection to the cluster. If ctx has a deadline and there
+// are several endpoints, the first attempt takes at most a quarter of the remaining time.
 func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})

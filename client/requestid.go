@@ -7,13 +7,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// resultWindow is the number of results that a store retains per client ID. It rejects a retry
-// whose result it no longer has.
+// resultWindow is the number of request results that the store retains per client ID. The store
+// rejects the retry of a request whose result it no longer has.
 const resultWindow = 64
 
-// requestIDs generates request IDs: a client ID and a sequence number. The store detects retries
-// only for the last resultWindow numbers of a client ID. requestIDs switches to another client ID
-// before a pending request would leave this window.
+// requestIDs generates request IDs. A request ID consists of a client ID and a sequence number. For
+// each client ID, the store detects retries only of the last resultWindow sequence numbers. If a
+// new sequence number would make a pending request too old for this detection, requestIDs uses
+// another client ID.
 type requestIDs struct {
 	random func() [16]byte
 
@@ -24,8 +25,9 @@ type requestIDs struct {
 // clientIDs tracks the sequence numbers of the pending requests of one client ID.
 type clientIDs struct {
 	client [16]byte
-	// base is the lowest pending sequence number (or next, if no request is pending); next is the
-	// first unused number. Bit i of inProgress is set while request base+i is pending.
+	// The field next is the first unused sequence number. The field base is the lowest sequence
+	// number of a pending request; it equals next if no request is pending. Bit i of inProgress is
+	// set while the request with the number base+i is pending.
 	base, next uint64
 	inProgress uint64
 }
@@ -44,7 +46,8 @@ func (s *requestIDs) next() (id kv.RequestID, done func()) {
 	return s.nextOf(l)
 }
 
-// nextOf allocates the next request ID of l. It requires s.mu and l.next-l.base < resultWindow.
+// nextOf allocates the next request ID of l. The caller holds s.mu, and has checked that
+// l.next-l.base < resultWindow.
 func (s *requestIDs) nextOf(l *clientIDs) (kv.RequestID, func()) {
 	seq := l.next
 	l.next++

@@ -91,7 +91,8 @@ func (s *session) ensureLogin(ctx context.Context, e *endpoint) error {
 	return s.login(ctx, e, nil)
 }
 
-// login requests a new login token, unless another call has already replaced the metadata had.
+// login requests a new login token. The parameter had is the gRPC metadata with the old token. If
+// another call has already replaced this metadata, login does nothing.
 func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string) error {
 	select {
 	case s.loginLock <- struct{}{}:
@@ -123,8 +124,9 @@ func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string
 // the new token, so without this limit a call might never end.
 const maxLogins = 5
 
-// retryAfterLogin logs in again if a new token can fix err. had is the metadata of the failed call.
-// The result is either true (repeat the call) or the error for the caller.
+// retryAfterLogin logs in again if a new token can fix err. The parameter had is the gRPC metadata
+// that the failed call has sent. retryAfterLogin returns true if the call must be repeated.
+// Otherwise it returns the error for the caller.
 func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, had *map[string]string, err error) (again bool, failed error) {
 	switch {
 	case s == nil:

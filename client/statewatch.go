@@ -27,7 +27,8 @@ type stateWatch struct {
 	started bool
 }
 
-// knownKey identifies a key's version: by revision or, with [FilteredWatch.Changed], by value.
+// knownKey identifies one version of a key by its revision. If [FilteredWatch.Changed] is set, the
+// hash of the value identifies the version instead.
 type knownKey struct {
 	revision kv.Revision
 	value    [sha256.Size]byte
@@ -98,7 +99,8 @@ func (s *stateWatch) versionOf(k *kv.KeyValue) knownKey {
 	return knownKey{revision: k.ModRevision}
 }
 
-// readState reads the matching keys at one revision, and yields their differences from s.known.
+// readState reads the matching keys at one revision. It compares them with s.known, and yields an
+// event for each difference.
 func (s *stateWatch) readState(ctx context.Context) (kv.Revision, error) {
 	missing := make(map[string]bool, len(s.known))
 	for key := range s.known { // the order does not matter
@@ -138,7 +140,8 @@ func (s *stateWatch) readPage(ctx context.Context, r kv.Range) (kv.RangeResult, 
 	return res.RangeResult, err
 }
 
-// effect returns whether a matching key is initial, new or changed, or 0 if it was already yielded.
+// effect returns the type of the event for the matching key k: MatchInitial, MatchEnter or
+// MatchChange. It returns 0 if this version of the key was already yielded.
 func (s *stateWatch) effect(k *kv.KeyValue) kv.Match {
 	switch old, exists := s.known[string(k.Key)]; {
 	case exists && old == s.versionOf(k):

@@ -63,7 +63,8 @@ type watch struct {
 	stopped      bool        // the loop has ended
 	parts        []kv.Event  // fragments of one response
 
-	// yielded is signaled after each batch, to restart the timer of [kv.WatchRequest.Progress].
+	// The channel yielded receives a signal after each batch. The signal restarts the timer for
+	// progress notifications; see [kv.WatchRequest.Progress].
 	yielded chan struct{}
 	running sync.WaitGroup
 
@@ -184,8 +185,9 @@ func progressRequest() *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: new(pb.WatchProgressRequest)}}
 }
 
-// wholeStream is the watch ID in responses for all watches of a gRPC stream. These responses never
-// contain Concord's header fields, so they cannot distinguish Concord from etcd.
+// wholeStream is the watch ID of a response that applies to all watches of a gRPC stream. Such a
+// response never contains Concord's header fields, so it does not show whether the server is
+// Concord or etcd.
 const wholeStream = -1
 
 func (f *watch) receive(r *pb.WatchResponse) error {
@@ -229,7 +231,8 @@ func (f *watch) receive(r *pb.WatchResponse) error {
 	return nil
 }
 
-// created handles the server's "watch created" response. The first one yields an empty batch.
+// created handles a "watch created" response. For the first such response, it yields an empty
+// batch.
 func (f *watch) created(now kv.Revision) error {
 	if f.opened {
 		return nil
@@ -244,7 +247,8 @@ func (f *watch) created(now kv.Revision) error {
 	return f.yieldBatch(kv.WatchBatch{Revision: first})
 }
 
-// progress yields a progress notification. Its revision never decreases, even on a lagging member.
+// progress yields a progress notification. The yielded revision is never lower than the previous
+// one, even if the member lags behind.
 func (f *watch) progress(r *pb.WatchResponse, rev kv.Revision) error {
 	if r.WatchId == wholeStream {
 		f.mu.Lock()
@@ -271,8 +275,8 @@ func (f *watch) yieldBatch(b kv.WatchBatch) error {
 	return nil
 }
 
-// canceled returns the error for a watch that the server has ended. Concord sends a gRPC status,
-// etcd a compacted revision or a message.
+// canceled returns the error for a watch that the server has ended. Concord describes the cause
+// with a gRPC status. etcd sends the compaction revision or a text.
 func canceled(r *pb.WatchResponse) error {
 	if x, _ := extension.Get[extension.WatchResponse](r); x.GetStatus() != nil {
 		return fromStatus(status.ErrorProto(x.Status))
@@ -363,8 +367,8 @@ func (f *watch) repeatProgressRequest() {
 	}
 }
 
-// requestProgress sends a progress request. While there is no stream, the request waits for the
-// next stream.
+// requestProgress sends a progress request. If no gRPC stream is open, the request is sent later on
+// the next stream.
 func (f *watch) requestProgress() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

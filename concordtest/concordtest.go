@@ -168,7 +168,8 @@ func (c *Cluster) leader(ctx context.Context) (int, error) {
 			claims, terms[i] = append(claims, i), s.Term
 		}
 	}
-	// Try the member with the highest term first. Map iteration returns the members in random order.
+	// Sort the members, because map iteration has returned them in random order. The member with
+	// the highest term is tried first.
 	slices.SortFunc(claims, func(a, b int) int { return cmp.Compare(terms[b], terms[a]) })
 	for _, i := range claims {
 		ctx, cancel := context.WithTimeout(ctx, leaderProbeTimeout)
@@ -182,7 +183,7 @@ func (c *Cluster) leader(ctx context.Context) (int, error) {
 }
 
 var (
-	errNoLeader = errors.New("no member is a leader that a majority of the voters follows")
+	errNoLeader = errors.New("no leader is connected to a majority of the voters")
 	errNoVote   = errors.New("the member lost its data and has not become a voter again")
 	errStopped  = errors.New("the member is not running")
 	errChanging = errors.New("a membership change is in progress")

@@ -63,7 +63,8 @@ func validate(value any) error {
 	return nil
 }
 
-// bind starts a binding and waits for its first value. See follow for prefix and single.
+// bind starts a binding and waits for its first value. The parameters prefix and single have the
+// same meaning as in the function follow.
 func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, decode func(*View) (T, error)) (*Binding[T], error) {
 	ctx, cancel := context.WithCancel(ctx)
 	b := &Binding[T]{cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
@@ -113,17 +114,18 @@ func (b *Binding[T]) Revision() kv.Revision {
 	return b.revision
 }
 
-// Err returns nil if Get returns the newest state of the keys. Otherwise it returns the reason: the newest
-// state is not valid, or the binding has ended.
+// Err returns nil if the value that [Binding.Get] returns is up to date. Otherwise the error
+// explains why it is not: the current values of the keys are invalid, or the binding has ended.
 func (b *Binding[T]) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.err
 }
 
-// Changes yields the current value, and then each new state. If a state is not valid, it yields the last
-// valid value with the error. If several states follow quickly, it yields only the last of them. Changes
-// ends when ctx ends, or when the binding has ended.
+// Changes yields the current value, and then the new value after each change of the keys. If the
+// keys have invalid values, it yields the last valid value together with the error. If several
+// changes happen in a short time, it yields only the result of the last one. Changes ends when ctx
+// ends, or when the binding has ended.
 func (b *Binding[T]) Changes(ctx context.Context) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		for ctx.Err() == nil {

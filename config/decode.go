@@ -19,7 +19,8 @@ func clone[T any](value T) T {
 	return value
 }
 
-// copyContainers replaces the maps and slices in v, and optionally pointed-to values, by copies.
+// copyContainers replaces the maps and slices in v by copies. If the parameter pointers is true, it
+// also copies the values to which pointers in v refer.
 func copyContainers(v reflect.Value, pointers bool) {
 	switch v.Kind() {
 	case reflect.Struct:
@@ -53,7 +54,8 @@ func copyContainers(v reflect.Value, pointers bool) {
 	}
 }
 
-// unmarshal decodes JSON into v. It first copies pointed-to values, because they can be shared.
+// unmarshal decodes JSON into v. Pointers in v can refer to data that other values share, so
+// unmarshal first replaces this data by copies.
 func unmarshal(data []byte, v reflect.Value) error {
 	if v.Kind() == reflect.Slice {
 		v.SetZero() // package json would retain fields of the earlier elements
@@ -71,7 +73,8 @@ func fill(target any, prefix string, keys map[string]kv.KeyValue) error {
 	return fillStruct(v, prefix, "", keys)
 }
 
-// fillStruct sets each field of the struct v from the key prefix + path + field name.
+// fillStruct sets each field of the struct v to the value of its key. The name of this key is the
+// concatenation of prefix, path and the field name.
 func fillStruct(v reflect.Value, prefix, path string, keys map[string]kv.KeyValue) error {
 	var errs []error
 	for i := range v.NumField() {
@@ -95,7 +98,8 @@ func fillStruct(v reflect.Value, prefix, path string, keys map[string]kv.KeyValu
 	return errors.Join(errs...)
 }
 
-// fieldName returns the last part of the key of a field, or "-" if the field has no key.
+// fieldName returns the name that the struct field f has in keys, after the prefix. It returns "-"
+// if the field is not stored in a key.
 func fieldName(f reflect.StructField) string {
 	name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 	if name == "-" && options == "" {
@@ -171,7 +175,8 @@ func decodeJSON(key string, data []byte, target any) error {
 	return nil
 }
 
-// errDuration replaces the error of time.ParseDuration, which would reveal the invalid value.
+// errDuration replaces the error of time.ParseDuration. That error contains the invalid value,
+// which can be a secret.
 var errDuration = errors.New("not a duration such as 1m30s")
 
 // invalidValue returns an error for a value. The error does not contain the value, which can be a secret.

@@ -41,7 +41,8 @@ func Follow(ctx context.Context, s kv.Store, prefix string) iter.Seq2[*View, err
 	return follow(ctx, s, prefix, false)
 }
 
-// follow is like [Follow]. If single is true, prefix is one exact key, named "" in each [View].
+// follow is like [Follow]. If the parameter single is true, it follows only the key that equals
+// prefix. This key has the name "" in each [View].
 func follow(ctx context.Context, s kv.Store, prefix string, single bool) iter.Seq2[*View, error] {
 	return func(yield func(*View, error) bool) {
 		f := follower{store: s, prefix: prefix, single: single, yield: yield, pause: firstPause}
@@ -152,11 +153,12 @@ func (f *follower) show() {
 	f.stopped = !f.yield(f.view, nil)
 }
 
-// watchProgress is the interval of progress notifications. They advance the revision at which a
-// failed watch resumes, so that this revision is rarely compacted.
+// watchProgress is the interval between progress notifications. A failed watch resumes at the
+// revision of the last notification. This revision is recent, so it has rarely been compacted.
 const watchProgress = 10 * time.Second
 
-// watch updates f.view from a watch until a permanent error occurs.
+// watch keeps f.view up to date. It restarts the watch after a temporary error, and returns after a
+// permanent error.
 func (f *follower) watch(ctx context.Context) error {
 	w := kv.WatchRequest{Progress: watchProgress, RequireLeader: true}
 	w.Key, w.End = f.bounds()

@@ -52,7 +52,8 @@ func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) err
 	}
 }
 
-// changed applies change to a key's JSON value. It returns the result, or nil if it is the same.
+// changed decodes the JSON value of a key and passes it to the function change. It returns the new
+// JSON value, or nil if the function has changed nothing.
 func changed[T any](key string, current *kv.KeyValue, change func(*T) error) ([]byte, error) {
 	exists := current.ModRevision != 0
 	var value T
@@ -78,8 +79,9 @@ func changed[T any](key string, current *kv.KeyValue, change func(*T) error) ([]
 	return merge(withoutMark(current.Value), before, after), nil
 }
 
-// merge applies the differences between before and after to the JSON value stored. Fields that
-// exist only in stored are unknown to the Go type, and remain unchanged.
+// merge compares the JSON values in the parameters before and after, and applies their differences
+// to the stored value. Fields that exist only in the stored value are unknown to the Go type, and
+// remain unchanged.
 func merge(stored, before, after json.RawMessage) json.RawMessage {
 	if bytes.Equal(before, after) {
 		return stored
@@ -112,8 +114,9 @@ func merge(stored, before, after json.RawMessage) json.RawMessage {
 	return out
 }
 
-// storedName returns the JSON key in fields that matches name, ignoring case like package json. It
-// skips the other keys of old. If several keys match, it returns the last in sort order.
+// storedName returns the key of the map fields that matches name. Like package json, it ignores
+// case. It skips a key that differs from name and exists in the map old, because that key belongs
+// to another field. If several keys match, it returns the last one in sort order.
 func storedName(fields, old map[string]json.RawMessage, name string) string {
 	found, exists := name, fields[name] != nil
 	for other := range fields { // the order does not matter

@@ -54,7 +54,8 @@ type DoubleBarrier struct {
 	size  int
 	opts  options
 
-	// Between Enter and Leave, lock owns this participant's key, and group is the ID of its group.
+	// These fields are set from Enter until Leave. The field lock owns the key of this participant.
+	// The field group is the ID of the participant's group.
 	lock  *Lock
 	group string
 }
@@ -93,7 +94,8 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (context.Context, error) {
 	return l.ctx, nil
 }
 
-// participant precedes the lease ID in a double barrier's keys, to distinguish them from lock keys.
+// participant is the text before the lease ID in the keys of a double barrier. It distinguishes
+// these keys from the keys of a lock.
 const participant = "/participant-"
 
 // enter creates a participant's key with an empty value, and waits until the value is a group ID.

@@ -16,8 +16,9 @@ type Counter struct {
 	store kv.KV
 	key   []byte
 
-	// last caches the counter's key, so that Add needs only one request if the key is unchanged. Add
-	// holds mu during its requests, to avoid conflicts within this process.
+	// The field last caches the counter's key and value, so that Add needs only one request if no
+	// other client has changed the counter. Add holds mu during its requests, so that concurrent
+	// calls in this process do not conflict.
 	mu   sync.Mutex
 	last kv.KeyValue
 }

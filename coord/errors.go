@@ -59,7 +59,7 @@ func retry(ctx context.Context, f func() error) error {
 	}
 }
 
-// joined returns a context with the values of ctx that ends when ctx or other ends.
+// joined returns a child context of ctx that also ends when the second context ends.
 func joined(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(other, func() { cancel(context.Cause(other)) })

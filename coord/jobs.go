@@ -31,9 +31,10 @@ func NewQueue(s kv.Store, name string, opts ...Option) *Queue {
 	return &Queue{store: s, name: name, opts: newOptions(opts)}
 }
 
-// A job has the key NAME/jobs/ENTRY. A worker claims the job with the leased key NAME/claims/ENTRY.
-// ENTRY is TIME-ID-DELIVERIES: the time at which the job was added or returned, the job ID, and the
-// number of earlier deliveries. Idle workers wait for the lock NAME/waiting.
+// A job is stored in the key NAME/jobs/ENTRY. To claim the job, a worker creates the key
+// NAME/claims/ENTRY with a lease. ENTRY has the form TIME-ID-DELIVERIES. TIME is the time at which
+// the job was added or returned, ID is the job ID, and DELIVERIES is the number of earlier
+// deliveries. Idle workers wait for the lock NAME/waiting.
 const (
 	jobKeys    = "/jobs/"
 	claimKeys  = "/claims/"
@@ -68,16 +69,17 @@ func newEntry(id string, deliveries int64) string {
 	return fmt.Sprintf("%016x-%s-%d", time.Now().UnixNano(), id, deliveries)
 }
 
-// Len returns the number of jobs, including those that workers process.
+// Len returns the number of jobs in the queue, including the jobs that are in progress.
 func (q *Queue) Len(ctx context.Context) (int64, error) {
 	prefix := []byte(q.name + jobKeys)
 	res, err := q.store.Range(ctx, kv.Range{Key: prefix, End: kv.Prefix(prefix), CountOnly: true})
 	return res.Count, err
 }
 
-// Work calls do for one job after another until ctx ends. If do returns nil, the job is deleted.
-// Otherwise the error is logged, and the job is delivered again after the jobs that are waiting. The
-// context of do ends when ctx ends, and before another worker can receive the job.
+// Work calls the function do for one job after another, until ctx ends. If the function returns
+// nil, the job is deleted. Otherwise the error is logged, and the job moves to the end of the
+// queue. The context that the function receives ends when ctx ends. It also ends before another
+// worker can receive the job.
 //
 // Work returns the error of ctx, or an error after which a retry cannot succeed.
 func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) error {
@@ -92,7 +94,7 @@ func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) 
 			return context.Cause(ctx)
 		}
 		if err != nil {
-			q.opts.log.WarnContext(ctx, "job failed, it is delivered again", "queue", q.name, "err", err)
+			q.opts.log.WarnContext(ctx, "job failed; it will be delivered again", "queue", q.name, "err", err)
 			pause(ctx, retryPause)
 		}
 	}
@@ -117,7 +119,8 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 	if j, _, err := q.claim(ctx); j != nil || err != nil {
 		return j, err
 	}
-	// Only the worker that holds this lock watches the queue, so a new job wakes only one worker.
+	// Idle workers wait for a lock, and only its holder watches the queue. A new job therefore
+	// wakes only one worker.
 	var j *Job
 	l, err := Acquire(ctx, q.store, q.name+waiterLock, TTL(q.opts.ttl))
 	if err != nil {
@@ -206,8 +209,9 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 
 func (j *Job) key() []byte { return []byte(j.queue.name + jobKeys + j.entry) }
 
-// claim creates this worker's claim key and reads the job; a retry is safe. j.lock.place.created
-// remains 0 if another worker has claimed or finished the job.
+// claim creates the key that assigns the job to this worker, and reads the job. It is safe to call
+// claim again after an error. If another worker has claimed or finished the job,
+// j.lock.place.created remains 0.
 func (j *Job) claim(ctx context.Context) error {
 	l, job := j.lock, kv.Range{Key: j.key()}
 	res, err := j.queue.store.Txn(ctx, kv.Txn{
@@ -266,8 +270,9 @@ func (q *Queue) waitChange(ctx context.Context, at kv.Revision) error {
 	})
 }
 
-// Lock returns the lock on the job: its context ends before another worker can receive the job, and
-// [Fenced] rejects writes after that. Each delivery has a higher fencing token.
+// Lock returns the lock that this worker holds on the job. The context of the lock ends before
+// another worker can receive the job. [Fenced] rejects writes after the lock is lost. Each time the
+// job is delivered again, its lock has a higher fencing token.
 func (j *Job) Lock() *Lock { return j.lock }
 
 // Done deletes the job. It returns [ErrLost] if another worker may have received the job.

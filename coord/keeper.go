@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// keepers contains the lease keeper of each store. It is global because [NewLease] has no other
-// place for per-store state.
+// keepers contains, for each store, the keeper that renews its leases. The variable is global
+// because [NewLease] receives only the store, and cannot attach state to it.
 var keepers = keeperTable{byStore: map[kv.Leaser]*keeper{}}
 
 type keeperTable struct {
@@ -54,8 +54,9 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 // maxTried is the maximum number of existing leases that a new lock tries to share.
 const maxTried = 16
 
-// borrow finds a shared lease with this TTL and reserves the lock key keyOf(lease ID) until
-// [Lease.free]. It returns nil if no lease is suitable.
+// borrow finds an existing lease with this TTL that several locks can share. It reserves the lock
+// key that keyOf returns for this lease; [Lease.free] ends the reservation. borrow returns nil if
+// no lease is suitable.
 func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) *Lease {
 	t.mu.Lock()
 	k := t.byStore[s]
@@ -127,8 +128,9 @@ func (k *keeper) run() {
 	keepers.removeIdle(k)
 }
 
-// renewDue renews the leases that are due now or soon, so that renewals are batched. It drops
-// leases that are past their deadline or shared but unused, and reports whether any leases remain.
+// renewDue renews the leases whose renewal is due now or soon, so that several renewals happen
+// together. It stops renewing leases that are past their deadline, and shared leases that no lock
+// uses. It reports whether any leases remain.
 func (k *keeper) renewDue() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

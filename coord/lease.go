@@ -21,11 +21,12 @@ var (
 	errRevoked = kv.Errorf(kv.FailedPrecondition, "the lease was revoked or has expired: %w", ErrLost)
 )
 
-// Lease is a lease that this process renews until [Lease.Close]. Its methods are safe for
+// Lease is a lease that this process renews until [Lease.Close] is called. Its methods are safe for
 // concurrent use.
 //
-// The context of the lease ends one fifth of the TTL before the store can delete the lease.
-// In this time, the work must stop. The time also compensates for different clock rates.
+// If renewals fail, the context of the lease ends before the store can delete the lease. The margin
+// is one fifth of the TTL. Work that needs the lease must stop within this margin. The margin also
+// compensates for clocks that run at different speeds.
 type Lease struct {
 	// Set by NewLease, then read only.
 	store  kv.Leaser
@@ -33,7 +34,8 @@ type Lease struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	keeper *keeper
-	// shared is true if several locks can use the lease. requested is the requested TTL.
+	// The field shared is true if several locks can use the lease. The field requested is the TTL
+	// that the caller has asked for.
 	shared    bool
 	requested time.Duration
 
@@ -44,12 +46,14 @@ type Lease struct {
 	// The mutex of the keeper guards the following fields.
 
 	ttl time.Duration
-	// expires is the earliest expiry in the store: the send time of the last acknowledged renewal plus
-	// the TTL. deadline is the time at which l.ctx is canceled.
+	// The field expires is the earliest time at which the store can delete the lease. It is the
+	// time at which the last successful renewal was sent, plus the TTL. The field deadline is the
+	// time at which l.ctx is canceled.
 	expires, deadline time.Time
 	nextRenewal       time.Time
-	// keys contains the lock keys that use the lease. A non-nil value is the store from which the key
-	// of a released lock must still be deleted; see free.
+	// keys contains the lock keys that use the lease. The map value is normally nil. If a lock was
+	// released but its key must still be deleted, the value is the store that contains the key; see
+	// [Lease.free].
 	keys map[string]kv.KV
 	// retired is true if this shared lease accepts no new locks; see [Lease.free].
 	retired bool
@@ -67,8 +71,9 @@ func NewLease(ctx context.Context, s kv.Leaser, ttl time.Duration) (*Lease, erro
 	return l, nil
 }
 
-// leaseFor returns a shared lease, and reserves the lock key keyOf(lease ID). Two locks with the
-// same name receive different leases, because their keys would otherwise be equal.
+// leaseFor returns a lease that several locks can share, and reserves the lock key that keyOf
+// returns for this lease. A lock key consists of the lock name and the lease ID, so two locks with
+// the same name receive different leases.
 func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv.LeaseID) string) (*Lease, error) {
 	ttl = cmp.Or(ttl, DefaultTTL)
 	if l := keepers.borrow(s, ttl, keyOf); l != nil {
@@ -81,7 +86,8 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	return l, nil
 }
 
-// start grants the lease and starts renewing it. If keyOf is not nil, it reserves keyOf(lease ID).
+// start creates the lease in the store and starts renewing it. If keyOf is not nil, start also
+// reserves the lock key that keyOf returns for the new lease.
 func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error {
 	sent, res, err := grant(ctx, l.store, l.requested)
 	if err != nil {
@@ -100,8 +106,8 @@ func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error 
 	return nil
 }
 
-// reserve marks a lock key as used with this lease, or returns false if it is already used. The
-// caller holds l.keeper.mu, unless the lease is new.
+// reserve records that a lock uses key with this lease. It returns false if the key is already in
+// use. The caller holds l.keeper.mu, unless no other goroutine can access the lease yet.
 func (l *Lease) reserve(key string) bool {
 	if _, used := l.keys[key]; used {
 		return false
@@ -117,9 +123,11 @@ func (l *Lease) use(key string) bool {
 	return l.reserve(key)
 }
 
-// free ends the reservation of a released lock's key. If the key may still exist or be created
-// later, s is its store: the key stays reserved, and each renewal tries to delete it. A shared
-// lease then accepts no new locks, and is revoked after its last lock is released.
+// free is called after a lock was released. If s is nil, it ends the reservation of the lock's key.
+//
+// A non-nil s means that the key may still exist in the store s, or may be created there later. The
+// key then stays reserved, and each renewal of the lease tries to delete it. In this case, a shared
+// lease accepts no new locks, and is revoked after its last lock is released.
 func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 	l.keeper.mu.Lock()
 	if s == nil {
@@ -146,8 +154,9 @@ func (l *Lease) isUsed() bool {
 	return false
 }
 
-// grant creates a lease. It chooses the lease ID, so that a retry finds the lease if the
-// response was lost. sent is a time before the store created or renewed the lease.
+// grant creates a lease. It chooses the lease ID itself, so that a retry can find the lease after a
+// lost response. The result sent is the time at which the successful request was sent; the TTL in
+// the store starts after this time.
 func grant(ctx context.Context, s kv.Leaser, ttl time.Duration) (sent time.Time, res kv.LeaseResult, err error) {
 	started, id, mine := time.Now(), randomLeaseID(), false
 	for {
@@ -199,7 +208,8 @@ func (l *Lease) Expires() time.Time {
 	return l.expires
 }
 
-// extend updates the expiry after a renewal. It requires l.keeper.mu, unless the lease is new.
+// extend updates the expiry time after a renewal. The caller holds l.keeper.mu, unless no other
+// goroutine can access the lease yet.
 func (l *Lease) extend(sent time.Time, ttl time.Duration) {
 	if expires := sent.Add(ttl); expires.After(l.expires) {
 		l.ttl, l.expires = ttl, expires
@@ -208,7 +218,8 @@ func (l *Lease) extend(sent time.Time, ttl time.Duration) {
 	}
 }
 
-// renew sends one keep-alive request. A missing response does not delay the next renewal.
+// renew sends one keep-alive request. The next renewal starts on time, even if this request is
+// still waiting for its response.
 func (l *Lease) renew(sent time.Time) {
 	l.keeper.mu.Lock()
 	deadline := l.deadline
@@ -237,7 +248,8 @@ func (l *Lease) setRevoked() {
 	keepers.remove(l)
 }
 
-// deleteAbandoned deletes the keys of failed releases in the background. It requires l.keeper.mu.
+// deleteAbandoned deletes, in the background, the lock keys that [Lock.Release] has failed to
+// delete. The caller holds l.keeper.mu.
 func (l *Lease) deleteAbandoned() {
 	for key, s := range l.keys { // the order has no effect
 		if s != nil {

@@ -56,7 +56,8 @@ func Acquire(ctx context.Context, s kv.Store, name string, opts ...Option) (*Loc
 	return acquire(ctx, s, name, r.encode, &o)
 }
 
-// acquire waits for the named lock. The function value builds the value of the lock's key.
+// acquire waits until this process holds the lock with the given name. The parameter value is a
+// function that returns the value to store in the lock's key.
 func acquire(ctx context.Context, s kv.Store, name string, value func(*process) []byte, o *options) (*Lock, error) {
 	for tries := 1; ; tries++ {
 		l, err := newLock(ctx, s, o, func(id kv.LeaseID) string { return lockKey(name, id) })
@@ -79,7 +80,8 @@ func acquire(ctx context.Context, s kv.Store, name string, value func(*process) 
 	}
 }
 
-// newLock returns a Lock whose key does not exist yet. keyOf returns the key for a lease.
+// newLock returns a Lock without creating its key in the store. The function keyOf returns the name
+// of this key for a lease ID.
 func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID) string) (l *Lock, err error) {
 	l = &Lock{lease: o.lease}
 	switch {
@@ -103,7 +105,8 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 	return l, nil
 }
 
-// create calls put with retries. put must create the lock's key and set l.place.created.
+// create calls the function put, and retries it after temporary errors. That function must create
+// the lock's key and set l.place.created.
 func (l *Lock) create(ctx context.Context, put func() error) error {
 	return l.retry(ctx, func() error {
 		err := put()

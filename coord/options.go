@@ -44,9 +44,9 @@ func (o *options) check(name string) error {
 // exclusively wait in the same queue, so that shared locks cannot delay them without end.
 func Shared() Option { return func(o *options) { o.slots = shared } }
 
-// Slots allows up to n clients to hold the lock at the same time. If clients use different values
-// of n, each client uses the minimum of its own n and those of all holders and earlier waiters. A
-// holder never loses the lock because of a later client.
+// Slots allows up to n clients to hold the lock at the same time. Clients may use different values
+// of n. The limit for a waiting client is then the smallest n among itself, the holders, and the
+// clients before it in the queue. A holder never loses the lock because of a later client.
 func Slots(n int) Option {
 	return func(o *options) {
 		if o.slots = n; n < 1 {
@@ -63,8 +63,9 @@ func TTL(d time.Duration) Option { return func(o *options) { o.ttl = d } }
 // Try makes [Acquire] and [Do] return [ErrHeld] instead of waiting for the lock.
 func Try() Option { return func(o *options) { o.try = true } }
 
-// WithLeaseOf uses the lease l instead of a new lease. [Lock.Release] then deletes the key of
-// the lock and retains the lease. One lease cannot acquire the same lock twice.
+// WithLeaseOf attaches the lock to the lease l instead of a new lease. [Lock.Release] then deletes
+// the key of the lock, but does not revoke the lease. Two locks with the same name cannot use the
+// same lease at the same time.
 func WithLeaseOf(l *Lease) Option { return func(o *options) { o.lease = l } }
 
 // Info sets a map or a struct that [List] returns as [LockInfo.Info]. It is stored as JSON.

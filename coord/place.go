@@ -26,8 +26,8 @@ type place struct {
 	created kv.Revision
 }
 
-// before returns a range request for the lock's keys with a create revision of at most last, newest
-// first. The request is limited to p.limit + more keys.
+// before returns a range request for the keys of this lock, newest first. The parameter last is the
+// highest create revision to include. The request returns at most (p.limit + more) keys.
 func (p *place) before(last kv.Revision, more int) *kv.Range {
 	prefix := []byte(p.name + "/")
 	r := &kv.Range{
@@ -40,9 +40,12 @@ func (p *place) before(last kv.Revision, more int) *kv.Range {
 	return r
 }
 
-// enter adds this client to the lock's wait queue and returns the keys that block it; a retry is
-// safe. With try, enter returns [ErrHeld] instead of adding a blocked client. The queue is read
-// outside of transactions, because a long queue would delay all writes of the store.
+// enter adds this client to the wait queue of the lock, and returns the keys of the clients that it
+// must wait for. It is safe to call enter again after an error. If the parameter try is true and
+// the client would have to wait, enter returns [ErrHeld] and does not add the client.
+//
+// enter does not read the queue in a transaction, because a transaction that reads a long queue
+// would delay all other writes to the store.
 func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try bool) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	prefix := []byte(p.name + "/")
 	t := kv.Txn{
@@ -75,7 +78,8 @@ func (p *place) read(ctx context.Context) (blocking []kv.KeyValue, at kv.Revisio
 	return p.list(ctx, p.before(p.created, 1))
 }
 
-// list returns the keys that block this waiter. r must return the waiter's own key first, if any.
+// list executes the range request r, and returns the keys of the clients that this client must wait
+// for. If this client has already created its key, that key must be the first result of r.
 func (p *place) list(ctx context.Context, r *kv.Range) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	for {
 		res, err := p.store.Range(ctx, *r)
@@ -120,8 +124,9 @@ func (p *place) check(ctx context.Context) (at kv.Revision, err error) {
 	return res.Revision, err
 }
 
-// ofLock removes the keys of other locks whose names start with this lock's name. complete is false
-// if the range limit truncated res.
+// ofLock returns the keys in res that belong to this lock. res can also contain keys of other locks
+// whose names start with the name of this lock. The result complete is false if res was truncated
+// by the limit of the request.
 func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) {
 	keys = slices.DeleteFunc(res.KVs, func(k kv.KeyValue) bool {
 		name, ok := lockOf(&k)
@@ -130,8 +135,9 @@ func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) 
 	return keys, !res.More
 }
 
-// blocking returns nil if this client holds the lock. Otherwise, one of the returned keys must be
-// deleted first. keys are the earlier keys in the queue, newest first; p.limit of them suffice.
+// blocking returns nil if this client holds the lock. Otherwise it returns a list of keys, and the
+// client must wait until one of them is deleted. The parameter keys contains the keys before this
+// client in the queue, newest first. Only the first p.limit of these keys are needed.
 func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	if len(keys) >= p.limit {
 		return keys[:p.limit]
@@ -141,7 +147,8 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// keys[i] allows only n holders, so wait for keys[i] and n-1 other keys.
+		// The client of keys[i] allows only n holders. Wait until keys[i] or one of n-1 other keys
+		// is deleted.
 		if i < n {
 			return keys[:n]
 		}
@@ -150,8 +157,9 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	return nil
 }
 
-// wait waits until one of the keys is deleted after the given revision, or must be read again. Each
-// key has its own watch, so that changes of other keys do not wake the waiter.
+// wait waits until one of the keys is deleted after the given revision. It also returns after a
+// compaction, and the caller must then read the keys again. Each key has its own watch, so that
+// changes of other keys do not wake this client.
 func (p *place) wait(ctx context.Context, keys []kv.KeyValue, at kv.Revision) error {
 	if len(keys) == 1 {
 		return p.waitDelete(ctx, keys[0].Key, at)
@@ -168,8 +176,8 @@ func (p *place) wait(ctx context.Context, keys []kv.KeyValue, at kv.Revision) er
 	return err
 }
 
-// waitDelete returns when key has been deleted after revision at, or when its state must be read
-// again.
+// waitDelete waits until key is deleted after the given revision. It also returns after a
+// compaction, and the caller must then read the key again.
 func (p *place) waitDelete(ctx context.Context, key []byte, at kv.Revision) error {
 	return waitEvent(ctx, p.store, kv.WatchRequest{Key: key, Start: at + 1, NoPut: true, RequireLeader: true})
 }

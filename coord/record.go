@@ -13,11 +13,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// shared is the value of options.slots for a shared lock.
+// shared is a special value of the field options.slots. It requests a shared lock.
 const shared = 0
 
-// record is the JSON value of a lock's key. Keys with other values (elections, other clients'
-// locks) are treated as exclusive locks.
+// record is the JSON value of a lock's key. The keys of elections, and the lock keys of other
+// client libraries, have different values. Such keys are treated as exclusive locks.
 type record struct {
 	// Lock is exclusive, shared or slots.
 	Lock string `json:"concord_lock"`
@@ -85,8 +85,8 @@ func hostAddress() string {
 	return ""
 }
 
-// parseRecord returns the record in the value of a lock's key. ok is false if another
-// client wrote the value.
+// parseRecord decodes the value of a lock's key. ok is false if the value is not a record, for
+// example because another client library has written it.
 func parseRecord(value []byte) (r record, ok bool) {
 	if json.Unmarshal(value, &r) != nil {
 		return record{}, false
@@ -115,8 +115,9 @@ func lockKey(name string, lease kv.LeaseID) string {
 	return name + "/" + strconv.FormatInt(int64(lease), 16)
 }
 
-// lockOf returns the lock name in a key of the form NAME/LEASE, where LEASE must be the key's lease
-// ID. This check distinguishes the keys of the lock a/b from the keys of the lock a.
+// lockOf returns the name of the lock to which k belongs. The key must have the form NAME/LEASE,
+// where LEASE is the ID of the key's lease; otherwise ok is false. Because of this rule, a key of
+// the lock "a/b" is not mistaken for a key of the lock "a".
 func lockOf(k *kv.KeyValue) (name string, ok bool) {
 	key := string(k.Key)
 	i := strings.LastIndexByte(key, '/')

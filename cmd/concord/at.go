@@ -61,7 +61,8 @@ func (g *globals) addStateFlags(flags *pflag.FlagSet, rev *nonNegative) {
 	flags.Var(&g.at, "at", "read the state at this time: a duration before now, such as 90s, or a time, such as '2026-01-31 12:00'. The state can be a few seconds older")
 }
 
-// withState is like withClient, but first converts the time in --at, if set, to the revision *rev.
+// withState is like withClient. If --at is set, withState first finds the revision at that time and
+// stores it in *rev.
 func (g *globals) withState(ctx context.Context, rev *kv.Revision, f func(context.Context, *client.Client) error) error {
 	if g.at.IsZero() {
 		return g.withClient(ctx, f)

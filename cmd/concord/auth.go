@@ -62,7 +62,8 @@ func newAuthStatusCommand(g *globals) *cobra.Command {
 	})
 }
 
-// changeAuth calls change with a connected client, and prints the message done after a success.
+// changeAuth connects a client and passes it to the function change. After a success, it prints the
+// text in the parameter done.
 func (g *globals) changeAuth(ctx context.Context, done string, change func(context.Context, *client.Client) (kv.Header, error)) error {
 	return g.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		h, err := change(ctx, c)
@@ -73,7 +74,8 @@ func (g *globals) changeAuth(ctx context.Context, done string, change func(conte
 	})
 }
 
-// printNames prints the result of list, one name per line, or as a JSON array in the given field.
+// printNames prints the names that the function list returns, one per line. With JSON output, it
+// prints an object, and the parameter field is the key of the array of names.
 func (g *globals) printNames(ctx context.Context, field string, list func(context.Context, *client.Client) ([]string, kv.Header, error)) error {
 	return g.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		names, h, err := list(ctx, c)

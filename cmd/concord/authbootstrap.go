@@ -88,8 +88,8 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// Check the token instead of the result of Bootstrap: an earlier call whose response was lost may
-	// have enabled authentication.
+	// An earlier call of Bootstrap may have enabled authentication although its response was lost.
+	// Therefore check whether the token is valid, and do not rely on the result of Bootstrap.
 	_, unknown := f.node.TokenCaller(ctx, id)
 	switch {
 	case unknown == nil && path == f.generatedFile:
@@ -143,7 +143,8 @@ func (f *authBootstrap) rootToken() (id kv.TokenID, path string, created bool, e
 	return id, f.generatedFile, true, err
 }
 
-// startAuthBootstrap enables authentication in the background, with --env prod, until stop returns.
+// startAuthBootstrap starts a goroutine that enables authentication. It does nothing without --env
+// prod. The function stop ends the goroutine and waits for it.
 func (s *serveSettings) startAuthBootstrap(ctx context.Context, node *concord.Node, log *slog.Logger) (stop func()) {
 	if !s.prod() {
 		return func() {}

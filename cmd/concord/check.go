@@ -32,7 +32,8 @@ func newCheckCommand(g *globals) *cobra.Command {
 	})
 }
 
-// dataDirCommand makes cmd call run with the data directory from the argument DIR or --data-dir.
+// dataDirCommand sets up cmd as a command for a data directory. The command passes the argument
+// DIR, or the value of --data-dir, to the function run.
 func (g *globals) dataDirCommand(cmd *cobra.Command, run func(dir string) error) *cobra.Command {
 	var dir string
 	cmd.Args = cobra.MaximumNArgs(1)

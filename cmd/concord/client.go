@@ -66,8 +66,9 @@ var clientVariables = []string{
 	"CONCORD_CLIENT_TLS_CA", "CONCORD_CLIENT_TLS_CERT", "CONCORD_CLIENT_TLS_KEY", "CONCORD_CLIENT_TLS_SERVER_NAME",
 }
 
-// checkClientEnv rejects environment variables with a misspelled name: the command would ignore them,
-// and could change the wrong cluster. It accepts names with digits, because scripts may use them.
+// checkClientEnv rejects environment variables with a misspelled name. The command would ignore
+// such a variable, and could therefore change the wrong cluster. Names with digits are accepted,
+// because scripts may use them for their own variables.
 func checkClientEnv(environ []string) error {
 	for _, variable := range environ {
 		name, value, _ := strings.Cut(variable, "=")

@@ -58,7 +58,8 @@ func newClusterAutopilotCommand(g *globals) *cobra.Command {
 	})
 }
 
-// milliseconds converts d to milliseconds. It rounds up, because 0 has a special meaning in the API.
+// milliseconds converts d to milliseconds. It rounds up so that a short duration does not become 0,
+// which has a special meaning in the API.
 func milliseconds(d time.Duration) int64 {
 	n := d.Milliseconds()
 	if d > time.Duration(n)*time.Millisecond {

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/restapi"
 )
 
-// changeMember posts request to /v1/cluster/PATH. done formats the member's name for the output.
+// changeMember sends a POST request to /v1/cluster/PATH. The parameter done is the format string of
+// the success message; its argument is the name of the member.
 func (g *globals) changeMember(ctx context.Context, path string, request any, done string) error {
 	c, err := callAPI[restapi.MemberChange](ctx, g, http.MethodPost, "/v1/cluster/"+path, request)
 	if err != nil {

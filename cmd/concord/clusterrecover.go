@@ -38,7 +38,8 @@ func newClusterRecoverCommand(g *globals) *cobra.Command {
 	})
 }
 
-// recoveryResult describes a data directory. done is false if it was inspected but not recovered.
+// recoveryResult describes a data directory for 'concord cluster recover'. The field done is false
+// if the command has only inspected the directory.
 type recoveryResult struct {
 	backup.Salvaged
 	done bool

@@ -27,7 +27,8 @@ type clusterSettings struct {
 
 	WaitAfterRemoval bool `set:"wait-after-removal" usage:"do not exit when this member is removed from the cluster; use this flag if the process is restarted automatically, because a restarted member joins again"`
 
-	// findMember and findPorts enable the automatic selection of the data directory and the ports.
+	// If findMember is true, the process selects its data directory automatically. If findPorts is
+	// true, it also selects its ports.
 	findMember, findPorts bool
 	listener              net.Listener // for other members; set by findPorts
 	secretExposed         error        // set if other users can read SecretFile

@@ -17,7 +17,8 @@ type upgradeAdvice struct {
 	// Otherwise, Reason contains the cause.
 	CanReplace bool   `json:"can_replace"`
 	Reason     string `json:"reason"`
-	// ClusterLevel is the lowest feature level of the members, ProgramLevel the level of this program.
+	// ClusterLevel is the lowest feature level of all members. ProgramLevel is the feature level of
+	// this concord binary.
 	ClusterLevel uint32 `json:"cluster_level"`
 	ProgramLevel uint32 `json:"program_level"`
 	// Reversible is true if a downgrade remains possible after all members run this version.

@@ -20,8 +20,8 @@ import (
 
 type credentials struct{ user, token, tokenFile string }
 
-// addCredentialFlags adds the flags that identify the caller. The environment variables
-// are not defaults of these flags, because the help would print the secrets.
+// addCredentialFlags adds the flags that identify the caller. The flags do not use the environment
+// variables as default values, because the help prints default values and would reveal the secrets.
 func (g *globals) addCredentialFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&g.credentials.user, "user", "", "user as NAME (CONCORD_USER), with the password in CONCORD_PASSWORD or from a prompt; or as NAME:PASSWORD, which other users of this machine can see")
 	flags.StringVar(&g.credentials.token, "token", "", "access token or login token (CONCORD_TOKEN), which other users of this machine can see; --token-file is safer")
@@ -59,8 +59,9 @@ func (g *globals) setCredentials(cfg *client.Config) (err error) {
 	return err
 }
 
-// password parses NAME:PASSWORD or NAME. A missing password is read from the given environment
-// variable, or from a terminal prompt that displays NAME followed by suffix.
+// password parses the parameter user, which has the form NAME:PASSWORD or NAME. If it contains no
+// password, the password is read from the given environment variable or from the terminal. The
+// prompt is "Password of " + NAME + suffix.
 func (g *globals) password(user, variable, suffix string) (name, password string, err error) {
 	name, password, found := strings.Cut(user, ":")
 	if found {
@@ -96,7 +97,8 @@ func readTokenFile(path string) (string, error) {
 	return readFirstLine(f, "token file "+path+" is empty")
 }
 
-// readFirstLine skips blank lines and comments. empty is the error text if no line remains.
+// readFirstLine returns the first line that is neither blank nor a comment. If there is no such
+// line, it returns an error whose text is the parameter empty.
 func readFirstLine(r io.Reader, empty string) (string, error) {
 	line, err := textfile.FirstLine(r, textfile.Content)
 	if err != nil {
@@ -108,8 +110,8 @@ func readFirstLine(r io.Reader, empty string) (string, error) {
 	return line, nil
 }
 
-// parseAccessToken returns the ID of an access token. Its error contains a hint about
-// the usual cause, an incomplete copy.
+// parseAccessToken returns the ID of an access token. If the token is invalid, the error advises
+// the user to copy it again, because the usual cause is an incomplete copy.
 func parseAccessToken(secret string) (kv.TokenID, error) {
 	id, err := kv.ParseSecretToken(secret)
 	if err != nil {

@@ -15,7 +15,8 @@ import (
 // resolver is a DNS resolver that can forward the queries for some domains to a member.
 type resolver struct {
 	name string
-	// place is the location of the resolver's configuration; the command reload activates it.
+	// The field place is the location of the resolver's configuration. The field reload is the
+	// command that activates this configuration.
 	place, reload string
 	config        func(servers []netip.AddrPort, domains []string) string
 }

@@ -48,7 +48,7 @@ type usageTable struct {
 	names  map[string]*usage
 }
 
-// of returns the table entry of the child of t.prefix to which key belongs.
+// of returns the table entry in which key is counted. Each direct child of t.prefix has one entry.
 func (t *usageTable) of(key []byte) *usage {
 	name := string(key)
 	if i := strings.IndexByte(name[len(t.prefix):], '/'); i >= 0 {
@@ -63,7 +63,8 @@ func (t *usageTable) of(key []byte) *usage {
 const (
 	// Approximate memory overhead in bytes per key and per version; see internal/state/mvcc.
 	keyOverhead, versionOverhead = 40, 40
-	// historyProgress is the progress notification interval of the watch that reads the history.
+	// historyProgress is the interval between progress notifications while a watch reads the
+	// history.
 	historyProgress = 100 * time.Millisecond
 )
 
@@ -98,7 +99,8 @@ func runUsage(ctx context.Context, g *globals, s kv.Store, prefix string) error 
 	return g.printUsage(&table)
 }
 
-// addHistory adds the sizes of old key versions, which it reads with a watch with PrevKV.
+// addHistory adds the sizes of the old versions of keys to the table. It reads these versions from
+// a watch that has the option PrevKV.
 func (t *usageTable) addHistory(ctx context.Context, s kv.Store, r *prefixReader, count *progress) error {
 	w := kv.WatchRequest{Key: r.start(), End: r.last, Start: 1, PrevKV: true, Progress: historyProgress}
 	for {

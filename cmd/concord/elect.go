@@ -81,7 +81,8 @@ func newElectCommand(g *globals) *cobra.Command {
 
 const campaignPause = time.Second
 
-// lead runs the user's program whenever this process is the leader, until the program exits.
+// lead runs the user's program while this process is the leader. If the leadership is lost, lead
+// campaigns again and restarts the program. It returns when the program exits by itself.
 func lead(ctx context.Context, g *globals, e *coord.Election, opts *electOptions, name string, program []string) error {
 	what := "election " + printable([]byte(name))
 	for {

@@ -93,9 +93,9 @@ type hintedError struct {
 func (e *hintedError) Error() string { return e.err.Error() }
 func (e *hintedError) Unwrap() error { return e.err }
 
-// errorText returns the message of err in one line. If the message already contains a
-// next step after a semicolon, errorText removes the general error at the end of the
-// message, such as ": key not found".
+// errorText returns the message of err as one line. Some messages contain advice for the user after
+// a semicolon. From these messages, errorText removes the text of the wrapped error at the end,
+// such as ": key not found".
 func errorText(err error) string {
 	text := err.Error()
 	for _, h := range hints {

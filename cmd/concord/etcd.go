@@ -203,7 +203,8 @@ func (v etcdValues) setKey(notes []startupWarning, name string, value *yaml.Node
 	return notes, nil
 }
 
-// complete sets dependent defaults and validates the settings. notes lists the ignored flags.
+// complete sets the defaults that depend on other settings, and validates the settings. It returns
+// a warning for each ignored flag.
 func (v etcdValues) complete() (notes []startupWarning, err error) {
 	for _, f := range slices.Concat(etcdFlags, removedEtcdFlags) {
 		value := v[f.name]

@@ -107,7 +107,8 @@ type etcdCluster struct {
 	values etcdValues
 }
 
-// MemberRules returns the values of --strict-reconfig-check and --max-learners to package etcdapi.
+// MemberRules returns the values of --strict-reconfig-check and --max-learners. Package etcdapi
+// calls it.
 func (s etcdCluster) MemberRules() (strict bool, maxLearners int) {
 	return s.values.enabled("strict-reconfig-check"), int(s.values.number("max-learners"))
 }
@@ -187,7 +188,8 @@ type peerListener struct {
 	listeners *etcdListeners
 }
 
-// Again reopens the peer listeners after the member has closed them. See [concord.PeerListener].
+// Again reopens the listeners for peer connections after the member has closed them. See
+// [concord.PeerListener].
 func (p peerListener) Again() (net.Listener, error) {
 	if err := p.listeners.openPeers(); err != nil {
 		return nil, err

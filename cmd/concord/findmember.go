@@ -15,9 +15,9 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 )
 
-// findMember selects the name and the data directory of a member that has neither --name nor
-// --data-dir. It searches below s.DataDir, and finds the data even after a change of the host name,
-// or if another cluster uses the member's ports.
+// findMember selects the name and the data directory of the member if neither --name nor --data-dir
+// is set. It searches the subdirectories of s.DataDir. It finds existing data even if the host name
+// has changed, or if another cluster now uses the ports of the member.
 func (s *serveSettings) findMember(log *slog.Logger) error {
 	if !s.Cluster.findMember {
 		return nil
@@ -46,20 +46,22 @@ func (s *serveSettings) findMember(log *slog.Logger) error {
 		return usagef("%s contains the data of several members, but none has the name of this host, %s: select one of them with --data-dir", s.DataDir, host)
 	}
 	s.Name, s.DataDir = stopped[0].Name, stopped[0].Dir
-	log.Warn("using the existing data directory of this cluster, although the host name has changed; if it is a copy and the member runs on another host, stop this process and specify another --data-dir",
+	log.Warn("using the existing data directory of this cluster, although the host name has changed; if the directory is a copy and its member still runs on another host, stop this process and specify another --data-dir",
 		"dir", s.DataDir, "member", s.Name, "host", host)
 	return nil
 }
 
-// With --env dev, several members can be started on one machine with the same command line. Each member
-// has its own directory, and uses the next free pair of ports.
+// With --env dev, several members can be started on one machine with the same command line. Each
+// member has its own directory, and uses the next free client port and peer port.
 const (
 	maxLocalMembers = 10
 	localPortStep   = 100
 )
 
-// findPorts selects a local member and listens on its ports. It first tries each stopped member
-// with its usual ports (see localPort), so that concurrent processes select different members.
+// findPorts selects the member that this process runs, and listens on its client port and peer
+// port. It first tries each stopped member on this machine with the ports that belong to its name
+// (see localPort). Only one process can listen on a port, so concurrent processes select different
+// members.
 func (s *serveSettings) findPorts(host string, members, stopped []backup.FoundMember) error {
 	type choice struct {
 		backup.FoundMember
@@ -90,7 +92,8 @@ func (s *serveSettings) findPorts(host string, members, stopped []backup.FoundMe
 	return usagef("all ports for %d members on this machine are in use (2380, 2480, …): specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 }
 
-// localPort returns the index of a local member's port pair: 0 for HOST, 1 for HOST-2, and so on.
+// localPort returns the index that determines the client port and the peer port of a member on this
+// machine. The index is 0 for the member name HOST, 1 for HOST-2, and so on.
 func localPort(host, name string) int {
 	number := strings.TrimPrefix(name, host)
 	number = number[strings.LastIndex(number, "-")+1:]
@@ -100,7 +103,8 @@ func localPort(host, name string) int {
 	return 0
 }
 
-// listenLocal listens on a port for members and a loopback port for clients. If one fails, it closes both.
+// listenLocal opens two listeners: one for other members, and one for clients on the loopback
+// address. If it returns an error, neither listener is open.
 func (s *serveSettings) listenLocal(peerPort, clientPort int) error {
 	peers, err := net.Listen("tcp", fmt.Sprintf(":%d", peerPort))
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// rangeFlags are the flags of get that 'get --keys' does not support.
+// rangeFlags are the flags of 'concord get' that cannot be combined with --keys.
 var rangeFlags = []string{"prefix", "from-key", "to", "limit", "sort", "order", "count", "consistency", "keys-only"}
 
 // getKeys prints several keys from one revision, in the order of the arguments. If a key does not exist, it

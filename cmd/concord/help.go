@@ -36,8 +36,9 @@ func setSettingsGroup(flags *pflag.FlagSet, group string, settings ...any) {
 	}
 }
 
-// usageFunc returns a help function that prints grouped flags and the exit codes. Commands with
-// subcommands use the help function standard.
+// usageFunc returns a function that prints the help of a command, with the flags in groups and with
+// the exit codes. For a command with subcommands, it calls the function in the parameter standard
+// instead.
 func usageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 	return func(cmd *cobra.Command) error {
 		if cmd.HasAvailableSubCommands() {

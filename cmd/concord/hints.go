@@ -47,7 +47,8 @@ var hints = []struct {
 }
 
 const (
-	// otherServerHint is for servers that do not use gRPC, or that close connections without TLS.
+	// otherServerHint is the hint if the server does not use gRPC, or if it closes the connection
+	// because the client does not use TLS.
 	otherServerHint = "The server at this address is not a client port of Concord or etcd, or it requires TLS. Check --endpoints."
 	plainServerHint = "The server at this address does not use TLS. Write http:// or no scheme in --endpoints, and omit the flags that start with --tls."
 	tlsServerHint   = "The server at this address requires TLS. Specify the authority of its certificate with --tls-ca."
@@ -55,8 +56,8 @@ const (
 	serverNameHint  = "Use a host name of the certificate in --endpoints, or specify the expected name with --tls-server-name."
 )
 
-// connectionHints maps texts in TLS, gRPC and HTTP errors to the next step. The first
-// match applies.
+// connectionHints maps parts of TLS, gRPC and HTTP error messages to hints for the user. The first
+// matching entry is used.
 var connectionHints = []struct{ text, hint string }{
 	{"tls: certificate required", "The members require a client certificate. Specify it with --tls-cert and --tls-key. 'concord tls client NAME' creates one."},
 	{"tls: unknown certificate authority", "The members do not trust the authority of the certificate in --tls-cert. Create a certificate with 'concord tls client NAME --dir DIR', where DIR contains the authority of the members."},

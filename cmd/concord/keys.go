@@ -31,7 +31,8 @@ func (f *keysFlags) add(cmd *cobra.Command) {
 	f.flags.StringVar(&f.to, "to", "", "select all keys from KEY up to this key, which is not included")
 }
 
-// keys converts the last arguments, KEY or KEY END, and the flags to the Key and End of a [kv.Range].
+// keys returns the fields Key and End of the [kv.Range] that the flags and args select. args
+// contains the last arguments of the command: KEY, and optionally END.
 func (f *keysFlags) keys(args []string) (key, end []byte, err error) {
 	if err := checkKeys(f.flags, f.flags.NArg()-len(args), f.flags.NArg()); err != nil {
 		return nil, nil, err
@@ -54,8 +55,9 @@ func (f *keysFlags) keys(args []string) (key, end []byte, err error) {
 	return keyRange([]byte(args[0]), end, f.prefix, f.fromKey)
 }
 
-// deleted returns the range of keys to delete, like the method keys. It rejects an empty prefix
-// unless all is true, because an empty prefix often comes from a shell variable that is not set.
+// deleted is like the method keys, but returns a range to delete. An empty prefix would delete all
+// keys, and often comes from an unset shell variable. It is therefore rejected, unless the
+// parameter all is true.
 func (f *keysFlags) deleted(args []string, all bool) (key, end []byte, err error) {
 	switch {
 	case f.prefix && args[0] == "" && !all:
@@ -74,7 +76,8 @@ var errEmptyPrefix = &usageError{
 }
 
 // checkWritePrefix rejects an invalid or empty --prefix. An empty value often comes from an unset
-// shell variable, and the command would overwrite other keys.
+// shell variable. The command would then write keys without the prefix, and could overwrite
+// unrelated keys.
 func checkWritePrefix(flags *pflag.FlagSet, prefix string) error {
 	if flags.Changed("prefix") && prefix == "" {
 		return &usageError{errors.New("--prefix is empty; nothing was written"), "Check that the variable in the command is set. To write keys without a prefix, omit --prefix."}
@@ -110,8 +113,8 @@ func keyRange(key, end []byte, prefix, fromKey bool) (first, last []byte, err er
 	return key, end, nil
 }
 
-// checkKeys calls checkKey for the arguments from index first to end-1. It ignores arguments after
-// --, because these keys can start with any character.
+// checkKeys calls checkKey for each argument whose index is in the range [first, end). It skips the
+// arguments after --, because these keys may start with any character.
 func checkKeys(flags *pflag.FlagSet, first, end int) error {
 	if dash := flags.ArgsLenAtDash(); dash >= 0 {
 		end = min(end, dash)
@@ -127,8 +130,9 @@ func checkKeys(flags *pflag.FlagSet, first, end int) error {
 // dashShapes are characters that look like a dash, but do not have the Unicode property Dash.
 const dashShapes = "\u02d7\u2043\u23af\u2500\u2501\u2796"
 
-// checkKey returns an error if key starts with a dash, a typographic quote or an invisible character. It is
-// then probably a misspelled flag or a quoted key, for example from a web page that displays -- as a single dash.
+// checkKey returns an error if key starts with a dash, a typographic quote or an invisible
+// character. Such a key is probably a misspelled flag, or has quotes that the shell did not remove.
+// This can happen if a command is copied from a web page that displays -- as one dash.
 func checkKey(what, key string) error {
 	first, _ := utf8.DecodeRuneInString(key)
 	var start string

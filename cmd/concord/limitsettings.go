@@ -102,7 +102,8 @@ func (l *limitSettings) checkMemory(root fs.FS) error {
 	return nil
 }
 
-// Concurrent requests of at least 64 KiB can use 1/inFlightShare of the memory limit in total.
+// inFlightShare limits the total size of the large requests (64 KiB or more) that are in progress.
+// The maximum is the memory limit divided by inFlightShare.
 const inFlightShare = 4
 
 // options returns the options for concord.Open.
@@ -122,7 +123,8 @@ func (l *limitSettings) apply(cfg *server.Config) {
 	}
 }
 
-// The goroutines of stack.RaiseInitialSize can use 1/stackShare of the memory limit.
+// stackShare limits the memory for the goroutines that stack.RaiseInitialSize starts. The maximum
+// is the memory limit divided by stackShare.
 const stackShare = 128
 
 // adjustRuntime tunes Go's heap limit and initial goroutine stack size until stop is called.

@@ -131,7 +131,8 @@ type lockResult struct {
 	Lease string `json:"lease"`
 }
 
-// checkConnection fails early if no member responds. Package coord would retry for a whole TTL.
+// checkConnection returns an error if no member responds. Without this check, package coord would
+// retry for the whole TTL of the lease before the command fails.
 func checkConnection(ctx context.Context, s kv.Store, name string) error {
 	_, err := s.Range(ctx, kv.Range{Key: []byte(name + "/"), CountOnly: true, Level: kv.Eventual})
 	return err

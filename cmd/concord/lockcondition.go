@@ -20,7 +20,7 @@ const (
 	fenceVariable = "CONCORD_FENCE" // the fencing token, which is the create revision of the key
 )
 
-// lockCondition is the flag --with-lock of commands that write.
+// lockCondition is the value of the flag --with-lock. Commands that write keys have this flag.
 type lockCondition struct {
 	name string
 	set  bool
@@ -48,7 +48,8 @@ func (c *lockCondition) String() string { return c.name }
 // Type implements [pflag.Value].
 func (c *lockCondition) Type() string { return "NAME" }
 
-// store returns s. With --with-lock, transactions of the result require that the lock is held.
+// store returns s if --with-lock is not set. Otherwise it returns a wrapper of s whose transactions
+// change keys only while the lock is held.
 func (c *lockCondition) store(s kv.Store) (kv.Store, error) {
 	if !c.set {
 		return s, nil
@@ -76,7 +77,8 @@ func (c *lockCondition) store(s kv.Store) (kv.Store, error) {
 	return lockedStore{s, kv.Compare{Key: []byte(key), Target: kv.CompareCreate, Number: token}}, nil
 }
 
-// lockedStore is a store whose transactions change nothing unless the condition held is true.
+// lockedStore is a store whose transactions change keys only if the comparison in the field held is
+// true.
 type lockedStore struct {
 	kv.Store
 	held kv.Compare

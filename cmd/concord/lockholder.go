@@ -36,7 +36,8 @@ func (o *programOptions) check() error {
 	return nil
 }
 
-// programInfo names the lock holder's program. It omits the arguments, which can be secrets.
+// programInfo contains the name of the program that runs while the lock is held. It omits the
+// arguments of the program, because they can contain secrets.
 type programInfo struct {
 	Program string `json:"program"`
 }
@@ -77,14 +78,15 @@ func (g *globals) programResult(ctx context.Context, program string, status chil
 	return &exitCodeError{status.Code}
 }
 
-// killTime returns the time at which the user's program is killed if the lease is not renewed:
-// after three quarters of the time from the lease's deadline to its expiry.
+// killTime returns the time at which the user's program is killed if the lease is not renewed. This
+// time lies at three quarters of the interval from [coord.Lease.Deadline] to [coord.Lease.Expires].
 func (h *holder) killTime() time.Time {
 	deadline, expires := h.lock.Lease().Deadline(), h.lock.Lease().Expires()
 	return deadline.Add(expires.Sub(deadline) * 3 / 4)
 }
 
-// untilInterrupted prints result and holds the lock until ctx ends or the lock is lost.
+// untilInterrupted prints the result of the command. It then holds the lock until ctx ends or the
+// lock is lost.
 func (h *holder) untilInterrupted(ctx context.Context, result any, value string) error {
 	err := h.g.printValue(result, value)
 	if err == nil {

@@ -84,7 +84,8 @@ func (g *globals) printLocks(all []coord.LockInfo) error {
 	return printTable(g.std.out, []string{"NAME", "STATE", "MODE", "LEASE", "REQUESTED", "HOST", "ADDRESS", "PROGRAM"}, rows)
 }
 
-// lockProgram returns a lock client's program and PID or, if they are unknown, its key's value.
+// lockProgram returns the program name and the PID of a client that holds or waits for a lock. If
+// the program name is unknown, it returns the value of the client's lock key.
 func lockProgram(l *coord.LockInfo) string {
 	var info programInfo
 	_ = json.Unmarshal(l.Info, &info) // other programs can store any value

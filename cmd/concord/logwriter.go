@@ -51,7 +51,8 @@ func (w *logWriter) Write(b []byte) (int, error) {
 
 func countLines(b []byte) int { return bytes.Count(b, []byte("\n")) }
 
-// writePending writes all pending lines. If the report of lost lines fails, the next call repeats it.
+// writePending writes all pending lines, and then a warning if lines were lost. If it cannot write
+// the warning, the next call tries again.
 func (w *logWriter) writePending() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

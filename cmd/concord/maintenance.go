@@ -70,7 +70,8 @@ func (a *jsonAlarm) label() string {
 	return a.Member
 }
 
-// alarms returns the active alarms with the names of their members.
+// alarms returns the active alarms. The result described also contains the name of the member for
+// each alarm.
 func alarms(ctx context.Context, c *client.Client) (list []kv.Alarm, described []jsonAlarm, err error) {
 	list, err = c.Alarms(ctx)
 	if err != nil || len(list) == 0 {

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// gcPercent is the highest GOGC of a member, see gcPercentFor. Keys and history are stored outside the Go
-	// heap, so the heap is small: with Go's own default of 100 it would be collected many times per
-	// second.
+	// gcPercent is the highest value of GOGC that a member uses; see gcPercentFor. The Go heap is
+	// small, because keys and history are stored outside of it. With Go's default of 100, the
+	// garbage collector would run many times per second.
 	gcPercent = 400
 	// heapProfileRate is the number of allocated bytes per sample of the heap profile. With Go's
-	// default of 512 KiB, the profile would cost 0.4 µs per put.
+	// default of 512 KiB, sampling would add 0.4 µs to each put.
 	heapProfileRate = 4 << 20
 )
 
@@ -46,8 +46,9 @@ func delayFirstCollection() {
 }
 
 const (
-	// The interval between updates of the heap limit shrinks from heapLimitInterval to
-	// minHeapLimitInterval as memory fills: stored data can grow by maxStateGrowth bytes per second.
+	// The heap limit is normally updated once per heapLimitInterval. Stored data can grow by
+	// maxStateGrowth bytes per second, so updates are more frequent when little memory is free. The
+	// shortest interval is minHeapLimitInterval.
 	heapLimitInterval    = time.Second
 	minHeapLimitInterval = 10 * time.Millisecond
 	maxStateGrowth       = 1 << 30
@@ -59,9 +60,10 @@ const (
 	heapLimitStep = 64
 )
 
-// adjustHeapLimit sets the Go runtime's memory limit to limit minus the size of the state, and
-// updates it and GOGC until ctx ends. GOMEMLIMIT in the environment takes precedence. stateBytes returns
-// the size of the state.
+// adjustHeapLimit updates the heap limit (the soft memory limit of the Go runtime) and GOGC until
+// ctx ends. The heap limit is the parameter limit minus the size of the stored data, which the
+// function stateBytes returns. If GOMEMLIMIT is set in the environment, adjustHeapLimit does
+// nothing.
 func adjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) {
 	if limit <= 0 || os.Getenv("GOMEMLIMIT") != "" {
 		return
@@ -94,7 +96,8 @@ func nextHeapLimit(margin int64) time.Duration {
 	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
 }
 
-// runtimeBytes returns the memory that counts towards the heap limit.
+// runtimeBytes returns the number of bytes that the Go runtime counts towards its soft memory
+// limit.
 func runtimeBytes() int64 {
 	samples := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(samples)
@@ -104,9 +107,10 @@ func runtimeBytes() int64 {
 // GOGC is lowered only if at least minGarbage bytes can be allocated between garbage collections.
 const minGarbage = 32 << 20
 
-// gcPercentFor returns the lowest GOGC of 100, 200 and gcPercent that causes at most one garbage
-// collection per heapLimitInterval. allocated is the number of bytes allocated in the last
-// interval. With a constant gcPercent, many idle connections would use five times their memory.
+// gcPercentFor chooses GOGC from the values 100, 200 and gcPercent. It returns the lowest value
+// that causes at most one garbage collection per heapLimitInterval. The parameter allocated is the
+// number of bytes that were allocated in the last interval. If GOGC were always gcPercent, the heap
+// of a member with many idle connections would grow to five times the size that they need.
 func gcPercentFor(inUse, allocated uint64) int {
 	for _, percent := range [...]uint64{100, 200} {
 		if inUse*percent/100 >= max(allocated, minGarbage) {
@@ -147,7 +151,8 @@ func availableMemory(root fs.FS) int64 {
 		if err != nil {
 			return
 		}
-		// Without a memory limit, text is a number near 2^63 (cgroup version 1) or "max" (version 2).
+		// If the cgroup has no memory limit, the file contains a number near 2^63 (cgroup version
+		// 1) or "max" (version 2).
 		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && n > 0 {
 			least = min(least, n)
 		}

@@ -79,8 +79,8 @@ func printLines[T any](w io.Writer, items []T) error {
 	return nil
 }
 
-// printValue prints result in the formats json and jsonl, and value in all other
-// formats.
+// printValue prints the parameter result as JSON if the output format is json or jsonl. Otherwise
+// it prints the parameter value as a line of text.
 func (g *globals) printValue(result any, value string) error {
 	switch g.output {
 	case "json":
@@ -171,8 +171,8 @@ func formatMicros(micros int64) string {
 	return d.Round(time.Second).String()
 }
 
-// formatBytes returns a number of bytes with two or three digits and a unit. A negative
-// number means unknown and returns "-".
+// formatBytes formats n with at most three digits and a unit, for example 1.5M. It returns "-" if n
+// is negative, which means that the size is unknown.
 func formatBytes(n int64) string {
 	if n < 0 {
 		return "-"

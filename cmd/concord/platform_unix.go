@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ignoreOutputSignals prevents that a write to a closed pipe terminates the process, and that a
-// write to a terminal from the background stops it.
+// ignoreOutputSignals ignores two signals that output can cause. SIGPIPE would terminate the
+// process after a write to a closed pipe. SIGTTOU would stop a background process that writes to
+// the terminal.
 func ignoreOutputSignals() { signal.Ignore(syscall.SIGPIPE, syscall.SIGTTOU) }
 
 func reuseSocket(fd uintptr, port, address bool) (err error) {

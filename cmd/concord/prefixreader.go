@@ -70,8 +70,8 @@ func (r *prefixReader) next(ctx context.Context) (kv.RangeResult, error) {
 	return kv.RangeResult{}, nil
 }
 
-// withoutReserved removes the reserved keys from a sorted list of the keys with a prefix, unless the prefix
-// selects only reserved keys.
+// withoutReserved removes the keys that start with [kv.ReservedPrefix] from kvs. If the requested
+// prefix itself starts with kv.ReservedPrefix, it removes nothing.
 func withoutReserved(kvs []kv.KeyValue, prefix []byte) []kv.KeyValue {
 	if bytes.HasPrefix(prefix, []byte(kv.ReservedPrefix)) {
 		return kvs

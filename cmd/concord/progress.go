@@ -9,8 +9,8 @@ import (
 	"golang.org/x/term"
 )
 
-// progress counts processed bytes or keys, and prints the count on a terminal once per
-// second. It is a writer: each written byte increases the count by one.
+// progress counts processed bytes or keys, and prints the count on a terminal once per second. It
+// implements io.Writer: Write adds the number of bytes to the count.
 type progress struct {
 	terminal    io.Writer // nil if stderr is not a terminal
 	task, unit  string

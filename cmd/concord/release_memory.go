@@ -12,12 +12,13 @@ const (
 	// A process is idle if it allocates less than idleBytes during idleInterval.
 	idleInterval = 5 * time.Second
 	idleBytes    = 2 << 20
-	// minReleaseBytes must be allocated before unused memory is returned to the OS again.
+	// After the process has returned unused memory to the OS, it does so again only after it has
+	// allocated at least minReleaseBytes.
 	minReleaseBytes = 16 << 20
 )
 
-// releaseIdleMemory returns unused memory to the OS whenever the process becomes idle. The Go
-// runtime would retain up to five times the live heap size; see gcPercent.
+// releaseIdleMemory returns unused memory to the OS whenever the process becomes idle. Otherwise
+// the Go runtime would retain up to five times the size of the live heap; see gcPercent.
 func releaseIdleMemory(ctx context.Context) {
 	tick := time.NewTicker(idleInterval)
 	defer tick.Stop()
@@ -35,11 +36,13 @@ func releaseIdleMemory(ctx context.Context) {
 	}
 }
 
-// idleDetector detects when a busy process becomes idle. Its fields count allocated bytes.
+// idleDetector detects when a busy process becomes idle. Its fields contain the total number of
+// allocated bytes at the last call of loadEnded, and at the last call that returned true.
 type idleDetector struct{ atLastCall, atLastEnd uint64 }
 
-// loadEnded reports whether the process has become idle after allocating much memory. The threshold
-// grows with the live heap size, because the cost of a garbage collection also does.
+// loadEnded reports whether the process has become idle after it has allocated a lot of memory. The
+// required amount grows with the live heap, because the garbage collection of a larger heap takes
+// more time.
 func (d *idleDetector) loadEnded(allocated, live uint64) bool {
 	ended := allocated-d.atLastCall < idleBytes && allocated-d.atLastEnd >= max(minReleaseBytes, live)
 	if d.atLastCall = allocated; ended {

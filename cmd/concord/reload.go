@@ -25,9 +25,9 @@ func configuredLogLevel(flags *pflag.FlagSet, path string) func() (string, error
 	}
 }
 
-// reload sets level to the configured log level. It also checks the certificates and the cluster
-// secret, which the member loads itself after a change, so that the operator receives errors
-// immediately.
+// reload sets level to the configured log level. It also validates the certificate files and the
+// cluster secret, so that the operator sees errors immediately. It does not apply them: the member
+// loads these files automatically when they change.
 func (s *serveSettings) reload(level *slog.LevelVar) error {
 	text, err := s.Log.configured()
 	if err == nil && level.UnmarshalText([]byte(text)) != nil {
@@ -40,7 +40,8 @@ func (s *serveSettings) reload(level *slog.LevelVar) error {
 	return errors.Join(err, clients, peers, files.readSecret(s.Env))
 }
 
-// reload updates the log level from the settings that read returns, and validates the certificates.
+// reload calls the function read to load the settings again, and updates the log level. It also
+// validates the certificates.
 func (v etcdValues) reload(level *slog.LevelVar, read func() (etcdValues, error)) error {
 	current, err := read()
 	if err == nil {

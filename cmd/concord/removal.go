@@ -8,12 +8,12 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// waitAfterRemoval implements --wait-after-removal. runErr is the result of the last run of the member.
-// If the member has left its cluster or was removed, waitAfterRemoval responds to health checks until ctx
-// ends. Otherwise, it returns runErr.
+// waitAfterRemoval implements --wait-after-removal. If the member has left its cluster or was
+// removed, waitAfterRemoval responds to health checks until ctx ends. Otherwise it returns runErr,
+// the error with which the member has stopped.
 //
-// Kubernetes restarts every container of a StatefulSet that exits, and a removed member would then
-// join the cluster again.
+// The process waits because Kubernetes restarts every container of a StatefulSet that exits. After
+// the restart, a removed member would join the cluster again.
 func (p *memberProcess) waitAfterRemoval(ctx context.Context, s serveSettings, runErr error) error {
 	removed := runErr == nil || errors.Is(runErr, concord.ErrRemoved)
 	if !s.Cluster.WaitAfterRemoval || !removed || ctx.Err() != nil {

@@ -28,8 +28,8 @@ var renamedFlags = map[string]string{
 	"expect": "bootstrap-expect", "level": "consistency", "slow-reader": "slow-reader-timeout", "slow-request": "slow-request-threshold",
 }
 
-// newRootCommand returns the command tree that is needed to run the command line args. Without args,
-// the tree is complete.
+// newRootCommand returns the root command. It may omit subcommands that the command line args does
+// not need. If args is empty, it adds all subcommands.
 func newRootCommand(std stdio, args ...string) *cobra.Command {
 	g := &globals{std: std}
 	root := newCommandGroup("concord", "A strongly consistent key-value store", rootHelp)
@@ -63,8 +63,9 @@ func newRootCommand(std stdio, args ...string) *cobra.Command {
 	return root
 }
 
-// addCommands adds the top-level commands to root, in the order of the help. It stops after the
-// command that args[0] names, because building all commands takes 12 % of the time of 'concord get'.
+// addCommands adds the top-level commands to root, in the order in which the help lists them. It
+// returns as soon as it has added the command with the name args[0]. Creating all commands would
+// take 12 % of the run time of 'concord get'.
 func addCommands(root *cobra.Command, g *globals, args []string) {
 	type constructors = []func(*globals) *cobra.Command
 	for _, group := range []struct {
@@ -113,7 +114,8 @@ func (g *globals) addOutputFlag(cmd *cobra.Command, formats ...string) {
 
 const formatsKey = "formats"
 
-// setOutput validates --output. All commands share g.output, so it also applies the default of cmd.
+// setOutput validates --output. If the flag is not set, it sets g.output to the default of cmd.
+// This is necessary because all commands share g.output, but have different defaults.
 func (g *globals) setOutput(cmd *cobra.Command) error {
 	f := cmd.Flags().Lookup("output")
 	if f == nil {

@@ -199,7 +199,8 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 	return entries, keys.revision, nil
 }
 
-// follow restarts (by calling stop) or signals the user's program when the watched keys change.
+// follow waits for changes of the keys. After a change, it either sends a signal to the user's
+// program, or calls the function stop so that the program restarts.
 func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 	for ctx.Err() == nil {
 		r.waitForChange(ctx)
@@ -243,7 +244,8 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 
 const readPause = time.Second
 
-// readAgain reads the changed keys. It retries until ctx ends: the change may be the last one.
+// readAgain reads the keys after a change. After an error it retries until ctx ends, because there
+// may be no later change that would cause another read.
 func (r *runner) readAgain(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, err error) {
 	for attempt := 0; ; attempt++ {
 		entries, revision, err = r.read(ctx)

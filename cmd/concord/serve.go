@@ -100,8 +100,9 @@ type memberProcess struct {
 	systemd *systemd
 }
 
-// run runs a member until ctx ends or the member fails. again is true if the caller must call run
-// again, to select another data directory or to join the cluster as a new member.
+// run runs a member until ctx ends or the member fails. If the result again is true, the caller
+// must repeat the call. The next call selects another data directory, or joins the cluster as a new
+// member.
 func (p *memberProcess) run(ctx context.Context, s serveSettings) (again bool, err error) {
 	if err := s.findMember(p.log); err != nil {
 		return false, err
@@ -137,9 +138,9 @@ func (p *memberProcess) run(ctx context.Context, s serveSettings) (again bool, e
 	return s.Cluster.Name != "" && !served && errors.Is(err, concord.ErrRemoved), err
 }
 
-// open opens a member. Until the caller stops the returned server, the listeners in cfg respond to
-// health checks, and systemd receives the reason why the member is not ready. If ctx ends, open returns
-// no node and no error.
+// open opens a member. It also returns a temporary server, which responds to health checks on the
+// listeners in cfg until the caller stops it. During this time, systemd receives the reason why the
+// member is not ready. If ctx is canceled, all results are nil.
 func (s *systemd) open(ctx context.Context, dir string, cfg server.Config, opts []concord.Option) (*concord.Node, *server.Starting, error) {
 	starting := server.NewStarting(cfg)
 	s.state.Store(&memberState{starting})
@@ -206,8 +207,8 @@ func serveNode(ctx context.Context, node *concord.Node, cfg server.Config, tasks
 // serverTask is a function that runs at the same time as a server, until ctx ends.
 type serverTask func(ctx context.Context, srv *server.Server) error
 
-// serveCluster serves requests until ctx ends or node fails, and then closes node. The argument
-// cluster executes the requests that change members.
+// serveCluster serves requests until ctx ends or node fails, and then closes node. Requests for
+// membership changes are passed to the parameter cluster.
 func serveCluster(ctx context.Context, node *concord.Node, cluster kv.Cluster, cfg server.Config, tasks ...serverTask) error {
 	srv, err := server.New(node, cluster, cfg)
 	if err != nil {
@@ -236,9 +237,10 @@ func serveCluster(ctx context.Context, node *concord.Node, cluster kv.Cluster, c
 	return errors.Join(err, node.Close())
 }
 
-// waitUntilReady waits until node has applied all committed entries. The state on its disk can be
-// outdated, for example from before authentication was enabled. Without a quorum it returns after
-// five seconds, as etcd does, and the member serves requests that need no quorum.
+// waitUntilReady waits until node has applied all committed entries. Until then, its state can be
+// outdated; for example, authentication can still be disabled in it. If there is no quorum,
+// waitUntilReady returns after five seconds, as etcd does. The member then serves the requests that
+// need no quorum.
 func waitUntilReady(ctx context.Context, node *concord.Node) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

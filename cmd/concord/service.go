@@ -106,8 +106,9 @@ func completeInstance(ctx context.Context, c *client.Client, in service.Instance
 	return in.Validate()
 }
 
-// sourceAddress returns the local IP address of a connection to the first entry of addrs that is not a loopback
-// address. If all entries are loopback addresses, the cluster runs only on this machine, and the result is 127.0.0.1.
+// sourceAddress returns the IP address from which this machine connects to the cluster. It uses the
+// first entry of addrs that is not a loopback address. If all entries are loopback addresses, the
+// cluster runs only on this machine, and the result is 127.0.0.1.
 func sourceAddress(ctx context.Context, addrs []string) string {
 	d := net.Dialer{Timeout: time.Second}
 	for _, addr := range addrs {

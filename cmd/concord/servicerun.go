@@ -83,8 +83,9 @@ type serviceProcess struct {
 	ttl      time.Duration
 }
 
-// run runs the user's program, unless ctx is already canceled. A later cancellation does not stop
-// the program: SIGHUP also cancels ctx, and many programs continue after SIGHUP.
+// run runs the user's program, unless ctx is already canceled. If ctx is canceled later, the
+// program continues. The reason is that SIGHUP also cancels ctx, and many programs must keep
+// running after SIGHUP.
 func (s *serviceProcess) run(ctx context.Context, program []string, drain time.Duration) error {
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
@@ -135,8 +136,9 @@ const (
 	portPoll = 25 * time.Millisecond
 	// portHint is the delay before the warning that the service's port accepts no connections.
 	portHint = 5 * time.Second
-	// bindTime delays the registration if the port is already in use: the user's program usually fails
-	// within this time. Registering earlier could replace the instance that owns the port.
+	// bindTime is the delay before the registration if the port is already in use. The user's
+	// program cannot listen on that port, and usually fails within this time. An earlier
+	// registration could replace the registration of the instance that uses the port.
 	bindTime = 500 * time.Millisecond
 )
 
@@ -156,8 +158,9 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 			}
 			continue
 		}
-		// Ignore the cancellation of ctx: a canceled call could register the instance without returning
-		// the Registration that is needed to deregister it.
+		// Ignore the cancellation of ctx. A canceled call could register the instance and still
+		// return an error. Without the Registration, this process could not deregister the
+		// instance.
 		r, err := s.g.register(context.WithoutCancel(ctx), s.store, s.instance, s.ttl)
 		switch {
 		case err == nil:

@@ -129,9 +129,10 @@ func findSetting(name string, values map[string]string, path string) (value, sou
 	return "", ""
 }
 
-// checkLiteral returns an error if the value of a setting contains text that only a shell would remove or replace.
-// Docker, for example, does not remove quotes in a file of environment variables. The name of an existing file is
-// always valid. source describes where the value is set.
+// checkLiteral returns an error if the value of a setting contains shell syntax, such as quotes or
+// ~. These characters remain in the value if no shell has processed it, for example in a Docker
+// environment file. A value that is the name of an existing file is always accepted. The parameter
+// source describes where the value is set.
 func checkLiteral(value, source string) error {
 	first, size := utf8.DecodeRuneInString(value)
 	last, _ := utf8.DecodeLastRuneInString(value[size:])
@@ -165,9 +166,9 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 	return &usageError{errors.New(text), hint}
 }
 
-// otherVariables matches variables of other commands, and variables that Kubernetes sets for a
-// service with the name concord. Source of the latter: kubernetes.io, "Service", environment
-// variables.
+// otherVariables matches the environment variables of other concord commands. It also matches the
+// variables that Kubernetes sets for a Service with the name concord; see kubernetes.io, "Service",
+// environment variables.
 var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
 	`CONFIG|LOCK|FENCE|SERVICE|SERVICE_ID|SERVICE_ADDRESS|ENDPOINTS|USER|PASSWORD|TOKEN|TOKEN_FILE|SECRET|CLIENT_TLS_[A-Z_]+`,
 	`([A-Z0-9_]+_)?SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?`,

@@ -12,8 +12,9 @@ import (
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
-// readSettings reads a settings file. It returns the values as the file contains them, by name. For
-// example, the value 0123 remains this text, although it is a number in YAML.
+// readSettings reads a settings file, and returns a map from setting names to values. Each value is
+// the original text from the file. For example, 0123 is returned as "0123", although YAML defines
+// it as a number.
 func readSettings(path string, names map[string]bool) (map[string]string, error) {
 	values := map[string]string{}
 	if path == "" {

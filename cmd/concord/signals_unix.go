@@ -23,8 +23,9 @@ func parseSignal(name string) (syscall.Signal, error) {
 	return s, nil
 }
 
-// signalSender returns a function that signals this process; childprocess.Run forwards the signal
-// to the child. signalSender also prevents the signal from terminating this process.
+// signalSender returns a function that sends the named signal to this process. childprocess.Run
+// then forwards the signal to the child process. signalSender installs a handler, so that the
+// signal does not terminate this process.
 func signalSender(name string) (send func() error, err error) {
 	s, err := parseSignal(name)
 	if err != nil {

@@ -13,9 +13,10 @@ import (
 // blockedOutput is the time after which a write to standard error is considered blocked.
 const blockedOutput = time.Second
 
-// stderrGuard writes to a duplicate of file descriptor 2. While a write is blocked, it redirects
-// descriptor 2 to /dev/null. Otherwise a panic would block while printing its stack trace, and the
-// crashed process would keep its ports and its data directory.
+// stderrGuard writes to a duplicate of file descriptor 2 (standard error). While a write is
+// blocked, it redirects descriptor 2 to /dev/null. Without this redirection, a panic would block
+// when it prints its stack trace. The process would then not exit, and would not release its ports
+// and its data directory.
 type stderrGuard struct {
 	out            *os.File
 	outFD, discard int

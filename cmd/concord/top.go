@@ -151,8 +151,8 @@ func (t *top) write(first bool) error {
 	return err
 }
 
-// Terminal control sequences. Each update clears the rest of each line, because
-// clearing the whole screen would cause flicker.
+// Terminal control sequences. A screen update overwrites each line and clears the rest of that
+// line. It does not clear the whole screen, because that would cause flicker.
 const (
 	enterScreen = "\x1b[?1049h\x1b[?25l\x1b[2J" // alternate screen without a cursor
 	leaveScreen = "\x1b[?25h\x1b[?1049l"
@@ -202,8 +202,8 @@ type sampleResult struct {
 	err    error
 }
 
-// updateLoop redraws the screen until the user quits or ctx is canceled. Status
-// requests run in another goroutine, so that keys work while no member responds.
+// updateLoop redraws the screen until the user quits or ctx is canceled. Status requests run in
+// another goroutine, so that the program reacts to the keyboard even if no member responds.
 func (t *top) updateLoop(ctx context.Context, out *os.File, keys <-chan byte) error {
 	results := make(chan sampleResult, 1)
 	request := func() {
@@ -295,7 +295,8 @@ func (t *top) draw(out io.Writer, size [2]int, paused bool) {
 // not support colours.
 func useColour() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
 
-// useUTF8 reports whether the locale uses UTF-8. POSIX defines the order of the variables.
+// useUTF8 reports whether the locale uses UTF-8. It checks the environment variables in the order
+// of precedence that POSIX defines.
 func useUTF8() bool {
 	for _, name := range []string{"LC_ALL", "LC_CTYPE", "LANG"} {
 		if v := strings.ToLower(os.Getenv(name)); v != "" {

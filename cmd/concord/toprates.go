@@ -104,8 +104,8 @@ func compareSamples(before, now *statusSample) topView {
 	return v
 }
 
-// compareMember returns the rates of one member since the report old. If old is nil,
-// all rates are 0.
+// compareMember computes the rates of one member from its current status m and its previous report.
+// If there is no previous report (old is nil), all rates are 0.
 func compareMember(m *restapi.MemberStatus, old *restapi.Report, elapsed time.Duration) topMember {
 	out := topMember{ID: m.ID, Name: cmp.Or(m.Name, m.ID), Role: "voter", Answered: m.Answered, SilentMillis: m.SilentMillis}
 	if m.Learner {
@@ -131,8 +131,8 @@ func compareMember(m *restapi.MemberStatus, old *restapi.Report, elapsed time.Du
 		return out
 	}
 	b := &old.Load
-	// Measure the interval by the uptime of the member. The times of the samples are
-	// less precise: they include the duration of the status requests.
+	// Compute the interval from the two uptime values of the member. The timestamps of the samples
+	// are less precise, because they include the duration of the status requests.
 	if uptime := time.Duration(m.Up-old.Up) * time.Millisecond; uptime > 0 {
 		elapsed = uptime
 	}
@@ -153,7 +153,8 @@ func quantiles(now, before *restapi.Latencies) topTimes {
 	return timesOf(&d)
 }
 
-// topOrder sorts members by value (if not nil), highest first, and then by name.
+// topOrder is a sort order for members. They are sorted by the result of the function value,
+// highest first, and then by name. If that function is nil, they are sorted only by name.
 type topOrder struct {
 	name  string
 	value func(*topMember) float64

@@ -45,8 +45,8 @@ var topColumns = []topColumn{
 	{"UP", 7, func(m *topMember) string { return kv.FormatDuration(time.Duration(m.UpMillis) * time.Millisecond) }, nil},
 }
 
-// fixedColumns is the number of columns on the left that have a value even if the
-// member does not respond. Their text is aligned to the left.
+// fixedColumns is the number of leading table columns that are filled even if a member does not
+// respond. These columns are left-aligned.
 const fixedColumns = 2
 
 func roleText(m *topMember) string {
@@ -218,7 +218,8 @@ func (s *topScreen) visibleColumns(widths []int) (shown []int) {
 	}
 }
 
-// sparkline returns a bar chart of the write rates, or "" without writes or a UTF-8 locale.
+// sparkline returns a bar chart of the write rates. It returns "" if there were no writes, or if
+// the locale does not use UTF-8.
 func (s *topScreen) sparkline() string {
 	top := 0.0
 	for _, r := range s.rates {

@@ -46,8 +46,8 @@ func (s *traceSettings) start(ctx context.Context, member string, log *slog.Logg
 	return s.trace(ctx, c, log)
 }
 
-// trace creates the tracer if c contains a collector. The caller must call end, which sends the
-// remaining traces.
+// trace creates the tracer if c specifies a trace collector. The caller must call the returned
+// function, which sends the remaining traces.
 func (s *traceSettings) trace(ctx context.Context, c tracing.Config, log *slog.Logger) (end func(), err error) {
 	end = func() {}
 	if !c.Enabled() {

@@ -76,7 +76,8 @@ var compareTargets = map[string]kv.CompareTarget{
 	"lease": kv.CompareLease,
 }
 
-// relations contains != before =, because parseCompare uses the first match.
+// relations lists the comparison operators. "!=" must precede "=", because parseCompare uses the
+// first operator that matches.
 var relations = []struct {
 	text string
 	rel  kv.Relation

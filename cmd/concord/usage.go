@@ -134,7 +134,8 @@ func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 	return similar[:min(len(similar), maxSuggestions)]
 }
 
-// similarCommands returns the subcommands with a similar name, and nested ones with the exact name.
+// similarCommands returns suggestions for an unknown command name. They are the subcommands of cmd
+// with a similar name, and the commands one level deeper with exactly this name.
 func similarCommands(cmd *cobra.Command, name string) (similar []string) {
 	for _, sub := range cmd.Commands() {
 		part := strings.HasPrefix(sub.Name(), name) || strings.HasPrefix(name, sub.Name())

@@ -109,8 +109,9 @@ func newUserRevokeCommand(g *globals) *cobra.Command {
 	return g.userRoleCommand(cmd, "role %[2]s revoked from user %[1]s", (*client.Client).RevokeRole)
 }
 
-// userRoleCommand makes cmd call change with the arguments USER and ROLE. done is the format of the
-// success message: %[1]s is the user, %[2]s the role.
+// userRoleCommand sets up cmd as a command that passes its arguments USER and ROLE to the function
+// change. The parameter done is the format of the success message: %[1]s is the user, and %[2]s is
+// the role.
 func (g *globals) userRoleCommand(cmd *cobra.Command, done string, change func(c *client.Client, ctx context.Context, user, role string) (kv.Header, error)) *cobra.Command {
 	cmd.Args = cobra.ExactArgs(2)
 	return g.clientCommand(cmd, resultFormats, func(ctx context.Context, args []string) error {

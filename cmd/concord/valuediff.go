@@ -16,8 +16,9 @@ const (
 	maxDiffBytes = 1 << 20
 )
 
-// valueDiff describes the change of a key for a user. before is nil for a new key, and after for a deleted
-// one. Text with several lines is a unified diff; long values are shortened.
+// valueDiff describes the change of a key for the user. The parameter before is nil for a new key,
+// and the parameter after is nil for a deleted key. Values with several lines are shown as a
+// unified diff. Long values are shortened.
 func valueDiff(key string, before, after []byte) string {
 	sign := "~ "
 	switch {
@@ -60,7 +61,8 @@ func orQuotes(value []byte) string {
 	return printable(value)
 }
 
-// change formats a changed value for a diff. sign is "+ " for a new key, "- " for a deleted key.
+// change formats the old and the new value for a diff. The parameter sign is "+ " for a new key,
+// and "- " for a deleted key.
 func change(sign, before, after string) string {
 	switch sign {
 	case "+ ":
@@ -86,7 +88,8 @@ func sizeText(value []byte) string {
 	return fmt.Sprintf("%d bytes", len(value))
 }
 
-// differentPart replaces the common prefix of two long values by "…" and about 20 bytes of context.
+// differentPart shortens two long values that have a common prefix. It keeps about the last 20
+// bytes of this prefix, and replaces the bytes before them by "…".
 func differentPart(a, b []byte) (restA, restB []byte) {
 	const limit, context = 80, 20 // as in printable
 	if len(a) == 0 || len(b) == 0 || max(len(a), len(b)) <= limit {

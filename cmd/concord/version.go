@@ -42,8 +42,9 @@ func buildOf(info *debug.BuildInfo) build {
 	if info.Main.Version != "(devel)" {
 		b.Module = info.Main.Version
 	}
-	// A program that 'go install' built from a module version has no setting vcs.revision. The
-	// version of an untagged commit ends with a dash and the first 12 digits of the commit.
+	// If 'go install' has built the program from a module version, the build information contains
+	// no vcs.revision. Take the commit from the version instead: for a commit without a tag, the
+	// version ends with a dash and the first 12 digits of the commit hash.
 	if name, _, _ := strings.Cut(b.Module, "+"); strings.Count(name, "-") >= 2 {
 		b.Commit = name[strings.LastIndex(name, "-")+1:]
 	} else if b.Module != "" {

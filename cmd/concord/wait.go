@@ -46,13 +46,13 @@ func newWaitCommand(g *globals) *cobra.Command {
 	return cmd
 }
 
-// errNotMet is the cause of a context that the time limit of 'concord wait' has ended.
+// errNotMet is the [context.Cause] after the time limit of 'concord wait' has expired.
 var errNotMet = errors.New("the condition is not met")
 
 // runWait waits for a key. limit is the time limit; 0 means no limit.
 func runWait(ctx context.Context, g *globals, opts *waitOptions, key []byte, limit time.Duration) error {
 	return g.withClient(ctx, func(ctx context.Context, c *client.Client) error {
-		// Return an error if no member responds. A watch would retry.
+		// Return an error now if no member responds. The watch below would keep retrying instead.
 		if _, err := c.Range(ctx, kv.Range{Key: key, CountOnly: true, Level: kv.Eventual}); err != nil {
 			return err
 		}

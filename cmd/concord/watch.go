@@ -85,7 +85,8 @@ func runWatch(ctx context.Context, g *globals, opts *watchOptions, args []string
 	if _, err := c.Range(ctx, kv.Range{Key: w.Key, CountOnly: true, Level: kv.Eventual}); err != nil {
 		return err
 	}
-	// The watch retries without an error while the cluster has no leader.
+	// While the cluster has no leader, the watch retries and reports no error. Print a warning, so
+	// that the user knows why no events arrive.
 	silence := time.AfterFunc(watchSilence, func() {
 		fmt.Fprintf(g.std.err, "waiting: no response to the watch for %v; it continues when a majority of the members is up and connected\n", watchSilence)
 	})

@@ -44,7 +44,7 @@ func (g *globals) runForEvent(ctx context.Context, command string, rev kv.Revisi
 	if ev.Prev != nil {
 		var err error
 		if prevFile, err = writeTemporary("concord-prev-*", ev.Prev.Value); err != nil {
-			return fmt.Errorf("write the file CONCORD_PREV_FILE: %w", err)
+			return fmt.Errorf("write the file for CONCORD_PREV_FILE: %w", err)
 		}
 	}
 	cmd.Env = append(append(os.Environ(), eventEnv(rev, ev)...), "CONCORD_PREV_FILE="+prevFile)

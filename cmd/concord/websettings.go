@@ -30,8 +30,8 @@ func (s *webSettings) check() error {
 	return nil
 }
 
-// apply copies the settings to cfg. It also permits HTTP requests to the host names in
-// addrs, the addresses of this member.
+// apply copies the settings to cfg. addrs are the addresses of this member; the HTTP API also
+// accepts requests that use their host names.
 func (s *webSettings) apply(cfg *server.Config, addrs ...string) {
 	cfg.HTTP.Hosts, cfg.HTTP.Origins = s.Hosts, s.Origins
 	cfg.HTTP.Profiles = true // require the permission to read telemetry

@@ -154,7 +154,8 @@ func (s *Server) answerApex(r *response, domain string) {
 	}
 }
 
-// answerReverse answers a reverse DNS query. Each known address forms its own DNS zone.
+// answerReverse answers a reverse DNS query. The server treats each address of a member or service
+// instance as a separate DNS zone.
 func (s *Server) answerReverse(r *response, addr netip.Addr) {
 	q, domain := r.Question[0], s.cfg.Domains[0]
 	var members []string

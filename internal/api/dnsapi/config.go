@@ -20,7 +20,8 @@ const (
 
 	// maxName is the length of the longest DNS name in text form, without the final dot.
 	maxName = 253
-	// maxDomain is the longest domain that still fits after a 63-byte label and ".service.".
+	// maxDomain is the maximum length of a domain. With this limit, NAME.service.DOMAIN is a valid
+	// DNS name even if NAME has 63 bytes.
 	maxDomain = maxName - 63 - len(".service.")
 )
 
