@@ -124,7 +124,8 @@ func fileReader(f vfs.File) (io.Reader, error) {
 // only after it is complete, verified and durable. Its mode is 0600.
 func Save(path string, write func(io.Writer) error) (m snapshot.Meta, err error) {
 	fsys := vfs.OS()
-	// Lstat, because opening a named pipe would block, and a dangling symlink must not be replaced.
+	// Use Lstat to check whether the path exists. Open would block on a named pipe. Stat would not
+	// find a dangling symlink, which must not be replaced either.
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		if err == nil {
 			err = fmt.Errorf("backup file %s: %w; choose another name", path, fs.ErrExist)

@@ -82,8 +82,8 @@ func Check(dir string) (r Report, err error) {
 	return r, nil
 }
 
-// lock locks dir, or returns an error if the member is running. If there is no lock file, it creates
-// one only if create is true: a directory without a lock file is not in use.
+// lock locks dir, or returns an error if the member is running. A directory without a lock file is
+// not in use. In such a directory, it creates the lock file only if the argument create is true.
 func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {

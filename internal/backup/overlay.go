@@ -13,9 +13,10 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// overlay is a file system that keeps all changes in memory and never changes the files of base. A
-// check opens a data directory through an overlay, because the code that opens the log can repair
-// the end of the log. Locks are created in base. Directories cannot be renamed.
+// overlay is a file system that reads from an underlying file system (the field base), but keeps
+// all changes in memory. [Check] needs an overlay: opening the Raft log can repair the end of the
+// log, and Check must not change any file. Only locks are created in the underlying file system. An
+// overlay cannot rename directories.
 type overlay struct {
 	base vfs.FS
 

@@ -87,8 +87,9 @@ func recoverFrom(fsys vfs.FS, dir string) (done Recovered, err error) {
 	return done, r.run()
 }
 
-// recovery is the recovery of one data directory. The new snapshot stays in tempDir until the Raft
-// log is reset to its index, because a member must not load the snapshot earlier.
+// recovery contains the state for recovering one data directory. The recovery writes a new
+// snapshot, which a member must not load before the Raft log is reset to the snapshot's index.
+// Until that reset, the snapshot therefore stays in a temporary directory (see tempDir).
 type recovery struct {
 	fs   vfs.FS
 	dir  string
@@ -98,9 +99,10 @@ type recovery struct {
 
 func (r *recovery) tempDir() string { return filepath.Join(r.dir, "recover") }
 
-// finishPending completes an earlier recovery after a crash. If the log was already reset to the
-// snapshot in tempDir, this snapshot is copied to the member's snapshot directory. Then tempDir is
-// removed.
+// finishPending completes an earlier recovery that a crash has interrupted. That recovery may have
+// left a snapshot in the temporary directory. If the Raft log was already reset to this snapshot,
+// finishPending copies the snapshot to the member's snapshot directory. It then removes the
+// temporary directory.
 func (r *recovery) finishPending() error {
 	_, err := r.fs.ReadDir(r.tempDir())
 	if errors.Is(err, fs.ErrNotExist) {

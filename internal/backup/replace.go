@@ -14,9 +14,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// New data is built in a subdirectory of the data directory and then moved up. The subdirectory's
-// name records the current step, so that [FinishReplace] can continue after a crash. The data
-// directory is never renamed: it can be a mount point, a symlink, or in a read-only parent.
+// New data is built in a subdirectory of the data directory, and then moved into the data
+// directory. The name of the subdirectory records the current step, so that [FinishReplace] can
+// continue after a crash. The data directory itself is never renamed, because it can be a mount
+// point or a symlink, or its parent can be read-only.
 const (
 	buildingDir   = "new.building"   // The new data is incomplete. The existing data is still valid.
 	completeDir   = "new.complete"   // The existing data is being moved to replacedDir.
@@ -44,8 +45,10 @@ func replaceData(fsys vfs.FS, dir string) (aside string, err error) {
 	return FinishReplace(fsys, dir)
 }
 
-// renameStage durably renames the subdirectory with the new data. Call it before moving files:
-// otherwise a power failure could undo only the rename, and FinishReplace would run the wrong step.
+// renameStage renames the subdirectory with the new data, and syncs the rename to disk. The name
+// records the current step, so call renameStage before moving the files of that step. Otherwise, a
+// power failure could leave moved files and the old name, and FinishReplace would run the wrong
+// step.
 func renameStage(fsys vfs.FS, dir, from, to string) error {
 	if err := fsys.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
 		return err
@@ -115,8 +118,9 @@ func moveFiles(fsys vfs.FS, from, to string, names []string) error {
 	return fsys.SyncDir(from)
 }
 
-// moveAside gives the old data in replacedDir its final name: the first free DIR.aside-N. If the data
-// cannot be moved out of dir, for example because dir is a mount point, the name is DIR/aside-N.
+// moveAside renames the subdirectory replacedDir, which contains the old data, to DIR.aside-N. DIR
+// is the data directory, and N is the lowest unused number. If the data cannot be moved out of DIR,
+// for example because DIR is a mount point, the new name is DIR/aside-N.
 func moveAside(fsys vfs.FS, dir string) (aside string, err error) {
 	old := filepath.Join(dir, replacedDir)
 	if names, err := fsys.ReadDir(old); err != nil || len(names) == 0 {
@@ -159,7 +163,8 @@ func SetAside(fsys vfs.FS, dir string) (string, error) {
 }
 
 // CheckInterrupted returns an error if dir is missing or empty because a command was interrupted.
-// Only earlier Concord releases cause this: they built the data next to dir and then renamed it.
+// Only a command of an earlier Concord release can leave this state. Those releases built the data
+// in a directory next to dir, and then renamed that directory to dir.
 func CheckInterrupted(fsys vfs.FS, dir string) error {
 	if names, err := fsys.ReadDir(dir); len(names) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil // in use or not readable; other code reports errors

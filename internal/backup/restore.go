@@ -64,8 +64,9 @@ func Restore(dir string, backup io.Reader, p Plan) (Restored, error) {
 	return done, copyDirOwner(dir, err, "")
 }
 
-// copyDirOwner changes the owner of all files in dir and aside to the owner of dir, so that the
-// member can use files that root created. A non-nil err has priority over the function's own error.
+// copyDirOwner gives all files in the directories dir and aside the same owner as dir. The member
+// can then use files that root has created. If the argument err is not nil, copyDirOwner still
+// changes the owners, but returns err instead of its own error.
 func copyDirOwner(dir string, err error, aside string) error {
 	info, statErr := os.Stat(dir)
 	if statErr != nil {
@@ -199,7 +200,7 @@ func buildDataDir(fsys vfs.FS, dir string, m *machine.Machine, p Plan) (kv.Statu
 	if _, err := snaps.Create(meta, write); err != nil {
 		return kv.Status{}, err
 	}
-	// Only one batch is written, so a small segment is enough.
+	// Only one batch is written to this log, so a small segment file is enough.
 	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
 	if err != nil {
 		return kv.Status{}, err

@@ -27,9 +27,9 @@ type Salvaged struct {
 	Snapshot, Last uint64
 	// Status is the recovered state.
 	Status kv.Status
-	// RenamedTo is the new name of the damaged directory; empty after Inspect.
+	// RenamedTo is the new name of the damaged directory. It is empty in the result of [Inspect].
 	RenamedTo string
-	// Plan describes the new cluster; zero after Inspect.
+	// Plan describes the new cluster. It is the zero value in the result of [Inspect].
 	Plan Plan
 }
 
@@ -125,8 +125,9 @@ func (s *salvage) read() (err error) {
 
 func (s *salvage) damage(err error) { s.done.Damage = append(s.done.Damage, err) }
 
-// load restores s.m from the newest valid snapshot. It then applies the log, unless entries between
-// the snapshot and the log are missing.
+// load restores the state machine s.m from the newest valid snapshot, and then applies the log
+// entries after the snapshot. It applies no entries if there is a gap between the snapshot and the
+// log.
 func (s *salvage) load(snaps *snapshot.Store, log *wal.Log) error {
 	for _, meta := range snaps.List() {
 		if s.done.Member.ClusterID != 0 && meta.Cluster != s.done.Member.ClusterID {

@@ -21,8 +21,9 @@ import (
 // Files are the certificate files and TLS settings of a process. All files have the PEM format.
 // Empty names and zero fields mean that a setting is not used.
 type Files struct {
-	// Cert and Key are the files of the certificate that this process shows to clients, and to
-	// other servers if ClientCert and ClientKey are empty.
+	// Cert and Key are the files of the certificate that this process presents to its clients. If
+	// ClientCert and ClientKey are empty, the process also presents this certificate when it
+	// connects to other servers.
 	Cert, Key             string
 	ClientCert, ClientKey string
 	// CA is a file with the trusted certificate authorities; default: those of the system.

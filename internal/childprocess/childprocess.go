@@ -26,12 +26,13 @@ type Options struct {
 	WholeGroup bool
 	// OnRemaining, if not nil, is called when the program has ended but its process group has not.
 	OnRemaining func()
-	// Interrupted, if not nil, is a context that ends when this process receives a signal such as
-	// SIGINT. If the context ends before the start of the program, Run does not start the program.
-	// Later signals are forwarded to the program.
+	// Interrupted is an optional context that ends when this process receives a signal such as
+	// SIGINT. If this context ends before the program has started, Run does not start the program.
+	// After the program has started, Run forwards signals to it.
 	Interrupted context.Context
-	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT. If it is set,
-	// Ctrl-C goes to this process and not to the program, until the program reads from the terminal.
+	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT to the
+	// program. Setting BeforeStop also changes who receives Ctrl-C: this process receives it
+	// instead of the program, until the program first reads from the terminal.
 	BeforeStop func()
 }
 
@@ -87,5 +88,6 @@ func startStatus(err error) Status {
 	return Status{Code: 126}
 }
 
-// interruptedStatus is the status if a signal arrived before the start.
+// interruptedStatus returns the result of Run for the case that a signal arrived before the program
+// was started.
 func interruptedStatus() Status { return Status{Code: 128 + int(syscall.SIGINT)} }

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// groupEnded reports whether no process of the group runs. A process that has ended, but whose parent
-// has not read its status, does not count: in many containers, no process reads the status of orphans.
+// groupEnded reports whether all processes of the process group have ended. Zombie processes count
+// as ended. In many containers no process reaps orphans, so zombies can remain forever.
 func groupEnded(group int) bool {
 	reapGroup(group)
 	if syscall.Kill(-group, 0) == syscall.ESRCH {

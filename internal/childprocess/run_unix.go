@@ -22,7 +22,8 @@ var forwarded = []os.Signal{
 const (
 	// firstPoll and maxPoll limit the time between two checks whether the process group has ended.
 	firstPoll, maxPoll = time.Millisecond, 100 * time.Millisecond
-	// outputTime limits the wait for output after the program ends, if another process holds the pipe.
+	// outputTime is the maximum time to wait for more output after the program has ended. The limit
+	// is needed because another process can keep the output pipe open.
 	outputTime = time.Second
 )
 
@@ -39,12 +40,14 @@ type process struct {
 	delay   time.Duration    // until the next poll
 	status  Status           // valid if ended
 	ended   bool             // whether the program has ended; other processes can still run
-	// foreground is true if the program owns the terminal whenever this job is in the foreground.
+	// foreground is true if the program must get control of the terminal whenever the shell runs
+	// this process in the foreground.
 	foreground bool
 }
 
-// prepareSignals permanently subscribes to the forwarded signals that Go ignores by default. Each
-// change of a signal handler costs the runtime two thread switches, which Run then avoids.
+// prepareSignals permanently installs handlers for the signals that Run forwards and that Go
+// ignores by default. Run then does not need to install and remove these handlers. Each such change
+// would cost two thread switches in the Go runtime.
 func prepareSignals() {
 	for _, s := range []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT} {
 		if !signal.Ignored(s) {
@@ -75,8 +78,8 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	return p.status, nil
 }
 
-// start starts the program. The returned channel receives the status when the program stops, and last
-// when it ends.
+// start starts the program. The returned channel receives a status each time that the program is
+// suspended, and a final status when the program ends.
 func (p *process) start() (<-chan syscall.WaitStatus, error) {
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	setDeathSignal(p.cmd.SysProcAttr)
@@ -129,7 +132,8 @@ func waitForChanges(pid int, changes chan<- syscall.WaitStatus) {
 	}
 }
 
-// wait returns after the program, and if required all other processes of the group, have ended.
+// wait returns after the program has ended. If WholeGroup is set or ctx has ended, wait returns
+// only after all other processes of the process group have ended too.
 func (p *process) wait(ctx context.Context, changes <-chan syscall.WaitStatus) {
 	canceled := ctx.Done()
 	for {
@@ -204,7 +208,8 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 	}
 }
 
-// suspend suspends this process after the program was stopped, so that the shell gets the terminal.
+// suspend is called after a signal has suspended the program, for example after Ctrl-Z. It suspends
+// this process too, so that the shell regains control of the terminal.
 func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	if p.terminal == nil || p.kill != nil {
 		return // SIGCONT to the program continues it
@@ -212,8 +217,9 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	background := by == syscall.SIGTTIN || by == syscall.SIGTTOU
 	p.foreground = p.foreground || background
 	if background && p.terminal.isForeground() || !p.terminal.hasShell() {
-		// Do not suspend this process: either it is already in the foreground (the shell sent no
-		// SIGCONT), or there is no shell that could resume it.
+		// Resume the program instead of suspending this process. There are two cases. In the first,
+		// the shell has already moved this process to the foreground, without sending SIGCONT. In
+		// the second, there is no shell that could resume this process.
 		p.continueProgram(ctx)
 		return
 	}
@@ -240,9 +246,9 @@ func (p *process) continueProgram(ctx context.Context) {
 // signal sends s to all processes of the group. An error means that the group has ended.
 func (p *process) signal(s syscall.Signal) { _ = syscall.Kill(-p.group, s) }
 
-// Raise ends this process with SIGINT if Ctrl-C ended the program. Otherwise, it does nothing. Call it
-// last, before this process exits with Code. As after a program that the user started directly, Raise
-// also interrupts the shell script that contains the command.
+// Raise ends this process with SIGINT if Ctrl-C ended the program. Otherwise, it does nothing. The
+// signal also interrupts a shell script that started this process, as if the script had started the
+// program directly. Call Raise immediately before this process exits with s.Code.
 func (s Status) Raise() {
 	if !s.interrupted {
 		return
@@ -253,8 +259,9 @@ func (s Status) Raise() {
 	}
 }
 
-// reapGroup reads the status of ended processes in the group whose parent is this process. As process 1
-// of a container, this process is the parent of all orphans.
+// reapGroup reaps the zombie processes in the process group that are children of this process.
+// These can include orphans: if this process has PID 1 in a container, it becomes the parent of all
+// orphans.
 func reapGroup(group int) {
 	for {
 		if pid, err := syscall.Wait4(-group, nil, syscall.WNOHANG, nil); pid <= 0 && !errors.Is(err, syscall.EINTR) {

@@ -98,8 +98,8 @@ func (x *index) withTag(tag string) (endpoints []Endpoint) {
 	return endpoints
 }
 
-// indexCache stores the index of each Service until the garbage collector frees the Service. The
-// cost of a query then depends only on the size of its response.
+// indexCache stores the index of each Service until the garbage collector frees the Service. With a
+// cached index, the cost of a query depends only on the size of the response.
 type indexCache struct {
 	indexes sync.Map // weak.Pointer[Service] to *index
 }

@@ -17,9 +17,10 @@ const (
 	drop
 )
 
-// limiter limits the responses to each client network with a token bucket, which allows a burst
-// of one second. The number of buckets is fixed, and networks with the same hash share a bucket.
-// Source: Vixie and Schryver, "DNS Response Rate Limiting", ISC-TN-2012-1.
+// limiter limits the rate of responses to each client network. It uses token buckets, and a full
+// bucket allows as many responses as the rate permits in one second. The number of buckets is
+// fixed, so networks with the same hash share a bucket. Source: Vixie and Schryver, "DNS Response
+// Rate Limiting", ISC-TN-2012-1.
 type limiter struct {
 	interval time.Duration // between two responses; 0 disables the limit
 	seed     maphash.Seed

@@ -85,9 +85,10 @@ func (r *response) address(name string, addr netip.Addr) dns.RR {
 	return &dns.AAAA{Hdr: r.header(name, dns.TypeAAAA), AAAA: addr.AsSlice()}
 }
 
-// addTargets adds SRV records, and the addresses of their targets as additional records. If all
-// SRV records fit, the addresses use the remaining space; a client can query the other addresses.
-// Otherwise, the response contains a random subset of the SRV records with all their addresses.
+// addTargets adds SRV records, and adds the addresses of the SRV targets as additional records. If
+// all SRV records fit into the response, addTargets adds as many addresses as fit after them. The
+// client can query the missing addresses separately. If not all SRV records fit, addTargets adds a
+// random subset of them, each with its address.
 func (r *response) addTargets(targets []target, domain string) {
 	complete := targetsFit(targets, domain, r.limit-r.size)
 	seen := make(map[netip.Addr]bool)
@@ -129,8 +130,9 @@ func targetsFit(targets []target, domain string, space int) bool {
 	return true
 }
 
-// additionalSize returns the maximum size of the address record for an SRV target. DNS name
-// compression can point only to the first 16 KiB of a message, so later records can be larger.
+// additionalSize returns the maximum size of the address record for an SRV target. A compressed DNS
+// name can refer only to the first 16 KiB of a message. If the response is longer, additionalSize
+// therefore returns the size without compression.
 func (r *response) additionalSize(record dns.RR) int {
 	if r.size < 1<<14-maxName {
 		return recordSize(record)

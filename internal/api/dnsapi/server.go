@@ -16,11 +16,13 @@ import (
 )
 
 const (
-	// maxUDPReaders limits the processor cores that UDP queries can take from the member.
+	// maxUDPReaders is the maximum number of goroutines that read UDP queries. It limits how many
+	// CPU cores these queries can use.
 	maxUDPReaders = 4
 	// retryDelay is the pause after an error of a socket, for example if no file descriptor is free.
 	retryDelay = 50 * time.Millisecond
-	// logInterval is the minimum time between two log lines, because clients can cause the errors.
+	// logInterval is the minimum time between two warnings in the log. Without this limit, a client
+	// that causes errors could fill the log.
 	logInterval = time.Minute
 )
 
@@ -51,7 +53,8 @@ func Listen(cfg Config, src Source) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("resolve DNS address: %w", err)
 	}
-	// For port 0, the system selects a free TCP port. The same UDP port can be in use.
+	// For port 0, the system selects a free TCP port. The UDP port with the same number may already
+	// be in use, so try several times.
 	for range 20 {
 		if err = s.open(addr); addr.Port != 0 || !IsPortInUse(err) {
 			break

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// maxConnections limits the file descriptors that DNS clients can take from the member.
+	// maxConnections is the maximum number of open TCP connections. It prevents DNS clients from
+	// using all file descriptors of the member.
 	maxConnections = 128
 	// idleTimeout limits the time to receive one query and to send its response (RFC 7766, 6.2.3).
 	idleTimeout = 10 * time.Second
@@ -20,7 +21,7 @@ const (
 // connections contains the open TCP connections.
 type connections struct {
 	mu sync.Mutex
-	// open is ordered by the time of the last query, oldest first.
+	// open lists the connections, ordered by the time of their last query, oldest first.
 	open []net.Conn
 }
 

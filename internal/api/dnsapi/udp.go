@@ -27,7 +27,8 @@ func listenUDP(network string, addr *net.UDPAddr) (*udpSocket, error) {
 	_ = conn.SetReadBuffer(1 << 20) // a smaller buffer only drops more queries of a burst
 	u := &udpSocket{conn: conn}
 	if addr.IP == nil || addr.IP.IsUnspecified() {
-		// A socket can lack one of the two address families, and Windows supports neither option.
+		// Ask the system to report the destination address of each packet. These calls can fail: a
+		// socket may support only IPv4 or only IPv6, and Windows does not support this option.
 		err4 := ipv4.NewPacketConn(conn).SetControlMessage(ipv4.FlagDst, true)
 		err6 := ipv6.NewPacketConn(conn).SetControlMessage(ipv6.FlagDst, true)
 		u.wildcard = err4 == nil || err6 == nil
@@ -49,13 +50,14 @@ func (u *udpSocket) write(response, control []byte, client netip.AddrPort) {
 		if _, _, err := u.conn.WriteMsgUDPAddrPort(response, sourceMessage(control), client); err == nil {
 			return
 		}
-		// The kernel rejects some source addresses, such as broadcast. Retry with the default one.
+		// The kernel rejects some source addresses, such as a broadcast address. Send the response
+		// again from the default source address.
 	}
 	_, _ = u.conn.WriteToUDPAddrPort(response, client) // the client repeats its query
 }
 
-// sourceMessage returns a control message that selects the destination of a query as the source
-// of the response.
+// sourceMessage returns a socket control message that sets the source address of a response. It
+// uses the address at which the query arrived, which it reads from the argument control.
 func sourceMessage(control []byte) []byte {
 	var v4 ipv4.ControlMessage
 	var v6 ipv6.ControlMessage

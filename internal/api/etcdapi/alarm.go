@@ -20,7 +20,8 @@ func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 	resp := new(pb.AlarmResponse)
 	switch r.Action {
 	case pb.AlarmRequest_GET:
-		// As in etcd, the result must include all earlier alarm changes. Members is a linearizable read.
+		// As in etcd, the response must include all earlier changes of alarms. Calling Members
+		// ensures this, because Members does a linearizable read.
 		if _, err := s.cluster.Members(ctx); err != nil {
 			return nil, toStatus(err)
 		}
@@ -80,8 +81,8 @@ type quotaStore struct {
 	api *API
 	max int64
 
-	// unchecked is the number of bytes that this member may write before the next quota check. It is
-	// only 1/8 of the free quota, because other members also write.
+	// unchecked is the number of bytes that this member may write before it checks the quota again.
+	// A check sets the field to only 1/8 of the free quota, because other members also write.
 	unchecked atomic.Int64
 }
 
@@ -119,7 +120,7 @@ func (q *quotaStore) reserve(ctx context.Context, cost int64) error {
 		return nil
 	}
 	q.unchecked.Store(0)
-	// Check the caller first: only users may cause an alarm.
+	// Check the caller first, so that an unauthenticated client cannot raise the alarm.
 	if err := q.checkUser(ctx); err != nil {
 		return err
 	}

@@ -7,14 +7,16 @@ import (
 )
 
 const (
-	// byteLimit ignores requests below smallRequest bytes: the stream limit restricts their number.
+	// byteLimit ignores requests that are smaller than smallRequest bytes. The limit on concurrent
+	// streams already restricts the number of such requests.
 	smallRequest = 64 << 10
-	// byteLimit ignores requests of largeRequest bytes or more: the server delays those until memory
-	// is available.
+	// byteLimit ignores requests of largeRequest bytes or more. The server already delays such
+	// requests until memory is available.
 	largeRequest = 256 << 10
 )
 
-// byteLimit limits the total size of running requests with smallRequest <= size < largeRequest.
+// byteLimit limits the total size of the requests that are in progress. It counts only requests
+// that have at least smallRequest bytes and fewer than largeRequest bytes.
 type byteLimit struct {
 	max  int64
 	held atomic.Int64

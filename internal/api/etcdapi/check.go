@@ -44,8 +44,9 @@ func tooLarge(n int, limit int64) error {
 	})
 }
 
-// checkTxn validates a transaction. maxOps limits the number of comparisons and of operations per
-// branch. Nested transactions may use only the part of maxOps that the longest list leaves unused.
+// checkTxn validates a transaction. A transaction has three lists: the comparisons and the two
+// branches. Each list may have at most maxOps elements. For a nested transaction, the limit is
+// maxOps minus the length of the longest list of its parent.
 func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	most := max(len(r.Compare), len(r.Success), len(r.Failure))
 	if most > maxOps {

@@ -155,8 +155,9 @@ func (s *clusterServer) fromMember(m *kv.Member) *pb.Member {
 	}
 }
 
-// memberStatus converts an error of a member change to etcd's status. Clients cannot
-// choose a member ID, so [kv.ErrMemberExists] always means a duplicate peer URL.
+// memberStatus converts the error of a membership change to etcd's gRPC status.
+// [kv.ErrMemberExists] can mean a duplicate member ID or a duplicate peer URL. Here it always means
+// the URL, because clients cannot choose a member ID.
 func memberStatus(err error) error {
 	if errors.Is(err, kv.ErrMemberExists) {
 		return rpctypes.ErrGRPCPeerURLExist

@@ -39,8 +39,8 @@ func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 	return q
 }
 
-// limitsBeforeSort reports whether etcd applies the limit of r before it sorts the
-// keys: r has a sort target, but no sort order. Source: etcd 3.7,
+// limitsBeforeSort reports whether etcd would apply the limit of the request r before it sorts the
+// keys. etcd does this if the request has a sort target, but no sort order. Source: etcd 3.7,
 // server/etcdserver/txn/range.go, rangeLimit.
 func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
 	return !wanted && r.Limit > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY &&
@@ -149,8 +149,8 @@ func toCompare(c *pb.Compare) kv.Compare {
 	return out
 }
 
-// unknownCompare replaces a comparison with an unknown target or relation by a valid
-// one with the result that etcd returns. Source: etcd 3.7,
+// unknownCompare converts a comparison whose target or relation is unknown. It returns a valid
+// comparison that has the same result as c has in etcd. Source: etcd 3.7,
 // server/etcdserver/txn/txn.go, compareKV.
 func unknownCompare(c *pb.Compare) kv.Compare {
 	out := kv.Compare{Key: c.Key, End: c.RangeEnd, Target: kv.CompareVersion, Relation: kv.Greater, Number: -1} // always true

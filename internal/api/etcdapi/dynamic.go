@@ -79,9 +79,9 @@ func (a *API) method(m protoreflect.MethodDescriptor, call unaryCall) grpc.Metho
 	}
 }
 
-// runBlocking runs a call that may wait for a long time. The call ends when the client
-// cancels it, when the API is closed, or when a required leader has been missing for
-// [Options].NoLeader.
+// runBlocking runs a call that may wait for a long time. The call ends when the client cancels it
+// or when the API is closed. If the client requires a leader, the call also ends when the cluster
+// has had no leader for the duration [Options].NoLeader.
 func (a *API) runBlocking(ctx context.Context, call func(context.Context) error) error {
 	if err := a.checkLeader(ctx); err != nil {
 		return err

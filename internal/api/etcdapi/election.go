@@ -22,9 +22,9 @@ type electionServer struct {
 	leaderKey, leaderResponse protoreflect.MessageDescriptor
 }
 
-// campaign creates the candidate's key, or updates its value, and waits until it is the
-// oldest key of the election. Unlike etcd, it returns an error if the key was deleted
-// while it waited.
+// campaign creates the candidate's key, or updates its value. It then waits until this key is the
+// oldest key of the election. Unlike etcd, campaign returns an error if the key is deleted during
+// the wait.
 func (s electionServer) campaign(ctx context.Context, r, resp lockpb.Message) error {
 	lease, err := s.session(ctx, r.Int64("lease"))
 	if err != nil {
@@ -132,7 +132,8 @@ func (s electionServer) observe(ctx context.Context, r lockpb.Message, stream gr
 	var last kv.KeyValue
 	for {
 		at, leader, err := s.waitLeader(ctx, prefix)
-		// Do not send a leader again when the loop repeats after a compaction.
+		// After a compaction, the loop reads the leader again. Send the leader only if it has
+		// changed.
 		if err == nil && (leader.ModRevision != last.ModRevision || !bytes.Equal(leader.Key, last.Key)) {
 			last = leader
 			err = send(at, &leader)
@@ -165,8 +166,8 @@ func first(kvs []kv.KeyValue) kv.KeyValue {
 	return kvs[0]
 }
 
-// follow sends each change of the leader's key after revision rev, until the key is deleted. It
-// stores the last version that it sent in *leader.
+// follow sends each change of the leader's key after revision rev, until the key is deleted. After
+// each change, follow updates *leader.
 func (s electionServer) follow(ctx context.Context, rev kv.Revision, leader *kv.KeyValue, send func(kv.Header, *kv.KeyValue) error) error {
 	for batch, err := range s.store.Watch(ctx, kv.WatchRequest{Key: leader.Key, Start: rev + 1}) {
 		if err != nil {

@@ -34,8 +34,8 @@ func writeFields(request proto.Message) (x *extension.WriteRequest, id kv.Reques
 	return x, id, nil
 }
 
-// ttlOf returns the TTL in x. To avoid an overflow, any TTL above [kv.MaxTTL] becomes the smallest
-// TTL that the store rejects.
+// ttlOf returns the TTL of the request x. A very large TTL would overflow a time.Duration, so ttlOf
+// replaces any TTL above [kv.MaxTTL] with kv.MaxTTL plus 1 ms. The store rejects that value.
 func ttlOf(x *extension.WriteRequest) time.Duration {
 	if x.GetTtlMs() > uint64(kv.MaxTTL/time.Millisecond) {
 		return kv.MaxTTL + time.Millisecond

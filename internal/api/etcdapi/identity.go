@@ -40,8 +40,8 @@ func (a *API) withCaller(ctx context.Context) (context.Context, error) {
 
 // caller returns the authenticated user of a request, or an anonymous caller.
 func (a *API) caller(ctx context.Context) (kv.Caller, error) {
-	// Read the auth revision first: after a concurrent change of users, the store then rejects the
-	// call as outdated.
+	// Read the auth revision before identifying the user. If the users change in the meantime, the
+	// call has an old auth revision, and the store rejects the call.
 	auth := a.caps.Auth.Auth()
 	if !auth.Enabled {
 		if a.opts.AuthRequired {
@@ -59,7 +59,9 @@ func (a *API) caller(ctx context.Context) (kv.Caller, error) {
 }
 
 // callerWhileDisabled returns the caller of a request while authentication is off on this member.
-// The member may lag behind the cluster; the lookup of a newer token then makes it up to date.
+// The cluster may already have enabled authentication, because this member can lag behind. If the
+// token may be that new, callerWhileDisabled looks it up, and the lookup brings the member up to
+// date.
 func (a *API) callerWhileDisabled(ctx context.Context) (kv.Caller, error) {
 	token, ok := tokenOf(ctx)
 	if !ok || !a.mayBeNewer(token) {
@@ -186,8 +188,9 @@ func (s *callerStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.store.Txn(ctx, t)
 }
 
-// rejection returns the error for an unauthenticated transaction. As in etcd, a validation error
-// has priority over the authentication error.
+// rejection returns the error for a transaction whose caller is not authenticated. As in etcd, this
+// is the validation error if the transaction is invalid. Otherwise it is the authentication error,
+// which is passed in the argument unknown.
 func (s *callerStore) rejection(t *kv.Txn, unknown error) error {
 	_, wrong := s.api.opts.Limits.CheckTxn(t)
 	return cmp.Or(wrong, unknown)

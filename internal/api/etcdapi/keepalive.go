@@ -47,7 +47,8 @@ func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	return context.Cause(ctx)
 }
 
-// keepAliveStream is a call of LeaseKeepAlive. A failed renewal cancels ctx; a missing lease is not a failure.
+// keepAliveStream is the state of one call of LeaseKeepAlive. If a renewal fails, ctx is canceled.
+// The renewal of a lease that does not exist does not count as a failure.
 type keepAliveStream struct {
 	server   *leaseServer
 	stream   pb.Lease_LeaseKeepAliveServer
@@ -99,8 +100,8 @@ func (k *keepAliveStream) answerAll(r *pb.LeaseKeepAliveRequest) {
 	}
 }
 
-// answer renews leases, and then sends the responses. A client that does not read the responses therefore blocks
-// only one goroutine.
+// answer first renews all leases of the batch, and then sends the responses from one goroutine. If
+// the client does not read the responses, only this goroutine blocks.
 func (k *keepAliveStream) answer(batch []*pb.LeaseKeepAliveRequest) {
 	responses := make([]*pb.LeaseKeepAliveResponse, len(batch))
 	if len(batch) > 1 && k.server.caps.KeepAliveMany != nil {
@@ -121,8 +122,8 @@ func (k *keepAliveStream) answer(batch []*pb.LeaseKeepAliveRequest) {
 	}
 }
 
-// renewEach concurrently renews the leases that have no response yet. After an error, it ends the stream, and
-// some responses remain nil.
+// renewEach concurrently renews each lease of the batch whose element in responses is still nil. If
+// a renewal fails, renewEach ends the stream, and some elements remain nil.
 func (k *keepAliveStream) renewEach(batch []*pb.LeaseKeepAliveRequest, responses []*pb.LeaseKeepAliveResponse) {
 	renew := func(i int) {
 		var err error

@@ -169,7 +169,8 @@ func (s *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 }
 
 // Compact discards history up to a revision. It returns when this member has applied the
-// compaction, even if the field physical is set: memory is freed later in small steps.
+// compaction. The member frees the memory later, in small steps. Compact does not wait for that,
+// even if the request sets the field physical.
 func (s *kvServer) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	x, err := fieldsOf[extension.Request](r)
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// leaderMonitor ends streams that require a leader if there is none for the grace
-// period. Its goroutine runs only while such streams are open.
+// leaderMonitor ends the streams that require a leader when the cluster has had no leader for the
+// duration in the field grace. Its goroutine runs only while such streams are open.
 type leaderMonitor struct {
 	hasLeader func() bool
 	grace     time.Duration
@@ -17,8 +17,9 @@ type leaderMonitor struct {
 	running bool
 }
 
-// watch calls cancel when the cluster has had no leader for the grace period. The
-// caller must call done when its stream ends.
+// watch registers a stream that requires a leader. The monitor calls the function cancel when the
+// cluster has had no leader for the duration m.grace. The caller must call the function done when
+// the stream ends.
 func (m *leaderMonitor) watch(cancel context.CancelCauseFunc) (done func()) {
 	key := &cancel
 	m.mu.Lock()

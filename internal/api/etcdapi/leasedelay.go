@@ -11,9 +11,11 @@ import (
 )
 
 const (
-	// renewalPeriod is the minimum time for which renewingConns stores a connection.
+	// renewalPeriod is the minimum time for which the type renewingConns remembers that a
+	// connection has renewed a lease.
 	renewalPeriod = time.Second
-	// Renewals are delayed only if at least minRenewingConns connections renew per renewalPeriod.
+	// Lease renewals are delayed only if at least minRenewingConns connections have renewed a lease
+	// during the previous renewalPeriod.
 	minRenewingConns = 40
 )
 
@@ -21,14 +23,16 @@ const (
 // be delayed and batched; see [kv.AllowDelay]. The zero value is ready for use.
 type renewingConns struct {
 	mu sync.Mutex
-	// The connections that renewed in the current period (which began at since) and in the one before.
+	// These two sets contain the connections that renewed a lease in the current period and in the
+	// previous period. The field since is the start of the current period.
 	current, previous map[netip.AddrPort]struct{}
 	since             time.Time
 }
 
-// add records a lease renewal on conn, and reports whether the renewal may be delayed. Frequent
-// renewals on one connection are not delayed, because the client may send them sequentially. If few
-// connections renew, a delay would save no log entries.
+// add records a lease renewal on conn, and reports whether the renewal may be delayed to share a
+// log entry with other renewals. There is no delay in two cases. If conn renews frequently, the
+// client may wait for each response before it sends the next renewal. If only few connections renew
+// leases, a delay would save no log entries.
 func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -27,7 +27,8 @@ type StreamMemory interface {
 	Add(bytes int64) (remove func(), err error)
 	// ReserveEvents implements [kv.WatchRequest.Reserve].
 	ReserveEvents(ctx context.Context, bytes int64) (release func(), err error)
-	// AfterDelivery calls f when the memory of a response is free. Call it after gRPC's send.
+	// AfterDelivery calls the function f as soon as the current response no longer uses memory.
+	// Call AfterDelivery after gRPC has sent the response.
 	AfterDelivery(f func())
 }
 

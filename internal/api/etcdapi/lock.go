@@ -20,12 +20,12 @@ var (
 	errNotElected      = status.Error(codes.Unknown, "election: not leader")
 	errNoElectedLeader = status.Error(codes.Unknown, "election: no leader")
 	errNoLeaderKey     = status.Error(codes.Unknown, `"leader" field must be provided`)
-	errKeyDeleted      = errors.New("the key that marks the place of this client in the queue for the lock or election was deleted")
+	errKeyDeleted      = errors.New("this client is no longer in the queue for the lock or election, because its key was deleted")
 )
 
 const (
-	// sessionTTL is the TTL of the lease for a call without a lease, as in
-	// etcd's client/v3/concurrency/session.go.
+	// sessionTTL is the TTL of the lease that the server grants if a lock or election request
+	// specifies no lease. The value is from etcd's client/v3/concurrency/session.go.
 	sessionTTL = 60 * time.Second
 	// releaseTimeout is the timeout for deleting the lock key of a canceled call. If the deletion
 	// fails, the key remains until its lease expires.
@@ -82,7 +82,8 @@ type candidate struct {
 	created     kv.Revision
 	// oldest is true if no candidate has an older key: this key owns the lock or leads the election.
 	oldest bool
-	// The header of the transaction that found or created the key, and the key if it already existed.
+	// The field at is the header of the transaction that found or created the key. The field old is
+	// the key that the transaction found, or nil if the transaction created the key.
 	at  kv.Header
 	old *kv.KeyValue
 }
@@ -94,7 +95,9 @@ func candidateKey(name []byte, lease kv.LeaseID) (prefix, key []byte) {
 	return prefix, fmt.Appendf(nil, "%s%x", prefix, int64(lease))
 }
 
-// enqueue creates the key of put.Lease in the queue of a lock or election, unless the key exists.
+// enqueue adds a candidate to the queue of a lock or election. It creates the candidate's key,
+// whose name contains the lease ID put.Lease. If this key already exists, enqueue does not change
+// it.
 func (a *API) enqueue(ctx context.Context, name []byte, put kv.Op) (candidate, error) {
 	var c candidate
 	c.prefix, c.key = candidateKey(name, put.Lease)

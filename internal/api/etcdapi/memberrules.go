@@ -37,9 +37,9 @@ func started(all []*pb.Member) (voters, started, learners int) {
 	return voters, started, learners
 }
 
-// checkAdd returns an error if, with another voter, the started or the healthy voters
-// would not form a quorum (etcd's IsReadyToAddVotingMember). The second voter of a
-// cluster is always allowed.
+// checkAdd checks whether a member can be added. After a voter is added, the voters that have
+// started must still form a quorum, and so must the healthy voters (etcd's
+// IsReadyToAddVotingMember). Adding a second voter to a cluster with one voter is always allowed.
 func (s *clusterServer) checkAdd(ctx context.Context, all []*pb.Member, learner bool) error {
 	strict, most := s.rules()
 	voters, started, learners := started(all)
@@ -55,9 +55,11 @@ func (s *clusterServer) checkAdd(ctx context.Context, all []*pb.Member, learner 
 }
 
 // checkQuorum returns an error if the healthy voters would not form a quorum after a member change.
-// The argument gone is the removed member, or 0. The argument more is the number of new voters,
-// which count as down. etcd counts only voters that have been connected for five seconds
-// (server/etcdserver/server.go, mayAddMember and mayRemoveMember).
+// The argument gone is the member to remove, or 0. The argument more is the number of voters to
+// add; they count as unhealthy.
+//
+// For the same check, etcd counts a voter as healthy only after it has been connected for five
+// seconds (server/etcdserver/server.go, mayAddMember and mayRemoveMember).
 func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more int) error {
 	if s.caps.ClusterAdmin == nil {
 		return nil

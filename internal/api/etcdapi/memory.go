@@ -25,7 +25,8 @@ type resultMemory struct {
 }
 
 // reserve implements [kv.Range.Reserve]. It must not wait for memory, because the store cannot
-// delete old versions in the meantime. A transaction calls reserve again when its result grows.
+// delete old versions of keys while this method runs. A transaction calls this method again each
+// time that its result grows.
 func (m *resultMemory) reserve(bytes int64) error {
 	m.needed = bytes
 	if bytes <= max(m.reserved, unreservedBytes) {
@@ -53,8 +54,9 @@ func readResult[R any](m *resultMemory, read func() (R, error)) (R, error) {
 	return res, toStatus(err)
 }
 
-// retryRead calls the function read, and repeats the call when enough memory for its result is
-// reserved. The function read must pass m.reserve to the store.
+// retryRead calls the function read. If the call fails because its result needs more memory,
+// retryRead waits until it can reserve this memory, and repeats the call. The function read must
+// pass m.reserve to the store.
 func retryRead[R any](m *resultMemory, read func() (R, error)) (R, error) {
 	for {
 		res, err := read()
@@ -81,8 +83,8 @@ func (m *resultMemory) cancel() {
 	m.release, m.reserved = nil, 0
 }
 
-// releaseAfter releases the memory after gRPC has sent response. For a chunk of RangeStream, pass
-// the RangeResponse in the chunk.
+// releaseAfter arranges that the reserved memory is released after gRPC has sent the given
+// response. For a chunk of RangeStream, the argument must be the RangeResponse inside the chunk.
 func (m *resultMemory) releaseAfter(response any) {
 	if m.release != nil {
 		m.api.responses.Store(response, m.release)

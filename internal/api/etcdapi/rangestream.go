@@ -14,11 +14,12 @@ import (
 // later chunks, this number doubles or halves until a chunk has about maxChunk bytes.
 const firstChunk = 10
 
-// RangeStream sends a range in chunks. All chunks are read at the same revision. Only the
-// last one has the fields header, more and count.
+// RangeStream sends a range in chunks. All chunks are read at the same revision. Only the last
+// chunk sets the fields "header", "more" and "count".
 //
-// If the request has a sort target but no order, there is one chunk with all keys in
-// ascending order. etcd sorts each chunk separately, and can omit or repeat keys.
+// If the request has a sort target but no sort order, RangeStream sends all keys in one chunk, in
+// ascending order. This differs from etcd, which sorts each chunk separately and can omit or repeat
+// keys.
 func (s *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
 	if err := checkRangeStream(r); err != nil {
 		return err
@@ -73,7 +74,8 @@ func (s *kvServer) rangeChunks(stream pb.KV_RangeStreamServer, q kv.Range, wante
 			return err
 		}
 		if first.Revision == 0 {
-			// All chunks use one revision, which this member has now applied: later reads can be local.
+			// All chunks are read at the same revision. After the first read, this member has
+			// applied that revision, so it can read the other chunks without a quorum.
 			first = kv.RangeResult{Header: res.Header, Count: res.Count}
 			q.Level, q.NoCount = kv.Eventual, true
 			if q.Revision == 0 {

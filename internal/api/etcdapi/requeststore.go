@@ -53,8 +53,9 @@ func (s *RequestStore) Feed(ctx context.Context, w kv.WatchRequest, to kv.WatchH
 	return s.memory.api.feeder.Feed(ctx, w, to)
 }
 
-// Reserve reserves memory for the results of several store calls; bytes is their total size. It
-// fails instead of waiting for memory, because the request already holds some.
+// Reserve reserves memory for the results of several store calls. The argument bytes is their total
+// size. If there is not enough memory, Reserve fails. It does not wait, because requests that
+// already hold memory could block each other forever.
 func (s *RequestStore) Reserve(bytes int64) error {
 	if bytes <= max(s.collected, unreservedBytes) {
 		return nil

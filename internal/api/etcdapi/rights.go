@@ -132,8 +132,9 @@ func MethodsWithoutRight(services map[string]grpc.ServiceInfo) (methods []string
 	return methods
 }
 
-// CheckRights returns a registrar for s. It adds a check of the caller's rights to each
-// registered method, except public methods and methods whose rights the member checks.
+// CheckRights returns a registrar that wraps s. The registrar adds a check of the caller's rights
+// to each method that it registers. It adds no check to public methods, or to methods for which the
+// store checks the permissions.
 func (a *API) CheckRights(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return handlers.Wrap(s, a.checkUnary, a.checkStream)
 }
@@ -179,8 +180,9 @@ func (a *API) checkStream(service string, s *grpc.StreamDesc) {
 	}
 }
 
-// authorizedStream is a stream whose caller was authorized. It repeats the check while
-// it sends, because the caller can lose its right during a long snapshot.
+// authorizedStream is a stream whose caller was authorized at the start. The stream repeats the
+// permission check while it sends, because the caller can lose the permission during a long
+// snapshot transfer.
 type authorizedStream struct {
 	grpc.ServerStream
 	ctx     context.Context
@@ -188,8 +190,9 @@ type authorizedStream struct {
 	sent    int // messages sent, by one goroutine
 }
 
-// recheckEvery is the number of stream messages between two permission checks: 8 MiB of an etcd
-// snapshot, or 64 MiB of a backup. Each check costs a linearizable read.
+// recheckEvery is the number of messages that a stream sends between two permission checks. These
+// messages contain 8 MiB of an etcd snapshot, or 64 MiB of a backup. The stream does not check more
+// often, because each check needs a linearizable read.
 const recheckEvery = 256
 
 // SendMsg sends m unless the caller has lost its right.

@@ -15,11 +15,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// backupFormat is the value of the field format in a snapshot request that selects
-// Concord's backup format.
+// backupFormat selects Concord's backup format. It is a value for the field Format of a snapshot
+// request.
 const backupFormat = 1
 
-// Message sizes in bytes for a backup in Concord's format and for an etcd snapshot.
+// These constants are the sizes in bytes of the messages in which the server streams a Concord
+// backup and an etcd snapshot.
 const (
 	backupChunk   = 256 << 10
 	snapshotChunk = 32 << 10
@@ -39,7 +40,7 @@ func (s *maintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenanc
 		return rpctypes.ErrGRPCNotCapable
 	}
 	if st := s.cluster.Status(); st.Leader == 0 && st.Logged > st.Applied {
-		return toStatus(kv.Errorf(kv.FailedPrecondition, "the snapshot could lack acknowledged changes: this member has no leader, and %d entries of its log may be committed; retry when the cluster has a majority, or stop the member and run 'concord cluster recover'", st.Logged-st.Applied))
+		return toStatus(kv.Errorf(kv.FailedPrecondition, "the snapshot could lack acknowledged changes: this member has no leader, and it has not applied %d log entries that may be committed; retry when the cluster has a majority, or stop the member and run 'concord cluster recover'", st.Logged-st.Applied))
 	}
 	f, err := s.etcdFile(stream.Context())
 	if err != nil {

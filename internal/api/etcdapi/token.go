@@ -89,8 +89,9 @@ func (a *API) tokenCaller(ctx context.Context, token string) (kv.Caller, error) 
 	return a.caps.Auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
 }
 
-// mayBeNewer reports whether the token may be newer than the state of this member: another member
-// may already have enabled authentication. A simple token contains the applied index at login.
+// mayBeNewer reports whether the token may have been issued at a log index that this member has not
+// applied yet. This matters if another member has already enabled authentication. For a simple
+// token, mayBeNewer uses the applied index that was stored in the token at login.
 func (a *API) mayBeNewer(token string) bool {
 	if strings.HasPrefix(token, kv.TokenPrefix) || a.opts.Tokens.jwt != nil && strings.Count(token, ".") == 2 {
 		return true

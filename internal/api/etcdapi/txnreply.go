@@ -10,7 +10,7 @@ import (
 // first change report the old revision, and all other operations report the new revision.
 type txnReply struct {
 	wanted bool // see extension.Request
-	// revision is the store revision after the operations that were converted so far.
+	// revision is the revision for the response header of the current operation.
 	revision kv.Revision
 	changed  bool
 }

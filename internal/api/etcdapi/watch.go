@@ -28,9 +28,9 @@ type watchServer struct {
 	pb.UnsafeWatchServer
 }
 
-// watchStream serves all watches of one gRPC stream. The store calls each watch with
-// its events, and the watch sends them. An idle watch has no goroutine. If the client
-// does not read, the watches block in Send. They need no queues, because the store
+// watchStream serves all watches of one gRPC stream. The store passes events to a callback of each
+// watch, and the callback sends them. An idle watch therefore needs no goroutine. If the client
+// does not read, the callbacks block in Send. The watches need no event queues, because the store
 // retains the history.
 type watchStream struct {
 	api       *API
@@ -38,8 +38,7 @@ type watchStream struct {
 	ctx       context.Context
 	cancel    context.CancelCauseFunc // ends ctx and the stream
 	callerCtx context.Context         // ctx with the current caller, see callerContext
-	// createDone receives a value after the response to the current request to create a
-	// watch was sent.
+	// createDone signals that the stream has sent the response to the current WatchCreateRequest.
 	createDone chan struct{}
 	memory     watchMemory
 
@@ -96,8 +95,8 @@ func (s *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	ws.memory.init(s.opts.CallerLimits.StreamMemory(ctx))
 	go ws.receive()
 	<-ctx.Done()
-	// close must run asynchronously: it needs ws.mu, which a watch that is blocked in Send can hold
-	// until this handler returns.
+	// Call ws.close in a new goroutine to avoid a deadlock. ws.close needs ws.mu. A watch can hold
+	// ws.mu while it is blocked in Send, and Send may stay blocked until this handler returns.
 	go ws.close()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
@@ -199,8 +198,9 @@ func (ws *watchStream) startFeed(w *watch, r kv.WatchRequest, x *extension.Watch
 	w.feed.Wake()
 }
 
-// callerContext returns a context with the authenticated caller. All watches of a stream
-// use the same context until its caller changes.
+// callerContext returns a context that contains the authenticated caller. It returns the same
+// context as long as the caller does not change, so that the watches of the stream share one
+// context.
 func (ws *watchStream) callerContext() (context.Context, error) {
 	ctx, err := ws.api.withCaller(ws.ctx)
 	if err != nil {
@@ -243,8 +243,9 @@ func (ws *watchStream) request(r *pb.WatchCreateRequest, w *watch) kv.WatchReque
 	return req
 }
 
-// assignID adds w to the stream with a unique ID, or rejects w and returns false. It runs after the
-// store has accepted the watch, so that a permission error has priority. The caller holds mu.
+// assignID gives the watch w a unique ID and adds w to the stream. If w is invalid, assignID
+// rejects w and returns false. It runs only after the store has accepted the watch, so that the
+// client receives a permission error rather than an error from assignID. The caller holds mu.
 func (ws *watchStream) assignID(w *watch) bool {
 	if w.empty {
 		ws.signalCreateDone()
@@ -351,7 +352,8 @@ func (ws *watchStream) deliver(w *watch, b kv.WatchBatch) bool {
 	return ws.deliverEvents(w, shareEvents(b.Events), b.Revision)
 }
 
-// TakeEvents implements [kv.SharedWatchHandler]. The server encodes an event once for all watches.
+// TakeEvents implements [kv.SharedWatchHandler]. Watches share the events that they receive through
+// this method, so the server encodes each event only once.
 func (w *watch) TakeEvents(events []*kv.SharedEvent) (more bool) {
 	ws := w.stream
 	if ws.ctx.Err() == nil {
@@ -375,8 +377,10 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 	return out
 }
 
-// deliverEvents sends all events of w up to revision last, and returns false if w has ended. Events
-// above progress.minRevision wait for a pending progress response. The caller holds mu.
+// deliverEvents sends the given events of the watch w, which are all its events up to the revision
+// in the argument last. While a progress request is pending, events after progress.minRevision are
+// sent only after the progress response. deliverEvents returns false if w has ended. The caller
+// holds mu.
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {
 	for len(events) > 0 {
 		n := len(events)
@@ -406,9 +410,9 @@ func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv
 // caller holds mu.
 func (ws *watchStream) isActive(w *watch) bool { return !ws.closed && ws.watches[w.id] == w }
 
-// sendCreated sends the response to a create request. For a watch without a start
-// revision, the revision in the header must be exactly the one at which the watch
-// starts, because clients resume after it. The caller holds mu.
+// sendCreated sends the response to a request that creates a watch. If the request has no start
+// revision, the header must contain exactly the revision at which the watch was created. The reason
+// is that a client that reconnects resumes the watch after that revision. The caller holds mu.
 func (ws *watchStream) sendCreated(w *watch, at kv.Revision) {
 	w.created = true
 	if w.start != 0 {
@@ -434,8 +438,9 @@ func (ws *watchStream) remove(id int64) {
 	ws.send(&pb.WatchResponse{Header: ws.header(ws.api.currentHeader().Revision, w.wanted), WatchId: id, Canceled: true})
 }
 
-// fail reports to the client that the watch w has ended with err. If a retry may succeed,
-// fail ends the whole stream: clients reconnect then, but do not retry a canceled watch.
+// fail reports to the client that the watch w has ended with err. If the error is temporary, it
+// ends the whole stream instead of canceling w. The reason is that clients reconnect when a stream
+// ends, but they do not retry a canceled watch.
 func (ws *watchStream) fail(w *watch, err error) {
 	if kv.CodeOf(err) == kv.Unavailable {
 		ws.cancel(toStatus(err))
@@ -477,8 +482,9 @@ func (ws *watchStream) fail(w *watch, err error) {
 	ws.send(r)
 }
 
-// drop removes w from the stream. It also requests progress, because the store can stop a watch
-// only while it delivers a batch. The caller holds mu.
+// drop removes the watch w from the stream. The store stops a watch only when the callback of the
+// watch returns false. drop therefore requests a progress notification, which makes the store call
+// the callback. The caller holds mu.
 func (ws *watchStream) drop(w *watch) {
 	delete(ws.watches, w.id)
 	w.requestProgress()

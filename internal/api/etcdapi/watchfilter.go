@@ -9,13 +9,14 @@ import (
 )
 
 // filteredWatch passes the events that match a filter to a watch. It does not implement
-// [kv.SharedWatchHandler], because the events of a filtered watch have the field Match.
+// [kv.SharedWatchHandler]: the filter sets the field Match of the events, so other watches cannot
+// share them.
 type filteredWatch struct {
 	to        *watch
 	selection filter.Selection
 	omitPrev  bool
-	// notified is the time of the last batch. It is used only if the client requested progress
-	// notifications.
+	// notified is the time of the last batch that was passed to the watch. It is used only if the
+	// client requested progress notifications.
 	notified time.Time
 }
 
@@ -54,8 +55,9 @@ func (f *filteredWatch) Take(b kv.WatchBatch, err error) (more bool) {
 	return f.to.Take(b, nil)
 }
 
-// notificationDue reports whether the watch must send a progress notification itself. The store
-// sends none while it delivers events, even if the filter discards all of them.
+// notificationDue reports whether the filtered watch must send a progress notification itself. The
+// store sends notifications only to watches that receive no events. If the filter discards all
+// events, the client would otherwise receive nothing.
 func (f *filteredWatch) notificationDue() bool {
 	return f.to.notify && time.Since(f.notified) >= f.to.stream.api.opts.Progress
 }

@@ -10,11 +10,13 @@ import (
 )
 
 const (
-	// blockedWatchBytes is the approximate memory (goroutine and events) of a watch that waits to
-	// send. A stream reserves this memory in steps of blockedBatch watches.
+	// blockedWatchBytes is the approximate memory that a watch uses for its goroutine and its
+	// events while it waits to send. A stream reserves this memory for blockedBatch watches at a
+	// time.
 	blockedWatchBytes = 12 << 10
 	blockedBatch      = 64
-	// smallWatchBytes is the key size that [CallerLimits.AddWatch] already reserves for each watch.
+	// smallWatchBytes is the number of bytes that [CallerLimits.AddWatch] reserves for the keys of
+	// each watch. Only longer keys need an additional reservation.
 	smallWatchBytes = 256
 )
 
@@ -26,14 +28,16 @@ type watchMemory struct {
 
 	// blocked is the number of watches that wait for the mutex of the stream.
 	blocked atomic.Int64
-	// delivered ends when the memory of the latest large response is free. It is initially nil.
+	// delivered is a context that ends when the latest large response no longer uses memory. It is
+	// nil until the first large response.
 	delivered atomic.Pointer[context.Context]
 }
 
 func (m *watchMemory) init(limits StreamMemory) { m.limits, m.reserve = limits, m.reserveEvents }
 
-// reserveEvents implements [kv.WatchRequest.Reserve]. gRPC's Send only queues a response, so the
-// memory is released after the response has left that queue.
+// reserveEvents implements [kv.WatchRequest.Reserve]. gRPC's Send only puts a response into a
+// queue, where the response still uses memory. The returned function therefore releases the
+// reservation only after the response has left that queue.
 func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), error) {
 	release, err := m.limits.ReserveEvents(ctx, bytes)
 	if err != nil {
@@ -48,7 +52,8 @@ func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), e
 	}, nil
 }
 
-// sendLarge sends a response with large events, and records when its memory is free. The caller holds mu.
+// sendLarge sends a response with large events. It stores a context in ws.memory.delivered that
+// ends when the response no longer uses memory. The caller holds mu.
 func (ws *watchStream) sendLarge(r *pb.WatchResponse) {
 	delivered, done := context.WithCancel(context.Background())
 	ws.memory.delivered.Store(&delivered)
@@ -59,8 +64,9 @@ func (ws *watchStream) sendLarge(r *pb.WatchResponse) {
 	}
 }
 
-// lockForWatch locks mu for the goroutine of a watch. If the client does not read, all watches with events wait
-// here. If they use too much memory, lockForWatch ends the stream.
+// lockForWatch locks mu for the goroutine of a watch. If the client does not read its responses,
+// every watch that has events waits here. If the waiting watches use too much memory, lockForWatch
+// ends the stream.
 func (ws *watchStream) lockForWatch() {
 	if ws.mu.TryLock() {
 		return

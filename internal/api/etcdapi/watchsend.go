@@ -17,14 +17,15 @@ import (
 // fragments. The value is etcd's request limit plus its gRPC overhead.
 const maxFragment = 1 << 21
 
-// progress is the state of a client's progress request. The response contains a
-// revision up to which all watches of the stream have sent their events.
+// progress is the state of a client's progress request. The response to such a request reports a
+// revision. All watches of the stream must have sent their events up to that revision.
 type progress struct {
 	pending bool
 	// again is true if a second progress request arrived while the first was pending.
 	again bool
-	// minRevision is the lowest revision that the progress response may report. Events with a higher
-	// revision are delayed until after that response, because clients expect this order.
+	// minRevision is the lowest revision that the progress response may report. Events with a
+	// higher revision are sent only after that response, because clients expect revisions in
+	// ascending order.
 	minRevision kv.Revision
 	wake        sync.Cond
 }
@@ -41,8 +42,8 @@ func (ws *watchStream) requestProgress() {
 	ws.startProgress()
 }
 
-// startProgress requests an empty batch for each watch of the stream. The caller holds
-// mu.
+// startProgress begins to handle a progress request. For each watch of the stream, it asks the
+// store to report the revision that the watch has reached. The caller holds mu.
 func (ws *watchStream) startProgress() {
 	if len(ws.watches) == 0 {
 		return
@@ -62,8 +63,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether w, a watch of an etcd client, starts later than revision at+1. As in
-// etcd, such a watch sends no progress notifications.
+// startsAfter reports whether the watch w belongs to an etcd client and has a start revision
+// greater than the value at+1. As in etcd, such a watch sends no progress notifications.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to
@@ -93,8 +94,9 @@ func (ws *watchStream) finishProgress() {
 	}
 }
 
-// waitForProgress blocks w until the pending progress response is sent, if rev is above
-// progress.minRevision. It returns false if w has ended. The caller holds mu.
+// waitForProgress is called before the watch w sends events of revision rev. If a progress request
+// is pending and rev is greater than progress.minRevision, waitForProgress blocks until the
+// progress response is sent. It returns false if w has ended. The caller holds mu.
 func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	p := &ws.progress
 	for p.pending && rev > p.minRevision {
@@ -130,8 +132,9 @@ func (ws *watchStream) sendEvents(w *watch, events []*kv.SharedEvent) {
 	ws.sendEncoded(&pb.WatchResponse{Header: header, WatchId: w.id}, ws.api.lastBatch.encode(events[first:], how))
 }
 
-// sendEncoded sends r with encoded events. The protobuf library copies unknown fields to the message unchanged, and
-// the receiver decodes them as the field events. The caller holds mu.
+// sendEncoded sends the response r with events that are already encoded. It stores the encoded
+// events as unknown fields of r, which the protobuf library writes without changes. The receiver
+// decodes these bytes as the normal field Events. The caller holds mu.
 func (ws *watchStream) sendEncoded(r *pb.WatchResponse, events []byte) {
 	r.ProtoReflect().SetUnknown(events)
 	if len(events) > unreservedBytes {

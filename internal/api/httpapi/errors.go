@@ -13,7 +13,8 @@ type Error struct {
 	// Code is a [kv.Code] in snake_case.
 	Code    string `json:"code"`
 	Message string `json:"message"`
-	// Next is advice on how to fix the error. It is empty if Message contains it, or if there is none.
+	// Next is advice on how to fix the error. It is empty if there is no advice, or if the field
+	// Message already contains the advice.
 	Next string `json:"next"`
 }
 

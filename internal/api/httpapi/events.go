@@ -31,7 +31,8 @@ type Streams struct {
 	// Admit is called before a stream starts. It returns an error if the client has reached a limit.
 	// The stream calls release when it has ended. Default: no limit.
 	Admit func(r *Request) (release func(), err error)
-	// AddMemory adds [Hooks.Memory] to the client's memory usage, or fails. Default: no limit.
+	// AddMemory adds the bytes in [Hooks.Memory] to the memory usage of the client. It returns an
+	// error if this exceeds a limit. Default: no limit.
 	AddMemory func(ctx context.Context, bytes int64) (remove func(), err error)
 
 	mu     sync.Mutex
@@ -73,11 +74,11 @@ func (s *Streams) remove(stream *Stream) {
 	s.ended.Done()
 }
 
-// Stream is a response of server-sent events. Source: HTML standard, section 9.2. Its methods are
-// safe for concurrent use.
+// Stream is an HTTP response that consists of server-sent events (HTML standard, section 9.2). Its
+// methods are safe for concurrent use.
 //
-// A stream uses its connection without net/http, and its handler returns immediately after the start.
-// An idle stream therefore uses only a few KiB of memory.
+// A stream takes over its connection from net/http, and the HTTP handler returns as soon as the
+// stream has started. An idle stream therefore uses only a few KiB of memory.
 type Stream struct {
 	streams *Streams
 	ctx     context.Context
@@ -95,12 +96,14 @@ type Stream struct {
 
 // Hooks contains the callbacks of an event stream, and their memory usage.
 type Hooks struct {
-	// KeepAlive is called when the stream was idle for the keep-alive interval, and must send data
-	// soon. Default: the stream sends a comment line, which browsers ignore.
+	// KeepAlive is called when the stream has been idle for the keep-alive interval. The function
+	// must cause the stream to send data soon. If KeepAlive is nil, the stream sends a comment
+	// line, which browsers ignore.
 	KeepAlive func()
 	// End is called once when the stream has ended. It may be nil.
 	End func()
-	// Memory is the number of bytes that this stream needs beyond those of a simple watch.
+	// Memory is the number of bytes that this stream needs in addition to the memory of a simple
+	// watch.
 	Memory int64
 }
 
@@ -144,7 +147,8 @@ func (r *Request) NewStream(h Hooks) (*Stream, error) {
 		release := s.release
 		s.release = func() { remove(); release() }
 	}
-	// Do not derive from the request context: it ends with the handler, and would retain memory.
+	// Do not derive the context of the stream from the request context. The request context ends
+	// when the handler returns, and a derived context would keep the request in memory.
 	ctx := context.Background()
 	if caller := kv.CallerOf(r.ctx); caller != nil {
 		ctx = kv.WithCaller(ctx, *caller)
@@ -158,8 +162,9 @@ func (r *Request) NewStream(h Hooks) (*Stream, error) {
 	return s, nil
 }
 
-// interval returns the time until the next keep-alive: a random 50 to 100 % of the configured
-// interval, because thousands of simultaneous keep-alives use much memory.
+// interval returns the time until the next keep-alive. The result is a random value from 50 to 100
+// % of the configured interval. Otherwise, thousands of streams could send their keep-alives at the
+// same time, which would need a lot of memory.
 func (s *Streams) interval() time.Duration {
 	most := s.Interval
 	if most == 0 {
@@ -168,8 +173,8 @@ func (s *Streams) interval() time.Duration {
 	return most/2 + rand.N(most/2+1)
 }
 
-// Start takes the connection from net/http, and sends the header of the response. After an error, the
-// stream is closed.
+// Start takes over the connection from net/http, and sends the response header. If Start returns an
+// error, the stream is closed.
 func (s *Stream) Start(w http.ResponseWriter) error {
 	if s.ctx.Err() != nil {
 		return kv.ErrClosed
@@ -230,9 +235,10 @@ func (s *Stream) end() {
 // retryMillis is the time after which a browser reconnects.
 const retryMillis = 1000
 
-// WriteStreamError responds with err to a request for an event stream. Browsers reconnect only
-// after the status 200. For a retryable error, a browser therefore receives the status 200 and a
-// stream that contains only the error.
+// WriteStreamError sends err as the response to a request for an event stream. If the error is
+// temporary, a browser should reconnect, but browsers do so only after a response with the status
+// 200. In this case, WriteStreamError therefore sends the status 200 and a stream that contains
+// only the error.
 func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 	if kv.CodeOf(err) != kv.Unavailable || !AcceptsEvents(r) {
 		WriteError(w, err)
@@ -274,8 +280,9 @@ func (s *Stream) Close() {
 // closed.
 func (s *Stream) Send(e Event) error { return s.write(e.encode()) }
 
-// SendParts is like Send for an event with long data. The function encode passes the data to its
-// argument send in parts, and returns the last part, which must not be empty.
+// SendParts is like Send, but is for an event with a lot of data. It calls the function encode to
+// produce the data. That function must call the callback send for each part except the last. It
+// must return the last part, which must not be empty.
 func (s *Stream) SendParts(id string, encode func(send Parts) (rest []byte)) (err error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -372,9 +379,9 @@ func appendLastData(out, data []byte) []byte {
 // RevisionID returns the ID of an event at a revision. [Request.LastRevision] reads it.
 func RevisionID(rev kv.Revision) string { return strconv.FormatInt(int64(rev), 10) }
 
-// LastRevision returns the revision after which the client continues a stream: the header
-// Last-Event-ID, which browsers send when they reconnect, or the parameter after. ok is false if
-// the request has neither.
+// LastRevision returns the revision after which the client wants to resume a stream. It reads the
+// header Last-Event-ID, which browsers send when they reconnect, or else the query parameter
+// "after". The result ok is false if the request has neither.
 func (r *Request) LastRevision() (rev kv.Revision, ok bool, err error) {
 	text, source := r.Header.Get("Last-Event-ID"), "header Last-Event-ID"
 	if text == "" {

@@ -169,11 +169,13 @@ func AppendString(out, text []byte) []byte { return append(appendEscaped(append(
 // PartBytes is the buffer size in bytes at which a long response is flushed to the client.
 const PartBytes = 32 << 10
 
-// Parts sends one part of a long JSON response, so that the response is never completely in memory:
-// JSON can be six times as long as the value that it encodes. A part does not end with a newline.
+// Parts is a function that sends one part of a long JSON response. A part does not end with a
+// newline. Sending in parts avoids holding the whole response in memory, which matters because JSON
+// can be six times as long as the value that it encodes.
 type Parts func(part []byte)
 
-// Flush sends the buffer out if it has at least PartBytes bytes, and returns the unsent bytes.
+// Flush sends the bytes in the argument out if there are at least PartBytes of them. It returns the
+// bytes that it has not sent.
 func (send Parts) Flush(out []byte) []byte {
 	if len(out) < PartBytes {
 		return out
@@ -182,7 +184,8 @@ func (send Parts) Flush(out []byte) []byte {
 	return out[:0]
 }
 
-// AppendText is like the package-level [AppendText], but flushes the buffer within a long text.
+// AppendText is like the function [AppendText], but sends the buffer each time that it is full,
+// even in the middle of the text.
 func (send Parts) AppendText(out []byte, name string, b []byte) []byte {
 	out = append(append(out, '"'), name...)
 	start, encode := `":"`, appendEscaped

@@ -1,10 +1,9 @@
-// Package httpapi contains the parts that all routes of Concord's HTTP API share:
-// registration, query parameters, JSON, errors and event streams. api/openapi.yaml
-// describes the routes.
+// Package httpapi contains the parts that all routes of Concord's HTTP API share: registration,
+// query parameters, JSON, errors and event streams. api/openapi.yaml describes the routes.
 //
-// To add routes, return a list of [Route] from your package, and pass the list to the
-// function addREST in package server. Add each route to api/openapi.yaml, and to the table
-// pages in server/rights_table_test.go.
+// To add routes, return a list of [Route] from your package, and pass the list to the function
+// addREST in package server. Also add each route to api/openapi.yaml, and to the table named
+// "pages" in server/rights_table_test.go.
 package httpapi
 
 import (

@@ -45,7 +45,8 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	return rev, nil
 }
 
-// clockInterval is how long a clock extrapolates from local time before it writes a new log entry.
+// clockInterval is how long the type clock computes the cluster time from its last reading and the
+// local time. After this interval, it writes a log entry to get a new reading.
 const clockInterval = time.Second
 
 // clock provides the current cluster time. The timestamp of the last log entry is not sufficient:

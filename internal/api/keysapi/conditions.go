@@ -93,8 +93,9 @@ func (c *conditions) allow(k *kv.KeyValue) bool {
 	return (!c.ifMatch.set || c.ifMatch.contains(k.ModRevision)) && !c.ifNoneMatch.contains(k.ModRevision)
 }
 
-// compares converts the conditions to the comparisons of a transaction. single is false if If-Match
-// lists several revisions, because a transaction has no OR.
+// compares converts the conditions to the comparisons of a transaction. This is impossible if the
+// header If-Match lists several revisions, because a transaction cannot combine comparisons with
+// OR. In that case, the result named single is false.
 func (c *conditions) compares(key []byte) (out []kv.Compare, single bool) {
 	mod := func(relation kv.Relation, rev kv.Revision) {
 		out = append(out, kv.Compare{Key: key, Target: kv.CompareMod, Relation: relation, Number: int64(rev)})

@@ -146,8 +146,9 @@ func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
 	return nil
 }
 
-// createdAt reports whether revision rev created the key; false if rev is compacted. It is a
-// separate read, because a read in the write transaction would require read permission.
+// createdAt reports whether the key was created at revision rev. It returns false if rev is
+// compacted. This read is not part of the transaction that writes the key, because the client would
+// then also need permission to read.
 func (a *api) createdAt(key []byte, rev kv.Revision) bool {
 	res, err := a.Store.Range(context.Background(), kv.Range{Key: key, Revision: rev, Level: kv.Eventual, KeysOnly: true, NoCount: true})
 	return err == nil && len(res.KVs) == 1 && res.KVs[0].CreateRevision == rev
@@ -235,7 +236,8 @@ func errKeyAndPrefix() error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters key and prefix cannot be combined; nothing was done"), "set one of them")
 }
 
-// errEmptyPrefix rejects an empty prefix, because it often comes from a shell variable that is not set.
+// errEmptyPrefix returns the error for a request to delete an empty prefix. Such a request is often
+// a mistake, caused by a shell variable that is not set.
 func errEmptyPrefix() error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "an empty prefix matches all keys; nothing was deleted"), "check that the variable in the request is set; to delete all keys, use 'concord del --all'")
 }

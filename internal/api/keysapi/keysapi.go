@@ -33,8 +33,9 @@ type api struct {
 	clock   clock
 }
 
-// A request can specify a key in the URL path (singlePath) or in the query parameter "key"
-// (allPath). The parameter is for keys that clients or proxies would modify in a path.
+// A request can specify a key in the URL path (the route singlePath) or in the query parameter
+// "key" (the route allPath). The parameter is needed because clients and proxies modify some keys
+// when they are part of a path.
 const (
 	singlePath = "/v1/keys/{key...}"
 	allPath    = "/v1/keys"

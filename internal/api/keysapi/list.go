@@ -85,9 +85,9 @@ func (l *list) keys(out *listWriter, end []byte) error {
 	}
 }
 
-// levels lists the keys like one directory level. Keys that contain the delimiter after the prefix
-// are grouped, and each group is written as its common prefix and its key count. Only one key per
-// group is read.
+// levels lists keys like the entries of a directory. A key that contains the delimiter after the
+// prefix belongs to a group, like a file in a subdirectory. For each group, it reads only one key,
+// and writes the common prefix and the number of keys.
 func (l *list) levels(out *listWriter) error {
 	end := l.read.End
 	for {
@@ -132,15 +132,16 @@ type listWriter struct {
 	items int64
 	last  []byte // last key or level
 	more  bool   // there are more items than the limit
-	// hint reports a field of the filter that no value contains. skipped counts the values that the
-	// filter cannot evaluate.
+	// hint is a text for the client. It is set if the filter uses a JSON field that none of the
+	// values has. The field skipped counts the values that the filter cannot evaluate.
 	hint    string
 	skipped int64
 	sent    bool // a part of the response was sent
 	failed  bool // the client has closed the connection
 }
 
-// isFull is called before an item is added. It reports whether the limit is reached, and sets more.
+// isFull reports whether the response has reached its maximum number of items, and stores the
+// result in o.more. Call it before adding an item.
 func (o *listWriter) isFull() bool {
 	o.more = o.list.limit > 0 && o.items >= o.list.limit
 	return o.more
@@ -156,7 +157,8 @@ func (o *listWriter) begin() {
 	o.buf = append(o.buf, '\n')
 }
 
-// key adds a key to the response. It returns false at the limit, or if the client has disconnected.
+// key adds a key to the response. It returns false if the response already has its maximum number
+// of items, or if the client has disconnected.
 func (o *listWriter) key(k *kv.KeyValue) bool {
 	if o.isFull() {
 		return false

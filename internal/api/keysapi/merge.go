@@ -2,9 +2,9 @@ package keysapi
 
 import "github.com/concord-kv/concord/kv"
 
-// merge delivers batch b of source s in revision order with the batches of the other sources.
-// Changes of the same revision form one event. merge blocks until b is delivered, so at most one
-// batch per source is in memory. The caller holds mu.
+// merge delivers the batch b, which comes from s, the store watch of one range. The batches of all
+// ranges are delivered in revision order, and changes of the same revision form one event. merge
+// blocks until b is delivered, so at most one batch per range is in memory. The caller holds mu.
 func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	if len(b.Events) == 0 {
 		s.synced = max(s.synced, b.Revision)
@@ -33,9 +33,9 @@ func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	return true
 }
 
-// deliverPending delivers the pending batches of all revisions that every source has reached. If
-// there are none and progress is true, it sends a progress event. It returns false if the stream
-// has ended.
+// deliverPending delivers the pending batches of each revision that the store watches of all ranges
+// have reached. If there is no such batch and the argument progress is true, it sends a progress
+// event. It returns false if the stream has ended.
 func (ws *watch) deliverPending(progress bool) bool {
 	for {
 		rev, complete := ws.nextRevision()
@@ -61,8 +61,9 @@ func (ws *watch) deliverPending(progress bool) bool {
 	return true
 }
 
-// nextRevision returns the next revision to deliver. complete is true if every source has either a
-// pending batch or no changes at that revision.
+// nextRevision returns the next revision to deliver, and reports whether all changes of this
+// revision are known. They are known if the store watch of each range has a pending batch for the
+// revision, or has no changes at the revision.
 func (ws *watch) nextRevision() (rev kv.Revision, complete bool) {
 	rev = ws.synced() + 1
 	for _, s := range ws.parts {

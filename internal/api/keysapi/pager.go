@@ -16,7 +16,8 @@ const (
 	maxPageBytes  = 1 << 20
 )
 
-// errLargePage ends the read of a page that is larger than maxPageBytes.
+// errLargePage aborts the read of a page that is larger than maxPageBytes. The pager then repeats
+// the read with fewer keys.
 var errLargePage = errors.New("page is too large")
 
 // pager reads a range in pages, so that it uses little memory. All pages have the same revision.

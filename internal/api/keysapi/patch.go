@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// maxPatch is the maximum size of a patch in bytes. maxDepth is the maximum number of nested
-	// objects in it. Each level of nesting reads the rest of the patch again.
+	// maxPatch is the maximum size of a patch in bytes. maxDepth is the maximum nesting depth of
+	// its objects. The depth is limited because the merge parses a nested object again at each
+	// level.
 	maxPatch = 1 << 20
 	maxDepth = 100
 )
@@ -98,8 +99,8 @@ func mergeMemory(k *kv.KeyValue, change []byte) int64 {
 	return size(change) + size(k.Value)
 }
 
-// merged sets op.Value to the value of k with the patch applied. op keeps the TTL and lease of k,
-// unless the request sets one of them.
+// merged applies the patch to the value of the key k, and stores the result in op.Value. It also
+// copies the TTL and the lease of k to op, unless the request sets a TTL or a lease.
 func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []byte) (err error) {
 	var old []byte
 	if k != nil {

@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// beginWithState sends the current keys, and then watches for changes. The first event has "reset":
-// true, so that the client discards its old keys. All events with current keys except the last have
-// "more": true and no ID. The caller holds mu.
+// beginWithState sends the current keys in one or more events, and then watches for changes. The
+// first of these events sets the JSON field "reset", so that the client discards its old keys. Each
+// of these events except the last sets the JSON field "more" and has no ID. The caller holds mu.
 func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange) error {
 	p := pager{ctx: r.Context(), store: r.Store, read: kv.Range{NoCount: true}}
 	started := false

@@ -209,8 +209,9 @@ func (c *condition) holds(k *kv.KeyValue) bool {
 		(value == nil || exists && string(value) == string(k.Value))
 }
 
-// valueOf returns the value in the two JSON fields of a request. A JSON string is text. Any other JSON
-// value is stored as its JSON text.
+// valueOf returns the value that a request specifies in the JSON field "value" or "value_base64".
+// If "value" is a JSON string, the result is the content of the string. If it has another JSON
+// type, the result is its JSON encoding.
 func valueOf(text json.RawMessage, encoded string) ([]byte, error) {
 	if len(text) == 0 || text[0] != '"' {
 		if len(text) > 0 && encoded != "" {

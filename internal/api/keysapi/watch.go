@@ -32,7 +32,7 @@ type watch struct {
 	parts []*source
 }
 
-// source is the watch of one range. It implements [kv.WatchHandler].
+// source is the store watch of one key range of an event stream. It implements [kv.WatchHandler].
 type source struct {
 	watch  *watch
 	feed   kv.CallbackWatch
@@ -82,7 +82,8 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 // rangeBytes is the approximate memory of the watch of one range.
 const rangeBytes = 1 << 10
 
-// memory estimates the bytes that the key ranges and the filter use; 0 if below rangeBytes.
+// memory estimates how many bytes the key ranges and the filter use. It returns 0 if the estimate
+// is less than rangeBytes.
 func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	n := int64((len(ranges)-1)*rangeBytes + 3*len(r.URL.RawQuery)) // the keys are copied
 	if ws.selection.Where != nil {
@@ -94,9 +95,10 @@ func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	return n
 }
 
-// open starts the event stream: with the current keys if initial is true, or with the changes since
-// revision after if resumed is true. If both are true, open sends the current keys only if that
-// revision is compacted or in the future. The caller holds mu.
+// open starts the event stream. If the argument resumed is true, the stream starts with the changes
+// that follow the revision in the argument after. If the argument initial is true, the stream
+// starts with the current keys. If both are true, open sends the current keys only if that revision
+// is compacted or in the future. The caller holds mu.
 func (ws *watch) open(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange, initial, resumed bool, after kv.Revision) error {
 	if initial && !resumed {
 		return ws.beginWithState(w, r, ranges)
@@ -128,8 +130,8 @@ func (ws *watch) end() {
 	ws.wake.Broadcast()
 }
 
-// begin starts the response. The first event contains only the ID, so that the client can continue
-// after this revision. The caller holds mu.
+// begin starts the response. Its first event has no data, only the current revision of the watch as
+// its ID. A client that reconnects can then resume after this revision. The caller holds mu.
 func (ws *watch) begin(w http.ResponseWriter) error {
 	if err := ws.stream.Start(w); err != nil {
 		return err
@@ -138,7 +140,8 @@ func (ws *watch) begin(w http.ResponseWriter) error {
 	return nil
 }
 
-// synced returns the revision up to which all sources have delivered their changes.
+// synced returns the revision up to which the store watches of all ranges have delivered their
+// changes.
 func (ws *watch) synced() kv.Revision {
 	least := ws.parts[0].synced
 	for _, s := range ws.parts[1:] {
@@ -181,7 +184,8 @@ func (ws *watch) follow(r *httpapi.Request, ranges []keyRange, start kv.Revision
 	return nil
 }
 
-// openSources starts one store watch per range and waits for the result. The caller holds mu.
+// openSources starts one store watch per range, and waits until all watches have started or one has
+// failed. The caller holds mu.
 func (ws *watch) openSources(r *httpapi.Request, ranges []keyRange, start kv.Revision) error {
 	ctx := ws.stream.Context()
 	opened := make(chan error, len(ranges))
@@ -248,8 +252,8 @@ const eventBytes = 4 << 10
 // eventBuffers contains buffers for the data of events, so that thousands of streams produce little garbage.
 var eventBuffers = sync.Pool{New: func() any { return new([eventBytes]byte) }}
 
-// deliver sends the changes of rev that match the filter. If none match and progress is true, it
-// sends an event that has only an ID.
+// deliver sends the changes of revision rev that match the filter. If no change matches and the
+// argument progress is true, deliver sends an event that has only an ID.
 func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) error {
 	if ws.selection != (filter.Selection{}) {
 		events = ws.selection.Select(events)

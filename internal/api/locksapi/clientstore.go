@@ -14,7 +14,8 @@ import (
 )
 
 // clientStore is the store through which this member acquires a lock for an HTTP client. Package
-// coord records the local process as the lock holder; clientStore records the client instead.
+// coord would describe the member's own process as the holder of the lock. clientStore replaces
+// that description with a description of the client.
 type clientStore struct {
 	kv.Store
 	client map[string]any

@@ -32,7 +32,8 @@ type api struct {
 	stopping context.Context
 }
 
-// Routes returns the routes for locks. Requests that wait for a lock fail when stopping ends.
+// Routes returns the routes for locks. When the context in the argument stopping ends, all requests
+// that wait for a lock fail.
 func Routes(stopping context.Context) []httpapi.Route {
 	a := &api{stopping}
 	const path = "/v1/locks/{name...}"
@@ -123,7 +124,8 @@ func (a *api) acquire(w http.ResponseWriter, r *httpapi.Request) error {
 	uncanceled := context.WithoutCancel(ctx)
 	renewed, err := r.Store.KeepAlive(uncanceled, lease.ID())
 	if err != nil {
-		// The error response has no lease ID, so the client could not release the lock itself.
+		// Release the lock here. The client cannot release it, because the error response does not
+		// contain the lease ID.
 		_, _ = r.Store.Revoke(uncanceled, lease.ID()) // if this fails, the lease expires
 		return lost(err)
 	}
@@ -191,8 +193,8 @@ func release(w http.ResponseWriter, r *httpapi.Request) error {
 	return nil
 }
 
-// heldBy returns the lock that the client with the lease in the parameter lease holds. It returns
-// [coord.ErrLost] if the lease does not hold the lock.
+// heldBy reads a lease ID from the query parameter "lease", and returns the lock that this lease
+// holds. It returns [coord.ErrLost] if the lease does not hold the lock that the request names.
 func heldBy(r *httpapi.Request) (h held, lease kv.LeaseID, err error) {
 	text := r.Params.Text("lease")
 	id, parseErr := strconv.ParseInt(text, 16, 64)

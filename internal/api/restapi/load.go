@@ -20,8 +20,8 @@ type Load struct {
 	Watches int64  `json:"watches"`
 	// WatchLag is the number of revisions by which the slowest watch is behind the store.
 	WatchLag int64 `json:"watch_lag"`
-	// Waiting counts the calls that wait for a quorum, and Under all running calls and streams. Queued
-	// is the number of bytes in the send queues to other members.
+	// Waiting is the number of calls that wait for a quorum. Queued is the number of bytes in the
+	// send queues to other members. The field Under is the number of all running calls and streams.
 	Waiting     int64     `json:"waiting_calls"`
 	Queued      int64     `json:"peer_queue_bytes"`
 	Under       int64     `json:"calls_under_way"`
@@ -68,8 +68,8 @@ func fromDurations(d *kv.DurationHistogram) Latencies {
 	return t
 }
 
-// Durations converts t to a [kv.DurationHistogram]. It ignores buckets whose bounds
-// this version does not have.
+// Durations converts t to a [kv.DurationHistogram]. It ignores a bucket if the histograms of this
+// Concord version have no bucket with the same upper bound.
 func (t *Latencies) Durations() (d kv.DurationHistogram) {
 	next := 0
 	for _, c := range t.Cells {

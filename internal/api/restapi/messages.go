@@ -49,8 +49,9 @@ type MemberStatus struct {
 	Member
 	// FeatureLevel is the highest feature level that the program of the member supports; 0 if unknown.
 	FeatureLevel uint32 `json:"feature_level"`
-	// Answered is true if the member responded; Report is then set. If not, Error is the reason, and
-	// SilentMillis is the time since any other member received a message from this member.
+	// Answered is true if the member responded. The field Report is then set. Otherwise, Error is
+	// the reason, and SilentMillis is the time since the other members last received a message from
+	// this member.
 	Answered     bool   `json:"answered"`
 	Error        string `json:"error,omitempty"`
 	SilentMillis int64  `json:"silent_ms"`
@@ -76,7 +77,7 @@ type Report struct {
 	Disk    Disk   `json:"disk"`
 	Memory  Memory `json:"memory"`
 	Load    Load   `json:"load"`
-	// Wrong contains the current problems of the member.
+	// Wrong is the list of problems that the member currently has.
 	Wrong []Condition `json:"wrong"`
 }
 

@@ -115,7 +115,7 @@ func (a *api) add(ctx context.Context, p *NewMember) (MemberChange, error) {
 			return MemberChange{}, kv.Errorf(kv.InvalidArgument, "invalid peer address %q: must be HOST:PORT, such as 10.0.0.4:2380", addr)
 		}
 	}
-	// Add a learner first: a voter that has not started yet counts as a failed voter.
+	// Add the member as a learner. As a voter, it would count as failed until it has started.
 	m, err := a.cluster.AddMember(ctx, kv.Member{Name: p.Name, PeerAddrs: p.PeerAddrs, Learner: true})
 	return MemberChange{fromMember(&m)}, err
 }

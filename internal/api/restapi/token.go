@@ -111,11 +111,12 @@ type Rule struct {
 // AccessResult is the response of POST /v1/auth/can.
 type AccessResult struct {
 	Allowed bool `json:"allowed"`
-	// Because is the reason why access is allowed or denied. Rules contains the permissions that allow
-	// the access; a key range can need several permissions.
+	// Because is a text that explains why access is allowed or denied. The field Rules lists the
+	// permissions that allow the access. A key range can need several permissions.
 	Because string `json:"because"`
 	Rules   []Rule `json:"rules"`
-	// Missing is the first key for which a permission is missing, with the denied type of access.
+	// Missing describes the first key that the user may not access, and the type of access that is
+	// denied.
 	Missing *Permission `json:"missing"`
 	Header
 }
@@ -129,8 +130,8 @@ type tokens struct{ caps kv.Capabilities }
 func TokenRoutes(caps kv.Capabilities) []httpapi.Route {
 	t := &tokens{caps}
 	return []httpapi.Route{
-		// Every caller may list its own token and check its own access. For all other
-		// tokens and users, the member checks the caller's rights.
+		// Every caller may list its own token and check its own access. If a request concerns
+		// another token or user, the member checks that the caller has the necessary right.
 		route(http.MethodGet, "/v1/auth/tokens", kv.AnyUser, httpapi.JSON(t.list)),
 		route(http.MethodPost, "/v1/auth/tokens", kv.ManageAuth, httpapi.JSON(t.create)),
 		route(http.MethodDelete, "/v1/auth/tokens/{name}", kv.ManageAuth, httpapi.JSON(t.revoke)),
@@ -203,16 +204,17 @@ func (t *tokens) revoke(ctx context.Context, w *tokenRef) (out RevokedToken, err
 	return RevokedToken{found.ID.String(), found.Name, fromHeader(h)}, err
 }
 
-// errSecretAsName rejects an access token's secret in place of its name, because names
-// appear in log output.
+// errSecretAsName is the error for a request that contains the secret of an access token instead of
+// the token's name. Such a request is rejected because names are written to the log.
 var errSecretAsName = &kv.Error{Code: kv.InvalidArgument, Message: "the secret of an access token cannot be used as its name"}
 
 func rejectSecret() error {
 	return kv.WithNextStep(errSecretAsName, "use the ID or name of the token; revoke the token if other people can read this command or request")
 }
 
-// findToken returns the access token with an ID, SHA-256 or name. An ID has priority,
-// because users can choose names but not IDs.
+// findToken returns the access token whose ID, SHA-256 or name is the given text. It searches the
+// IDs first, because a user could otherwise hide a token by using its ID as the name of another
+// token.
 func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (found kv.AccessToken, err error) {
 	if strings.HasPrefix(text, kv.TokenPrefix) {
 		return found, rejectSecret()

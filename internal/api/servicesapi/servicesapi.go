@@ -18,7 +18,7 @@ type Config struct {
 	Store kv.Store
 	// Members returns the member list.
 	Members func(context.Context) ([]kv.Member, error)
-	// EventMemory returns the function that reserves memory for the events of a request, see
+	// EventMemory returns a function that reserves memory for the watch events of one request. See
 	// [kv.WatchRequest.Reserve].
 	EventMemory func(request context.Context) func(ctx context.Context, bytes int64) (release func(), err error)
 	// RequireLeader calls the function cancel if the cluster has no leader for some seconds. The caller must
@@ -88,13 +88,15 @@ func Select(s service.Service, all bool, tags []string) service.Service {
 	return s.WithTags(tags...)
 }
 
-// reservingStore reserves memory for the service instances of each read and for the HTTP response.
+// reservingStore is a store that reserves memory after each read. The reservation covers the
+// service instances that were read, and the HTTP response.
 type reservingStore struct {
 	httpapi.Store
 	bytes int64
 }
 
-// A service instance uses about bytesPerKey bytes, plus copiesOfText copies of its key and value.
+// The estimated memory of a service instance is bytesPerKey bytes, plus copiesOfText times the size
+// of its key and value.
 const bytesPerKey, copiesOfText = 1 << 10, 4
 
 func (s *reservingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -162,7 +164,8 @@ func respond(w http.ResponseWriter, format string, body []byte, services ...serv
 	_, _ = w.Write(body) // the client may have closed the connection
 }
 
-// storeWithMembers adds the member list, so that [service.Put] can reject checks of member ports.
+// storeWithMembers is a store that also provides the member list. [service.Put] needs this list to
+// reject a health check whose target is a port of a cluster member.
 type storeWithMembers struct {
 	kv.Store
 	members func(context.Context) ([]kv.Member, error)

@@ -13,9 +13,9 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// feeds contains one watch per service that has event streams. The streams of a service share its instances in
-// memory. The shared watch runs without a user identity, so each stream checks the permission of its own user
-// before each event.
+// feeds contains one shared watch for each service that clients are watching. All event streams of
+// a service use the same copy of the service's instances. The shared watch runs without a user
+// identity, so each stream checks the permission of its own user before each event.
 type feeds struct {
 	mu     sync.Mutex
 	byName map[string]*feed
@@ -32,7 +32,8 @@ type feed struct {
 	current *update
 }
 
-// update is one state of a watched service. The field service is nil until the first read.
+// update is the state of a watched service at one time. Its field named service is nil until the
+// service has been read for the first time.
 type update struct {
 	service  *service.Service
 	bytes    int64 // the approximate size of the longest event
@@ -48,7 +49,8 @@ type encoded struct {
 	hash uint64
 }
 
-// Limits for the cache of encoded events in an update: number of queries, and approximate bytes.
+// Each value of the type update caches its encoded events, one per query. maxEncoded limits the
+// number of cached events, and maxEncodedBytes limits their approximate size.
 const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
 // eventBytes returns the approximate size of an event with all instances of a service.
@@ -66,7 +68,8 @@ func eventBytes(s *service.Service) (n int64) {
 	return n + names*int64(len(s.Invalid))
 }
 
-// join returns the shared watch of a service. The caller must call leave when its stream ends.
+// join returns the shared watch of a service, and starts this watch if needed. The caller must call
+// the returned function leave when its event stream ends.
 func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -97,8 +100,9 @@ func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 
 func (f *feed) run(ctx context.Context, store kv.Store, name string) {
 	defer close(f.ended)
-	// The shared watch needs no quorum. An event stream with a stronger read level first does its own
-	// read at that level, and ends if the cluster has no leader.
+	// The shared watch reads without a quorum. If a client requests a stronger read level, its
+	// event stream first does a separate read at that level. Such a stream also ends if the cluster
+	// has no leader.
 	for s, err := range service.Watch(ctx, store, name, kv.Eventual) {
 		f.mu.Lock()
 		close(f.current.replaced)
@@ -200,8 +204,8 @@ type sender struct {
 	sent    uint64 // the hash of the last event
 }
 
-// sendLatest sends the current instances if they differ from those sent last. The returned channel
-// is closed when the service changes again.
+// sendLatest sends the current instances of the service, unless they are equal to the instances in
+// the previous event. The returned channel is closed when the service changes again.
 func (s *sender) sendLatest(ctx context.Context, f *feed, authorize func() error) (replaced <-chan struct{}, err error) {
 	if bytes := f.latest().bytes; bytes > httpapi.PartBytes {
 		release, err := s.reserve(ctx, bytes)
@@ -222,7 +226,8 @@ func (s *sender) sendLatest(ctx context.Context, f *feed, authorize func() error
 	return replaced, sendData(s.stream, e.data)
 }
 
-// sendData sends an event in parts, so that a slow client does not retain a full copy of data.
+// sendData sends an event in parts. Otherwise, the server would hold a full copy of the data for as
+// long as a slow client reads it.
 func sendData(stream *httpapi.Stream, data []byte) error {
 	return stream.SendParts("", func(send httpapi.Parts) []byte {
 		for ; len(data) > 2*httpapi.PartBytes; data = data[httpapi.PartBytes:] {

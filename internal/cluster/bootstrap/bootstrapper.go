@@ -36,8 +36,9 @@ type Config struct {
 	Interval time.Duration
 	// Logger receives the reasons why the bootstrap is not complete; default none.
 	Logger *slog.Logger
-	// OnDuplicate is called each time that this process, as a member of a cluster, receives a
-	// message from another cluster with the same name. It must not call the Bootstrapper. Optional.
+	// OnDuplicate is an optional callback. If this process is a member of a cluster, the callback
+	// is called for each message from a different cluster that has the same name. The callback must
+	// not call methods of the Bootstrapper.
 	OnDuplicate func(*DuplicateCluster)
 	// Leaderless reports whether the cluster of this process has no leader. Optional.
 	Leaderless func() bool
@@ -125,9 +126,9 @@ func (b *Bootstrapper) addAddrs(addrs ...string) {
 	}
 }
 
-// HandleQuery responds to a query of another process. It may be called at any time. A
-// member must call it as long as it runs: a process that missed the bootstrap receives
-// the response that the cluster exists.
+// HandleQuery responds to a query of another process. It may be called at any time. A member must
+// continue to pass queries to HandleQuery after the bootstrap, so that a process that starts later
+// learns that the cluster already exists.
 func (b *Bootstrapper) HandleQuery(query []byte) ([]byte, error) {
 	s, err := decode(query)
 	if err != nil {
@@ -210,8 +211,9 @@ func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context
 	wg.Wait()
 }
 
-// announceResult tells all members that the cluster is formed, because at first only the proposer
-// knows it. A member that misses this message sends a query.
+// announceResult tells all members that the cluster is formed. At first, only the member that
+// proposed the cluster knows this. A member that misses the message learns the result from its own
+// next query.
 func (b *Bootstrapper) announceResult(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*b.cfg.Interval)
 	defer cancel()

@@ -41,7 +41,8 @@ type Timeouts struct {
 	// Stragglers is how long a process waits for the other listed members after a majority has
 	// responded; default 2 s.
 	Stragglers time.Duration
-	// Lost is the time without a response after which a process counts as unreachable; default 5 s.
+	// Lost is a timeout. Another process counts as unreachable if it has not responded for this
+	// time. The default is 5 s.
 	Lost time.Duration
 }
 
@@ -86,13 +87,15 @@ func (s *Settings) check() error {
 	return nil
 }
 
-// ClusterExistsError reports that the cluster was already formed without this process. The process
-// can join as a new member, or as the listed member with its name if the cluster has one.
+// ClusterExistsError reports that the cluster was already formed without this process. If the
+// cluster has a member with the name of this process, the process can join as that member.
+// Otherwise it can join as a new member.
 type ClusterExistsError struct {
 	// Name is the name of a process in the existing cluster, Cluster the ID of that cluster.
 	Name    string
 	Cluster uint64
-	// Addrs are the peer addresses of the existing cluster, starting with those of the named process.
+	// Addrs are the peer addresses of the existing cluster. The first addresses belong to the
+	// process in the field Name.
 	Addrs []string
 }
 
@@ -101,9 +104,9 @@ func (e *ClusterExistsError) Error() string {
 	return fmt.Sprintf("cluster already exists: member %q belongs to cluster %x, which does not include this data directory; add this member to that cluster instead of bootstrapping a new one", e.Name, e.Cluster)
 }
 
-// DuplicateCluster describes another cluster with the same name. It can exist if too many
-// processes were started for the value of [Settings].Expect, or after a backup was restored
-// on several machines.
+// DuplicateCluster describes another cluster with the same name as the cluster of this process.
+// There are two possible causes. Either so many processes were started that two groups reached the
+// cluster size [Settings].Expect, or a backup was restored on several machines.
 type DuplicateCluster struct {
 	// Cluster and Addrs are the cluster ID and the peer addresses of this process. Other, Name and
 	// OtherAddrs are the cluster ID, name and peer addresses of a process in the other cluster.
@@ -125,7 +128,8 @@ type Input struct {
 	// IsResponse is true if Received is the response to a query of this process. This proves that
 	// messages pass in both directions.
 	IsResponse bool
-	// Target is the name that the member list specifies for the queried process; empty without a list.
+	// Target is the name that the queried process has in the member list. It is empty if there is
+	// no member list.
 	Target string
 }
 
@@ -156,7 +160,8 @@ type Machine struct {
 	rec   Record
 	peers map[string]*peer
 	now   time.Duration
-	// The times when this process started, made its proposal, and found enough processes to propose.
+	// startedAt is when this process started. proposedAt is when it proposed a cluster. enoughSince
+	// is when it had found enough other processes to propose a cluster.
 	startedAt, proposedAt, enoughSince time.Duration
 	// proposerSeenAt is when the proposer of the accepted proposal was last known to run.
 	proposerSeenAt  time.Duration
@@ -176,7 +181,7 @@ type peer struct {
 	// responded is true if the process has responded to a query, most recently at respondedAt.
 	responded   bool
 	respondedAt time.Duration
-	// problem is why this peer cannot take part in the bootstrap; nil if it can.
+	// problem is the reason why this peer cannot take part in the bootstrap, or nil.
 	problem error
 }
 

@@ -20,9 +20,10 @@ import (
 // This is the quorum-based termination protocol of Skeen ("A Quorum-Based Commit
 // Protocol", 1982). The quorum is all members except one.
 
-// abandon marks one proposal as never to be accepted again, and reports whether it found one. This
-// applies to the accepted proposal if a new process has replaced its proposer, and to a proposal
-// that another member has abandoned.
+// abandon records that this process will never accept a certain proposal again. It abandons at most
+// one proposal per call, and reports whether it did. There are two reasons to abandon a proposal.
+// Either this process has accepted it and a new process has replaced the proposer, or another
+// member has abandoned it.
 func (m *Machine) abandon() bool {
 	if len(m.rec.Abandoned) >= maxAbandoned {
 		return false
@@ -47,8 +48,9 @@ func (m *Machine) abandon() bool {
 	return true
 }
 
-// proposerReplaced reports whether another process responds in place of the proposer of
-// p, and the proposer has been silent for longer than Settings.Lost.
+// proposerReplaced reports whether a new process has replaced the process that made the proposal p.
+// This is the case if the new process responds under the same name, and the proposer has been
+// silent for longer than the timeout Settings.Lost.
 func (m *Machine) proposerReplaced(p *Proposal) bool {
 	o := m.findMember(p.member(p.Proposer))
 	return o != nil && o.status != nil && o.status.Record.ID != p.Proposer && m.reachable(o) && o.respondedAt-m.proposerSeenAt > m.settings.Lost

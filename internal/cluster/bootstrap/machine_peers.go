@@ -87,7 +87,7 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 	case s.ClusterName != m.settings.ClusterName:
 		return fmt.Errorf("the other process belongs to cluster %q, but this member belongs to cluster %q; set the same cluster name on all members", s.ClusterName, m.settings.ClusterName)
 	case in.Target != "" && s.Name != in.Target:
-		return fmt.Errorf("the process at this address has the name %q, but the member list has another name for it; correct the member list", s.Name)
+		return fmt.Errorf("the process at this address has the name %q, but the member list specifies a different name for this address; correct the member list", s.Name)
 	case s.Record.ID == m.rec.ID:
 		return fmt.Errorf("the process at this address has the same ID as this member: the address belongs to this member itself, or one data directory is a copy of the other")
 	case s.Name == m.settings.Name:
@@ -109,8 +109,9 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 	return nil
 }
 
-// checkPeerConflicts sets o.problem if another reachable process has the ID or name of o. A process
-// with the same name and address is no conflict: o has replaced it, so it is removed.
+// checkPeerConflicts sets o.problem if another reachable process has the same ID or name as the
+// peer o. There is one exception: if the other process has both the name and an address of o, then
+// o has replaced that process. checkPeerConflicts then removes the old process from m.peers.
 func (m *Machine) checkPeerConflicts(key string, o *peer) {
 	for _, k := range slices.Sorted(maps.Keys(m.peers)) {
 		x := m.peers[k]
@@ -171,8 +172,8 @@ func (m *Machine) updateEnough() {
 	m.enough = enough
 }
 
-// findMember returns the known process with the ID of x or, if a new process has replaced x, that
-// process. It returns nil if neither is known.
+// findMember returns the peer that has the ID of the member x. If a new process has replaced x,
+// findMember returns the new process. It returns nil if it knows neither process.
 func (m *Machine) findMember(x *Member) *peer {
 	if o := m.peers[m.key(x.ID, x.Name)]; o != nil && o.status != nil || m.names != nil {
 		return o

@@ -7,9 +7,10 @@ import (
 	"slices"
 )
 
-// checkExistingCluster sets out.Err if a cluster was formed without this process. Before the
-// bootstrap can end, this process must withdraw its own proposal or wait for the result of an
-// accepted one. Otherwise two clusters could count this process as a member.
+// checkExistingCluster sets out.Err if a cluster was formed without this process, and reports
+// whether the bootstrap can end. If this process has made a proposal, it must first withdraw the
+// proposal. If it has accepted a proposal, it must first wait for the result. Otherwise, two
+// clusters could count this process as a member.
 func (m *Machine) checkExistingCluster(out *Output) bool {
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
@@ -34,8 +35,8 @@ func (m *Machine) checkExistingCluster(out *Output) bool {
 	return out.Err != nil && m.rec.Phase != Proposed
 }
 
-// promise accepts a proposal that includes this process. If there are several, it accepts
-// the one with the lowest proposer ID.
+// promise accepts a proposed cluster that includes this process. If there are several such
+// proposals, it accepts the one whose proposer has the lowest ID.
 func (m *Machine) promise() bool {
 	var best *Proposal
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
@@ -77,8 +78,8 @@ func (m *Machine) matchesSettings(p *Proposal) bool {
 	return len(p.Members) == m.settings.Expect && !slices.ContainsFunc(p.Members, empty) && slices.Equal(me.PeerAddrs, m.settings.Addrs)
 }
 
-// propose makes a proposal if enough processes are available and no process with a lower
-// ID can propose.
+// propose proposes a new cluster if enough processes are available as members. It does nothing if a
+// process with a lower ID can also propose a cluster.
 func (m *Machine) propose() bool {
 	free := m.candidates()
 	if !m.ready(len(free)+1) || m.nameConflict() {
@@ -131,7 +132,8 @@ func (m *Machine) ready(available int) bool {
 	return available == len(m.names) || m.enough && m.now-m.enoughSince >= m.settings.Stragglers
 }
 
-// resolvePromise leaves the phase Promised once the proposal that was accepted succeeds or fails.
+// resolvePromise checks the result of the proposal that this process has accepted. If the proposal
+// has succeeded or failed, this process leaves the phase Promised.
 func (m *Machine) resolvePromise() bool {
 	p := m.rec.Proposal
 	for _, o := range m.peers { // any order: one match is enough
@@ -142,7 +144,8 @@ func (m *Machine) resolvePromise() bool {
 	}
 	for _, o := range m.peers { // any order: one match is enough
 		if m.names != nil && o.status != nil && o.status.Record.Phase == Formed && slices.Equal(o.status.Record.Proposal.memberNames(), m.names) {
-			// Most members of the accepted proposal belong to another cluster, so it cannot succeed.
+			// Another cluster was already formed from the same member list. That cluster contains a
+			// majority of the listed members, so the accepted proposal cannot succeed.
 			m.rec.Phase, m.rec.Proposal = Free, nil
 			return true
 		}
@@ -168,8 +171,9 @@ func (m *Machine) resolvePromise() bool {
 	return false
 }
 
-// resolveProposal forms the cluster when all members have accepted the proposal of this
-// process, or withdraws the proposal when this is no longer possible.
+// resolveProposal decides the result of the proposal that this process has made. If all members
+// have accepted the proposal, the cluster is formed. If the proposal can no longer succeed,
+// resolveProposal withdraws it.
 func (m *Machine) resolveProposal(out *Output) bool {
 	p := m.rec.Proposal
 	pending := 0

@@ -17,8 +17,9 @@ type Member struct {
 	// PeerAddrs and ClientAddrs are the addresses for members and for clients.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Placeholder is true if this member did not respond to the proposer. The proposer then
-	// generated the field ID and reserved it for the process with this name.
+	// Placeholder is true if this member did not respond to the process that proposed the cluster.
+	// That process then generated the member's ID. The ID is reserved for the process that has the
+	// member's name.
 	Placeholder bool `json:"placeholder,omitempty"`
 }
 
@@ -120,15 +121,16 @@ type Status struct {
 	Name   string   `json:"name"`
 	Names  []string `json:"names,omitempty"`
 	Expect int      `json:"expect,omitempty"`
-	// Available is the number of processes that the sender could include in a proposal, including
-	// itself.
+	// Available is the number of processes that the sender could propose as members of a new
+	// cluster. The number includes the sender.
 	Available int `json:"free,omitempty"`
 	// Joins is the ID of the existing cluster that the sender tries to join.
 	Joins uint64 `json:"joins,omitempty,string"`
 	// PeerAddrs and ClientAddrs are the addresses of the sender.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Keep is true if an operator has decided to keep the sender's data in a cluster conflict.
+	// Keep is true if two clusters have the same name, and an operator has decided to keep the data
+	// of the sender.
 	Keep bool `json:"keep,omitempty"`
 	// Leaderless is true if the cluster of the sender cannot accept writes, because it has no leader.
 	Leaderless bool `json:"leaderless,omitempty"`
@@ -230,9 +232,9 @@ func (r *Record) Check() error {
 	case !p.includes(r.ID) || !p.includes(p.Proposer):
 		return fmt.Errorf("%w: the process that sent the message, or the process that made the proposal, is not a member of the proposed cluster", errBadMessage)
 	case (r.ID == p.Proposer) != (r.Phase == Proposed) && r.Phase != Formed:
-		return fmt.Errorf("%w: process %x is in phase %s, which does not match the proposer %x", errBadMessage, r.ID, r.Phase, p.Proposer)
+		return fmt.Errorf("%w: process %x is in phase %s, which is not a valid phase for it if the proposer is process %x", errBadMessage, r.ID, r.Phase, p.Proposer)
 	case r.ID == p.Proposer && r.Seq < p.Seq:
-		return fmt.Errorf("%w: the proposal has a higher sequence number than the bootstrap record of its proposer", errBadMessage)
+		return fmt.Errorf("%w: the sequence number of the proposal is higher than the current sequence number of the process that proposed it", errBadMessage)
 	}
 	names := map[string]bool{}
 	present := 0

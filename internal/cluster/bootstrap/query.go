@@ -33,8 +33,8 @@ func (t *target) queryNow() {
 	}
 }
 
-// queryLoop queries the process t periodically until ctx ends. While a process at a discovered
-// address does not respond, the interval grows to eight times [Config].Interval.
+// queryLoop queries the process t periodically until ctx ends. If t was found by discovery and does
+// not respond, the pause between two queries grows, up to eight times [Config].Interval.
 func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 	pause := b.cfg.Interval
 	timer := time.NewTimer(0)
@@ -156,9 +156,9 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	return reason
 }
 
-// logInterval is the minimum time between two log messages about one process, unless the
-// new message has a higher level. Without this limit, an error that alternates between
-// two texts would be logged each time.
+// logInterval is the minimum time between two log messages about the same process. A message with a
+// higher log level than the previous one is logged immediately. The limit is needed because an
+// error can alternate between two texts, and each change would be logged.
 const logInterval = 5 * time.Second
 
 type loggedProblem struct {

@@ -79,16 +79,17 @@ func selectAddrs(list []iface, outgoing []netip.Addr) []netip.Addr {
 		found = loopback
 	}
 	if slices.ContainsFunc(found, func(ip netip.Addr) bool { return slices.Contains(outgoing, ip) }) {
-		// Keep only addresses with a route to the internet. Container bridges can have the same address
-		// on all machines.
+		// Keep only addresses with a route to the internet. This removes the addresses of container
+		// bridges, which can be the same on all machines.
 		found = slices.DeleteFunc(found, func(ip netip.Addr) bool { return !slices.Contains(outgoing, ip) })
 	}
 	slices.SortStableFunc(found, func(a, b netip.Addr) int { return cmp.Compare(a.BitLen(), b.BitLen()) })
 	return found[:min(len(found), MaxAddrs)]
 }
 
-// maxInterfacesRead limits the network interfaces whose addresses are read, lowest index first.
-// Each read is slow on a machine with hundreds of containers. Their interfaces come last.
+// maxInterfacesRead is the maximum number of network interfaces whose addresses are read. The limit
+// is needed because each read is slow on a machine with hundreds of containers. Interfaces with a
+// low index are read first; the interfaces of containers have the highest indexes.
 const maxInterfacesRead = 64
 
 func interfaces() ([]iface, error) {
@@ -117,8 +118,9 @@ func interfaces() ([]iface, error) {
 	return out, nil
 }
 
-// outgoing returns the source addresses of packets to the internet. It connects UDP sockets, which
-// sends no packet, to addresses that are reserved for documentation (RFC 5737, RFC 3849).
+// outgoing returns the source addresses that this machine uses for packets to the internet. To find
+// them, it connects UDP sockets to addresses that are reserved for documentation (RFC 5737, RFC
+// 3849). Connecting a UDP socket sends no packet.
 func outgoing() []netip.Addr {
 	var out []netip.Addr
 	for _, dest := range []string{"198.51.100.1:9", "[2001:db8::1]:9"} {
