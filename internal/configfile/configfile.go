@@ -56,8 +56,9 @@ func FormatOf(path string) (Format, error) {
 	return "", fmt.Errorf("%s has no known format: the name must end with .yaml, .yml, .json, .toml or .env", path)
 }
 
-// Parse reads a file with one key per leaf. The names of nested maps and the leaf are joined with "/".
-// The values are described in docs/CONFIGURATION.md. An error contains the line.
+// Parse converts the content of a configuration file to entries, one for each leaf of its nested
+// maps. The key of an entry is the path to the leaf, with "/" between the names.
+// docs/CONFIGURATION.md describes how values are converted. An error contains the line number.
 func Parse(format Format, data []byte) ([]Entry, error) {
 	text := textfile.Decode(data)
 	if err := checkEncoding(text); err != nil {

@@ -85,9 +85,9 @@ func (r *directoryReader) readFile(name string, info fs.FileInfo) error {
 	return r.out.add(Entry{Key: keyOf(filepath.ToSlash(name)), Value: data, Source: path})
 }
 
-// WriteDirectory writes one file per entry to the new or empty directory dir. Only the current user can
-// read the files, because values can be secrets. The error for a key that cannot be a file is a
-// [KeyError]; no file was written.
+// WriteDirectory writes one file per entry to dir, which must be new or empty. Only the current
+// user can read the files, because values can be secrets. If a key cannot be used as a file name,
+// WriteDirectory writes no files and returns a [KeyError].
 func WriteDirectory(dir string, entries []Entry) error {
 	names, err := namesOf(entries)
 	if err != nil {

@@ -27,8 +27,8 @@ func Encode(format Format, entries []Entry) ([]byte, error) {
 	return nil, firstInvalid(format, entries, err)
 }
 
-// firstInvalid returns a [KeyError] for the first entry that the format cannot represent exactly,
-// even as the only entry of a file. If there is no such entry, the result is err.
+// firstInvalid encodes each entry separately. It returns a [KeyError] for the first entry that the
+// format cannot represent exactly. If there is no such entry, it returns err.
 func firstInvalid(format Format, entries []Entry, err error) error {
 	for _, e := range entries {
 		data, invalid := encode(format, []Entry{e})

@@ -52,8 +52,9 @@ func parseEnv(text string) ([]Entry, error) {
 	return out.entries, nil
 }
 
-// envValue parses text, the part of a line after the equals sign. A quoted value can continue in
-// rest, the following lines. The result lines is the number of such continuation lines.
+// envValue parses the value of a variable. The parameter text is the part of the line after the
+// equals sign. The parameter rest contains the following lines, in which a quoted value can
+// continue. envValue also returns how many of these lines belong to the value.
 func envValue(text, rest string, line int) (value string, lines int, err error) {
 	text = strings.TrimLeft(text, " \t")
 	if text == "" || text[0] != '"' && text[0] != '\'' {

@@ -24,9 +24,11 @@ func keyOf(path string) string {
 	})
 }
 
-// splitKeys returns the parts of each key: the names of nested directories or maps, and the name of the
-// file or leaf. The parts, joined with "/", are the key. No part is empty, and no key is also a
-// directory: the key "a/b" has one part if the key "a" exists.
+// splitKeys splits each key at slashes. The last part is the name of a file or leaf, and the other
+// parts are the names of directories or maps. Joining the parts with "/" gives the key again.
+//
+// A key is not split where this would give an empty part, or a directory with the name of another
+// key. For example, "a/b" is not split if the key "a" exists.
 func splitKeys(keys []string) [][]string {
 	exists := make(map[string]bool, len(keys))
 	for _, key := range keys {
@@ -50,7 +52,7 @@ func splitKeys(keys []string) [][]string {
 // and Windows, also if the file system does not distinguish between upper and lower case.
 func fileNames(keys []string) ([]string, error) {
 	paths := splitKeys(keys)
-	// names groups the names in each directory that differ only in case.
+	// Group the file names that are in the same directory and differ only in upper and lower case.
 	names := map[string]map[string]bool{}
 	each := func(parts []string, f func(name, folded string)) {
 		dir := ""
@@ -94,8 +96,9 @@ func foldCase(r rune) rune {
 // Source: learn.microsoft.com/windows/win32/fileio/naming-a-file.
 var reservedName = regexp.MustCompile(`(?i)^(con|prn|aux|nul|(com|lpt)[0-9¹²³])([. ]|$)`)
 
-// fileName escapes the bytes of name that a file system could reject or change. foldedTwice also
-// escapes upper-case letters, for a directory with another name that differs only in case.
+// fileName escapes the bytes of name that a file system could reject or change. If the parameter
+// foldedTwice is true, it also escapes upper-case letters. This is necessary if two names in one
+// directory differ only in upper and lower case.
 func fileName(name string, foldedTwice bool) string {
 	reserved := reservedName.MatchString(name) || ignoredName(name)
 	var b strings.Builder

@@ -121,7 +121,7 @@ func (p *jsonParser) checkString(value string, from int64, line int) error {
 	return nil
 }
 
-// lines contains the offset of each line end in a text.
+// lines contains the byte offsets at which the lines of a text end.
 type lines []int
 
 func newLines(text string) (ends lines) {

@@ -25,8 +25,9 @@ var errTooManyNodes = errors.New("the file contains more than 1,000,000 values")
 type node struct {
 	kind nodeKind
 	line int
-	// text is the value of a scalar. literal is true if text is a JSON number, true or false. null is
-	// true for a missing value; text is then empty.
+	// The field text is the value of a scalar. The field literal is true if that value is a JSON
+	// number or a JSON boolean. The field null is true if the value is missing; the text is then
+	// empty.
 	text          string
 	literal, null bool
 	// children contains the values of a list or map, in file order. names contains the keys of a map,
@@ -64,7 +65,8 @@ func (n *node) flattenMap(prefix string, out *collector, budget *int) error {
 	return nil
 }
 
-// flatten adds one entry per leaf. A list is one leaf, with its value in JSON.
+// flatten adds one entry to out for each leaf of n. A list counts as a single leaf, and its value
+// is the list encoded as JSON.
 func (n *node) flatten(path string, out *collector, budget *int) error {
 	if *budget--; *budget < 0 {
 		return errTooManyNodes

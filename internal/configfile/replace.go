@@ -63,7 +63,7 @@ func createEmpty(dir string) error {
 	return err
 }
 
-// CheckNames returns a [KeyError] if a key cannot be a file.
+// CheckNames returns a [KeyError] if the key of an entry cannot be converted to a file name.
 func CheckNames(entries []Entry) error {
 	_, err := namesOf(entries)
 	return err

@@ -34,7 +34,8 @@ func SwitchDirectory(dir string, entries []Entry) error {
 	previous, _ := os.Readlink(filepath.Join(dir, CurrentLink)) // empty before the first configuration
 	retained := map[string]bool{ownerFile: true, CurrentLink: true, previous: true, filepath.Base(next): true}
 	for _, name := range names {
-		// The symbolic link for a new name has no target until CurrentLink is changed below.
+		// Create a symbolic link for each new top-level name. Its target exists only after
+		// CurrentLink is changed below.
 		if top, _, _ := strings.Cut(name, "/"); !retained[top] {
 			retained[top] = true
 			if err := setLink(filepath.Join(dir, top), filepath.Join(CurrentLink, top)); err != nil {

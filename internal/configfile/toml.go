@@ -85,8 +85,9 @@ func (t *tomlTree) names(key unstable.Iterator) (path []*node) {
 	return path
 }
 
-// open returns the map or list with a name in parent. It creates a missing one with the given origin. An existing one
-// must have one of the allowed origins.
+// open returns the child of parent that has the given name. The child is a map or a list. If it
+// does not exist, open creates it with the given [tomlOrigin]. If it exists, its origin must be one
+// of the allowed origins.
 func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOrigin) (*node, error) {
 	if child := parent.child(name.text); child != nil && slices.Contains(allowed, t.origins[child]) {
 		return child, nil

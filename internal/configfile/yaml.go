@@ -37,8 +37,9 @@ func parseYAML(text string) (*node, error) {
 
 var yamlLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 
-// yamlError rewrites an error of the YAML library, without the library's name. The library omits
-// the line number for line 1, and sometimes reports the line after the error.
+// yamlError rewrites an error of the YAML library and removes the library's name from it. The line
+// number in such an error is not reliable: the library omits it for line 1, and sometimes reports
+// the next line.
 func yamlError(text string, err error) error {
 	message := err.Error()
 	prefix := yamlLine.FindStringSubmatch(message)

@@ -38,7 +38,8 @@ const (
 	// maxJSON is the maximum length in bytes of a value that is decoded as JSON. A decoded value can
 	// need 50 times as much memory as its text.
 	maxJSON = 1 << 20
-	// smallJSON is the maximum length in bytes of a value that is exempt from [Filter.decoding].
+	// smallJSON is a length in bytes. JSON values up to this length do not count towards the limit
+	// of the semaphore [Filter.decoding].
 	smallJSON = 1 << 10
 	// maxCost limits the time to evaluate a filter for one key, in units of about 10 ns.
 	maxCost = 2_000_000
@@ -67,8 +68,8 @@ type Filter struct {
 	usesValue bool
 	// bytes is the approximate memory of the compiled expression.
 	bytes int64
-	// decoding limits the total bytes of JSON that the filters of a [Set] decode concurrently. It is
-	// nil for a filter outside a Set.
+	// decoding is a semaphore that limits the total size of the JSON values that the filters of a
+	// [Set] decode at the same time. It is nil if the filter does not belong to a Set.
 	decoding *semaphore.Weighted
 	// results caches match results. It is nil unless several watches share the filter, see [Set].
 	results atomic.Pointer[results]
@@ -121,11 +122,13 @@ type run struct {
 	// whole is the decoded value, if decoded is true.
 	whole   any
 	decoded bool
-	// elements contains the current list element of each enclosing loop function, outermost first.
+	// elements contains the current list element of each running call of all, any, count or none.
+	// These calls can be nested; the element of the outermost call is first.
 	elements []any
 }
 
-// lazyText converts bytes to a text at the first use, because the copy of a long value takes time.
+// lazyText caches the conversion of bytes to a string. The conversion happens only when the string
+// is first needed, because copying a long value is slow.
 type lazyText struct {
 	text      string
 	converted bool

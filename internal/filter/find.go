@@ -14,16 +14,17 @@ import (
 
 // Result is the result of [Find].
 type Result struct {
-	// RangeResult contains the matching keys. If its field More is false, Count is the number of all
-	// matching keys. Otherwise Count is only a lower bound, and at least the request's Limit+1.
+	// RangeResult contains the matching keys. If RangeResult.More is false, RangeResult.Count is
+	// the number of all matching keys. Otherwise more keys than Count may match, and Count is
+	// greater than the limit of the request.
 	kv.RangeResult
 	// Scanned is the number of keys that were read.
 	Scanned int64
 	// Skipped is the number of keys that do not match because the filter cannot be evaluated:
 	// their value is not a JSON object, or it is too large.
 	Skipped int64
-	// Hint reports a field name in the filter that occurs in no value, for example a misspelled name.
-	// Otherwise it is empty.
+	// Hint is a message for the user if the filter uses a JSON field that no value contains, for
+	// example because its name is misspelled. Otherwise Hint is empty.
 	Hint string
 }
 
@@ -101,7 +102,8 @@ const maxPageKeys = 10_000
 var errLargePage = errors.New("page is too large")
 
 // scan reads the range r in pages, in key order and at one revision. It passes each page to the
-// callback take, until take returns false. The caller applies the limit, sort order and filter.
+// callback, and stops when the callback returns false. scan does not apply the limit, the sort
+// order or the filter; the caller must do that.
 func scan(ctx context.Context, s kv.KV, r kv.Range, f *Filter, take func(kv.RangeResult) (bool, error)) error {
 	page := r
 	page.Sort, page.CountOnly, page.NoCount = kv.Sort{}, false, true
@@ -139,7 +141,8 @@ func scan(ctx context.Context, s kv.KV, r kv.Range, f *Filter, take func(kv.Rang
 	}
 }
 
-// sortKeys sorts keys, which are in key order, as a [kv.Range] does.
+// sortKeys sorts keys in the same way as a range request with this [kv.Sort]. The input must
+// already be sorted by key.
 func sortKeys(keys []kv.KeyValue, by kv.Sort) {
 	slices.SortStableFunc(keys, func(a, b kv.KeyValue) int {
 		order := 0

@@ -93,8 +93,8 @@ func unknownFunction(name string) string {
 	return text + "; the functions are " + strings.Join(known, ", ")
 }
 
-// loop compiles any, all, none and count. The result is false, or 0 for count, if the first
-// argument is not a list.
+// loop compiles a call of the filter function "any", "all", "none" or "count". If the first
+// argument of the call is not a list, "count" returns 0 and the other functions return false.
 func (c *compiler) loop(n ast.Node, name string, arguments []ast.Node) (term, error) {
 	if len(arguments) != 2 {
 		return term{}, nodeError{n, fmt.Sprintf("%s requires a list and a condition, such as %s(tags, # == \"a\")", name, name)}

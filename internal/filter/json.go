@@ -84,7 +84,8 @@ func normalize(v any) any {
 	return v
 }
 
-// normalize charges the cost of parsing a number, because an expression can parse it many times.
+// normalize calls the function [normalize], and subtracts the cost of parsing a number from the
+// time budget. The cost matters because an expression can parse the same number many times.
 func (r *run) normalize(v any) any {
 	if n, ok := v.(json.Number); ok {
 		r.spend(int64(len(n)) / 16)

@@ -20,8 +20,8 @@ type Set struct {
 	decoding *semaphore.Weighted
 }
 
-// Compile is like the function [Compile], but returns an existing filter if another part of the
-// program still uses it.
+// Compile is like the function [Compile]. However, if s has already compiled this expression and
+// that filter is still in use, Compile returns the same filter.
 func (s *Set) Compile(expression string) (*Filter, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -99,7 +99,8 @@ func equal(r *run, a, b any) bool {
 	return ok && order == 0
 }
 
-// contains reports whether text contains another text, or whether a list contains an element.
+// contains reports whether the string a contains the substring b, or whether the list a contains
+// the element b.
 func contains(r *run, a, b any) bool {
 	switch x := a.(type) {
 	case string:

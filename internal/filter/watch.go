@@ -27,7 +27,8 @@ func (s Selection) Select(events []kv.Event) []kv.Event {
 	return out
 }
 
-// effect returns whether ev's key starts, stops or continues to match; 0 if ev is not selected.
+// effect returns how the event ev affects its key: the key starts to match, stops matching, or
+// still matches. The result is 0 if the event is not selected.
 func (s Selection) effect(ev *kv.Event) kv.Match {
 	compacted := ev.Prev == nil && (ev.Type == kv.DeleteEvent || ev.KV.Version > 1)
 	before := ev.Prev != nil && s.match(ev.Prev)

@@ -20,8 +20,9 @@ func WithToken(ctx context.Context, secret string) context.Context {
 	return kv.WithTokenID(ctx, id)
 }
 
-// caller returns the caller of ctx, or nil for calls of the embedding program. It resolves an access token
-// even if authentication is off on this member, because another member may already have enabled it.
+// caller returns the client that makes the request in ctx. It returns nil if the request comes from
+// the program that embeds this member. An access token in ctx is looked up even if authentication
+// is off on this member, because another member may already have enabled authentication.
 func (n *Node) caller(ctx context.Context) *kv.Caller {
 	c := kv.CallerOf(ctx)
 	if c == nil || c.Token != kv.NoTokenMark {
@@ -30,8 +31,8 @@ func (n *Node) caller(ctx context.Context) *kv.Caller {
 	return n.tokenCaller(ctx, c)
 }
 
-// tokenCaller returns the owner of the access token in ctx. For an invalid token it returns c,
-// which has no permissions.
+// tokenCaller returns the owner of the access token in ctx. If the token is invalid, it returns c,
+// a caller without permissions.
 func (n *Node) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
 	if id := kv.TokenIDOf(ctx); id != nil {
 		if found, err := n.TokenCaller(ctx, *id); err == nil {
@@ -97,9 +98,10 @@ func (n *Node) Can(ctx context.Context, q kv.AccessQuery) (kv.AccessDecision, er
 	return d, nil
 }
 
-// Bootstrap enables authentication and creates an access token with the role root, if authentication was
-// never configured. Otherwise it changes nothing and done is false. After an error the change may have
-// happened; the call can be repeated. Bootstrap does not check the rights of the caller.
+// Bootstrap enables authentication and creates an access token with the role "root". If
+// authentication was ever configured before, Bootstrap changes nothing and returns false. After an
+// error, the change may have been made or not, and it is safe to call Bootstrap again. Bootstrap
+// does not check the rights of the caller.
 func (n *Node) Bootstrap(ctx context.Context, id kv.TokenID) (done bool, err error) {
 	_, err = n.proposeHeader(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeBootstrapAuth(dst, id) })
 	if errors.Is(err, kv.ErrAuthSetUp) {

@@ -51,9 +51,10 @@ func (n *Node) changeAuth(ctx context.Context, c auth.Change) (kv.Header, error)
 	return n.headerCall(ctx, observe.OpAuth, func(dst []byte) []byte { return machine.EncodeAuth(dst, &c) })
 }
 
-// Authorize implements [kv.Authorizer]. Before it checks the right to manage the cluster or to
-// create backups, this member applies all acknowledged changes. Without a majority, Authorize uses
-// the local permissions after an election timeout, so that backups remain possible.
+// Authorize implements [kv.Authorizer]. For the rights to manage the cluster and to create backups,
+// Authorize first waits until this member has applied all acknowledged changes. It waits at most
+// one election timeout, and then uses the permissions that this member knows. Backups therefore
+// remain possible when no majority is reachable.
 func (n *Node) Authorize(ctx context.Context, r kv.Right) error {
 	err := n.authorize(ctx, r)
 	if err != nil {
@@ -62,7 +63,8 @@ func (n *Node) Authorize(ctx context.Context, r kv.Right) error {
 	return err
 }
 
-// authorize is like Authorize, but the caller must report errors to observers: [events.Events.End].
+// authorize is like [Node.Authorize], but does not report errors to observers. The caller must
+// report them with [events.Events.End].
 func (n *Node) authorize(ctx context.Context, r kv.Right) error {
 	if kv.CallerOf(ctx) == nil {
 		return nil
@@ -99,7 +101,8 @@ func (n *Node) checkPassword(ctx context.Context, user, password string) (authRe
 	if errors.Is(err, kv.ErrAuthNotEnabled) {
 		return 0, err
 	}
-	// The hash is computed even if the user does not exist. Otherwise the response time would reveal that.
+	// Compute the password hash even if the user does not exist. Otherwise a fast response would
+	// reveal that the user does not exist.
 	match, checkErr := n.passwords.Check(ctx, hash, password)
 	switch {
 	case checkErr != nil:
@@ -155,7 +158,8 @@ func (n *Node) readAuth(ctx context.Context, check func(auth.Subject) error) (*a
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return nil, kv.Header{}, err
 	}
-	// Read users and roles before the permission check, so that a revoked caller gets no data.
+	// Read the users and roles first, and check the permission afterwards. A caller whose
+	// permission is revoked in the meantime then gets no data.
 	t := n.machine.AuthTables()
 	return t, n.header(), check(n.machine.Subject(n.caller(ctx)))
 }
@@ -262,8 +266,8 @@ func (n *Node) TokenCaller(ctx context.Context, id kv.TokenID) (kv.Caller, error
 	return c, nil
 }
 
-// renewToken extends a login token to its full TTL, unless another call is already renewing this token. An
-// error has no effect, because the token is still valid.
+// renewToken extends a login token to its full TTL, unless another call is already renewing this
+// token. A failed renewal is only logged, because the token is still valid.
 func (n *Node) renewToken(ctx context.Context, id kv.TokenID) {
 	if _, busy := n.renewingTokens.LoadOrStore(id, true); busy {
 		return

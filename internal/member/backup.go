@@ -65,9 +65,9 @@ func (s backupSource) SendTo(index uint64, w io.Writer) error {
 	return s.node.snapshots.SendTo(index, w)
 }
 
-// Image returns a view of everything that this member has applied, including history. It also works without
-// a leader, but can then miss acknowledged writes. The caller must close the view soon, because it uses
-// memory.
+// Image returns a view of everything that this member has applied, including history. Image also
+// works without a leader, but acknowledged writes can then be missing from the view. The caller
+// must close the view soon, because an open view uses memory.
 func (n *Node) Image() kv.StoreView {
 	view := n.machine.StoreView()
 	view.Scratch = n.cfg.Dir

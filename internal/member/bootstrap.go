@@ -56,8 +56,9 @@ func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peer
 	return id, nil
 }
 
-// answerBootstraps responds to processes that try to form this cluster, because they started late
-// or lost their disk. The returned loop searches for other clusters with the same name.
+// answerBootstraps makes this member respond to processes that try to form this cluster although it
+// exists. Such processes have started late or have lost their disk. answerBootstraps returns a
+// function that continuously searches for other clusters with the same name.
 func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(context.Context) error, err error) {
 	b, err := n.newBootstrapper(&bootstrapStore{node: n, file: id}, func(r bootstrap.Record) bootstrap.Record {
 		if r.Phase != bootstrap.Formed {
@@ -71,8 +72,8 @@ func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(c
 	return b.WatchDuplicates, nil
 }
 
-// newBootstrapper returns a Bootstrapper that responds to the queries of other processes. The
-// function adapt converts the stored bootstrap state to the initial state of the Bootstrapper.
+// newBootstrapper returns a Bootstrapper that responds to the queries of other processes. Its
+// initial state is the stored bootstrap record, after the callback adapt has adjusted it.
 func (n *Node) newBootstrapper(store *bootstrapStore, adapt func(bootstrap.Record) bootstrap.Record, h *peerHandler) (*bootstrap.Bootstrapper, error) {
 	record, err := loadRecord(store.file)
 	if err != nil {

@@ -38,7 +38,8 @@ func (n *Node) compactor(l leader) *compaction.Scheduler {
 	return compaction.New(cfg)
 }
 
-// configuredHistory takes the retention limits of the history from this member's configuration.
+// configuredHistory implements [compaction.History]. Its limits for the retained history come from
+// the configuration of this member.
 type configuredHistory struct {
 	*machine.Machine
 	retain Compaction
@@ -57,7 +58,8 @@ func (h configuredHistory) RevisionAt(t kv.Time) kv.Revision {
 	return h.Machine.RevisionAt(t)
 }
 
-// limitedHistory takes the retention limits from the cluster settings. Low memory reduces them.
+// limitedHistory implements [compaction.History]. Its limits for the retained history come from the
+// cluster settings, and are reduced when little memory is free.
 type limitedHistory struct {
 	*machine.Machine
 	memory *memlimit.Monitor

@@ -26,15 +26,17 @@ const resolveConflict = "start the members whose data is not needed again with -
 // accepts writes. Processes on a local network respond within milliseconds.
 const conflictSearch = 300 * time.Millisecond
 
-// conflictExpiry is how long a member reports a conflicting cluster after that cluster has stopped
-// responding. A member that rejects writes because of the conflict continues to report it.
+// conflictExpiry is how long a member still reports a conflicting cluster after that cluster has
+// stopped responding. This limit does not apply to a member that rejects writes because of the
+// conflict.
 const conflictExpiry = 10 * time.Minute
 
 // maxConflicts is the maximum number of conflicting clusters that a member records.
 const maxConflicts = 64
 
-// conflicts contains other clusters with the name and secret of this cluster. An announcement can
-// be outdated, so a cluster is added only after a response over an authenticated connection.
+// conflicts contains the other clusters that have the same name and secret as this cluster. A
+// discovery announcement can be outdated. Therefore a cluster is added only after one of its
+// members has responded over an authenticated connection.
 type conflicts struct {
 	exist   atomic.Bool   // false if there is certainly no conflict
 	changed chan struct{} // wakes watchConflicts
@@ -69,7 +71,8 @@ func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	})
 }
 
-// endConflict removes the conflict with m, which has discarded its data to join this cluster.
+// endConflict forgets the conflicting cluster to which m belonged. The conflict has ended because m
+// has discarded its data to join this cluster.
 func (n *Node) endConflict(m kv.Member) {
 	c := &n.conflicts
 	if !c.exist.Load() {
@@ -81,8 +84,9 @@ func (n *Node) endConflict(m kv.Member) {
 	})
 }
 
-// conflict describes the conflicting clusters; reason is "" if there are none. reject is true if
-// writes must fail: this member is the only voter, and no operator has chosen to keep its data.
+// conflict returns a description of the other clusters that have the same name and secret, or "" if
+// there are none. The boolean result is true if this member must reject writes because of them.
+// That is the case if it is the only voter and no operator has chosen to keep its data.
 func (n *Node) conflict() (reason string, reject bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
@@ -167,9 +171,11 @@ func (n *Node) watchConflicts(ctx context.Context) error {
 	}
 }
 
-// saveMismatch records in member.json whether this member has a data mismatch alarm or a cluster
-// conflict. The next start with Config.Rejoin then discards the data. A conflict is not recorded
-// while Rejoin is set, so that a mere restart never discards data because of a conflict.
+// saveMismatch records in member.json whether this member has a data mismatch alarm, or a conflict
+// with another cluster. If one is recorded, the next start with Config.Rejoin discards the data.
+//
+// A conflict is not recorded if the member is already running with Config.Rejoin. Otherwise a
+// restart with the same configuration would discard the data because of the conflict.
 func (n *Node) saveMismatch() error {
 	_, conflict := n.conflict()
 	mismatch := conflict && !n.cfg.Rejoin || slices.Contains(n.machine.Alarms(), kv.Alarm{Member: n.id, Type: kv.AlarmDataMismatch})
@@ -199,8 +205,9 @@ func (n *Node) searchConflict(ctx context.Context) error {
 	}
 }
 
-// checkCopy handles an announcement with this member's ID, which can be an old one of this member.
-// A conflict is recorded only if another process responds with this ID.
+// checkCopy checks whether another process runs on a copy of this member's data. It is called for
+// an announcement that has this member's ID. That can also be an old announcement of this member,
+// so checkCopy records a conflict only if another process responds with this ID.
 func (n *Node) checkCopy(a discovery.Announcement) {
 	ctx, cancel := context.WithTimeout(context.Background(), peerCallTimeout)
 	defer cancel()

@@ -17,15 +17,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// peerDiscovery finds the other processes of a cluster that was configured by name. It does not verify
-// its results, because the transport authenticates each process. A nil *peerDiscovery finds nothing.
+// peerDiscovery finds the other processes of a cluster by the cluster name. It does not verify what
+// it finds, because the transport authenticates each process when it connects. A nil *peerDiscovery
+// finds nothing.
 type peerDiscovery struct {
 	*discovery.Discovery
 	log  *slog.Logger
 	self atomic.Pointer[discovery.Announcement]
 	// found is called with the addresses of each new process and of each process whose addresses have changed.
 	found func(addrs ...string)
-	// copied is called if another process has this member's ID, because its data was copied.
+	// copied is a callback that runs if another process announces this member's ID. This happens if
+	// the data directory of this member was copied.
 	copied func(discovery.Announcement)
 
 	mu      sync.Mutex
@@ -157,8 +159,8 @@ func (d *peerDiscovery) memberAddrs(id kv.MemberID) []string {
 	return addrsOf(all[i])
 }
 
-// addrsOf returns the addresses that a process publishes, and the address at which it responded. The two
-// differ behind network address translation.
+// addrsOf returns the addresses that the process p publishes, and the address at which p has
+// responded. These addresses differ if p is behind NAT.
 func addrsOf(p discovery.Process) []string {
 	if p.Source != discovery.SourceSeeds || slices.Contains(p.PeerAddrs, p.From) {
 		return p.PeerAddrs

@@ -82,16 +82,17 @@ func lagCondition(commits []stats.CommitSample, applied, committed kv.Index) kv.
 	return c
 }
 
-// A disk is slow if 10% of the log writes, and at least minSlowWrites, take longer than slowWrite.
-// Fewer slow writes can have a temporary cause. The alert ConcordDiskSlow uses the same duration;
-// etcd's tuning guide recommends 10 ms.
+// A disk counts as slow if 10% of the writes to the log take longer than slowWrite. There must also
+// be at least minSlowWrites such writes, because fewer can have a temporary cause. slowWrite equals
+// the threshold of the alert ConcordDiskSlow. For comparison, etcd's tuning guide recommends 10 ms.
 const (
 	slowWrite     = 100 * time.Millisecond
 	minSlowWrites = 5
 )
 
-// diskLatencyCondition reports whether the disk is slow. The histogram covers only the last 10 to
-// 20 seconds, because many earlier fast writes would hide a few slow ones.
+// diskLatencyCondition reports whether the disk is slow. The histogram contains only the writes of
+// the last 10 to 20 seconds. Over a longer time, many earlier fast writes would hide a few recent
+// slow ones.
 func diskLatencyCondition(writes kv.DurationHistogram) kv.Condition {
 	c := kv.Condition{Name: "disk_latency", Minor: true, Next: "use a separate disk with fast fsync for the data directory; every write waits for a majority of the disks"}
 	slow := uint64(0)

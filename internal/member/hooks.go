@@ -14,8 +14,8 @@ func (n *Node) heapBytes() int64 {
 		return n.cfg.Hooks.Heap()
 	}
 	temporary := func() int64 { return n.loadServerStats().ReservedBytes + n.machine.UploadBytes() }
-	// The difference can be negative: the last garbage collection can precede the allocation of the
-	// ballast or of the requests.
+	// The difference can be negative, because the heap size is measured at garbage collections. The
+	// last one can have run before the ballast or the memory of the requests was allocated.
 	return max(0, n.heap.Needed(time.Now(), temporary)-n.cfg.Ballast)
 }
 

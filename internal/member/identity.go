@@ -63,8 +63,9 @@ func (n *Node) checkClusterName(f *memberfile.File) error {
 	return nil
 }
 
-// checkMemberName returns an error if the data directory is that of another member in the list of peers. If two
-// members exchanged their directories, none of their votes would reach the right member.
+// checkMemberName returns an error if the data directory belongs to another member in the list of
+// peers. If two members ran with each other's directories, their Raft votes would not reach the
+// right member.
 func (n *Node) checkMemberName(f *memberfile.File) error {
 	if f.Name == n.cfg.Name || n.cfg.Peers[f.Name] == "" || f.StartCount == 0 || f.ClusterID == 0 || n.cfg.OperatorManaged {
 		return nil

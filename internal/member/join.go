@@ -34,7 +34,8 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 }
 
 // callAny sends a request to the configured peer addresses and to addrs, one after the other. It
-// retries until a request succeeds, an error has one of the codes in final, or ctx ends.
+// retries until a request succeeds or ctx ends. It also stops at an error whose code is listed in
+// the parameter final.
 func (n *Node) callAny(ctx context.Context, request, response any, addrs []string, final ...kv.Code) error {
 	logged := map[string]string{} // the last error of each address
 	for {
@@ -60,9 +61,10 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 	}
 }
 
-// admitMember adds a new member as a learner. It replaces a member that was added for the same address but
-// never started. It also replaces a learner with the same name and address, which cannot be running any
-// more. A voter with the same name and address remains until autopilot promotes the new member.
+// admitMember adds a new member as a learner. If an existing member has the same address:
+//   - It is replaced if it was added but never started.
+//   - It is replaced if it is a learner with the same name, because it cannot be running any more.
+//   - If it is a voter with the same name, it remains until the autopilot promotes the new member.
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
 	n.endConflict(m)
@@ -95,10 +97,12 @@ func sharesAddr(a, b kv.Member) bool {
 	return slices.ContainsFunc(a.PeerAddrs, func(addr string) bool { return slices.Contains(b.PeerAddrs, addr) })
 }
 
-// claimMembership requests the member ID that an operator has added for the peer address of this
-// process, and returns all members. The ID is saved before the cluster marks it as used, so an
-// interrupted request can be repeated. After a loss of the disk, the ID cannot be used again,
-// because the member's Raft votes are lost.
+// claimMembership asks the cluster for the ID of the member that an operator has added with the
+// peer address of this process. It also returns all members.
+//
+// This process saves the ID before the cluster marks the ID as used, so an interrupted request can
+// be repeated. A process that has lost its disk cannot get the same ID again, because it no longer
+// knows how it has voted in Raft elections.
 func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberfile.File, []kv.Member, error) {
 	for {
 		n.transport = n.newTransport(id, nil, nil) // for calls only
@@ -164,8 +168,9 @@ func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersRespons
 	return membersResponse{}, kv.Errorf(kv.FailedPrecondition, "no member was added for the peer address %q: add it first ('etcdctl member add')", m.PeerAddrs)
 }
 
-// findPeers returns a loop that requests the member list from other members. Only a member that was stopped
-// before it received its first snapshot needs this loop.
+// findPeers returns a function that repeatedly requests the member list from other members. This is
+// necessary only if this member was stopped before it received its first snapshot, because it then
+// has no member list.
 func (n *Node) findPeers(id memberfile.File) func(context.Context) error {
 	return func(ctx context.Context) error {
 		for len(n.machine.Members()) == 0 {

@@ -14,8 +14,8 @@ import (
 // this member is the leader.
 type leader struct{ *Node }
 
-// Leading returns the current term and how long this member has been the leader. leads is false if it is
-// not the leader.
+// Leading returns the current term and how long this member has been the leader. The boolean result
+// is false if this member is not the leader.
 func (l leader) Leading() (term kv.Term, since time.Duration, leads bool) {
 	s := l.replica.Leadership()
 	return kv.Term(s.Term), s.HeldFor, s.Term != 0

@@ -35,9 +35,10 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	}
 }
 
-// If the caller allows a delay, a lease renewal waits up to renewalDelay to share a log entry with
-// other commands. The lease must have at least minLeftForDelay left. A log entry needs much more
-// CPU time than one command in it.
+// A separate log entry needs much more CPU time than an additional command in an existing entry.
+// Therefore a lease renewal waits up to renewalDelay for other commands, with which it can share an
+// entry. It waits only if the caller allows this and the remaining TTL of the lease is at least
+// minLeftForDelay.
 const (
 	renewalDelay    = 250 * time.Millisecond
 	minLeftForDelay = 5 * time.Second
@@ -52,7 +53,8 @@ func (n *Node) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, er
 	return n.leaseCall(ctx, observe.OpLeaseKeepAlive, delay, func(dst []byte) []byte { return machine.EncodeKeepAlive(dst, id) })
 }
 
-// keepAliveMany implements [kv.Capabilities.KeepAliveMany]. Observers receive one call per renewed lease.
+// keepAliveMany implements [kv.Capabilities.KeepAliveMany]. Each renewed lease is reported to
+// observers as a separate API call.
 func (n *Node) keepAliveMany(ctx context.Context, ids []kv.LeaseID) ([]kv.LeaseResult, error) {
 	if len(ids) == 1 { // the command for one lease has a different result
 		ids = []kv.LeaseID{ids[0], 0}

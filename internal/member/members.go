@@ -42,7 +42,7 @@ func (n *Node) Identity() (kv.ClusterID, kv.MemberID, kv.Term) {
 
 // Members implements [kv.Cluster].
 func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
-	// Apply all committed entries before the permission check: another member may have enabled
+	// Apply all committed entries before the permission check, because one of them may enable
 	// authentication.
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return nil, err
@@ -81,8 +81,9 @@ func (n *Node) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	if id != n.id {
 		return n.changeMembers(ctx, change)
 	}
-	// This member may never receive the log entry of its own removal. Therefore a follower sends the
-	// change to the leader and waits for the response.
+	// The member removes itself, and may never receive the log entry of its own removal. A follower
+	// therefore cannot wait for that entry. It sends the change to the leader and waits for the
+	// leader's response.
 	if err := n.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
@@ -115,9 +116,9 @@ func (n *Node) changeMembers(ctx context.Context, changes ...machine.MemberChang
 	return err
 }
 
-// changeOnLeader changes the membership, which only the leader can do. If this member is the leader and
-// tryHere returns true, it makes the change itself, otherwise it calls the leader. ErrNoLeader means that
-// nothing was changed.
+// changeOnLeader makes the leader change the membership. If the callback tryHere returns true and
+// this member is the leader, this member makes the change. Otherwise it sends the change to the
+// leader. If the error is ErrNoLeader, nothing was changed.
 func (n *Node) changeOnLeader(ctx context.Context, changes []machine.MemberChange, tryHere func() bool) error {
 	for {
 		if tryHere() {
@@ -182,8 +183,9 @@ func (n *Node) changeAsLeader(ctx context.Context, term kv.Term, changes []machi
 }
 
 // proposeConfChange proposes a Raft configuration change. It retries while another change or an
-// election is in progress, usually for milliseconds. A change by the autopilot is not retried here:
-// it is valid in only one term, and the autopilot repeats it.
+// election is in progress, which usually takes milliseconds. It does not retry a change that the
+// autopilot has requested, because such a change is valid in only one term. The autopilot retries
+// it itself.
 func (n *Node) proposeConfChange(ctx context.Context, conf replica.ConfChange) (any, error) {
 	timeout := time.After(peerCallTimeout)
 	for {
@@ -248,7 +250,8 @@ func (n *Node) memberEntry() kv.Member {
 	return m
 }
 
-// isPublished reports whether the member list has the data in entry, or this member was removed.
+// isPublished reports whether the member list already contains the data of the given entry. It also
+// returns true if this member was removed from the list.
 func (n *Node) isPublished(entry kv.Member) bool {
 	for _, m := range n.machine.Members() {
 		if m.ID == entry.ID {

@@ -64,7 +64,8 @@ type Node struct {
 	closers       []closer           // run by Close in reverse order
 	stopLoops     context.CancelFunc // nil until the loops run
 	stopTransport context.CancelFunc // nil without a transport
-	// done is closed when the member has ended. After that, closing.failed does not change.
+	// done is a channel that is closed when the member has ended. After that, the field
+	// closing.failed does not change.
 	done    chan struct{}
 	closing struct {
 		once        sync.Once
@@ -112,7 +113,8 @@ func (n *Node) background(name string, f func(context.Context)) {
 	})
 }
 
-// start runs the loops of the member. An error of one loop ends all of them, and the member.
+// start runs each background loop of the member on its own goroutine. If one loop returns an error,
+// all loops end and the member fails.
 func (n *Node) start(loops ...func(context.Context) error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.stopLoops = cancel

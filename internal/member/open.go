@@ -55,8 +55,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			}
 			cfg.Logger.Warn("data directory renamed", "from", cfg.Dir, "to", renamed)
 		case errors.As(err, &exists) && !cfg.JoinExisting:
-			// The cluster was formed without this member. Try to join, because an operator may have added
-			// this member since then.
+			// The other members have formed the cluster without this member. An operator may have
+			// added this member later, so try to join the cluster.
 			cfg.JoinExisting = true
 		default:
 			return nil, err
@@ -266,8 +266,11 @@ func (n *Node) openState(id memberfile.File) (err error) {
 }
 
 // checkComplete returns an error if the log or the snapshots are missing. A member without its log
-// has lost its votes and acknowledged entries, and must not continue under its ID. Only a member
-// that has joined and received no data yet has no snapshot: its log contains only a term.
+// has lost its votes and the entries that it has acknowledged, so it must not continue with the
+// same ID.
+//
+// Missing snapshots are valid in one case: the member has joined the cluster but has received no
+// data yet. Its log then contains only a term.
 func checkComplete(log *wal.Log, snaps *snapshot.Store) error {
 	empty := log.State() == wal.State{} && log.LastIndex() == 0
 	switch count := len(snaps.List()); {

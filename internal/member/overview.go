@@ -139,7 +139,8 @@ func peerReport(s *memberStatus, id kv.MemberID) *kv.PeerReport {
 	return nil
 }
 
-// silentFor returns the time since any member in byID last received a message from the member id.
+// silentFor returns for how long the member with the given ID has sent no messages. Each member in
+// byID reports such a time, and the result is the shortest one.
 func silentFor(byID map[kv.MemberID]*memberStatus, id kv.MemberID) (shortest time.Duration) {
 	known := false
 	for _, s := range byID {
@@ -150,7 +151,8 @@ func silentFor(byID map[kv.MemberID]*memberStatus, id kv.MemberID) (shortest tim
 	return shortest
 }
 
-// Follow implements [kv.ClusterAdmin]. It yields nothing without the right to list the members.
+// Follow implements [kv.ClusterAdmin]. The sequence is empty if the caller has no permission to
+// list the members.
 func (n *Node) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 	return func(yield func(kv.MembershipView) bool) {
 		if n.Authorize(ctx, kv.AnyUser) != nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Members also send each other requests outside of Raft. The first byte is the kind of request.
+// Besides Raft messages, members send each other requests. The first byte of a request is one of
+// these constants and identifies its kind.
 const (
 	callBootstrap = 'f' // a message of package bootstrap
 	callRequest   = 'r' // a request of this file, as JSON
@@ -29,15 +30,17 @@ type (
 	joinRequest struct {
 		Member kv.Member `json:"join"`
 	}
-	// claimRequest requests the member ID that was assigned when the peer address of Member was added.
+	// claimRequest asks for the ID of the member that an operator has added with the sender's peer
+	// address. The field Member contains that address.
 	claimRequest struct {
 		Member kv.Member `json:"claim"`
 	}
 	membersRequest struct {
 		Members bool `json:"meet"`
 	}
-	// membersResponse is the response to a joinRequest, claimRequest or membersRequest. If Cluster is
-	// 0, the sender of a claimRequest must save the member ID from Members and repeat the request.
+	// membersResponse is the response to a joinRequest, claimRequest or membersRequest. In the
+	// response to a claimRequest, the field Cluster can be 0. The requester must then save the
+	// member ID that is in the field Members, and repeat the request.
 	membersResponse struct {
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`
@@ -188,9 +191,9 @@ const statusTimeout = time.Second
 
 var errNoAddr = errors.New("the member has no known address")
 
-// callMember sends a request to all addresses of a member at the same time, because some can be outdated.
-// It returns the first response that comes from that member. The function member extracts the member ID
-// from a response.
+// callMember sends a request to all addresses of the member m at the same time, because some
+// addresses can be outdated. It returns the first response that comes from m. To check this, it
+// calls the callback, which returns the member ID in a response.
 func callMember[Response any](ctx context.Context, n *Node, m kv.Member, request any, member func(*Response) kv.MemberID) (*Response, error) {
 	addrs := slices.Compact(n.peerAddrs(m))
 	if len(addrs) == 0 || n.transport == nil {

@@ -14,8 +14,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// peerHandler receives messages and calls of other members. While the member bootstraps, it handles
-// bootstrap calls only. After a call of its method serve, it also handles Raft messages and requests.
+// peerHandler receives the messages and calls of other members. While the cluster is being formed,
+// it handles only bootstrap calls. It handles Raft messages and other requests only after
+// [peerHandler.serve] was called.
 type peerHandler struct {
 	bootstrapper atomic.Pointer[bootstrap.Bootstrapper]
 	discovery    atomic.Pointer[peerDiscovery]
@@ -44,8 +45,9 @@ func (h *peerHandler) Receive(from uint64, ch transport.Channel, payload []byte)
 	}
 }
 
-// ReceiveStream implements [transport.Handler]. The leader sends a snapshot as soon as it can connect. If
-// this member has just joined, ReceiveStream therefore waits until this member is ready.
+// ReceiveStream implements [transport.Handler]. It first waits until this member is ready. The
+// leader sends a snapshot as soon as it can connect, and a member that has just joined may not be
+// ready at that time.
 func (h *peerHandler) ReceiveStream(from uint64, header []byte, body io.Reader) error {
 	select {
 	case <-h.serving:
@@ -120,8 +122,9 @@ func (n *Node) addPeers(members []kv.Member) {
 	}
 }
 
-// peerAddrs returns the addresses of a member. The addresses from discovery and from the option Peers come
-// before those of the member list, because addresses may have changed while all members were stopped.
+// peerAddrs returns the addresses of the member m. The addresses from discovery and from
+// Config.Peers are first, and those from the member list are last. The member list can be outdated,
+// because addresses may have changed while all members were stopped.
 func (n *Node) peerAddrs(m kv.Member) []string {
 	if n.cfg.OperatorManaged {
 		return m.PeerAddrs

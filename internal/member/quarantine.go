@@ -67,7 +67,7 @@ func (n *Node) stateHashes(at []kv.Index) *consistency.Hashes {
 	return h
 }
 
-// service is the serving state of the member: a stopped or quarantined member rejects requests.
+// service records whether the member serves requests. A stopped or quarantined member rejects them.
 type service struct {
 	quarantined atomic.Bool
 	// stopped is closed when the member stops serving. A new channel replaces it when the member resumes.
@@ -93,7 +93,8 @@ func (s *service) stop(quarantine bool) {
 	}
 }
 
-// stopServing ends all reads and watches. The member resumes later only if quarantine is true.
+// stopServing ends all reads and watches. If the parameter quarantine is true, the member can serve
+// requests again later. Otherwise the stop is permanent.
 func (n *Node) stopServing(quarantine bool) {
 	n.service.stop(quarantine)
 	if n.watches != nil {

@@ -88,8 +88,9 @@ func (n *Node) readTxn(ctx context.Context, t *kv.Txn) (kv.TxnResult, error) {
 	return view.Txn(t)
 }
 
-// txnLevel returns the read level of a transaction. As in etcd, it is Eventual if the transaction contains
-// range reads and all of them are Eventual, regardless of the comparisons. Otherwise it is Strong.
+// txnLevel returns the read level of a transaction. As in etcd, the level is [kv.Eventual] if the
+// transaction contains range reads and all of them have that level. The comparisons of the
+// transaction do not affect the level. In all other cases, the level is [kv.Strong].
 func txnLevel(t *kv.Txn) kv.ReadLevel {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {

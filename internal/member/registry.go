@@ -6,8 +6,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RegistryHost gives the service registry access to a member. It is a separate type, so that its methods
-// do not become methods of the public Node. The interface registry.Member documents the methods.
+// RegistryHost implements the interface registry.Member, through which the service registry
+// accesses a member. That interface documents the methods. RegistryHost is a separate type, so that
+// these methods do not become part of the public type Node.
 type RegistryHost struct{ *Node }
 
 // Logger returns the logger of the member.
@@ -30,7 +31,9 @@ func (h RegistryHost) ListenAddrs() (addrs []string) {
 	return append(addrs, h.cfg.PeerAddr)
 }
 
-// HasRegistryKeys reports whether a key with the prefix [Config.RegistryPrefix] exists or was written.
+// HasRegistryKeys reports whether a key with the prefix [Config.RegistryPrefix] exists or has been
+// written. The first channel is closed when such a key is first written. The second channel is
+// closed when a snapshot replaces the state.
 func (h RegistryHost) HasRegistryKeys() (exists bool, written, replaced <-chan struct{}) {
 	written, replaced = h.machine.PrefixWritten(), h.machine.StateReplaced() // get the channels before the read, so that no change is missed
 	select {

@@ -52,14 +52,15 @@ func (n *Node) isRemoved() bool {
 	})
 }
 
-// Leave implements [kv.ClusterAdmin]. Afterwards, the method Err returns nil. The caller must still
-// call Close.
+// Leave implements [kv.ClusterAdmin]. After the member has left the cluster, [Node.Err] returns
+// nil. The caller must still call Close.
 func (n *Node) Leave(ctx context.Context) error {
 	if err := n.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
 	n.closing.left.Store(true) // from now on, being removed is not a failure
-	// ErrMemberNotFound means that an earlier call removed the member and its response was lost.
+	// ErrMemberNotFound is not a failure. It means that an earlier request has removed this member,
+	// but the response to that request was lost.
 	if err := kv.Retire(ctx, n, n.id); err != nil && !errors.Is(err, kv.ErrMemberNotFound) {
 		n.closing.left.Store(false)
 		return err

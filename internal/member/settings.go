@@ -107,14 +107,16 @@ func validateAutopilot(voters int, deadAfter *time.Duration) error {
 	return nil
 }
 
-// followSettings enables and disables the read lease of the replica according to the settings.
+// followSettings enables or disables the replica's read lease whenever the cluster setting
+// LeaderReads changes.
 func (n *Node) followSettings(ctx context.Context) error {
 	leaseEnabled := n.savedMemberFile().ReadLease
 	for {
 		changed := n.machine.ConfigChanged()
 		if enable := n.machine.Settings().LeaderReads; enable != leaseEnabled {
-			// After a restart, a member must remember that it may have promised not to vote during a read
-			// lease. member.json is therefore written before the lease is enabled and after it is disabled.
+			// With read leases, a member promises not to vote for some time, and it must keep this
+			// promise after a restart. member.json records that such a promise may exist. The file
+			// is therefore written before read leases are enabled, and after they are disabled.
 			if !enable {
 				n.replica.SetReadLease(false)
 				select { // an earlier promise is valid for an election timeout

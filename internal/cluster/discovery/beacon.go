@@ -63,8 +63,8 @@ func (p beacon) appendHeader(b []byte) []byte {
 	return append(b, p.cluster...)
 }
 
-// encode returns the packet with the given body, which may be empty. If key is nil, the
-// packet is only the header.
+// encode returns the bytes of the packet: the header and the encrypted body. The body may be empty.
+// If key is nil, the packet contains only the header.
 func (p beacon) encode(key cipher.AEAD, body []byte) []byte {
 	b := p.appendHeader(make([]byte, 0, maxBeaconSize))
 	if key == nil {

@@ -49,9 +49,9 @@ func (d delegate) MergeRemoteState(b []byte, _ bool) {
 
 const maxRelayedSize = maxAnnouncementSize + binary.MaxVarintLen64
 
-// appendRelayed appends an announcement and its age: the milliseconds since the announced
-// process was last observed directly, as a uvarint. The age makes an announcement expire
-// even if other processes continue to relay it.
+// appendRelayed appends an announcement and its age to b. The age is the time since any process
+// last observed the announced process directly, in milliseconds, as a uvarint. Because of the age,
+// an old announcement expires even if other processes continue to relay it.
 func appendRelayed(b []byte, a Announcement, age time.Duration) []byte {
 	return a.append(binary.AppendUvarint(b, uint64(max(age.Milliseconds(), 0))))
 }
@@ -107,7 +107,7 @@ func (m gossipBroadcast) Invalidates(memberlist.Broadcast) bool { return false }
 func (m gossipBroadcast) Message() []byte                       { return m.data }
 func (m gossipBroadcast) Finished()                             {}
 
-// joiner starts gossip with known processes that have no gossip contact with this process yet.
+// joiner starts gossip with known processes that do not gossip with this process yet.
 type joiner struct {
 	list     *memberlist.Memberlist
 	problems *problems

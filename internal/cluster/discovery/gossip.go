@@ -21,14 +21,15 @@ import (
 
 // Timing and limits of gossip.
 const (
-	// joinInterval is the interval at which this process tries to start gossip with known
-	// processes that do not take part in gossip with it yet.
+	// joinInterval is the time between two attempts to start gossip with a known process that does
+	// not gossip with this process yet.
 	joinInterval = time.Second
 	// addrCheckInterval is the time between two checks that the gossip address still belongs to this
 	// machine. A process that has no cluster yet uses joinInterval instead.
 	addrCheckInterval = 10 * time.Second
-	// leaveTimeout limits how long this process waits to notify others that it leaves: one or two
-	// gossip rounds of 200 ms. Processes that miss the notification detect the loss later.
+	// leaveTimeout limits how long this process waits while it tells other processes that it is
+	// leaving. The time is enough for one or two gossip rounds of 200 ms. Processes that miss the
+	// message detect later that this process has stopped.
 	leaveTimeout = 300 * time.Millisecond
 	// streamTimeout limits the duration of a connection on which two processes exchange all their
 	// announcements.
@@ -222,8 +223,9 @@ func (g *gossip) reachableAddrs(port int) ([]netip.AddrPort, error) {
 	return out, nil
 }
 
-// config returns the memberlist configuration for a local network. The node name is the process ID
-// and a random number, because memberlist does not accept a new address for a name in use.
+// config returns the memberlist configuration for a local network. The node name consists of the
+// process ID and a random number. With a fixed name, this process could not change its address,
+// because memberlist does not accept a new address for a name that is in use.
 func (g *gossip) config(id uint64, addr netip.AddrPort, transport *boundedTransport) *memberlist.Config {
 	cfg := memberlist.DefaultLANConfig()
 	cfg.Name = fmt.Sprintf("%016x-%08x", id, rand.Uint32())

@@ -38,8 +38,8 @@ type interfaceConn struct {
 	joined []iface
 }
 
-// openGroupConn listens on the port of a multicast group. The connection later calls the function
-// note for each network interface, with a nil error if the interface works.
+// openGroupConn listens on the port of a multicast group. The returned connection reports the state
+// of each network interface to the callback note. A nil error means that the interface works.
 func openGroupConn(group netip.AddrPort, note func(target string, err error)) (groupConn, error) {
 	network, anyAddr := "udp4", "0.0.0.0"
 	if group.Addr().Is6() {
@@ -108,7 +108,7 @@ func usableInterfaces(list []iface, v4 bool) []iface {
 		case !has || i.Flags&net.FlagUp == 0:
 		case i.Flags&net.FlagLoopback != 0:
 			// The loopback interface supports IPv4 multicast, although its multicast flag is not
-			// set. IPv6 is not needed on it.
+			// set. It is used only for IPv4; IPv6 multicast is not needed there.
 			if v4 {
 				loopback = append(loopback, i)
 			}

@@ -39,9 +39,10 @@ func (d *Discovery) SetGossipKeys(keys [][]byte) error {
 // setKeys replaces all keys of the keyring. keys[0] becomes the encryption key. Calls must not be
 // concurrent.
 //
-// To remove a key, memberlist shifts the later keys in memory that concurrent readers may use.
-// Therefore setKeys removes only the last key, repeatedly, and then adds the needed keys again. At
-// most one packet is lost.
+// When memberlist removes a key from its slice, it moves the following keys, which other goroutines
+// may be reading. Removing the last key moves nothing. Therefore setKeys removes the last key until
+// no unwanted key remains, and then adds the wanted keys again. At most one packet is lost during
+// this change.
 func setKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	wanted := func(k []byte) bool {
 		return slices.ContainsFunc(keys, func(other []byte) bool { return bytes.Equal(k, other) })

@@ -21,9 +21,10 @@ const (
 	// startQueries is the number of queries that a process sends at its start. Some can be lost.
 	startQueries       = 3
 	startQueryInterval = 150 * time.Millisecond
-	// Minimum time between two responses to multicast queries: replyInterval for senders with the
-	// cluster secret, foreignReplyInterval for other senders. A response goes to the whole group, so
-	// it serves several queries. A forged query cannot direct responses to another host.
+	// replyInterval is the minimum time between two responses to multicast queries from senders
+	// that have the cluster secret. foreignReplyInterval is the minimum time for other senders.
+	// Each response goes to the whole multicast group. Therefore one response answers several
+	// queries, and an attacker cannot use a forged query to send responses to another host.
 	replyInterval        = 100 * time.Millisecond
 	foreignReplyInterval = time.Second
 	// interfaceCheckInterval is the minimum time between two searches for new network interfaces.

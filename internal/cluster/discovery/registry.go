@@ -21,16 +21,17 @@ const (
 	expireAfter = 10 * time.Minute
 )
 
-// registry stores the announcement of this process and everything that multicast, gossip and seed
-// queries have found. The method dispatch passes the changes in pending to the handler.
+// registry stores the announcement of this process, and everything that multicast, gossip and seed
+// queries have found. Changes are collected in the field pending, and the method dispatch passes
+// them to the [Handler].
 type registry struct {
 	// Set by newRegistry, then read only.
 	cluster  string
 	readSelf func() Announcement
 	handler  Handler
 	changed  chan struct{} // wakes dispatch
-	// reportInvalid is called after each change of this process's announcement, with an error if
-	// the announcement is invalid, otherwise nil.
+	// reportInvalid is called after each change of this process's announcement. Its argument is an
+	// error if the announcement is invalid, and nil if it is valid.
 	reportInvalid func(error)
 	// The onSelfChange callbacks run when the announcement of this process may have changed. The
 	// onNewer callbacks run when another process has a new announcement. All callbacks are set before
@@ -50,8 +51,8 @@ type registry struct {
 	pending        pendingEvents
 }
 
-// A conflictKey identifies a conflict, a foreignKey a process of another cluster, so
-// that each is reported only once.
+// A conflictKey identifies a conflict. A foreignKey identifies a process of another cluster. The
+// registry uses these map keys to report each conflict and each process only once.
 type (
 	foreignKey struct {
 		cluster, host string
@@ -142,9 +143,9 @@ func (r *registry) gossipAddr() string {
 	return r.selfGossipAddr
 }
 
-// observe stores the announcement of another process and reports whether it is new. from is the
-// sender's address, or empty for a relayed announcement. age is the time since any process last
-// observed the announced process directly.
+// observe stores the announcement of another process and reports whether it is new. The parameter
+// from is the sender's address; it is empty if a third process has relayed the announcement. The
+// parameter age is the time since any process last observed the announced process directly.
 func (r *registry) observe(a Announcement, source, from string, age time.Duration) bool {
 	if a.Cluster != r.cluster || a.ID == 0 || age < 0 || age >= expireAfter {
 		return false
@@ -269,8 +270,9 @@ func (r *registry) addForeign(s ForeignProcess, host string) {
 	r.wakeDispatch()
 }
 
-// gossipTargets returns the gossip addresses of known processes without gossip contact. connected
-// contains the IDs of the processes with gossip contact; their LastSeen is updated.
+// gossipTargets returns the gossip addresses of the known processes that do not gossip with this
+// process. The parameter connected contains the IDs of the processes that already gossip with it.
+// gossipTargets also sets their LastSeen to the current time.
 func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -20,10 +20,10 @@ type ScanResult struct {
 	Problems []Problem
 }
 
-// Scan searches for processes for the duration d without joining a cluster. It also works on a
-// machine that runs members, and ignores cfg.Self, cfg.Handler and cfg.Gossip. Without cfg.Cluster
-// and cfg.BeaconKey, Scan finds only cluster names. If ctx ends early, Scan returns the results so
-// far and no error.
+// Scan searches for Concord processes in the network for the duration d. It does not join a
+// cluster, and it also works on a machine on which members are running. Scan ignores cfg.Self,
+// cfg.Handler and cfg.Gossip. Without cfg.Cluster and cfg.BeaconKey, Scan finds only cluster names.
+// If ctx ends early, Scan returns the results so far and no error.
 func Scan(ctx context.Context, cfg Config, d time.Duration) (ScanResult, error) {
 	if !isPrintable(cfg.Cluster) {
 		return ScanResult{}, fmt.Errorf("invalid cluster name %q: must be at most %d bytes of printable text", cfg.Cluster, MaxName)

@@ -11,12 +11,13 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Limits of gossip connections. memberlist reads data before it authenticates the sender,
-// and has no limits.
+// Limits of gossip connections. They are necessary because memberlist reads data before it
+// authenticates the sender, and sets no limits itself.
 const (
 	maxInboundConns = 32
-	// maxConnBytes is the maximum number of bytes read from a connection. It is enough for the full
-	// state: maxProcesses announcements, and the state of memberlist for each process.
+	// maxConnBytes is the maximum number of bytes that are read from one connection. It is enough
+	// for a full state exchange, which contains up to maxProcesses announcements and memberlist's
+	// own data about each process.
 	maxConnBytes = 1 << 20
 )
 
@@ -127,8 +128,8 @@ func (t *boundedTransport) interrupt() {
 func (t *boundedTransport) Shutdown() error {
 	t.interrupt()
 	t.wg.Wait()
-	// The goroutines of memberlist that accept connections end only if another goroutine reads from
-	// their channels.
+	// memberlist has goroutines that accept connections and send them to a channel. These
+	// goroutines can end only if their channels are read, so read the channels during the shutdown.
 	done := make(chan struct{})
 	t.wg.Go(func() {
 		for {

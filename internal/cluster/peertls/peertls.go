@@ -17,16 +17,18 @@ import (
 type TLS struct {
 	server *tls.Config
 	client func() *tls.Config
-	// untrusted is the error text for an untrusted peer certificate.
+	// untrusted is the error text to use when the certificate of a peer is not trusted.
 	untrusted string
 
 	mu   sync.Mutex
 	open []*conn
 }
 
-// New returns a TLS, or nil if server is nil. server configures inbound connections. The function
-// client is called for each outbound connection; an empty ServerName in its result means the host
-// of the address. untrusted is the error text for an untrusted peer certificate.
+// New returns a [TLS], or nil if the parameter server is nil.
+//   - server is the configuration for inbound connections.
+//   - client is a function that returns the configuration for each outbound connection. If its
+//     ServerName is empty, the host of the dialed address is used.
+//   - untrusted is the error text to use when the certificate of a peer is not trusted.
 func New(server *tls.Config, client func() *tls.Config, untrusted string) *TLS {
 	if server == nil {
 		return nil
@@ -56,7 +58,7 @@ func (l listener) Accept() (net.Conn, error) {
 	return l.tls.track(tls.Server(raw, l.tls.server), raw), nil
 }
 
-// Dial connects to the member at addr. dial opens the TCP connection.
+// Dial connects to the member at addr. It calls the function dial to open the TCP connection.
 func (t *TLS) Dial(ctx context.Context, addr string, dial func(ctx context.Context, addr string) (net.Conn, error)) (net.Conn, error) {
 	raw, err := dial(ctx, addr)
 	if err != nil || t == nil {
@@ -77,9 +79,9 @@ func (t *TLS) Dial(ctx context.Context, addr string, dial func(ctx context.Conte
 	return t.track(c, raw), nil
 }
 
-// conn is an open connection. Its Close does not send the close_notify message of TLS, which can block
-// for seconds if the peer does not read. The transport does not need that message to detect incomplete
-// data.
+// conn is an open connection. Its method Close does not send the TLS message close_notify, because
+// sending it can block for seconds if the peer does not read. The transport detects incomplete data
+// without that message.
 type conn struct {
 	*tls.Conn
 	raw net.Conn

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// PeerProtocol is the ALPN protocol name of peer connections. Without it, another TLS
-// service with a certificate from the same authority would be accepted as a peer.
+// PeerProtocol is the ALPN protocol name of peer connections. It distinguishes peers from other TLS
+// services that have a certificate from the same certificate authority.
 const PeerProtocol = "concord-peer"
 
 // peerName is the host name in every peer certificate. A peer is authenticated by the
@@ -30,7 +30,8 @@ func newTLSConfigs(leaf tls.Certificate, pool *x509.CertPool) (server, client *t
 		Certificates: []tls.Certificate{leaf},
 		NextProtos:   []string{PeerProtocol},
 		Time:         func() time.Time { return validity[0].Add(time.Hour) },
-		// Session tickets would remain valid after a change of the cluster secret.
+		// Disable session tickets, because a ticket would remain valid after the cluster secret has
+		// changed.
 		SessionTicketsDisabled: true,
 	}
 	server, client = base.Clone(), base.Clone()

@@ -205,8 +205,8 @@ var errUnknownSecret = errors.New("message was not encrypted with a known secret
 // Open implements [cipher.AEAD].
 func (b ringAEAD) Open(dst, nonce, ciphertext, additional []byte) ([]byte, error) {
 	for _, k := range b.ring.current.Load().keys {
-		// A failed Open may overwrite the unused capacity of dst. The limited capacity forces
-		// Open to allocate new memory.
+		// If the method Open fails, it may overwrite the unused capacity of dst. Pass dst without
+		// unused capacity, so that Open must allocate new memory.
 		if out, err := k.beacon.Open(dst[:len(dst):len(dst)], nonce, ciphertext, additional); err == nil {
 			return out, nil
 		}

@@ -63,7 +63,8 @@ func Derive(cluster, secret string) (*Keys, error) {
 	}
 	var keys [4][]byte
 	for i, label := range []string{gossipLabel, beaconLabel, peerLabel, idLabel} {
-		// A label contains no zero byte, so each pair of label and cluster name gives a different input.
+		// A zero byte separates the label from the cluster name. No label contains a zero byte, so
+		// two different pairs of label and name never give the same input to HKDF.
 		if keys[i], err = hkdf.Expand(sha256.New, root, label+"\x00"+cluster, 32); err != nil {
 			return nil, fmt.Errorf("cannot derive the encryption keys of cluster %q: %w", cluster, err)
 		}
@@ -90,8 +91,8 @@ func Derive(cluster, secret string) (*Keys, error) {
 // Gossip returns the gossip key: 32 bytes, for AES-256-GCM. The caller owns the result.
 func (k *Keys) Gossip() []byte { return append([]byte(nil), k.gossip...) }
 
-// Beacon returns the cipher for multicast beacons. The nonces have 24 bytes. Random
-// nonces of this size are practically never equal.
+// Beacon returns the cipher for multicast beacons. Its nonces have 24 bytes, so they can be chosen
+// at random: two equal nonces are practically impossible.
 func (k *Keys) Beacon() cipher.AEAD { return k.beacon }
 
 // Server returns the TLS configuration for inbound peer connections: TLS 1.3 with

@@ -29,8 +29,8 @@ const (
 	// Minimum and maximum size of the read buffer.
 	minSlab = 4 << 10
 	maxSlab = 256 << 10
-	// trustedLength is the maximum size of a read buffer that is allocated before the payload arrives.
-	// For a longer frame, the buffer grows while the payload arrives.
+	// trustedLength is the largest frame length for which the whole read buffer is allocated in
+	// advance. For a longer frame, the buffer grows while the payload arrives.
 	trustedLength = 2 << 20
 )
 
@@ -115,8 +115,9 @@ func (f *frameReader) fill(n int) error {
 	return nil
 }
 
-// makeRoom moves the unread bytes to a buffer with space for n bytes. Above trustedLength, the
-// buffer grows to at most twice the received data, so that a wrong frame length wastes no memory.
+// makeRoom moves the unread bytes to the start of a buffer that has space for n bytes. If n exceeds
+// trustedLength, the buffer grows in steps, each time to at most twice the size of the received
+// data. A frame header with a wrong length therefore cannot cause a huge allocation.
 func (f *frameReader) makeRoom(n int) {
 	f.size = max(f.size, minSlab)
 	if n > trustedLength {

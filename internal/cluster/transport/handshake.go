@@ -17,7 +17,8 @@ const (
 	welcomeBytes  = 36
 )
 
-// The purpose of a connection is a [Channel], or one of these values.
+// The handshake states the purpose of a connection. The purpose is either a [Channel] or one of
+// these constants.
 const (
 	purposeStream = channels + iota
 	purposeCall
@@ -29,8 +30,9 @@ type hello struct {
 	purpose  uint8
 	cluster  uint64
 	from, to uint64 // to is 0 in a call
-	// incarnation identifies the current run of the sender. link identifies the set of three
-	// connections that this connection belongs to; it is 0 for streams and calls.
+	// The field incarnation identifies the sender's process from its start to its end. The field
+	// link identifies the set of three connections (one per [Channel]) that this connection belongs
+	// to. It is 0 for streams and calls.
 	incarnation, link uint64
 }
 
@@ -61,7 +63,8 @@ const (
 	NoCluster
 	// Busy: the process at the address has too many connections.
 	Busy
-	// Superseded: the member has already opened a newer connection to the same process.
+	// Superseded: the member that opened the connection has already opened a newer one to the same
+	// process.
 	Superseded
 )
 
@@ -82,8 +85,8 @@ type RejectedError struct {
 	Reason RejectReason
 	// Addr is the address of the other process.
 	Addr string
-	// Cluster, ID and Version describe the other process. WantCluster and WantID are the expected
-	// values.
+	// Cluster, ID and Version are the values that the other process has sent. WantCluster and
+	// WantID are the cluster ID and the member ID that this member expected.
 	Cluster, ID         uint64
 	WantCluster, WantID uint64
 	Version             uint16
@@ -128,7 +131,8 @@ func (h hello) encode() []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// readHello reads the first handshake message. known is false for another protocol version.
+// readHello reads the first handshake message. The boolean result is false if the message has
+// another protocol version.
 func readHello(r io.Reader) (h hello, known bool, err error) {
 	var b [helloBytes]byte
 	if _, err := io.ReadFull(r, b[:preambleBytes]); err != nil {
@@ -209,7 +213,8 @@ func (t *Transport) checkHello(h hello) RejectReason {
 	return 0
 }
 
-// checkWelcome returns why this member cannot use a connection to addr, or nil.
+// checkWelcome checks the handshake response w from addr. It returns an error if this member cannot
+// use the connection.
 func checkWelcome(addr string, h hello, w welcome) error {
 	reason := w.reason
 	switch {

@@ -129,7 +129,8 @@ const (
 	// logInterval is the minimum time between two messages about the same problem. A limit is necessary
 	// because other processes retry forever.
 	logInterval = 10 * time.Minute
-	// maxLogged limits how many logged problems the transport stores to detect repetitions.
+	// maxLogged is the maximum number of logged problems that the transport remembers. It remembers
+	// them so that it can recognize a repeated problem.
 	maxLogged = 256
 )
 
@@ -173,7 +174,8 @@ func (t *Transport) handshakeLogLevel(from string, err error) slog.Level {
 	return t.logLevel(from + err.Error())
 }
 
-// releaseSlot reverses [Transport.admit]: the connection no longer counts towards its limit.
+// releaseSlot stops counting a connection towards the connection limits. It is the opposite of
+// [Transport.admit].
 func (t *Transport) releaseSlot(h hello, l *inboundLink) {
 	switch h.purpose {
 	case purposeStream:
@@ -213,8 +215,9 @@ func (t *Transport) admit(conn net.Conn, h hello) (*inboundLink, RejectReason) {
 	return l, reason
 }
 
-// joinLink adds a connection to its link, and creates the link if needed. A new link
-// replaces and closes the older link from the same peer. mu must be held.
+// joinLink adds a connection to its link, which is the set of inbound connections from one peer. It
+// creates the link if needed. A new link replaces the older link from the same peer, and the older
+// link is closed. mu must be held.
 func (t *Transport) joinLink(conn net.Conn, h hello) (*inboundLink, RejectReason) {
 	l := t.inbound[h.from]
 	if l != nil && l.incarnation == h.incarnation {
@@ -292,9 +295,10 @@ func (l *inboundLink) serve(conn net.Conn, ch Channel) error {
 	return err
 }
 
-// connEnded handles the end of one connection from a peer: it closes the peer's other connections
-// in l, and reports the loss once, unless quiet is true (the connection was never served). New
-// connections from this peer are served only after all connections in l have ended.
+// connEnded is called when one connection in l has ended. It closes the other connections in l, and
+// reports once that the peer is lost. It reports nothing if the parameter quiet is true, which
+// means that the connection was never used. New connections from this peer are used only after all
+// connections in l have ended.
 func (l *inboundLink) connEnded(quiet bool) {
 	t := l.t
 	t.mu.Lock()

@@ -16,8 +16,9 @@ import (
 const (
 	firstRetry = 50 * time.Millisecond
 	lastRetry  = time.Second
-	// dialTimeout limits the time to open a connection. It is short because TCP resends a lost SYN
-	// packet only after 1, 3 and 7 s (RFC 6298): a new attempt succeeds sooner.
+	// dialTimeout limits the time to open a connection. TCP resends a lost SYN packet only after 1,
+	// 3 and 7 s (RFC 6298). The timeout is short, because a new attempt succeeds sooner than these
+	// retransmissions.
 	dialTimeout     = time.Second
 	maxLoggedErrors = 32
 )
@@ -111,8 +112,9 @@ func (p *peer) run() {
 	}
 }
 
-// waitForRetry sleeps for about the given delay before the next attempt to connect, and returns the
-// next delay. A signal on retryNow ends the sleep, and the result is then 0.
+// waitForRetry sleeps for about the given delay before the next attempt to connect. It returns the
+// delay for the following attempt. A signal on the channel p.retryNow ends the sleep early, and the
+// result is then 0.
 func (p *peer) waitForRetry(wait time.Duration) time.Duration {
 	if wait == 0 {
 		wait = firstRetry
@@ -195,7 +197,8 @@ func (p *peer) connect(attempt int) (*outboundLink, error) {
 	return l, nil
 }
 
-// firstCause prefers other errors to cancellations, which can be the effect of another error.
+// firstCause returns the first error in errs that is not a cancellation, because a cancellation can
+// be the effect of another error. If there are only cancellations, it returns one of them.
 func firstCause(errs []error) (first error) {
 	for _, err := range errs {
 		if err != nil && (first == nil || errors.Is(first, context.Canceled)) {
@@ -231,8 +234,8 @@ func (t *Transport) dial(ctx context.Context, addr string, h hello) (_ net.Conn,
 	return conn, w, err
 }
 
-// contextError returns the cause of the cancellation if ctx has ended, otherwise err. The end
-// of ctx closes the connection, and then err does not contain the cause.
+// contextError returns the cancellation cause of ctx if ctx has ended. Otherwise it returns err.
+// When ctx ends, the connection is closed, so err would report only a closed connection.
 func contextError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -250,8 +253,9 @@ func (p *peer) reportUp(l *outboundLink) {
 	p.t.cfg.Handler.PeerUp(p.id)
 }
 
-// reportDown calls Handler.PeerDown once for a lost connection. It ignores the loss if the current
-// outbound connections belong to another incarnation (another run) of the peer process.
+// reportDown calls Handler.PeerDown once for a lost connection. The parameter incarnation
+// identifies the peer process of that connection. reportDown does nothing if the current outbound
+// connections lead to another process of the peer, for example after a restart.
 func (p *peer) reportDown(incarnation uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -308,8 +312,9 @@ type outboundLink struct {
 	closed chan struct{} // closed by fail
 }
 
-// serve sends messages until the connections of l are lost or replaced, and waits for their
-// goroutines. The result is the replacement, which the caller must serve next, or nil.
+// serve sends messages until the connections of l are lost or replaced. It then waits until their
+// goroutines have ended. If l was replaced, serve returns the new link, and the caller must call
+// serve on it. Otherwise serve returns nil.
 func (l *outboundLink) serve() (next *outboundLink) {
 	p := l.p
 	stop := context.AfterFunc(p.ctx, func() { l.fail(context.Canceled) })
@@ -382,8 +387,9 @@ func (l *outboundLink) pingOn(ch Channel) {
 	l.queues[ch].put(kindPing, b[:])
 }
 
-// readPongs reads the responses to pings. On the Control channel it returns an error if the peer
-// does not respond within PeerTimeout. On the other channels, only the method drain sends pings.
+// readPongs reads the responses to pings. On the Control channel, it returns an error if the peer
+// does not respond within PeerTimeout. On the other channels, responses arrive only when
+// [outboundLink.drain] has sent a ping.
 func (l *outboundLink) readPongs(conn net.Conn, ch Channel) error {
 	r := frameReader{r: conn, max: 8, reuse: true}
 	if ch == Control {
@@ -405,8 +411,9 @@ func (l *outboundLink) readPongs(conn net.Conn, ch Channel) error {
 	}
 }
 
-// timeoutConn is a connection whose reads and writes fail after a timeout without progress. Setting
-// a deadline is expensive, so the deadline is renewed only after 1/8 of the timeout.
+// timeoutConn is a connection whose reads and writes fail if they make no progress within a
+// timeout. Setting a deadline is expensive, so timeoutConn sets a new one only after 1/8 of the
+// timeout has passed.
 type timeoutConn struct {
 	net.Conn
 	timeout       time.Duration

@@ -32,8 +32,9 @@ func (t *Transport) Renew() {
 	}
 }
 
-// renewLink replaces the connections of l by new ones, which the caller must serve. It returns nil
-// after a failure. A failed dial leaves l in use; a failed handshake also closes l.
+// renewLink opens new connections that replace those of l, and returns them. The caller must call
+// the method serve of the result. After a failure, renewLink returns nil. If the new connections
+// cannot be opened, l remains in use. If their handshake fails, l is closed too.
 func (p *peer) renewLink(l *outboundLink) *outboundLink {
 	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.HandshakeTimeout)
 	defer cancel()

@@ -73,8 +73,8 @@ func (b *sendQueue) appendSmall(head, payload []byte) {
 	b.appendable = true
 }
 
-// take waits for queued data, and removes and returns about flushBytes bytes. It reuses the slice
-// segs. The result is nil if the queue is closed.
+// take waits until the queue contains data. It then removes about flushBytes bytes from the queue
+// and returns them. The result reuses the slice segs. It is nil if the queue is closed.
 func (b *sendQueue) take(segs [][]byte) ([][]byte, int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -15,8 +15,8 @@ const (
 	maxStreamFrame = 256 << 10
 	// maxErrorText is the maximum size of an error text. Longer texts are truncated.
 	maxErrorText = 4 << 10
-	// closeTimeout limits the wait for a response after a write error, and the wait until the
-	// other side has read a response.
+	// closeTimeout is the timeout in two cases. After a write error, the sender waits this long for
+	// a response. The side that has sent a response waits this long for the other side to read it.
 	closeTimeout = time.Second
 )
 

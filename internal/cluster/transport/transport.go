@@ -48,11 +48,13 @@ type Handler interface {
 	// up. The handler owns payload. A small payload can share a buffer of up to 256 KiB with
 	// others, so copy it if you keep it for a long time.
 	Receive(from uint64, ch Channel, payload []byte)
-	// ReceiveStream handles a stream. The returned error is sent to the sender. r returns io.EOF
-	// only after all data was read. The handler owns header.
+	// ReceiveStream handles a stream. If it returns an error, that error is sent to the sender of
+	// the stream. The reader r returns io.EOF only after all data was read. The handler owns the
+	// slice header.
 	ReceiveStream(from uint64, header []byte, r io.Reader) error
-	// ReceiveCall handles a call. from is the network address of the caller. The caller is not
-	// necessarily a member of the cluster. The text of an error is sent to the caller.
+	// ReceiveCall handles a call. The parameter from is the network address of the caller, which is
+	// not necessarily a member of the cluster. If ReceiveCall returns an error, the text of the
+	// error is sent to the caller.
 	ReceiveCall(from string, payload []byte) ([]byte, error)
 	// PeerUp reports that messages can be sent to a peer.
 	PeerUp(id uint64)

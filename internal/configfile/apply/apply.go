@@ -39,7 +39,8 @@ type Plan struct {
 	Changes []Change
 	// Unchanged is the number of keys that have the right value already.
 	Unchanged int
-	// Retained contains the keys that pruning skips, because another client has changed them.
+	// Retained contains the keys that [Request.Prune] would delete, but that remain because another
+	// client has changed them.
 	Retained []string
 	// NoRecord is true if the caller has no permission to read the stored list of created keys.
 	NoRecord bool
@@ -90,7 +91,8 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
 }
 
-// write adds a put to the plan if the value changes. current is nil for a new key.
+// write adds a put to the plan, unless the key already has this value. The parameter current is the
+// key in the store, or nil if the key does not exist.
 func (p *Plan) write(key string, value []byte, current *kv.KeyValue, record *record) {
 	change := Change{Key: key, New: append([]byte{}, value...)}
 	var rev kv.Revision

@@ -14,8 +14,8 @@ import (
 // recordPrefix is the start of the keys of the records. The name of the configuration follows.
 const recordPrefix = kv.ReservedPrefix + "apply/"
 
-// version contains the create and modification revisions of a key. In the stored list of created
-// keys, 0 means the modification revision of that list.
+// version contains the create revision and the modification revision of a key. In a stored
+// [record], the value 0 stands for the revision at which that record was written.
 type version struct {
 	Created kv.Revision `json:"created,omitempty"`
 	Changed kv.Revision `json:"changed,omitempty"`
@@ -28,7 +28,8 @@ func versionOf(k *kv.KeyValue) version {
 	return version{Created: k.CreateRevision, Changed: k.ModRevision}
 }
 
-// record lists the keys that a configuration has created, with the revisions of its last write.
+// record lists the keys that a configuration has created. For each key, it contains the revisions
+// that the key had after the configuration last wrote it.
 type record struct {
 	key      string
 	revision kv.Revision // of the last change of the record; 0 if it does not exist
@@ -64,8 +65,9 @@ func loadRecord(ctx context.Context, s kv.KV, name string) (*record, error) {
 	return r, nil
 }
 
-// written updates the list of created keys for a put. before is the previous state of the key, or
-// nil. A key that another client has created is not listed.
+// written updates the list of created keys when the plan writes a key. The parameter before is the
+// previous state of the key, or nil for a new key. The list never contains a key that another
+// client has created.
 func (r *record) written(key string, before *kv.KeyValue) {
 	switch {
 	case before == nil:
@@ -79,7 +81,8 @@ func (r *record) written(key string, before *kv.KeyValue) {
 
 func (r *record) sorted() []string { return slices.Sorted(maps.Keys(r.keys)) }
 
-// op returns the operation that stores the list of created keys, or deletes an empty list.
+// op returns the operation that stores the list of created keys. If the list is empty, the
+// operation deletes the stored list.
 func (r *record) op() []kv.Op {
 	if len(r.keys) == 0 {
 		return []kv.Op{{Kind: kv.OpDelete, Key: []byte(r.key)}}

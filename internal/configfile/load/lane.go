@@ -10,13 +10,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// lane writes a subset of the input lines in order. Each transaction also stores its last line
-// number in a progress key, on the condition that this key is unchanged. A retry after an unknown
-// outcome therefore writes nothing twice.
+// lane is one of the concurrent writers of an import. It writes its part of the input lines in
+// order. Each transaction also stores the number of its last line in a key that records the
+// progress. The transaction succeeds only if that key has not changed in the meantime. Therefore a
+// retry writes nothing twice, even if the result of the first attempt is unknown.
 type lane struct {
 	loader *loader
 	record string
-	// done and revision are the value and the revision of the progress key; 0 if it does not exist.
+	// The fields done and revision are the value and the revision of the key that records the
+	// progress. Both are 0 if that key does not exist.
 	done     int
 	revision kv.Revision
 
@@ -49,7 +51,7 @@ func (l *lane) run(ctx context.Context, input <-chan item) error {
 	return l.flush(ctx)
 }
 
-// readRecord reads the progress key: the number of the last line that this lane has written.
+// readRecord reads from the store the number of the last input line that this writer has written.
 func (l *lane) readRecord(ctx context.Context) error {
 	k, err := kv.Get(ctx, l.loader.store, l.record, kv.Strong)
 	if errors.Is(err, kv.ErrKeyNotFound) {
@@ -105,7 +107,8 @@ func (l *lane) flush(ctx context.Context) error {
 }
 
 const (
-	// patience limits how long a transaction is retried while the cluster is unavailable.
+	// patience is the maximum time for which a transaction is retried while the cluster is
+	// unavailable.
 	patience = time.Minute
 	// The pauses between two attempts.
 	firstPause, maxPause = 50 * time.Millisecond, 2 * time.Second

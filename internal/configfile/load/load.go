@@ -32,8 +32,9 @@ type Request struct {
 
 // Summary counts the lines of an import.
 type Summary struct {
-	// Lines counts all input lines. Written counts the lines that this import has written. Continued
-	// counts the lines that an earlier, interrupted import has written.
+	// Lines is the number of all input lines. Written is the number of lines that this import has
+	// written. The field Continued is the number of lines that an earlier, interrupted import
+	// wrote.
 	Lines, Written, Continued int64
 	// Reserved is the number of lines that were ignored, because their key starts with [kv.ReservedPrefix].
 	Reserved int64
@@ -66,12 +67,14 @@ func Check(ctx context.Context, r io.Reader, prefix string) (lines int64, id str
 // that the last line determines the value.
 const lanes = 16
 
-// Limits of one transaction. Every server accepts this size: etcd allows 128 operations and 1.5
-// MiB. A value above batchBytes is written in a separate transaction.
+// Limits of one transaction. They are below the limits of etcd (128 operations and 1.5 MiB), so
+// every server accepts the transaction. A value that is larger than batchBytes is written in a
+// separate transaction.
 const (
 	batchOps   = 100
 	batchBytes = 1 << 20
-	// batchLines limits the input lines per transaction, because lines with equal keys are one put.
+	// batchLines is the maximum number of input lines per transaction. batchOps does not limit the
+	// lines, because several lines with the same key become a single put.
 	batchLines = 1000
 )
 

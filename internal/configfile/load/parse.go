@@ -1,5 +1,5 @@
-// Package load writes keys from JSON lines to a store, in parallel transactions. After an interruption, it
-// continues without writing a key twice.
+// Package load imports keys from JSON lines into a store, in parallel transactions. An interrupted
+// import can be continued, and it then writes no key twice.
 package load
 
 import (
@@ -26,7 +26,7 @@ import (
 // maxKeyBytes is the largest value that the setting max-key-bytes of a member can have.
 const maxKeyBytes = 64 << 10
 
-// line is the format of a line, as 'concord get -o jsonl' prints it.
+// line is one JSON line of the input. 'concord get -o jsonl' prints this format.
 type line struct {
 	Key         *string         `json:"key"`
 	KeyBase64   *string         `json:"key_base64"`
@@ -120,7 +120,8 @@ func decodeField(name string, text, encoded *string) ([]byte, error) {
 	return data, nil
 }
 
-// hasIncompleteEscape reports whether encoding/json has replaced an unpaired UTF-16 surrogate.
+// hasIncompleteEscape reports whether the key or the value in data contains an unpaired UTF-16
+// surrogate, such as \ud800. encoding/json replaces such an escape by U+FFFD without an error.
 func hasIncompleteEscape(data []byte, l *line) bool {
 	written := strings.Count(string(data), string(utf8.RuneError)) + strings.Count(strings.ToLower(string(data)), `\ufffd`)
 	decoded := 0

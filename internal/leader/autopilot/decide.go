@@ -54,8 +54,8 @@ type Action struct {
 type Decision struct {
 	// Action is the next change. It is nil if no change is necessary or possible.
 	Action *Action
-	// Explanation tells operators what the action does, and why other changes are not possible yet.
-	// It is empty if no change is necessary.
+	// Explanation tells operators what the field Action will do, and why other membership changes
+	// are not possible yet. It is empty if no change is necessary.
 	Explanation []string
 }
 
@@ -138,8 +138,9 @@ func newCluster(v *View) *cluster {
 
 func (v *View) inContact(m *Member) bool { return m.ID == v.Self || m.SilentFor < v.ContactTimeout }
 
-// outOfContact reports whether a member has sent no message for two contact timeouts. inContact
-// uses one timeout. Between these two limits, the member causes no membership change.
+// outOfContact reports whether a member has sent no message for at least 2*ContactTimeout. The
+// method inContact uses the shorter limit of one ContactTimeout. A member whose last message is
+// between these two limits is in neither state, and causes no membership change.
 func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
@@ -273,8 +274,9 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 }
 
 // keepsFaultTolerance reports whether the cluster tolerates at least as many failures after the
-// action as before. In a joint configuration, both the old and the new configuration need a
-// majority, so the weaker one determines the fault tolerance.
+// action as before. The joint configuration during the change needs no separate check. It needs a
+// majority of both the old and the new voters, so it tolerates as many failures as the weaker of
+// these two sets.
 func (c *cluster) keepsFaultTolerance(a *Action) bool {
 	voters, inContact := len(c.voters), c.votersInContact
 	for i := range c.Members {
@@ -308,7 +310,8 @@ func label(m *Member) string {
 	return fmt.Sprintf("%s (%v)", m.Name, m.ID)
 }
 
-// labels lists the members and appends the matching verb form, as in "a has" or "a and b have".
+// labels returns a text that names the members, followed by the singular or plural form of a verb.
+// Examples: "a has", "a and b have".
 func labels(members []*Member, singular, plural string) string {
 	var all []string
 	for _, m := range members {
@@ -320,14 +323,15 @@ func labels(members []*Member, singular, plural string) string {
 	return strings.Join(all[:len(all)-1], ", ") + " and " + all[len(all)-1] + " " + plural
 }
 
-// formatSilence describes how long the members have not responded. It prints the time of the last
-// member, so the members must be sorted by SilentFor, longest first.
+// formatSilence returns a text that says for how long the members have not responded. The text
+// contains only the SilentFor value of the last member in the slice. This must be the shortest
+// value, so the caller must sort the members by SilentFor in descending order.
 func formatSilence(members []*Member) string {
 	return labels(members, "has", "have") + " not responded for " + formatDuration(members[len(members)-1].SilentFor)
 }
 
-// formatDuration returns d in seconds, without zero seconds and minutes at the end:
-// "1h", not "1h0m0s".
+// formatDuration formats d, rounded down to whole seconds. It omits "0s" and "0m" at the end: "1h"
+// instead of "1h0m0s".
 func formatDuration(d time.Duration) string {
 	text := d.Truncate(time.Second).String()
 	if strings.HasSuffix(text, "m0s") {

@@ -1,7 +1,7 @@
-// Package compaction lets the leader compact old history automatically. A [Scheduler]
-// runs on every member and acts only on the leader. The history has two limits:
-//   - Age: history that a watcher still needs is retained.
-//   - Size: this limit applies also if a watcher still needs the history.
+// Package compaction lets the leader compact old history automatically. A [Scheduler] runs on every
+// member, but acts only while that member is the leader. The history has two limits:
+//   - Age: older history is compacted, unless a watcher still needs it.
+//   - Size: history above this limit is compacted even if a watcher still needs it.
 package compaction
 
 import (
@@ -16,7 +16,7 @@ import (
 // Leader gives a Scheduler access to the replica. Its methods are safe for concurrent use.
 type Leader interface {
 	// Leading returns the term of this leader, and the time since it applied the first entry of the
-	// term. leads is false on other members.
+	// term. The boolean result is false if this member is not the leader.
 	Leading() (term kv.Term, since time.Duration, leads bool)
 	// ClusterTime returns the current cluster time.
 	ClusterTime() kv.Time
@@ -31,8 +31,8 @@ type History interface {
 	// RevisionAt returns the latest revision that is known to have existed at time t, or 0 if none
 	// is known.
 	RevisionAt(t kv.Time) kv.Revision
-	// RevisionWithin returns the oldest revision whose later history has at most the given size. It
-	// returns 0 if the complete history is smaller.
+	// RevisionWithin returns the oldest revision after which at most the given number of bytes was
+	// written. It returns 0 if the complete history is smaller than that.
 	RevisionWithin(bytes int64) kv.Revision
 	// CompactRevision returns the oldest retained revision.
 	CompactRevision() kv.Revision
@@ -72,8 +72,9 @@ func New(cfg Config) *Scheduler {
 	return &Scheduler{cfg: cfg}
 }
 
-// Step returns the revision at which to compact (0 if none), and the term for the proposal. Step
-// does not block. Its only clock is Config.Leader.
+// Step returns the revision at which to compact, and the term in which to propose the compaction.
+// The revision is 0 if no compaction is necessary. Step does not block. It gets the current time
+// only from Config.Leader.
 func (s *Scheduler) Step() (term kv.Term, rev kv.Revision) {
 	term, _, leads := s.cfg.Leader.Leading()
 	if !leads {

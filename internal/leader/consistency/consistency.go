@@ -41,8 +41,9 @@ type Hashes struct {
 	At map[kv.Index]uint64 `json:"at,omitempty"`
 }
 
-// NoMajorityAlarm returns the alarm that stops the whole cluster because no majority of the members
-// has the same replicated state. It has no member ID, unlike an alarm that an operator raises.
+// NoMajorityAlarm returns the alarm that is raised when no majority of the members has the same
+// replicated state. This alarm stops the whole cluster. Its member ID is 0, which distinguishes it
+// from an alarm that an operator raises.
 func NoMajorityAlarm() kv.Alarm { return kv.Alarm{Type: kv.AlarmCorrupt} }
 
 // MaxIndexes is the maximum number of log indexes in one request for hashes.
@@ -65,8 +66,9 @@ type Config struct {
 // requestTimeout limits a request for state hashes, and a request to raise or clear an alarm.
 const requestTimeout = time.Second
 
-// maxNoMajority is the number of consecutive comparisons without a majority hash that raises the
-// NoMajorityAlarm. The delay lets an unreachable member return and complete a majority.
+// maxNoMajority is how many comparisons in a row must fail before the NoMajorityAlarm is raised. A
+// comparison fails if no majority of the voters has the same state hash. The delay gives an
+// unreachable member time to return, because its hash could complete a majority.
 const maxNoMajority = 3
 
 // Checker compares the replicated state of all members while this member is the leader.
@@ -150,9 +152,10 @@ func (c *Checker) requestHashes(ctx context.Context, members []kv.Member, indexe
 	return responses
 }
 
-// nextIndexes returns the log indexes for the next request for state hashes. The last index is the
-// newest that all responding members have applied. Members may soon discard its hash, so the result
-// also contains the previous multiple of HashInterval, whose hash is retained longer.
+// nextIndexes returns the log indexes at which to request the state hashes next. One of them is the
+// newest index that all responding members have applied. Members may soon discard the hash at that
+// index. Therefore the result also contains the previous multiple of HashInterval, because members
+// retain the hashes at these multiples longer.
 func nextIndexes(responses map[kv.MemberID]Hashes) []kv.Index {
 	last := kv.Index(0)
 	for _, h := range responses {
@@ -215,7 +218,8 @@ func (c *Checker) setAlarm(ctx context.Context, a kv.Alarm, raised bool) {
 	}
 }
 
-// logDifference logs which members differ, unless the last logged groups of members were the same.
+// logDifference logs which members have different states. It logs nothing if its previous message
+// described the same difference.
 func (c *Checker) logDifference(index kv.Index, result *Comparison) {
 	groups := result.String()
 	if groups == c.lastLogged {

@@ -19,8 +19,9 @@ import (
 
 // Leader gives a Scheduler access to the replica. Its methods are safe for concurrent use.
 type Leader interface {
-	// Leading returns the term in which this member leads, and the time since it has applied the
-	// first entry of the term. leads is false on other members, and until that entry is applied.
+	// Leading returns the term in which this member is the leader, and the time since it applied
+	// the first entry of that term. The boolean result is false if this member is not the leader,
+	// or has not applied that entry yet.
 	Leading() (term kv.Term, since time.Duration, leads bool)
 	// ClusterTime returns the current cluster time. The next log entry gets this time or a later one.
 	ClusterTime() kv.Time
@@ -29,18 +30,19 @@ type Leader interface {
 	ProposeAsLeader(ctx context.Context, term kv.Term, command []byte) (any, error)
 }
 
-// Deadlines returns the expiry times of leases and keys in the state machine. All methods are safe for
-// concurrent use.
+// Deadlines gives a Scheduler access to the expiry times of the leases and keys in the state
+// machine. All methods are safe for concurrent use.
 type Deadlines interface {
 	// NextDeadline returns a time before which no lease or key expires.
 	NextDeadline() kv.Time
-	// Expiry returns a command, valid in the given term, that deletes at most max leases and max keys
-	// that have expired at the time now. The command is nil if nothing has expired. The result more is
-	// true if further leases or keys may have expired.
+	// Expiry returns a command that deletes leases and keys that have expired at the given time.
+	// The parameter max limits the number of leases and, separately, the number of keys. The
+	// command is valid only in the given term. It is nil if nothing has expired. The boolean result
+	// is true if further leases or keys may have expired.
 	Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool)
-	// TimeCommand returns a command, valid in the given term, that only records the cluster time. The
-	// result is nil if no lease or key has a deadline, or if the cluster time of the last applied
-	// entry is >= since.
+	// TimeCommand returns a command whose only effect is to record the cluster time in the log. The
+	// command is valid only in the given term. The result is nil if nothing can expire. It is also
+	// nil if the cluster time of the last applied entry is not before the parameter since.
 	TimeCommand(term kv.Term, since kv.Time) []byte
 }
 
@@ -48,16 +50,17 @@ type Deadlines interface {
 type Config struct {
 	Leader    Leader
 	Deadlines Deadlines
-	// InitialDelay is the time after an election in which nothing expires, so that
-	// clients can renew their leases. It is the election timeout; 0 means 1s.
+	// InitialDelay is how long a new leader waits before it expires leases and keys, so that
+	// clients can renew their leases. It equals the election timeout; 0 means 1s.
 	InitialDelay time.Duration
 	// Interval is the maximum time between two calls of Step. It is also the maximum delay of an
 	// expiry while there is a leader. 0 means 100ms.
 	Interval time.Duration
 	// TimeInterval is the maximum time between two log entries with the cluster time; 0 means 1s.
 	TimeInterval time.Duration
-	// Activity returns a channel that is closed when the next log entry is applied. Only a log entry
-	// can add an earlier deadline, so an idle Scheduler sleeps longer than Interval. It may be nil.
+	// Activity returns a channel that is closed when the next log entry is applied. Deadlines can
+	// become earlier only through a log entry. With this channel, an idle Scheduler can therefore
+	// sleep longer than Interval without missing a deadline. Activity may be nil.
 	Activity func() <-chan struct{}
 	// Logger receives a line for each failed proposal to expire leases and keys. It may be nil.
 	Logger *slog.Logger
@@ -66,7 +69,8 @@ type Config struct {
 // MaxBatch is the maximum number of leases, and of keys, that one command expires.
 const MaxBatch = 1000
 
-// minPause is the minimum time between two expiry commands, unless expired leases or keys remain.
+// minPause is the minimum time between two commands that expire leases and keys. There is no pause
+// if the first command could not delete everything that has expired.
 const minPause = 5 * time.Millisecond
 
 // Scheduler proposes commands that expire leases and keys. Its methods must not be
@@ -98,7 +102,7 @@ type Proposal struct {
 }
 
 // Step returns the next proposal, and the time to wait after the proposal is applied. Step does not
-// block. Its only clock is Config.Leader.
+// block. It gets the current time only from Config.Leader.
 func (s *Scheduler) Step() (p Proposal, wait time.Duration) {
 	idle := s.cfg.Interval
 	if s.cfg.Activity != nil {
@@ -148,7 +152,8 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
-// sleep waits for the given time. An applied log entry shortens a longer wait to Config.Interval.
+// sleep waits for the given time. If that time is longer than Config.Interval and a log entry is
+// applied in the meantime, sleep returns Config.Interval after that entry.
 func (s *Scheduler) sleep(ctx context.Context, wait time.Duration, activity <-chan struct{}) error {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()

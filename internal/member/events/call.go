@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Call measures an API call in progress. A nil *Call means that no observer needs the call. Callers
-// allocate the Call on their stack.
+// Call measures an API call that is in progress. A nil *Call means that no observer needs the
+// measurement. Callers allocate the Call on their stack.
 type Call struct {
 	Timing *replica.Timing // of the proposal; nil if there was none
 	// These fields have the same meaning as the fields of [observe.API] with the same names.
@@ -95,7 +95,7 @@ func resultOf(err error) string {
 }
 
 // Failed reports err to observers if its cause is a missing permission, an unknown caller or an
-// exceeded limit. op is 0 if err does not belong to an API call.
+// exceeded limit. The parameter op is the API operation that has failed, or 0 if there is none.
 func (e *Events) Failed(ctx context.Context, op observe.Op, err error) {
 	o := e.Hub.Load()
 	if o.Auth == nil && o.Limit == nil {

@@ -23,20 +23,22 @@ type Events struct {
 	member uint64 // set by WrapMachine, then read only
 	raft   raftState
 	slow   slowLog
-	// Times contains the times at which recent entries were logged and committed. Each log write
-	// changes it, so it is allocated separately from the other fields.
+	// Times contains the times at which recent entries were written to the log and committed. Every
+	// write to the log modifies this data, so it is allocated separately from the other fields.
 	Times *replica.EntryTimes
 }
 
-// callSettings is read at the start and the end of every call, and rarely written. It fits into one
-// cache line.
+// callSettings contains the settings for measuring API calls. They are read at the start and at the
+// end of every call, and rarely change. The struct fits into one CPU cache line.
 type callSettings struct {
 	epoch         time.Time     // when Events was created
 	slowThreshold time.Duration // 0: slow calls are not logged
-	// count is called for each finished call, before the observers are called. See [Events.Listen].
+	// count is a callback that runs for each finished API call, before the observers are called.
+	// See [Events.Listen].
 	count atomic.Pointer[func(observe.API)]
-	// enabled is true if API calls are measured. api is true if an observer has an API callback.
-	// traces is true if an observer has a Traced or Proposal callback.
+	// The field enabled is true if API calls are measured. The field api is true if an observer has
+	// the callback API. The field traces is true if an observer has the callback Traced or
+	// Proposal.
 	enabled, api, traces atomic.Bool
 }
 
@@ -57,8 +59,8 @@ func New(log *slog.Logger, observers []observe.Observer, slowThreshold time.Dura
 // system clock.
 func (c *callSettings) now() time.Time { return c.epoch.Add(time.Since(c.epoch)) }
 
-// OnTiming calls setTiming now and whenever the observers change. The argument is true if the
-// duration of each stage of a proposal must be measured.
+// OnTiming calls the function setTiming immediately, and again whenever the observers change. The
+// argument of setTiming is true if the duration of each stage of a proposal must be measured.
 func (e *Events) OnTiming(setTiming func(bool)) {
 	c := &e.calls
 	e.Hub.OnChange(func(o *observe.Observer) {
@@ -71,8 +73,9 @@ func (e *Events) OnTiming(setTiming func(bool)) {
 	})
 }
 
-// Listen adds the observer o until stop is called. The optional function count is a faster
-// replacement for o.API. It must not panic, and its argument has no Start time.
+// Listen adds the observer o, and returns a function that removes it. The optional callback count
+// is a faster replacement for o.API. This callback must not panic, and the field Start of its
+// argument is not set.
 func (e *Events) Listen(o observe.Observer, count func(observe.API)) (stop func()) {
 	first := count != nil && e.calls.count.CompareAndSwap(nil, &count)
 	if count != nil && !first { // only one function can be called in this faster way

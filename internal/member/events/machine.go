@@ -21,9 +21,9 @@ type observedMachine struct {
 	replayed    bool // the entry replayUntil has been applied
 }
 
-// WrapMachine returns a state machine that applies log entries with m and reports them to observers. state
-// is the state that m changes. replayUntil is the last index that the log of this member contained at its
-// start.
+// WrapMachine returns a state machine that applies log entries with m and reports them to
+// observers. The parameter state is the replicated state that m modifies. replayUntil is the index
+// of the last entry that was in the log when this member started.
 func (e *Events) WrapMachine(member kv.MemberID, m replica.Machine, state *machine.Machine, replayUntil uint64) replica.Machine {
 	replayed := replayUntil <= uint64(state.Status().Applied)
 	e.raft.recovering = !replayed
@@ -54,7 +54,8 @@ func (m *observedMachine) Apply(at replica.Position, commands [][]byte, results 
 	m.entryApplied(at.Index)
 }
 
-// needsDetails reports whether an observer needs the results of the commands. Puts need none.
+// needsDetails reports whether an observer needs the results of the commands. The result of a put
+// is never needed.
 func needsDetails(o *observe.Observer, commands [][]byte) bool {
 	return (o.Lease != nil || o.Expiry != nil || o.Compaction != nil || o.Membership != nil) && slices.ContainsFunc(commands, machine.HasDetails)
 }
@@ -128,8 +129,9 @@ var membershipKinds = map[machine.MemberOp]observe.MembershipKind{
 	machine.RemoveMember: observe.MemberRemoved, machine.UpdateMember: observe.MemberUpdated,
 }
 
-// entryApplied records that the log entry with this index was applied. The member is recovering until it
-// has applied the last entry that was in the log at the start.
+// entryApplied records that the log entry with this index was applied. If it is the last entry that
+// was in the log when the member started, observers are told that the member has finished its
+// recovery.
 func (m *observedMachine) entryApplied(index uint64) {
 	if !m.replayed && index >= m.replayUntil {
 		m.replayed = true
@@ -137,7 +139,8 @@ func (m *observedMachine) entryApplied(index uint64) {
 	}
 }
 
-// applyObserved applies a log entry and reports it to o. results can be nil if no observer needs details.
+// applyObserved applies a log entry and reports it to the observer o. The parameter results can be
+// nil if no observer needs the results of the commands.
 func (m *observedMachine) applyObserved(o *observe.Observer, at replica.Position, commands [][]byte, results []any) {
 	entry := appliedEntry{commands: commands, results: results, compacted: m.state.CompactRevision(), expiring: m.expiringLeases(o, commands)}
 	ev := observe.Apply{Kind: observe.Applied, Index: at.Index, Term: at.Term, Commands: len(commands), Replayed: at.Index <= m.replayUntil}
@@ -161,7 +164,7 @@ func (m *observedMachine) applyObserved(o *observe.Observer, at replica.Position
 	o.Apply(ev)
 }
 
-// expiringLeases returns the leases that the given commands delete because the leases have expired.
+// expiringLeases returns the existing leases that the given commands will try to delete as expired.
 func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte) (ids []kv.LeaseID) {
 	if o.Lease == nil {
 		return nil
@@ -177,7 +180,8 @@ func (m *observedMachine) expiringLeases(o *observe.Observer, commands [][]byte)
 	return ids
 }
 
-// appliedEntry is an applied log entry, with parts of the state from before the entry was applied.
+// appliedEntry is a log entry that was applied. It also contains some values that the state machine
+// had before it applied the entry.
 type appliedEntry struct {
 	commands  [][]byte
 	results   []any
@@ -225,7 +229,7 @@ func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDe
 		report(observe.LeaseRevoked, id)
 	}
 	for _, id := range d.ExpiredLeases {
-		// A lease that still exists was renewed in time, so it has not expired.
+		// If the lease still exists after the command, it was renewed in time and has not expired.
 		if slices.Contains(expiring, id) && !m.state.HasLease(id) {
 			report(observe.LeaseExpired, id)
 		}

@@ -9,8 +9,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// maxSlowLines is the maximum number of slow requests that are logged per second. If a disk stops, all
-// requests become slow at once, and their lines would hide the messages about the disk.
+// maxSlowLines is the maximum number of slow requests that are logged per second. If a disk hangs,
+// all requests become slow at once. Without a limit, the log messages about the disk would be hard
+// to find among those about the requests.
 const maxSlowLines = 10
 
 type slowLog struct {
@@ -43,7 +44,8 @@ func (s *slowLog) write(to *slog.Logger, ev *observe.API, now time.Time) {
 	to.LogAttrs(context.Background(), slog.LevelWarn, "slow request", attrs...)
 }
 
-// admit reports whether a slow request may be logged now. unlogged counts the skipped requests.
+// admit reports whether a slow request may be logged now. If so, it also returns the number of slow
+// requests that were not logged since the last log line.
 func (s *slowLog) admit(now time.Time) (unlogged int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,16 +7,17 @@ import (
 	"time"
 )
 
-// Heap measures the memory that the Go runtime needs permanently. It uses the lowest result of all
-// garbage collections within heapWindow, to exclude short-lived memory such as one large request.
-// All methods are safe for concurrent use.
+// Heap measures how much memory the Go runtime needs permanently. Each garbage collection gives one
+// measurement, and Heap uses the lowest one of the last heapWindow. This excludes memory that is
+// used only briefly, for example by one large request. All methods are safe for concurrent use.
 type Heap struct {
 	mu      sync.Mutex
 	cycle   uint64       // number of the last garbage collection
 	samples []heapSample // from the oldest to the newest, at least one
 }
 
-// heapSample contains the size of the live objects after a garbage collection, without temporary memory.
+// heapSample is the size of the live objects after one garbage collection. It excludes the memory
+// that running requests use temporarily.
 type heapSample struct {
 	at    time.Time
 	bytes int64
@@ -24,9 +25,11 @@ type heapSample struct {
 
 const heapWindow = 3 * time.Second
 
-// Needed returns the bytes of live objects, stacks and the runtime's own data, without garbage.
-// Live objects are measured at garbage collections. The function temporary returns the bytes that
-// running requests use. It is expensive, so Needed calls it only after a new garbage collection.
+// Needed returns the total size in bytes of live objects, stacks and the Go runtime's own data.
+// Garbage is not included. The size of the live objects is measured at each garbage collection.
+//
+// The callback temporary returns the bytes that running requests use, which Needed subtracts. The
+// callback is slow, so Needed calls it at most once per garbage collection.
 func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
@@ -41,7 +44,8 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 		live = objects
 	}
 	permanent := func() int64 {
-		// Requests can use less memory than they reserve. The previous sample is then more accurate.
+		// temporary() counts the memory that requests have reserved, but they can use less. The
+		// difference is then too low, and the previous sample is more accurate.
 		if n := len(h.samples); n > 0 {
 			return max(live-temporary(), min(live, h.samples[n-1].bytes))
 		}
@@ -50,8 +54,9 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	return h.lowest(now, uint64(value(6)), permanent) + value(2) - objects - value(3) - value(4) - value(5)
 }
 
-// lowest returns the smallest recent heap size. After a new garbage collection, it first adds a
-// sample from the function bytes, which runs while mu is held.
+// lowest returns the smallest recently measured heap size. If a garbage collection has run since
+// the last call, lowest first gets a new measurement from the callback. The callback runs while mu
+// is held.
 func (h *Heap) lowest(now time.Time, cycle uint64, bytes func() int64) int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -1,6 +1,7 @@
 // Package memlimit keeps a member below its memory limit. A [Monitor] measures the memory use and
-// decides whether writes are accepted. Writes are also rejected while another member of the cluster
-// is full, because every member stores all data.
+// decides whether writes are accepted. A member that has reached its limit is called full. Writes
+// are also rejected while another member of the cluster is full, because every member stores all
+// data.
 package memlimit
 
 import (
@@ -23,10 +24,11 @@ const Min = 64 << 20
 
 // These constants are divisors of the memory limit: 8 means one eighth of the limit.
 const (
-	// 1/reserveShare of the limit is reserved for garbage and for accepted, unapplied writes.
+	// 1/reserveShare of the memory limit is reserved for garbage, and for writes that were accepted
+	// but are not applied yet.
 	reserveShare = 8
-	// A member that has reached its memory limit accepts writes again when 1/resumeShare of the limit
-	// is free, in addition to the reserve.
+	// A member that has reached its memory limit accepts writes again when its memory use is at
+	// least 1/resumeShare of the limit below [Monitor.Usable].
 	resumeShare = 16
 	// If less than 1/tightShare of [Monitor.Usable] is free, the history of revisions is limited to
 	// 1/tightHistory of the memory limit.
@@ -40,8 +42,8 @@ const (
 )
 
 const (
-	// maxFillRate is the assumed maximum speed at which clients fill the memory, in bytes per
-	// second. The time until the next measurement depends on it.
+	// maxFillRate is the assumed maximum speed at which client writes increase the memory use, in
+	// bytes per second. It is used to calculate the time until the next measurement.
 	maxFillRate              = 1 << 30
 	minInterval, maxInterval = 10 * time.Millisecond, time.Second
 	// fullInterval is the time between two measurements while writes are rejected.
@@ -53,8 +55,8 @@ const (
 	reportExpiry = 3 * CollectInterval
 )
 
-// Monitor tracks the memory use of this member, and which other members are full. All methods are
-// safe for concurrent use.
+// Monitor tracks the memory use of this member. It also tracks which other members are full, which
+// means that they have reached their memory limit. All methods are safe for concurrent use.
 type Monitor struct {
 	// Set by New, then read only.
 	limit       int64        // 0 means no limit
@@ -69,8 +71,9 @@ type Monitor struct {
 
 	mu   sync.Mutex
 	used int64
-	// collecting is closed when the running garbage collection ends; nil if none is running. allowance
-	// is the number of bytes that clients can write until then.
+	// collecting is a channel that is closed when the running garbage collection ends. It is nil if
+	// none is running. The field allowance is the number of bytes that clients can still write
+	// during that garbage collection.
 	collecting chan struct{}
 	allowance  int64
 	full       bool
@@ -79,8 +82,9 @@ type Monitor struct {
 	fullPeers  map[kv.MemberID]time.Time // other members that are full, and when their reports expire
 }
 
-// New returns a Monitor for a memory limit in bytes; 0 means no limit. The function state returns
-// the bytes of the stored data. The function heap returns all other memory in use, see [Heap].
+// New returns a Monitor for the given memory limit in bytes; 0 means no limit. The callback state
+// returns the size of the stored data in bytes. The callback heap returns the size of all other
+// memory that the process uses; see [Heap].
 func New(limit int64, state, heap func() int64) *Monitor {
 	m := &Monitor{limit: limit, state: state, heap: heap, collect: debug.FreeOSMemory, fullPeers: map[kv.MemberID]time.Time{}}
 	m.free.Store(math.MaxInt64)
@@ -98,7 +102,8 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	if m.limit > 0 {
 		was := m.full
 		m.used = m.state() + m.heap()
-		// m.heap() uses the result of the last garbage collection. Update it near the limit.
+		// m.heap() returns the value from the last garbage collection, which can be outdated. If
+		// the limit seems to be reached, run a garbage collection and measure again.
 		if (m.used >= m.Usable() || m.full) && now.Sub(m.collected) >= CollectInterval {
 			m.collected = now
 			m.collectGarbage()
@@ -115,7 +120,8 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	return m.full, changed
 }
 
-// collectGarbage runs the garbage collector. The caller must hold mu, which is unlocked meanwhile.
+// collectGarbage runs the garbage collector. The caller must hold mu. collectGarbage unlocks mu
+// while the garbage collector runs.
 func (m *Monitor) collectGarbage() {
 	done := make(chan struct{})
 	m.collecting, m.allowance = done, m.limit/collectShare
@@ -198,8 +204,9 @@ func (m *Monitor) Interval() time.Duration {
 	return min(max(time.Duration(free)*time.Second/maxFillRate, minInterval), maxInterval)
 }
 
-// MaxHistory returns the maximum size of the history in bytes, given the configured maximum and the
-// current size. While writes are rejected, all history is compacted to free deleted values.
+// MaxHistory returns the maximum size of the history in bytes. Its parameters are the configured
+// maximum and the current size. While writes are rejected, the result can be 0: a compaction of the
+// whole history frees the memory of deleted values.
 func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -238,7 +245,8 @@ func (m *Monitor) admit(ctx context.Context, size int64, upload bool) error {
 	}
 }
 
-// tryAdmit returns a channel if the write must wait for the end of a garbage collection.
+// tryAdmit returns an error if the write does not fit into memory. If the write must wait for a
+// garbage collection, tryAdmit returns a channel that is closed when that collection ends.
 func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -253,8 +261,9 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 		m.allowance -= size
 	case m.limit > 0:
 		if free := m.Usable() - m.used; size >= free {
-			// After the rejection of a write of up to 1/resumeShare of the limit, the next measurement must
-			// report this member as full, unless enough memory is free again.
+			// Remember that a write of normal size (up to 1/resumeShare of the limit) was rejected.
+			// The next measurement then reports this member as full, unless enough memory is free
+			// again.
 			m.rejected = m.rejected || size <= m.limit/resumeShare && !upload
 			return nil, outOfMemory("a write of %d bytes exceeds the %d bytes that are free below the memory limit", size, max(0, free))
 		}
@@ -267,9 +276,11 @@ func outOfMemory(format string, args ...any) error {
 		"delete keys, or give the member more memory and raise its --memory-limit; reads and deletes continue, and writes resume automatically")
 }
 
-// BeginUpload reserves memory for a large value, or returns an error if too little is free. The
-// value is in memory twice: in the upload and in the state machine. After success, the caller must
-// call EndUpload. Admit ignores the reservation, so large values do not block other writes.
+// BeginUpload reserves memory for the upload of a large value. It returns an error if too little
+// memory is free. The value needs twice its size, because the upload and the state machine each
+// hold a copy. After success, the caller must call EndUpload.
+//
+// [Monitor.Admit] ignores the reserved memory, so that large values do not block other writes.
 func (m *Monitor) BeginUpload(ctx context.Context, size int64) error {
 	if m.limit > 0 {
 		m.mu.Lock()
@@ -285,7 +296,8 @@ func (m *Monitor) BeginUpload(ctx context.Context, size int64) error {
 	return err
 }
 
-// Fits reports whether BeginUpload(size) would succeed with reclaimable more bytes of free memory.
+// Fits reports whether BeginUpload(size) would succeed if more memory were free. The parameter
+// reclaimable is the number of additional free bytes.
 func (m *Monitor) Fits(size, reclaimable int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
