@@ -12,15 +12,15 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// checkSpace rejects a transaction with a put if the disk or the memory is full. Deletes,
-// compaction and lease expiry still work, because the log reserves disk space for them. For large
-// values, beginUpload checks the memory.
+// checkSpace rejects a transaction with a put if the disk is full or the memory limit is reached.
+// Deletes, compaction and lease expiry still work, because the log reserves disk space for them. If
+// the transaction uploads large values, the method beginUpload checks the memory limit instead.
 func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	if !hasPut(t) {
 		return nil
 	}
 	if n.wal.DiskFull() {
-		return kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written: free disk space: %w", kv.ErrNoSpace)
+		return kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written; free some disk space: %w", kv.ErrNoSpace)
 	}
 	if size > machine.DirectBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
 		return nil
@@ -75,10 +75,13 @@ func (n *Node) watchDiskSpace(ctx context.Context) error {
 	}
 }
 
-// maxDiskUse returns the disk use in bytes above which the member removes old files: 3 times the
-// data in memory plus 192 MiB. The documented limit is 64 MiB higher, because writes continue
-// during the removal. With only one snapshot, the factor is 2: the member must write another
-// snapshot, at most as large as the data in memory, before it can remove files.
+// maxDiskUse returns the disk use in bytes above which the member removes old files. The result is
+// 3 times the size of the data in memory, plus 192 MiB. The documented limit is 64 MiB higher,
+// because writes continue during the removal.
+//
+// If the disk has only one snapshot, the factor is 2 instead of 3. The member must then write
+// another snapshot before it can remove files. That snapshot is at most as large as the data in
+// memory.
 func (n *Node) maxDiskUse() int64 {
 	data, times := n.machine.MemoryBytes(), int64(3)
 	if len(n.snapshots.List()) < 2 {
@@ -95,9 +98,10 @@ func (n *Node) diskUse() int64 {
 	return used
 }
 
-// limitDiskUse removes old snapshots and log entries if the disk is full or they use too much
-// space. An attempt can write a snapshot and is expensive. If it frees no space, the pause before
-// the next attempt is ten times its duration.
+// limitDiskUse removes old snapshots and log entries if the disk is full, or if these files use too
+// much space. A removal is expensive, because it may have to write a new snapshot first. If a
+// removal frees no space, limitDiskUse therefore waits ten times as long as the removal took before
+// it tries again.
 func (n *Node) limitDiskUse(ctx context.Context) error {
 	wait := diskPoll
 	for {
@@ -122,7 +126,8 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 	}
 }
 
-// watchMemory measures the memory use. While the memory limit is reached, it reports that to other members.
+// watchMemory regularly measures the memory use. While this member is at its memory limit,
+// watchMemory repeatedly informs the other members.
 func (n *Node) watchMemory(ctx context.Context) error {
 	var reported time.Time
 	for {
@@ -163,9 +168,9 @@ func (n *Node) memoryChanged(full bool) {
 	}
 }
 
-// reportMemory reports to all other members whether this member has reached its memory limit. A member that
-// misses the report receives the next one. A member that receives no more reports ignores the last one
-// after a few seconds.
+// reportMemory tells all other members whether this member has reached its memory limit. It does
+// not retry a failed call, because the report is repeated while the limit is reached. A report
+// expires on the receiving member after a few seconds.
 func (n *Node) reportMemory(ctx context.Context, full bool) {
 	if n.transport == nil {
 		return

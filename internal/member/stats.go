@@ -26,8 +26,9 @@ func (n *Node) Subscribe(ctx context.Context, names ...string) (*observe.Subscri
 	return s, nil
 }
 
-// Listen adds the observer o until the returned function is called. The optional callback count
-// replaces o.API. This callback must not panic, and receives events without a Start time.
+// Listen adds the observer o. The returned function removes it. If the argument count is not nil,
+// it is called instead of o.API. The function count must not panic. The field Start is not set in
+// the events that it receives.
 func (n *Node) Listen(o observe.Observer, count func(observe.API)) (stop func()) {
 	return n.events.Listen(o, count)
 }
@@ -157,7 +158,7 @@ func (n *Node) peerStats() (out []kv.PeerStats) {
 	return out
 }
 
-// lagTimeout is the time limit of a request for statistics to the replica.
+// lagTimeout limits how long peerLags waits for a response from the replica.
 const lagTimeout = 100 * time.Millisecond
 
 // peerLags returns how many log entries each other member is missing. It returns nil on a follower.

@@ -46,7 +46,8 @@ func (n *Node) cancelWithoutLeader(ctx context.Context, cancel context.CancelCau
 	}
 }
 
-// Feed implements [kv.CallbackWatcher]. Closing the watch does not wait for the last call of the handler.
+// Feed implements [kv.CallbackWatcher]. The handler may still be running after the watch was
+// closed.
 func (n *Node) Feed(ctx context.Context, r kv.WatchRequest, h kv.WatchHandler) kv.CallbackWatch {
 	return n.watches.New(ctx, r, h)
 }

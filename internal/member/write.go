@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// commandBuffers contains reusable buffers for commands: the replica copies each command.
+// commandBuffers contains buffers for encoding commands. A buffer can be reused after a proposal,
+// because the replica copies each command.
 var commandBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 const maxPooledBuffer = 256 << 10

@@ -11,11 +11,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// minStagedValue is the size in bytes from which a large transaction uploads a value in advance.
+// minStagedValue is the minimum size in bytes of a value that is uploaded separately, before the
+// large transaction that contains it.
 const minStagedValue = 32 << 10
 
-// largeTxn first sends the large values of t in pieces, one log entry per piece, so that heartbeats and
-// small writes are not delayed. The transaction at the end makes the values visible.
+// largeTxn runs a transaction with large values. It first uploads these values in pieces, one log
+// entry per piece, so that heartbeats and small writes are not delayed. It then proposes the
+// transaction itself, which makes the values visible.
 func (n *Node) largeTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.TxnResult, error) {
 	values := machine.UploadedValues(t, minStagedValue)
 	if len(values) == 0 {
@@ -82,7 +84,8 @@ const (
 	compactPoll    = 10 * time.Millisecond
 )
 
-// beginUpload reserves memory for large values. If old revisions use this memory, beginUpload compacts them first.
+// beginUpload reserves memory for large values. If the history of old revisions leaves too little
+// free memory, beginUpload first compacts the history.
 func (n *Node) beginUpload(ctx context.Context, size int64) error {
 	err := n.memory.BeginUpload(ctx, size)
 	if !errors.Is(err, kv.ErrNoMemory) || n.cfg.Compaction != nil {

@@ -19,7 +19,7 @@ type Plan struct {
 	// Delete enables the deletion of keys that exist only in the target store. Keys that Concord
 	// reserves for its own data are not deleted.
 	Delete bool
-	// Progress, if not nil, receives one byte per compared key.
+	// If Progress is not nil, the Copier writes one byte to it for each key that it compares.
 	Progress io.Writer
 }
 
@@ -27,8 +27,9 @@ type Plan struct {
 type Summary struct {
 	// Revision is the source revision up to which the target has all changes.
 	Revision kv.Revision
-	// Keys counts the source keys, Written the new and changed keys, and Unchanged the equal keys.
-	// Orphans counts the keys that were copied without their lease, which the source file lacks.
+	// Keys is the number of keys in the source. Written counts the keys that were created or
+	// changed in the target. Unchanged counts the keys that were already equal. Orphans counts the
+	// keys that were copied without a lease, because their lease is missing in the source file.
 	Keys, Written, Unchanged, Orphans int64
 	// Deleted and Extra count the keys that existed only in the target: deleted ones and kept ones.
 	Deleted, Extra int64

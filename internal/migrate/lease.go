@@ -15,8 +15,9 @@ import (
 // which has also deleted its keys.
 var errLeaseEnded = errors.New("the lease has ended")
 
-// leases copies leases with their ID and granted TTL. With the remaining time as the TTL, each
-// later renewal would be too short.
+// leases is the part of a Copier that copies leases to the target store. Each copy has the ID and
+// the full TTL of the original. The remaining time is not used as the TTL, because every later
+// renewal would then extend the lease by too little.
 type leases struct {
 	from Source
 	to   kv.Store
@@ -70,8 +71,9 @@ func (l *leases) grantAll(ctx context.Context) error {
 	return group.Wait()
 }
 
-// ensure creates a missing lease in the target store and returns its ID. For a lease that is
-// missing in the source, it returns 0 (source file) or errLeaseEnded (source server).
+// ensure creates the lease in the target store if it does not exist there, and returns its ID. If
+// the source does not have the lease, the result depends on the kind of source: ensure returns the
+// ID 0 for a file, and errLeaseEnded for a running server.
 func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) {
 	if id == 0 {
 		return 0, nil
@@ -148,7 +150,8 @@ func (l *leases) keepAliveDuring(ctx context.Context, work func(context.Context)
 	return group.Wait()
 }
 
-// pause returns the lease renewal interval: a third of the shortest TTL, within 0.5 s to 1 min.
+// pause returns the time between lease renewals. It is a third of the shortest TTL, but at least
+// 0.5 seconds and at most 1 minute.
 func (l *leases) pause() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()

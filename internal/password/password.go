@@ -36,8 +36,8 @@ const (
 	maxBcryptCost  = 14
 )
 
-// maxPending limits the hashes that wait for a CPU. Computing 1000 hashes takes about half a minute
-// on one CPU, and clients time out before that.
+// maxPending limits the number of password hashes that wait to be computed. A longer queue would be
+// useless: 1000 hashes take about half a minute on one CPU, and clients time out before that.
 const maxPending = 1000
 
 // Hasher computes hashes. It limits the number of concurrent computations, because each one needs

@@ -24,13 +24,17 @@ const (
 	checkerTTL = 10 * time.Second
 )
 
-// maxProbes returns how many health checks may run at once. Failing and healthy instances each have
-// this limit, so that timeouts of failing instances do not delay the other checks. Each check uses
-// a file descriptor; the minimum of 64 fits into the descriptors that clients cannot use.
+// maxProbes returns how many health checks may run at once. The limit applies separately to failing
+// instances and to healthy instances, so that timeouts of failing instances do not delay the other
+// checks.
+//
+// Each check uses a file descriptor. The result is at least 64. That many descriptors are
+// available, because the server reserves descriptors that client connections cannot use.
 func maxProbes() int { return min(max(descriptors.Limit()/64, 64), 1024) }
 
-// checker runs the health checks that are assigned to this member. While health checks exist, it
-// registers the member in a [layout.Checker] key, with the same lease as the member's vote keys.
+// checker runs the health checks that are assigned to this member. While the cluster has health
+// checks, it stores a [layout.Checker] key that announces this member. That key has the same lease
+// as the keys in which this member stores its check results.
 type checker struct {
 	member           Member
 	mirror           *mirror
@@ -141,8 +145,9 @@ func (c *checker) setActive(active bool) {
 	}
 }
 
-// update stops the health checks that have changed or moved to other members. It returns the checks
-// to start, the number of checks in the cluster, and whether this checker's key exists.
+// update stops the health checks that have changed or were assigned to other members. It returns
+// the checks to start and the number of checks in the cluster. The result listed is true if the
+// [layout.Checker] key of this member exists.
 func (c *checker) update(running map[layout.Ref]runningCheck) (start map[layout.Ref]kv.KeyValue, checks int, listed bool) {
 	m := c.mirror
 	m.mu.Lock()

@@ -20,18 +20,22 @@ type dnsSource struct{ *mirror }
 type dnsAnswer struct {
 	service *dnsapi.Service // nil if the service has no instances
 	version uint64          // the value of serviceState.version from which the answer was computed
-	// Until the time reuse, this cached DNS answer is served even if the service has changed.
+	// reuse is the time until which this cached DNS answer is served even if the service has
+	// changed.
 	reuse time.Time
-	// expires, if not zero, is when this cached DNS answer becomes invalid without any change.
+	// expires is the time at which this cached DNS answer becomes invalid, even if the service has
+	// not changed. The zero value means no such limit.
 	expires time.Time
 }
 
 const (
-	// A DNS answer is cached for reusePerInstance times the number of instances, so that a large
-	// service with frequent changes is not recomputed for every query.
+	// After a service has changed, its cached DNS answer stays in use until the answer has a
+	// minimum age. This age is reusePerInstance multiplied by the number of instances. Otherwise, a
+	// large service with frequent changes would need a new answer for every query.
 	reusePerInstance = 2 * time.Microsecond
-	// retainDelay is the time for the leader to store the retained instances after a mass failure.
-	// Meanwhile, each member answers DNS queries with its own list of the last healthy instances.
+	// retainDelay is how long members wait for the leader to store copies of the last healthy
+	// instances after a mass failure (see failureWindow). During this time, each member answers DNS
+	// queries from its own list of these instances.
 	retainDelay = time.Second
 )
 

@@ -8,14 +8,15 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// A mass failure begins when more than half of a service's healthy instances fail within
-// failureWindow, and the service had at least minInstances. The usual cause is the network, not the
-// instances. The leader therefore stores "retained" copies of the instances for clients.
+// A mass failure begins when more than half of the healthy instances of a service fail within
+// failureWindow. The service must have had at least minInstances healthy instances. The usual cause
+// is a network problem, so the instances probably still work. The leader therefore stores copies of
+// the instances, which clients continue to receive. These copies are the "retained" instances.
 const (
 	minInstances  = 5
 	failureWindow = 10 * time.Second
-	// retainTTL is the TTL of the retained copies. It is less than five minutes, because a key can
-	// expire a little late.
+	// retainTTL is the TTL of the retained instances. They must be gone after five minutes. The TTL
+	// is shorter than that, because a key can expire a little late.
 	retainTTL = 5*time.Minute - 10*time.Second
 )
 
@@ -32,7 +33,8 @@ type failures struct {
 	byID  map[string]*failure // the entries of the field queue whose instances have not recovered
 
 	retained map[string]bool // the IDs of the keys of the kind layout.Retained
-	// deregistered contains the instances that clients removed. Their retained keys are deleted.
+	// deregistered contains the instances that clients have removed. The copies that were stored
+	// for these instances during a mass failure are deleted.
 	deregistered map[string]bool
 }
 
@@ -87,8 +89,8 @@ func (s *serviceState) isMassFailure() bool {
 	if failed == 0 {
 		return false
 	}
-	// Include healthy instances that were deregistered after the last failure. Otherwise,
-	// deregistrations could cause a mass failure.
+	// Count an instance as healthy even if it was deregistered after the last failure. Otherwise,
+	// deregistrations would raise the share of failed instances and could start a mass failure.
 	up := max(s.up, s.failures.queue[len(s.failures.queue)-1].up)
 	return failed+up >= minInstances && failed > up
 }
@@ -99,13 +101,14 @@ func (m *mirror) forgetOld(s *serviceState) {
 	if s.failures.forget(func(f *failure) bool { return now.Sub(f.at) > failureWindow }); !s.isMassFailure() {
 		return
 	}
-	// A restarted member replays its log, so old instance failures appear to be new. Remove these
-	// failures by the cluster time of their revisions.
+	// A restarted member replays its log, so old instance failures get a recent local time.
+	// Therefore, also check the age of each failure by the cluster time of its revision.
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(failureWindow.Milliseconds()))
 	s.failures.forget(func(f *failure) bool { return f.revision <= oldest })
 }
 
-// retention contains the puts or deletes of the retained instances of one service.
+// retention contains the operations that store or delete the copies of the instances of one
+// service. These copies exist only during a mass failure.
 type retention struct {
 	ops           []kv.Op
 	starts, ends  bool // whether the operations start or end a mass failure
@@ -154,7 +157,8 @@ func (m *mirror) lastHealthy(name string) (all []service.Instance) {
 	return all
 }
 
-// forgetFailures removes old instance failures and services without any state. m.mu must be held.
+// forgetFailures removes old instance failures. It also removes the services that have no
+// instances, failures or retained copies left. m.mu must be held.
 func (m *mirror) forgetFailures() {
 	for name, s := range m.services { // the order has no effect
 		if m.forgetOld(s); len(s.created) == 0 && !s.failures.active() {

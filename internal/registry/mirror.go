@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// mirror is an in-memory copy of the service registry's keys. It also records which changes are
-// still unprocessed by the health checker and by the supervisor, which runs on the leader.
+// mirror is an in-memory copy of the keys of the service registry. It also records the changes that
+// the types checker and supervisor still have to process.
 type mirror struct {
 	// Set by newMirror, then read only.
 	member         Member
@@ -36,8 +36,9 @@ type mirror struct {
 	// byAddress contains the number of instances per IP address and service. It is nil without a DNS server.
 	byAddress map[netip.Addr]map[string]int
 
-	// The changed health checks and services that are not processed yet. forChecker is nil while
-	// this member runs no checker. forSupervisor and changedServices are nil on a follower.
+	// These maps contain the changed health checks and services that still have to be processed.
+	// forChecker is nil while the checker of this member is not running. forSupervisor and
+	// changedServices are nil on a follower.
 	forChecker, forSupervisor map[layout.Ref]bool
 	changedServices           map[string]bool
 }

@@ -37,8 +37,8 @@ type Member interface {
 	LocalMembers() []kv.Member
 	// ListenAddrs returns the addresses on which the member listens for other members.
 	ListenAddrs() []string
-	// HasRegistryKeys reports whether a key with the prefix [layout.Root] exists or has existed.
-	// The result can change when the channel written or the channel replaced is closed.
+	// HasRegistryKeys reports whether a key with the prefix [layout.Root] exists or has existed. It
+	// also returns two channels. When one of them is closed, the result may have changed.
 	HasRegistryKeys() (exists bool, written, replaced <-chan struct{})
 	// IsExpiry reports whether an expired lease or TTL caused the changes of a recent revision.
 	IsExpiry(kv.Revision) bool
@@ -96,8 +96,8 @@ func Start(m Member, cfg Config) (_ *Registry, err error) {
 	return r, nil
 }
 
-// catchUpTime is the maximum time for which a new DNS server waits for the current state of the cluster. The member
-// cannot obtain this state without a quorum.
+// catchUpTime limits how long the start of the DNS server waits for this member to catch up with
+// the cluster. The limit is necessary because a member cannot catch up without a quorum.
 const catchUpTime = 2 * time.Second
 
 // startDNS starts the DNS server after the member has caught up, so that a restarted member returns no outdated

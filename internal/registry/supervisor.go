@@ -12,8 +12,9 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// supervisor runs on the leader. It writes the health state of instances and the retained
-// instances, and deletes obsolete keys. It stores no progress: a new leader examines all keys.
+// supervisor runs on the leader. It writes the health state of instances, stores copies of
+// instances during a mass failure, and deletes obsolete keys. It does not record which keys it has
+// processed, so the supervisor of a new leader examines all keys.
 type supervisor struct {
 	member Member
 	mirror *mirror
@@ -89,8 +90,9 @@ func (s *supervisor) step(ctx context.Context) error {
 	return err
 }
 
-// retain writes and deletes the retained instances of all services together, because one network
-// failure affects many services.
+// retain stores the copies of instances when a mass failure starts, and deletes copies that are no
+// longer needed. It combines the writes for all services, because one network failure affects many
+// services.
 func (s *supervisor) retain(ctx context.Context, retentions map[string]retention) error {
 	var ops, puts []kv.Op
 	for _, r := range retentions { // the order has no effect

@@ -50,8 +50,9 @@ func (m *mirror) assigned(ref layout.Ref) []string {
 	return ids[:checkersPerCheck]
 }
 
-// decide returns the state of an instance by a majority of the members that run its health check;
-// checkers is their number. Without a majority, the current state remains.
+// decide returns the state of an instance on which a majority of the votes agree. The argument
+// checkers is the number of members that run the health check; the majority must be more than half
+// of this number. Without a majority, the current state remains.
 func decide(current layout.HealthValue, votes []vote, checkers int) (next layout.HealthValue, remove bool) {
 	counts, removals, reason := map[service.State]int{}, 0, ""
 	for _, v := range votes {
@@ -119,7 +120,8 @@ func (m *mirror) planCheck(ref layout.Ref) (ops []kv.Op) {
 	return ops
 }
 
-// appendDelete appends a delete of k, if k exists. The delete requires an unchanged ModRevision.
+// appendDelete appends an operation that deletes the key k, if k exists. The operation has no
+// effect if the ModRevision of the key has changed in the meantime.
 func appendDelete(ops []kv.Op, k kv.KeyValue) []kv.Op {
 	if k.ModRevision == 0 {
 		return ops

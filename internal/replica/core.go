@@ -100,7 +100,8 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 		PreVote:            true,
 		CheckQuorum:        true,
 		StepDownOnRemoval:  true,
-		// The core forwards proposals itself: each at most once, and only within one term.
+		// The core forwards proposals to the leader itself. It ensures that the leader accepts each
+		// proposal at most once, and only in the term in which it was sent.
 		DisableProposalForwarding: true,
 		ReadOnlyOption:            raft.ReadOnlySafe,
 
@@ -199,9 +200,9 @@ func (c *Core) Take() Output {
 	return out
 }
 
-// advance sets the time and checks all timeouts. After a pause of the process, timers
-// advance by only about one heartbeat interval. This member therefore processes the
-// messages that arrived during the pause before it campaigns.
+// advance sets the time and checks all timeouts. If the process was paused, the timers count only
+// about one heartbeat interval of the pause. The pause therefore does not start a campaign before
+// this member has processed the messages that arrived in the meantime.
 func (c *Core) advance(now int64) {
 	c.now = max(c.now, now)
 	tick := int64(c.options.TickInterval)
@@ -300,15 +301,15 @@ func (c *Core) leaderChanged(old State) {
 		// does not cost another election timeout.
 		c.planRetry()
 	case old.Role == Leader && c.state.Leader == raft.None && !transferred && !c.state.DiskStalled && c.conf.isVoter(c.id):
-		// This leader has stepped down because of a candidate that may not win. Schedule a campaign
-		// before the next election timeout.
+		// A candidate has made this leader step down, but that candidate might lose the election.
+		// Schedule a campaign, so that the cluster does not wait for a full election timeout.
 		c.election.attempts = 1
 		c.planRetry()
 	}
 }
 
-// observeTermCommit checks whether this leader has committed an entry of its term.
-// Before that, it must not serve reads, but raft would serve them if the leader is the
+// observeTermCommit checks whether this leader has committed an entry of its term. The leader must
+// not serve reads before that. The raft library does not enforce this rule if the leader is the
 // only voter (etcd-io/raft#105).
 func (c *Core) observeTermCommit() {
 	if c.isLeader() && c.state.Commit >= c.termStart && !c.state.TermCommitted {

@@ -12,22 +12,24 @@ import (
 const (
 	// commitDelay is the longest time for which the leader delays a commit message.
 	commitDelay = 2 * time.Millisecond
-	// After a follower has forwarded a read or a write, the leader delays no commit messages for
-	// forwardingTime, because the clients of that follower wait for these messages.
+	// forwardingTime is how long the leader sends commit messages without delay after a follower
+	// has forwarded a read or a write. The clients of that follower wait for these messages.
 	forwardingTime = 50 * time.Millisecond
 )
 
 // commitMessages contains the commit messages that a leader has delayed. A commit message is a
 // MsgApp without entries, which only informs a follower of a new commit index.
 //
-// If a client of the leader sends one write after another, the next MsgApp soon carries the same
-// commit index. The leader then omits the commit message, which halves the messages of a write.
+// If a client of the leader sends one write after another, the MsgApp of the next write follows
+// soon and carries the same commit index. The leader can then omit the delayed commit message. This
+// halves the number of messages per write.
 type commitMessages struct {
 	delayed []*raftpb.Message // at most one per follower
 	sendAt  int64             // time at which the delayed messages are sent, or 0
 
-	// lastCommit is the time of the last commit message. sequential is true if the last MsgApp with
-	// entries followed a commit message within commitDelay/2.
+	// lastCommit is the time of the last commit message. The field sequential is true if a client
+	// seems to send one write after another: the last MsgApp with entries came less than
+	// commitDelay/2 after a commit message.
 	lastCommit int64
 	sequential bool
 	// forwardedUntil is the end of the forwardingTime.
@@ -47,7 +49,8 @@ func (c *Core) delayAppend(m *raftpb.Message) bool {
 		return false
 	}
 	s.lastCommit = c.now
-	// A member must learn of its removal before the leader closes the connection.
+	// Do not delay the message during a configuration change. The change may remove a member, which
+	// must learn of the commit before the leader closes the connection to it.
 	if !s.sequential || c.now < s.forwardedUntil || c.state.Applied < c.conf.lastChange {
 		return false
 	}

@@ -300,8 +300,9 @@ func (c *Core) proposeChange() {
 	p.stepped = true
 }
 
-// checkProposedChange is called after a log append. If the proposed configuration change is still
-// pending, raft has appended an empty entry instead, so the change fails.
+// checkProposedChange is called after entries were appended to the log. It fails the proposed
+// configuration change if raft has received the change but has not appended it. In that case, raft
+// has refused the change and appended an empty entry instead.
 func (c *Core) checkProposedChange() {
 	if c.conf.proposal != nil && c.conf.proposal.stepped {
 		c.failPendingChange(ErrChangePending)

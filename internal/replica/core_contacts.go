@@ -13,7 +13,7 @@ import (
 // Peers is the state of the other members, as known to the leader.
 type Peers struct {
 	// Term is the term of this leader. It is 0 if this member is not the leader, has not applied an
-	// entry of its term, or has a stalled disk. The other fields are then empty.
+	// entry of its term, or has a stalled disk. If Term is 0, the other fields are empty.
 	Term uint64
 	// ChangePending means that no configuration change can be proposed now, because
 	// another change or a leadership transfer is in progress.
@@ -51,18 +51,21 @@ func (c *Core) Peers() (p Peers) {
 	return p
 }
 
-// contacts records when the last message from each member arrived. The times exclude pauses of this
-// process (see runTime); otherwise, all members would seem unreachable after a pause.
+// contacts records when the last message from each member arrived. It uses the clock Core.runTime,
+// which stops while this process is paused. Otherwise, all members would seem unreachable after a
+// pause.
 type contacts struct {
 	paused      int64 // total time in which the process was paused
 	leaderSince int64 // when this member became leader, in run time
 	last        map[uint64]contact
 }
 
-// contact is the arrival time of a message, without (runTime) and with (time) process pauses.
+// contact is the arrival time of a message on two clocks. The clock of the field runTime stops
+// while the process is paused. The clock of the field time continues.
 type contact struct{ runTime, time int64 }
 
-// maxContacts limits the number of recorded senders, because any connected process can send.
+// maxContacts limits the number of senders whose last message time is recorded. The limit is
+// necessary because processes that are not members can also connect and send messages.
 const maxContacts = 1 << 12
 
 // runTime returns the time on a clock that stops while the process is paused.
@@ -77,8 +80,10 @@ func (c *Core) recordContact(id uint64) {
 	}
 }
 
-// silentFor returns the time since the last message from a member. Members sent earlier messages to
-// the previous leader, so the result is at most max(time as leader, election timeout).
+// silentFor returns the time since the last message from a member. Before this member became
+// leader, the others sent their messages to the previous leader, so an older time has no meaning.
+// The result is therefore limited to the time since this member became leader, or to the election
+// timeout if that is longer.
 func (c *Core) silentFor(id uint64) time.Duration {
 	now, silent := c.runTime(), int64(math.MaxInt64)
 	if last, ok := c.contacts.last[id]; ok {
@@ -87,8 +92,8 @@ func (c *Core) silentFor(id uint64) time.Duration {
 	return time.Duration(min(silent, max(now-c.contacts.leaderSince, int64(c.options.ElectionTimeout))))
 }
 
-// updateContacts makes c.contacts match the Raft configuration. For a new member, the time of the
-// last message is set to one election timeout ago.
+// updateContacts makes c.contacts match the Raft configuration. A new member is recorded as if its
+// last message had arrived one election timeout ago.
 func (c *Core) updateContacts() {
 	cs, old, timeout := c.conf.state, c.contacts.last, int64(c.options.ElectionTimeout)
 	c.contacts.last = map[uint64]contact{}
@@ -103,9 +108,9 @@ func (c *Core) updateContacts() {
 	}
 }
 
-// isCaughtUp reports whether a learner lacks at most maxLag committed entries and has
-// sent a message within the last election timeout. Pauses of this process count as silence here,
-// because the learner may have stopped during the pause.
+// isCaughtUp reports whether a learner lacks at most maxLag committed entries and has sent a
+// message within the last election timeout. The age of that message includes any time in which this
+// process was paused, because the learner may have stopped during the pause.
 func (c *Core) isCaughtUp(id uint64, pr *tracker.Progress) bool {
 	const maxLag = 16
 	last, ok := c.contacts.last[id]

@@ -12,36 +12,39 @@ import (
 type election struct {
 	random uint64 // state of the random number generator
 
-	// timeout is the randomized election timeout: 1 to 2 times ElectionTimeout. timerStart is the
-	// runTime of the last contact with a leader, or of the last change of the term or role.
+	// timeout is the randomized election timeout: 1 to 2 times ElectionTimeout. It is measured from
+	// timerStart, which is the time of the last contact with a leader, or of the last change of the
+	// term or role. Both use the clock Core.runTime.
 	timeout, timerStart int64
 
-	// campaignAt is when this member campaigns before its election timeout; 0 if it has no such
-	// plan or knows a leader. attempts counts these early campaigns. The interval between them
-	// doubles, up to the election timeout.
+	// campaignAt is the time of a planned early campaign, which starts before the election timeout
+	// expires. It is 0 if no early campaign is planned or if a leader is known. The field attempts
+	// counts the early campaigns. The interval between them doubles, up to the election timeout.
 	campaignAt int64
 	attempts   int
 
-	// lostLeader is the last leader, if its connection was closed. Its messages are ignored until
-	// lostUntil, because they were sent before the connection was closed.
+	// lostLeader is the ID of the last leader if the connection to it was closed. Messages from
+	// that leader are ignored until the time lostUntil, because they were sent before the
+	// connection was closed.
 	lostLeader uint64
 	lostUntil  int64
 
-	// replayTo is the commit index at the start of the process. This member campaigns
-	// only after it has applied the entry at this index. Otherwise, each campaign would
-	// read all unapplied entries, and the new leader could not serve requests yet.
+	// replayTo is the commit index at the start of the process. This member campaigns only after it
+	// has applied the entry at this index. An earlier campaign would make raft read all unapplied
+	// entries. Also, if this member won, it could not serve requests yet.
 	replayTo uint64
 
 	leaderlessSince int64
 
-	// After a restart, this member does not vote before noVoteUntil: before the restart, it may
-	// have promised to vote for no other member during the leader's read lease.
+	// noVoteUntil is the time until which a restarted member does not vote. Before the restart, the
+	// member may have promised the leader not to vote for another member during a read lease. That
+	// promise must still be kept.
 	noVoteUntil int64
 }
 
-// startElections plans the first campaign. The only voter of a cluster campaigns at
-// once. Several voters campaign one after the other, within a few heartbeat intervals.
-// If the cluster has a leader, their pre-votes have no effect.
+// startElections plans the first campaign. If this member is the only voter, it campaigns at once.
+// If there are several voters, they campaign one after the other, within a few heartbeat intervals.
+// A campaign starts with a pre-vote, so it has no effect if the cluster has a leader.
 func (c *Core) startElections(seed uint64) {
 	c.election.random = seed
 	c.election.leaderlessSince = c.now
@@ -197,8 +200,11 @@ func (c *Core) checkLeaderless() {
 }
 
 // transferLeader transfers leadership to peer, or to the most up-to-date voter if peer is 0. A
-// follower forwards the request to the leader. The leader gives up its read lease for the rest of
-// the term, because the message that makes the other member campaign may be delayed.
+// follower forwards the request to the leader.
+//
+// The leader gives up its read lease for the rest of the term, even if the transfer seems to fail.
+// The message that tells the other member to campaign can arrive late, so that member can still
+// become leader at any time.
 func (c *Core) transferLeader(peer uint64) {
 	c.observeRaft()
 	if !c.isLeader() {
@@ -222,8 +228,9 @@ func (c *Core) transferLeader(peer uint64) {
 // campaignTransfer is the context of raft's vote requests in a leadership transfer.
 const campaignTransfer = "CampaignTransfer"
 
-// mayVote reports whether to process the vote request m, which has a higher term. raft ignores vote
-// requests while it has a leader, so mayVote clears a leader that has timed out or has sent m.
+// mayVote reports whether to process the vote request m, which has a higher term. The raft library
+// ignores vote requests while it knows a leader. mayVote therefore makes raft forget the leader if
+// the leader has timed out, or if the leader itself has sent m.
 func (c *Core) mayVote(m *raftpb.Message) bool {
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease

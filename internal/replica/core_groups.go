@@ -10,18 +10,20 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// groupQueue contains this member's unapplied groups of commands, in sequence order. The groups in
-// groups[:sent] were sent to the leader of one term, which can be this member. They are applied in
-// order, but a leader change can lose the last ones.
+// groupQueue contains the groups of commands that this member has proposed and not yet applied,
+// ordered by sequence number. The groups in groups[:sent] were all sent to the same leader in the
+// same term; that leader can be this member. These groups are applied in order, but the last ones
+// can be lost when the leader changes.
 type groupQueue struct {
 	groups []*Group
 	sent   int
-	// Forwarded groups have consecutive "stream numbers". lastStream is the last number that was
-	// sent to the leader of the term streamTerm.
+	// Each group of commands that is forwarded to a leader gets the next "stream number".
+	// lastStream is the last such number that was sent to the leader of the term streamTerm.
 	lastStream, streamTerm uint64
 	resendAt               int64  // when to ask the leader which group it expects
 	lastSeq                uint64 // sequence of the last accepted group
-	// lastAbandoned is the sequence number of the last failed group that may still be applied.
+	// lastAbandoned is the sequence number of the last abandoned group of commands. The callers of
+	// such a group have received an error, but its commands may still be applied.
 	lastAbandoned uint64
 }
 
@@ -65,8 +67,9 @@ func (c *Core) removeAppliedGroups(seqs []uint64) {
 	}
 }
 
-// requeueLostGroups is called after an entry of the given term was applied. Unapplied commands of
-// earlier terms can no longer be committed, so they are sent again, or fail if RequiredTerm is old.
+// requeueLostGroups is called after an entry of the given term was applied. Commands that were sent
+// in an earlier term and are still not applied can no longer be committed, so they are sent again.
+// A group whose RequiredTerm is an earlier term fails instead.
 func (c *Core) requeueLostGroups(term uint64) {
 	q := &c.queue
 	if q.sent == 0 || q.groups[0].sentTerm >= term {
@@ -164,9 +167,10 @@ func (c *Core) checkForwardedGroups() {
 	c.sendPeerMessage(c.state.Leader, transport.Append, peerMessage{kind: wireForward, fields: [5]uint64{c.state.Term, c.incarnation}})
 }
 
-// receiveForwardStatus resends forwarded groups of commands, starting with the group that the
-// leader expects next. If this follower has abandoned some of them, it first sends a message that
-// makes the leader skip them.
+// receiveForwardStatus processes the message in which the leader names the forwarded group of
+// commands that it expects next. This follower resends its groups, starting with that one. If the
+// leader expects groups that this follower no longer has, the follower first tells the leader to
+// skip them.
 func (c *Core) receiveForwardStatus(from uint64, m peerMessage) error {
 	term, incarnation, next := m.fields[0], m.fields[1], m.fields[2]
 	if from != c.state.Leader || term != c.state.Term || incarnation != c.incarnation || c.awaitingOldTerm() {
@@ -200,12 +204,15 @@ type forwardedGroups struct {
 // streamKey identifies one process of a member.
 type streamKey struct{ origin, incarnation uint64 }
 
-// maxStreams limits how many follower processes can forward commands to a leader in one term.
+// maxStreams limits how many followers can forward commands to a leader in one term. A follower
+// counts again after each restart.
 const maxStreams = 4096
 
-// receiveForward accepts a group of commands from a follower. Groups have consecutive stream
-// numbers, so each is accepted once and in order. A message without commands and with number 0
-// requests the next expected number. With another number, it cancels all groups up to that number.
+// receiveForward accepts a group of commands from a follower. The follower gives its groups
+// consecutive stream numbers, so that the leader accepts each group once and in order.
+//
+// A message without commands has a special meaning. If its stream number is 0, it asks which number
+// the leader expects next. Otherwise, it cancels all groups up to its stream number.
 func (c *Core) receiveForward(from uint64, m peerMessage) error {
 	c.requestForwarded()
 	term, incarnation, stream, seq, count := m.fields[0], m.fields[1], m.fields[2], m.fields[3], m.fields[4]

@@ -24,9 +24,9 @@ type leasePromise struct {
 	until               int64  // end of the promise
 }
 
-// leaseDuration returns the duration of a read lease: the election timeout minus one
-// tick, because timers may expire up to a tick early, and minus 1/8, because the clock
-// rates of the members may differ.
+// leaseDuration returns the duration of a read lease. It is the election timeout minus two safety
+// margins. The first margin is one tick, because timers may expire up to a tick early. The second
+// is 1/8 of the election timeout, because the clock rates of the members may differ.
 func (c *Core) leaseDuration() int64 {
 	return int64(c.options.ElectionTimeout - c.options.TickInterval - c.options.ElectionTimeout/8)
 }
@@ -44,8 +44,9 @@ func (c *Core) heartbeatHeader(m *raftpb.Message) peerMessage {
 	return header
 }
 
-// heartbeatReceived processes the leader's heartbeat. This follower then votes for no other member
-// until the leader's read lease expires, but at most for the local leaseDuration.
+// heartbeatReceived processes a heartbeat of the leader. This follower then votes for no other
+// member until the read lease of the leader expires. It limits this time to its own result of
+// leaseDuration.
 func (c *Core) heartbeatReceived(m *raftpb.Message, header peerMessage) {
 	round, duration := header.fields[0], int64(header.fields[1])
 	c.promise.leader, c.promise.term, c.promise.round = m.GetFrom(), m.GetTerm(), round
@@ -86,8 +87,9 @@ func (c *Core) updateLease() {
 	}
 }
 
-// leaseAcks implements quorum.AckedIndexer with times instead of log indexes. raft's quorum
-// computation then returns the latest start time of a read lease that a quorum has acknowledged.
+// leaseAcks implements quorum.AckedIndexer, but returns times instead of log indexes. The quorum
+// computation of raft then finds the latest time that a quorum has acknowledged. The read lease
+// starts at that time.
 type leaseAcks struct{ c *Core }
 
 // AckedIndex implements quorum.AckedIndexer.

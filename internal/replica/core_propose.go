@@ -26,9 +26,10 @@ func (f *proposalFlow) committed(index uint64) {
 	f.uncommitted = f.uncommitted[n:]
 }
 
-// allows reports whether another log entry may be proposed while inProgress entries are
-// uncommitted. Without load the limit is 1, because one large entry costs less than two small ones.
-// Under load it is 2, or 4 on slow disks, where measurements have shown a higher throughput.
+// allows reports whether another log entry may be proposed. The argument inProgress is the number
+// of uncommitted entries. If few commands are waiting, only one entry may be uncommitted, because
+// one large entry costs less than two small ones. If many are waiting, the limit is 2 entries. On
+// slow disks it is 4, because measurements have shown that this increases the throughput.
 func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool {
 	if inProgress == 0 {
 		return true
@@ -75,7 +76,8 @@ func (c *Core) propose() {
 	buffer := slices.Grow(c.flow.buffer[:0], payloadHeader+size)
 	p := entryPacker{payload: appendPayloadHeader(buffer, time), maxBytes: c.options.MaxEntryBytes}
 	defer func() { c.flow.reuse(p.payload) }()
-	// Local and forwarded commands take turns to be first, because the log entry may not fit all.
+	// The log entry may be too small for all commands. For fairness, alternate between adding local
+	// commands first and adding forwarded commands first.
 	localPacked, forwardedPacked := 0, 0
 	if c.flow.localFirst = !c.flow.localFirst; c.flow.localFirst {
 		localPacked = p.addLocal(c, local)

@@ -33,8 +33,9 @@ func (c *Core) failRead(err error) {
 	}
 }
 
-// readKeyBytes is the size of the ID of a ReadIndex request. The ID identifies this process and the
-// attempt, so that responses to earlier requests are ignored (etcd-io/etcd#20418).
+// readKeyBytes is the size of the ID of a ReadIndex request. The ID differs for each start of the
+// process and for each retry of the request. Responses to earlier requests can therefore be
+// recognized and ignored (etcd-io/etcd#20418).
 const readKeyBytes = 16
 
 // startRead passes the read request to raft.

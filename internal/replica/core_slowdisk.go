@@ -16,8 +16,9 @@ type diskComparison struct {
 	writeSeq, lastIndex uint64
 	started             int64
 	acks                map[uint64]int64 // duration until each voter has acknowledged lastIndex
-	// scores rises by 1 for a voter that acknowledges a log write much faster than the leader's
-	// disk completes it. Every other measured write lowers the voter's score by 1, down to 0.
+	// scores maps each voter to a score. The score rises by 1 if the voter acknowledges a log write
+	// much sooner than the leader's disk completes that write. Otherwise, the score falls by 1, but
+	// not below 0.
 	scores      map[uint64]int
 	leaderSince int64
 }

@@ -32,8 +32,9 @@ type outgoingSnapshot struct {
 // maxReceived is the maximum number of received snapshots that the core remembers.
 const maxReceived = 8
 
-// snapshotDue reports whether the caller must start a snapshot now. A removed member takes none,
-// because its removal must not be stored as committed; see logWrites.maxCommit.
+// snapshotDue reports whether the caller must start a snapshot now. A member that was removed from
+// the cluster takes no snapshots. A snapshot would record the removal as committed on its disk, and
+// logWrites.maxCommit explains why that must not happen.
 func (c *Core) snapshotDue() bool {
 	s := &c.snapshots
 	if s.taking || c.writes.removal != 0 || s.newBytes <= max(c.options.SnapshotBytes, s.lastSize) && !s.requested && !c.storage.snapshotRequested {
@@ -56,8 +57,9 @@ func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 	c.startWrite(pendingWrite{started: c.now, truncates: true}, Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// snapshotsRemoved is called after all snapshots before index were deleted. The log keeps the
-// entries before index until the snapshot at index has been reported to the core.
+// snapshotsRemoved is called after all snapshots before index were deleted. It removes the log
+// entries that are no longer needed. If the core has not yet been told about the snapshot at index,
+// the log keeps the entries after the newest snapshot that the core knows.
 func (c *Core) snapshotsRemoved(index uint64) {
 	c.snapshots.oldest = max(c.snapshots.oldest, min(index, c.storage.snapshot.Index))
 	if !slices.ContainsFunc(c.writes.pending, func(w pendingWrite) bool { return w.truncates }) {
@@ -168,8 +170,9 @@ func (c *Core) snapshotReceived(from uint64, header []byte, s SnapshotInfo) erro
 	return nil
 }
 
-// offerSnapshot passes a received snapshot to raft. It does nothing until all committed configuration
-// changes are applied, because raft immediately uses the configuration in the snapshot.
+// offerSnapshot passes a received snapshot to raft. raft switches to the configuration of the
+// snapshot immediately, so no older configuration change may be applied afterwards. offerSnapshot
+// therefore does nothing until all committed configuration changes are applied.
 func (c *Core) offerSnapshot() {
 	if m := c.snapshots.offered; m != nil && !c.tasks.hasChange() {
 		c.snapshots.offered = nil

@@ -43,8 +43,9 @@ func (t Task) endsWithChange() bool {
 	return n > 0 && t.Entries[n-1].GetType() != raftpb.EntryNormal
 }
 
-// diskSize returns the approximate size of a log entry on disk, rounded up to whole sectors. With
-// this rounding, small entries trigger a snapshot sooner, so a restart never reads very many.
+// diskSize returns the approximate size of a log entry on disk, rounded up to whole sectors.
+// Because of the rounding, a log of small entries reaches the size for the next snapshot sooner.
+// This limits the number of entries that a member must read after a restart.
 func diskSize(e *raftpb.Entry) int64 {
 	const sector = 512
 	return (int64(entryBytes(e)) + sector - 1) / sector * sector

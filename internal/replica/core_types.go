@@ -27,8 +27,9 @@ const (
 	InputWritten
 	// InputApplied: Applied is the result of the oldest [Task] whose result was not reported yet.
 	InputApplied
-	// InputRead: ID identifies a request for the index up to which this member must apply entries
-	// before a linearizable read. IDs must increase, and only one request may be in progress.
+	// InputRead requests a read index: the index that this member must apply before it serves a
+	// linearizable read. ID identifies the request. IDs must increase, and only one request may be
+	// in progress.
 	InputRead
 	// InputConfChange: Change was requested on this member. ID identifies the request.
 	InputConfChange
@@ -219,9 +220,9 @@ type State struct {
 	// TermCommitted means that this member is the leader and has committed an entry of
 	// its term. A leader must not serve reads before that.
 	TermCommitted bool
-	// OnlyVoter means that TermCommitted is true and the cluster has no other voter. Commit is then
-	// a valid read index: no other member can commit entries, and this member publishes a new
-	// commit index before it applies the entries.
+	// OnlyVoter means that TermCommitted is true and the cluster has no other voter. The field
+	// Commit is then a valid read index, for two reasons. No other member can commit entries. Also,
+	// this member publishes a new commit index before it applies the committed entries.
 	OnlyVoter bool
 	// LeaseUntil is when this leader's read lease expires, on the clock of Input.Now; 0
 	// means that there is no lease.
@@ -234,8 +235,9 @@ type State struct {
 	Leaderless bool
 	// DiskStalled means that a log write is taking longer than the election timeout.
 	DiskStalled bool
-	// SlowWrite is the duration of the log write because of which this leader transferred
-	// leadership to a voter with a faster disk. It is 0 if this did not happen in this term.
+	// SlowWrite is set if this leader has transferred leadership in this term because another voter
+	// has a faster disk. It is the duration of the log write that caused the transfer. Otherwise it
+	// is 0.
 	SlowWrite time.Duration
 
 	minTime    int64 // greatest cluster time in the log, in milliseconds
@@ -250,7 +252,8 @@ func (s *State) ClusterTime(now int64) int64 { return max(s.minTime, (now+s.time
 // Role is a member's role in Raft.
 type Role uint8
 
-// Raft roles. [Core] reports a learner as Follower; only its callers use the value Learner.
+// Raft roles. [Core] never reports the role Learner: it reports a learner as Follower. Only code
+// that uses a Core sets the role Learner.
 const (
 	Follower Role = iota
 	PreCandidate

@@ -89,8 +89,9 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 	case raftpb.MsgApp:
 		return checkAppend(m)
 	case raftpb.MsgAppResp:
-		// This process has sent no entries after lastIndex. A follower can have such entries only
-		// if this leader lost them in an earlier crash, so reject the acknowledgement.
+		// Reject an acknowledgement of entries after lastIndex, because this leader has not sent
+		// such entries since its process started. A follower can have them only if this leader sent
+		// them before a crash and lost them in the crash.
 		if c.isLeader() && m.GetTerm() == c.state.Term && m.GetIndex() > c.writes.lastIndex {
 			return fmt.Errorf("the follower acknowledged entry %d, but the log of the leader ends at entry %d", m.GetIndex(), c.writes.lastIndex)
 		}
@@ -136,8 +137,8 @@ func checkAppend(m *raftpb.Message) error {
 	return nil
 }
 
-// checkReadContext returns an error unless m.Context is empty or contains a sequence number of
-// ReadIndex requests that is at most limit.
+// checkReadContext validates m.Context, which must be empty or contain the sequence number of a
+// ReadIndex request. The number must not exceed limit.
 func checkReadContext(m *raftpb.Message, limit uint64) error {
 	switch ctx := m.GetContext(); {
 	case len(ctx) == 0:

@@ -36,7 +36,8 @@ func (c *Core) findNextTick() int64 {
 		}
 		return c.lastTick + tick*int64(c.heartbeatTicks()-c.ticksSinceHeartbeat)
 	}
-	// Tick within two heartbeat intervals: after a process pause, timers resume from the tick time.
+	// Request the next tick within two heartbeat intervals. If the process is paused, the timers
+	// count the pause up to the requested tick, so that tick must not be far in the future.
 	left := c.election.timeout - (c.runTime() - c.election.timerStart)
 	return c.now + min(max(left, tick), 2*heartbeat)
 }
@@ -50,8 +51,9 @@ func (c *Core) hasShortTimer() bool {
 		len(c.queue.groups) > 0 || c.reads.id != 0 || len(c.snapshots.sending) > 0
 }
 
-// isRemoved reports whether this member has applied its own removal. A removed member does not wait
-// for a leader, and does not store the removal as committed.
+// isRemoved reports whether this member has applied the entry that removes it from the cluster. A
+// removed member does not wait for a leader. The commit index on its disk stays below that entry;
+// see logWrites.maxCommit.
 func (c *Core) isRemoved() bool { return c.writes.removal != 0 && c.state.Applied >= c.writes.removal }
 
 func (c *Core) heartbeatTicks() int {

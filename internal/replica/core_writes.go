@@ -58,8 +58,9 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 		c.entriesAppended(w.entries)
 	}
 	if len(w.entries) == 0 && w.install.Index == 0 && c.writes.hardState.Term == old.Term && c.writes.hardState.Vote == old.Vote {
-		// Only the commit index has changed, and the next log write will contain it. The responses
-		// must still wait for earlier log writes.
+		// Only the commit index has changed. It needs no write of its own, because the next log
+		// write will contain it. The responses in m must still wait until earlier log writes are
+		// durable.
 		if n := len(c.writes.pending); n > 0 {
 			last := &c.writes.pending[n-1]
 			last.responses = append(last.responses[:len(last.responses):len(last.responses)], w.responses...)
@@ -88,9 +89,12 @@ func removesMember(cc *raftpb.ConfChangeV2, id uint64) bool {
 	})
 }
 
-// maxCommit returns the highest commit index that may be written to disk, which excludes this
-// member's own removal. A removed member may hold the only copy of the newest entries. After a
-// restart, it can vote and replicate them only if its disk does not show the removal as committed.
+// maxCommit returns the highest commit index that may be written to disk. If an entry removes this
+// member from the cluster, the result stays below the index of that entry.
+//
+// The reason is that a removed member may hold the only copy of the newest entries. After a
+// restart, it must be able to vote and to replicate these entries. It can do so only if its disk
+// does not show the removal as committed.
 func (w *logWrites) maxCommit() uint64 {
 	commit := min(w.hardState.Commit, w.committed)
 	if w.removal != 0 {
@@ -113,8 +117,9 @@ func (c *Core) startWrite(w pendingWrite, b Batch) {
 	c.out.Writes = append(c.out.Writes, Write{w.seq, b})
 }
 
-// saveCommitIndex writes a new commit index to disk when there was no other write for a heartbeat
-// interval. After a restart without a majority, this member then serves the same data as before.
+// saveCommitIndex writes a new commit index to disk if there was no other log write for a heartbeat
+// interval. A restarted member applies its log up to the stored commit index. It can therefore
+// serve the same data as before the restart, even if it cannot reach a majority.
 func (c *Core) saveCommitIndex() {
 	w := &c.writes
 	if w.maxCommit() <= w.savedCommit || len(w.pending) > 0 || c.now-w.lastDone <= int64(c.options.HeartbeatInterval) {
@@ -159,9 +164,9 @@ func (c *Core) deliverResponses(responses []*raftpb.Message) {
 	}
 }
 
-// checkDisk makes a leader with a stalled disk transfer leadership. Otherwise, it would
-// continue to send heartbeats, although it may be unable to commit entries. If the
-// transfer fails, the leader steps down. Other Raft implementations had this problem:
+// checkDisk makes a leader with a stalled disk transfer leadership. If the transfer fails, the
+// leader steps down. Without this check, the leader would keep its role by sending heartbeats,
+// although it may be unable to commit entries. Other Raft implementations had that problem:
 // hashicorp/raft#503, cockroachdb/cockroach#41691, tarantool/tarantool#9399.
 func (c *Core) checkDisk() {
 	duration := time.Duration(0) // of the oldest write in progress
@@ -188,12 +193,12 @@ func (d *logWrites) installsSnapshot(index uint64) bool {
 	return slices.ContainsFunc(d.pending, func(w pendingWrite) bool { return w.install.Index >= index })
 }
 
-// areSlow reports whether log writes take more than 2 ms on average. On disks with slower writes,
-// measurements have shown a higher throughput with more log entries in progress.
+// areSlow reports whether log writes take more than 2 ms on average. Measurements have shown that
+// such disks reach a higher throughput if more uncommitted log entries are allowed.
 func (d *logWrites) areSlow() bool { return d.averageDuration > int64(2*time.Millisecond) }
 
-// If no entry is appended for idleCacheTime, the core empties a cache of at least minIdleCache bytes.
-// An idle member then needs up to 16 MiB less memory.
+// The core empties its cache of log entries if no entry was appended for idleCacheTime and the
+// cache holds at least minIdleCache bytes. This saves up to 16 MiB of memory on an idle member.
 const (
 	idleCacheTime = 2 * time.Second
 	minIdleCache  = 256 << 10

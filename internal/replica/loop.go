@@ -27,7 +27,8 @@ func (r *Replica) runCore() error {
 		r.awaitMoreCalls()
 		r.stepRequests()
 		r.dispatch(r.core.Take())
-		// Core.Take can make the core ready for more proposals, so repeat.
+		// After Core.Take, the core may accept more proposals. Repeat until it accepts no more
+		// requests.
 		for r.stepRequests() {
 			r.dispatch(r.core.Take())
 		}
@@ -47,9 +48,9 @@ func (r *Replica) runCore() error {
 	}
 }
 
-// awaitMoreCalls lets other goroutines run while they add commands to the open group of
-// commands, because a few large entries cost less than many small ones. It does not
-// sleep, so it does not delay a call if there are no others.
+// awaitMoreCalls lets other goroutines run, so that they can add more commands to the current group
+// of commands. A few large log entries cost less than many small ones. awaitMoreCalls does not
+// sleep, so a single call without concurrent calls is not delayed.
 func (r *Replica) awaitMoreCalls() {
 	n := r.proposals.openCount()
 	if n == 0 || !r.core.ReadyForGroup(n, 0) {
@@ -85,24 +86,26 @@ func (r *Replica) stepRequests() (stepped bool) {
 	return stepped
 }
 
-// dispatch distributes the work in o. It publishes the state first, because the read
-// lease must end before a message lets another member become leader.
+// dispatch distributes the work in o. It publishes the state before it sends the messages. A
+// message can let another member become leader, and readers on this member must see before then
+// that the read lease has ended.
 func (r *Replica) dispatch(o Output) {
 	r.publishState(o.State)
 	for _, m := range o.Messages {
 		if r.cfg.Transport != nil && r.cfg.Transport.Send(m.To, m.Channel, m.Payload) {
 			continue
 		}
-		// Do not report a lost control message to the core: votes, heartbeats and reads
-		// are repeated anyway.
+		// Do not report a lost message on the control channel to the core. This channel carries
+		// votes, heartbeats and read requests, which are repeated anyway.
 		if m.Channel != transport.Control {
 			r.inbox.put(Input{Kind: InputUnreachable, Peer: m.To})
 		}
 	}
 	if len(o.Writes) > 0 {
 		if len(o.Messages) > 0 {
-			// Send the messages first. Otherwise, the goroutines that send them can wait in the run
-			// queue of a thread that is blocked in fsync, and the followers write their logs later.
+			// Let the goroutines that send the messages run before the log write starts. Otherwise,
+			// they can be queued on a thread that is blocked in fsync. The followers would then
+			// receive the entries later.
 			runtime.Gosched()
 		}
 		now := r.proposals.now()

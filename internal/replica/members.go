@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// ProposeConfChange changes the Raft configuration of the cluster. It returns the
-// result of Machine.ApplyMembers when this member has applied the change. A joint
-// configuration may still be in force for a short time.
+// ProposeConfChange changes the Raft configuration of the cluster. When this member has applied the
+// change, it returns the result of Machine.ApplyMembers. If the change uses joint consensus, the
+// cluster may remain in the joint configuration for a short time after the call returns.
 func (r *Replica) ProposeConfChange(ctx context.Context, change ConfChange) (any, error) {
 	w, id, err := r.proposals.addChange()
 	if err != nil {
@@ -72,9 +72,9 @@ func (r *Replica) Status() Status {
 // Term returns the current term. It is faster than Status.
 func (r *Replica) Term() uint64 { return r.state.Load().Term }
 
-// AdvanceTime advances the cluster time to at least ms, in milliseconds, if this member
-// is the leader. Tests use it to reach deadlines. It does not wait: the next entry may
-// still have an earlier time.
+// AdvanceTime advances the cluster time to at least ms milliseconds if this member is the leader.
+// Tests use it to make deadlines expire. It returns before the time has changed, so the next log
+// entry may still have an earlier time.
 func (r *Replica) AdvanceTime(ms int64) { r.inbox.put(Input{Kind: InputAdvanceTime, Time: ms}) }
 
 // Changed returns a channel that is closed at the next change of the term, leader or role.

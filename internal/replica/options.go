@@ -21,9 +21,11 @@ type Options struct {
 	// ErrNoLeader. The default is 5 election timeouts.
 	NoLeaderTimeout time.Duration
 	// ReadLease enables read leases, which [Replica.LeaderRead] requires; see also
-	// [Replica.SetReadLease]. The clock rates of the members must differ by less than 1/8. Only
-	// members with this option count in the quorum for a lease. Set the option if it may have been
-	// enabled before a restart: the member must not vote while an earlier lease is valid.
+	// [Replica.SetReadLease]. The clock rates of the members must differ by less than 1/8. A leader
+	// gets a lease only from a quorum of members that have this option.
+	//
+	// Also set the option if it may have been enabled before a restart. A lease from before the
+	// restart may still be valid, and the option prevents the member from voting during that time.
 	ReadLease bool
 	// MaxPending is the maximum number of proposals on this member that wait for a
 	// result. The default is 65,536.

@@ -12,7 +12,8 @@ type pendingGroup struct {
 	group   Group
 	waiters []*waiter
 	timing  Timing
-	// delay is the batching timer, or nil if a command cannot wait; see [Replica.ProposeTimed].
+	// delay is the timer that runs while the group waits for more commands. It is nil if a command
+	// of the group must not wait; see [Replica.ProposeTimed].
 	delay *time.Timer
 }
 
@@ -151,7 +152,8 @@ func (p *proposals) seal() {
 	p.open = &pendingGroup{group: Group{Data: data}, waiters: make([]*waiter, 0, len(g.waiters)*9/8)}
 }
 
-// Limits of the reusable command buffers. Under load, eight groups of commands are in progress.
+// Limits of the command buffers that are kept for reuse. Eight buffers are enough, because a member
+// under load has eight groups of commands in progress.
 const (
 	maxFreeBuffers     = 8
 	maxFreeBufferBytes = 1 << 20

@@ -62,7 +62,8 @@ func (b *inbox) receive(from uint64, payload []byte, urgent bool) {
 	}
 }
 
-// take removes and returns all queued inputs. The slice reuse becomes the new, empty queue.
+// take removes and returns all queued inputs. The queue then uses the memory of the argument reuse
+// for new inputs.
 func (b *inbox) take(reuse []Input) []Input {
 	clear(reuse)
 	b.mu.Lock()
@@ -82,8 +83,8 @@ func (b *inbox) close() {
 	b.space.Broadcast()
 }
 
-// workQueue is a queue of work for one goroutine. It has no limit, because the core
-// limits the work in progress.
+// workQueue is a queue of work for one goroutine. Its length needs no limit, because the core
+// already limits how much work is in progress.
 type workQueue[T any] struct {
 	wake  chan struct{} // has a value when there may be new work; capacity 1
 	mu    sync.Mutex

@@ -21,8 +21,8 @@ func (l raftLogger) print(level slog.Level, args []any) {
 	}
 }
 
-// perEntryPrefix is the start of a message that raft logs for every entry that is
-// already durable. raftLogger drops these messages.
+// perEntryPrefix is the start of a log line that raft writes for every entry that is already
+// durable. raftLogger drops these lines.
 const perEntryPrefix = "entry at "
 
 func (l raftLogger) printf(level slog.Level, format string, args []any) {

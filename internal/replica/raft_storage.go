@@ -34,8 +34,8 @@ type raftStorage struct {
 
 	// snapshot is the newest snapshot on disk whose index is at most the last log index.
 	snapshot SnapshotInfo
-	// lacksMember reports whether a configuration omits a current member. That member could not
-	// install a snapshot with this configuration.
+	// lacksMember reports whether a current member is missing from the given configuration. The
+	// missing member would reject a snapshot that has this configuration.
 	lacksMember func(*raftpb.ConfState) bool
 	// snapshotRequested is true if a follower needs a newer snapshot than the one on disk.
 	snapshotRequested bool
@@ -185,8 +185,9 @@ func (s *raftStorage) evict() {
 		s.head++
 	}
 	if s.head > len(s.cache)/2 {
-		// Compact the cache into a new array, because results of Entries still share the old array.
-		// The amortized cost is less than one pointer copy per entry.
+		// Move the cached entries to a new array. The old array must not change, because slices
+		// that the method Entries has returned still use it. On average, this copies less than one
+		// pointer per entry.
 		s.cache = append(make([]*raftpb.Entry, 0, 2*(len(s.cache)-s.head)), s.cache[s.head:]...)
 		s.head = 0
 	}

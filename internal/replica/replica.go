@@ -41,7 +41,8 @@ type Config struct {
 	EntryTimes *EntryTimes
 }
 
-// Replica runs one member. Its methods are safe for concurrent use. They block until Run is called.
+// Replica runs one member. Its methods are safe for concurrent use. Calls that are made before Run
+// block until Run is called.
 type Replica struct {
 	cfg Config // set by New, then read only
 
@@ -228,9 +229,9 @@ func (r *Replica) ProposeAsLeader(ctx context.Context, term uint64, cmd []byte) 
 	return w.wait(ctx)
 }
 
-// ReadIndex returns when this member has applied all entries that were committed before
-// the call. A read of the machine is then linearizable. The leader needs a response from
-// a quorum, unless it is the only voter.
+// ReadIndex returns when this member has applied all entries that were committed before the call. A
+// read of the state machine is then linearizable. To determine these entries, the leader needs a
+// response from a quorum, unless it is the only voter.
 func (r *Replica) ReadIndex(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -251,9 +252,9 @@ func (r *Replica) ReadIndex(ctx context.Context) error {
 	return err
 }
 
-// LeaderRead reports whether this member holds the read lease and has applied all
-// committed entries. A read of the machine after the call is then linearizable. If read
-// leases are disabled, it returns false.
+// LeaderRead reports whether this member holds the read lease and has applied all committed
+// entries. If the result is true, a read of the state machine after the call is linearizable. The
+// result is always false if read leases are disabled.
 func (r *Replica) LeaderRead() bool {
 	s := r.state.Load()
 	return s.LeaseUntil != 0 && r.progress.applied.Load() >= s.Commit && r.cfg.Now() < s.LeaseUntil

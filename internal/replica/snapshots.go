@@ -14,8 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// restoreNewest restores the state machine from the newest intact snapshot that the log continues
-// without a gap. It skips snapshots after the last log entry: they were received but not installed.
+// restoreNewest restores the state machine from the newest usable snapshot. A snapshot is usable if
+// it is not damaged and there is no gap between it and the log. A snapshot whose index is after the
+// last log entry is skipped, because it was received but never installed.
 func restoreNewest(cfg Config) (SnapshotInfo, error) {
 	first, last := cfg.Log.FirstIndex(), cfg.Log.LastIndex()
 	var failed error
@@ -156,8 +157,8 @@ func (r *Replica) createSnapshot(info SnapshotInfo, hash uint64, write func(io.W
 	return m, list[len(list)-1].Index, nil
 }
 
-// removeOldSnapshots removes all snapshots up to index except the newest one. It is
-// called before a new snapshot is written, so that the disk never contains more than two.
+// removeOldSnapshots removes the snapshots up to index, except the newest of them. It is called
+// before a new snapshot is written, so that the disk never contains more than two snapshots.
 func (r *Replica) removeOldSnapshots(index uint64) {
 	if err := RemoveOldSnapshots(r.cfg.Snapshots, index, 1); err != nil {
 		r.cfg.Logger.Warn("cannot remove old snapshots", "error", err)

@@ -43,8 +43,8 @@ func (p *proposals) now() time.Time {
 	return time.Now()
 }
 
-// recordedWrites is the number of recent log writes whose times are stored. Usually, fewer log
-// writes contain unapplied entries.
+// recordedWrites is the number of recent log writes whose times are stored. The times are needed
+// until the written entries are applied, which usually happens within fewer writes.
 const recordedWrites = 256
 
 // EntryTimes records the times of recent log entries. The zero value is ready for use.
@@ -59,8 +59,9 @@ type EntryTimes struct {
 	committed time.Time // of the current task; owned by the goroutine that applies
 }
 
-// Of returns the timing of the log entry at index, or zero if [Replica.SetTiming] is off. Only
-// [Machine.Apply] and [Machine.ApplyMembers] may call Of, for the entry that they apply.
+// Of returns the timing of the log entry at index. The result is zero if timing is disabled; see
+// [Replica.SetTiming]. Only [Machine.Apply] and [Machine.ApplyMembers] may call this method, and
+// only for the entry that they apply.
 func (t *EntryTimes) Of(index uint64) Timing {
 	if t.committed.IsZero() {
 		return Timing{}

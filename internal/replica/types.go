@@ -8,9 +8,9 @@ import (
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 )
 
-// Position is the index and term of an entry, and the cluster time in milliseconds,
-// which never decreases. It is an alias of an unnamed type, so that the state machine
-// does not have to import this package.
+// Position contains the index, term and cluster time of a log entry. The cluster time is in
+// milliseconds and never decreases. Position is an alias of an unnamed type, so that the state
+// machine does not have to import this package.
 type Position = struct {
 	Index, Term uint64
 	Now         int64

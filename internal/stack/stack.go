@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// Grow makes sure that the calling goroutine has 4 KiB of free stack. The stack then grows only once, and while it
-// has few frames to copy. This saves 5 % of the CPU time of a put.
+// Grow makes sure that the calling goroutine has 4 KiB of free stack. Go enlarges a stack by
+// copying it. With an early call of Grow, this happens only once, while the stack is still almost
+// empty. This saves 5 % of the CPU time of a put.
 func Grow() { useFrame(false) }
 
 //go:noinline
@@ -23,9 +24,10 @@ func useFrame(use bool) byte {
 }
 
 const (
-	// RaiseInitialSize adds about extraPerGoroutine bytes to the average stack size, using idle
-	// goroutines with frames of idleFrame bytes. It adds nothing if the program has more than
-	// maxGoroutines goroutines, because the larger stacks would need too much memory.
+	// RaiseInitialSize adds about extraPerGoroutine bytes to the average stack size of all
+	// goroutines. To do so, it starts idle goroutines that each have a stack frame of idleFrame
+	// bytes. It starts none if the program has more than maxGoroutines goroutines, because the
+	// larger stacks would need too much memory.
 	extraPerGoroutine = 4 << 10
 	idleFrame         = 100 << 10
 	maxGoroutines     = 2500

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// Activity wakes periodic tasks that have nothing to do while no log entries are applied. An idle member therefore
-// needs little CPU time. The zero value is ready to use.
+// Activity lets periodic tasks sleep until the member applies more log entries. An idle member
+// therefore needs little CPU time. The zero value is ready to use.
 type Activity struct {
 	awaited atomic.Bool // next is not nil
 	mu      sync.Mutex

@@ -119,8 +119,9 @@ func Delay(commits []CommitSample, applied kv.Index) time.Duration {
 	return 0
 }
 
-// RecentWrites returns the log write latencies of the given number of most recent 10-second
-// intervals, including the current one. If the uptime is shorter, it returns all latencies.
+// RecentWrites returns the latencies of recent log writes. The argument intervals is the number of
+// 10-second intervals to include; the current interval counts as one. If the member has run for a
+// shorter time, RecentWrites returns all latencies.
 func (h *History) RecentWrites(writes *kv.DurationRecorder, intervals int) kv.DurationHistogram {
 	all := writes.Load()
 	h.mu.Lock()

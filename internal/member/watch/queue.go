@@ -11,12 +11,14 @@ type queue struct {
 	mu      sync.Mutex
 	waiting []*Watch // from first on
 	first   int
-	// standby is true while a new worker goroutine has not taken a watch yet. A non-empty queue
-	// always has such a worker, so a slow client that blocks one worker delays no other watch.
+	// standby is true while a newly started worker goroutine has not taken its first watch. If the
+	// queue is not empty, there is always such a free worker. A slow client can therefore block one
+	// worker without delaying other watches.
 	standby bool
 }
 
-// maxIdleQueue is the maximum capacity of an empty queue.
+// maxIdleQueue limits the memory of an empty queue: its slice is released if it has a larger
+// capacity.
 const maxIdleQueue = 1024
 
 func (q *queue) add(w *Watch) {
@@ -56,7 +58,8 @@ func (q *queue) work() {
 	}
 }
 
-// take returns the next woken watch, or nil. A new worker sets starting in its first call.
+// take returns the next woken watch, or nil if the queue is empty. The argument starting must be
+// true in the first call that a worker goroutine makes.
 func (q *queue) take(starting bool) *Watch {
 	q.mu.Lock()
 	defer q.mu.Unlock()

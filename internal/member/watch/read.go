@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Limits of one read from the history. They are low, so that views of the state are open only briefly.
+// Limits of one read from the history. A read keeps a view of the state machine open. The limits
+// are low, so that the view is closed again soon.
 const (
 	maxReadEvents = 1024
 	maxReadBytes  = 1 << 20
@@ -84,8 +85,9 @@ func (w *Watch) read(r revisions) (more bool, err error) {
 	return true, nil
 }
 
-// deliverNext passes the next events to the handler, and returns their number and the last revision
-// read. Events that need a memory reservation are read twice, first only to measure their size.
+// deliverNext passes the next events to the handler. It returns the number of events and the last
+// revision that it has read. If the events are so large that memory must be reserved for them,
+// deliverNext reads them twice. The first read only measures their size.
 func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more bool, err error) {
 	limit := readLimit{last: r.to, reserved: math.MaxInt64}
 	if w.req.Reserve != nil {

@@ -13,9 +13,10 @@ import (
 
 // Member is the member that serves the watches.
 type Member interface {
-	// AdmitWatch returns an error if the request is invalid or the caller may not read the range. If r starts
-	// at the current revision, AdmitWatch first waits until the member has applied all acknowledged writes. It
-	// returns the caller, or nil if the caller may read all keys.
+	// AdmitWatch returns an error if the request is invalid or the client may not read the range.
+	// If r starts at the current revision, AdmitWatch first waits until the member has applied all
+	// acknowledged writes. The result identifies the client. It is nil if the client may read all
+	// keys.
 	AdmitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, error)
 	// Stopped returns a channel that is closed when the member stops serving requests. StopReason returns the
 	// reason.
@@ -58,8 +59,8 @@ func (s *Set) remove(w *Watch) {
 	s.open = s.open[:end]
 }
 
-// wakeBatch is how many watches [Set.Wake] wakes before other goroutines can run. Waking thousands of
-// goroutines at once takes four times as long.
+// wakeBatch is the number of watches that [Set.Wake] wakes before it lets other goroutines run.
+// Without these pauses, waking thousands of watches takes four times as long.
 const wakeBatch = 128
 
 // Wake wakes all watches.

@@ -15,11 +15,12 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Watch is an open watch on a key range. While it has no events to deliver, its goroutine blocks on
-// the channel wake, or ends. In the second case the watch is "parked" until the next event.
+// Watch is an open watch on a key range. While there are no events to deliver, the goroutine of the
+// watch either waits on the channel w.wake or ends. A watch whose goroutine has ended is "parked"
+// until the next event.
 //
-// The garbage collector scans every parked watch, and a server can have very many. Therefore a
-// Watch is a single allocation without the fields that only a running watch needs.
+// A server can have very many parked watches, and the garbage collector scans all of them. A Watch
+// is therefore a single allocation. It omits the data that is needed only while the watch runs.
 type Watch struct {
 	// Set when the watch is created, then read only.
 	set     *Set
@@ -38,11 +39,12 @@ type Watch struct {
 	watcher mvcc.Watcher
 	signals signals
 	next    kv.Revision // the first revision that was not delivered
-	// reported is the last revision whose events were all delivered. It is never a future revision.
+	// reported is the last revision whose events were all delivered. It does not exceed the current
+	// revision, even if the watch starts at a future revision.
 	reported kv.Revision
 }
 
-// signals contains the events other than key changes that wake a watch.
+// signals contains the channels and the timer that can wake a watch when no key has changed.
 type signals struct {
 	stopped  <-chan struct{} // closed when the member no longer serves requests
 	replaced <-chan struct{} // closed when a snapshot has replaced the state
@@ -135,8 +137,8 @@ func (w *Watch) deliver() (err error) {
 	return w.follow()
 }
 
-// start registers the watch and delivers a first batch without events, then the past events. more
-// is false if the handler has stopped the watch.
+// start registers the watch. It delivers an empty first batch, and then the events from the
+// history. The result more is false if the handler has stopped the watch.
 func (w *Watch) start() (more bool, err error) {
 	rev, compacted := w.register()
 	w.set.add(w)
@@ -168,8 +170,9 @@ func (w *Watch) close() {
 	w.report(observe.WatchCancelled, 0, 0)
 }
 
-// register subscribes the watch to changes in its key range. Only changes after revision rev are
-// certain to wake the watch. compacted is the oldest revision that can be read.
+// register subscribes the watch to changes in its key range. Every change after the returned
+// revision rev wakes the watch; earlier changes might not wake it. The result compacted is the
+// oldest revision that can be read.
 func (w *Watch) register() (rev, compacted kv.Revision) {
 	w.signals.replaced = w.set.state.Watch(&w.watcher, &w.req, w)
 	view := w.set.state.View()
@@ -196,7 +199,8 @@ func (w *Watch) checkRights() error {
 func (w *Watch) follow() error {
 	progress := false
 	for {
-		// Set w.state first, so that each event is either read below or wakes the watch.
+		// Set w.state before reading events. The code below then reads all earlier events, and
+		// every later event wakes the watch again.
 		w.state.Store(running)
 		switch {
 		case w.ctx.Err() != nil:
@@ -229,8 +233,8 @@ func (w *Watch) follow() error {
 	}
 }
 
-// isClosed reports whether c is closed. Unlike a select with several channels, it does not lock the
-// channel, which all watches share.
+// isClosed reports whether c is closed. It does not lock the channel, whereas a select statement
+// with several channels would. This matters because all watches share the channel.
 func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
@@ -240,8 +244,8 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// wait blocks until the watch is woken. If w.wake is nil, wait returns errParked instead, so that
-// the goroutine can end. progress is true if the client requested a progress notification.
+// wait blocks until the watch is woken. If w.wake is nil, it returns errParked instead, so that the
+// goroutine can end. The result progress is true if the client requested a progress notification.
 func (w *Watch) wait() (progress bool, err error) {
 	if w.wake == nil {
 		if w.state.CompareAndSwap(running, parked) {

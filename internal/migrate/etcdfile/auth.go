@@ -10,9 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// auth writes users and roles. Because etcd supports only bcrypt hashes, users with
-// other hashes need a new password. If root is one of them, auth disables
-// authentication in the file, so that an operator can set the passwords.
+// auth writes the users and roles to the file. etcd supports only bcrypt password hashes, so other
+// hashes are omitted, and their users need a new password. If the user root needs a new password,
+// the file has authentication disabled, so that an operator can set the passwords.
 func (w *writer) auth() {
 	img := &w.img.Auth
 	enabled := []byte{0}

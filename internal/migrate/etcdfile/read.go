@@ -42,9 +42,12 @@ type File struct {
 // entry is the last record of a key.
 type entry struct{ key, record []byte }
 
-// Open opens a file and indexes the latest version of each key, with about 50 bytes of memory per
-// record. It verifies the checksum at the end of a snapshot. Without a checksum, it detects, like
-// etcd, only an invalid structure, not changed values.
+// Open opens a file and builds an index of the latest version of each key. The index needs about 50
+// bytes of memory per record.
+//
+// If the file is a snapshot that ends with a checksum, Open verifies the checksum. In a file
+// without a checksum, Open detects an invalid structure but not damaged values. The same is true
+// for etcd.
 func Open(path string) (_ *File, err error) {
 	if err := verifyChecksum(path); err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
@@ -89,8 +92,9 @@ func errDamaged(format string, args ...any) error {
 	return kv.Errorf(kv.DataLoss, "the file is damaged or not an etcd database: %s: %w", fmt.Sprintf(format, args...), kv.ErrCorrupt)
 }
 
-// verifyChecksum verifies the checksum at the end of a snapshot. A file without a
-// checksum has a size that is a multiple of 512 bytes (etcd, etcdutl/snapshot).
+// verifyChecksum verifies the checksum at the end of a snapshot, if there is one. The file size
+// shows whether there is a checksum: without one, the size is a multiple of 512 bytes. Source:
+// package etcdutl/snapshot of etcd.
 func verifyChecksum(path string) error {
 	f, err := os.Open(path)
 	if err != nil {

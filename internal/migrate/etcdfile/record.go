@@ -44,12 +44,13 @@ const (
 	fieldLeaseLeft = 3
 )
 
-// ttlLeaseBits are the first eleven bits of the lease IDs that [TTLLease] returns. Other leases
-// rarely have them: etcd's IDs contain a member ID and a time, and Concord's are random.
+// ttlLeaseBits are the first eleven bits of every lease ID that [TTLLease] returns. Other lease IDs
+// rarely start with these bits: etcd builds its IDs from a member ID and a time, and Concord
+// chooses random IDs.
 const ttlLeaseBits = 0x7cd << 52
 
-// TTLLease returns the lease ID for keys with their own TTL in an exported etcd
-// database file, because etcd supports only TTLs of leases. All keys that expire in
+// TTLLease returns the ID of the lease that replaces the TTL of a key in an exported etcd database
+// file. The lease is necessary because etcd has no TTLs for single keys. All keys that expire in
 // the same second of cluster time share one lease ID.
 func TTLLease(expires kv.Time) kv.LeaseID { return ttlLeaseBits | kv.LeaseID(seconds(int64(expires))) }
 

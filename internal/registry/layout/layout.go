@@ -48,7 +48,7 @@ func ServicePrefix(name string) string { return Services + name + "/" }
 // InstanceKey returns the key of the instance.
 func (r Ref) InstanceKey() []byte { return []byte(Services + r.String()) }
 
-// HealthKey returns the key of the state of an instance that has a health check.
+// HealthKey returns the key that stores the health state of the instance.
 func (r Ref) HealthKey() []byte { return append(r.InstanceKey(), healthSuffix...) }
 
 // RetainedKey returns the key that contains a copy of the instance during a mass failure.

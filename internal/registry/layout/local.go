@@ -7,7 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// LocalStore reads and watches the keys that one member has applied. It also works without a quorum.
+// LocalStore reads and watches keys in the local state of one member. It works even if the cluster
+// has no quorum.
 type LocalStore struct{ kv.Store }
 
 // Range reads at the level [kv.Eventual].

@@ -13,9 +13,9 @@ import (
 	"strings"
 )
 
-// A program that embeds Concord must not contain the gRPC library, so this file encodes one call of
-// gRPC's health protocol itself: grpc.health.v1.Health/Check. The request has a string in field 1, and the response
-// has an enum in field 1.
+// This file implements the gRPC call grpc.health.v1.Health/Check without the gRPC library, because
+// programs that embed Concord must not depend on that library. The request has a string in field 1,
+// and the response has an enum in field 1.
 const (
 	checkPath              = "/grpc.health.v1.Health/Check"
 	serviceTag, statusTag  = 1<<3 | 2, 1 << 3

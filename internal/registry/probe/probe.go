@@ -26,8 +26,9 @@ var ErrLocal = errors.New("this machine has no free file descriptor")
 // maxReason limits the bytes of a health check error, which can contain text from the instance.
 const maxReason = 200
 
-// Run tests a valid check once. It returns nil if the target is healthy. The argument members contains the
-// addresses and the ports of the members. Run never connects to these ports.
+// Run executes the health check c once; c must be valid. It returns nil if the target is healthy.
+// The argument members contains the addresses and ports of the cluster members. Run never connects
+// to these ports.
 func Run(ctx context.Context, c service.Check, members []target.Host) error {
 	var d net.Dialer
 	return prober{members, net.DefaultResolver.LookupNetIP, d.DialContext}.run(ctx, c)

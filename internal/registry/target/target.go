@@ -86,8 +86,8 @@ func HostsOf(members []kv.Member) []Host {
 	return hosts
 }
 
-// loopback represents all loopback addresses when hosts are compared, because a listener on 0.0.0.0
-// accepts connections to each of these addresses.
+// loopback replaces every loopback address before hosts are compared. All loopback addresses count
+// as one host, because a listener on 0.0.0.0 accepts connections to each of them.
 const loopback = "localhost"
 
 func normalizeHost(host string) string {
@@ -102,8 +102,8 @@ func normalizeHost(host string) string {
 }
 
 // CheckPort returns an error if a member listens on this host and port. The argument host is an IP
-// address or a host name. A loopback address matches every member,
-// because any member can run a check.
+// address or a host name. A loopback address reaches the member that runs the health check, which
+// can be any member. For such an address, the ports of all members are therefore rejected.
 func CheckPort(members []Host, host string, port uint16) error {
 	name := normalizeHost(host)
 	for _, m := range members {

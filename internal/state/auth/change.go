@@ -151,8 +151,8 @@ func (t *Tables) changeUser(old *Tables, c *Change) (*Tables, error) {
 	return t, nil
 }
 
-// addRole adds a role without permissions. No user has it yet, because deleteRole
-// also removes the role from all users.
+// addRole adds a role without permissions. No user needs an update: even if a role with this name
+// existed before, deleteRole has removed it from all users.
 func (t *Tables) addRole(name string) (*Tables, error) {
 	if name == "" {
 		return nil, kv.ErrRoleEmpty
@@ -239,7 +239,8 @@ func validRange(p *kv.Permission) bool {
 
 // grant adds the permission p to a list that is sorted by key, or updates the permission with the
 // same range. Like RoleGrantPermission in etcd (server/auth/store.go), it compares p only with the
-// first permission that has p's key. A range can therefore occur twice; both permissions apply.
+// first permission that starts at the same key. The list can therefore contain the same range
+// twice. In that case, both permissions apply.
 func grant(list []kv.Permission, p kv.Permission) []kv.Permission {
 	at, _ := slices.BinarySearchFunc(list, p.Key, func(q kv.Permission, key []byte) int { return bytes.Compare(q.Key, key) })
 	if at < len(list) && sameRange(&list[at], &p) {

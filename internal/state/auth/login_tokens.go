@@ -10,9 +10,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Limits of the number of login tokens; MaxLoginTokens tokens need about 20 MiB of memory. At a
-// limit, a login deletes the token that expires first, so no user can block the logins of other
-// users. The token belongs to the same user (limit per user) or to the user with the most tokens.
+// Limits of the number of login tokens. MaxLoginTokens tokens need about 20 MiB of memory.
+//
+// When a limit is reached, a login deletes an existing token instead of failing, so no user can
+// block the logins of other users. At the limit per user, it deletes a token of the same user. At
+// the total limit, it deletes a token of the user with the most tokens. In both cases, it chooses
+// the token of that user that expires first.
 const (
 	MaxLoginTokens        = 1 << 17
 	MaxLoginTokensPerUser = MaxLoginTokens / 8
@@ -123,8 +126,9 @@ func (t *LoginTokens) deleteEarliest(user string) {
 	t.delete(first.ID.Mark())
 }
 
-// userWithMostTokens returns the user with the most tokens, or the first by name if several
-// have the most. Even with many users, this takes less time than a password check.
+// userWithMostTokens returns the user with the most tokens. If several users have equally many, it
+// returns the first by name. It examines every user, but even with many users this is faster than
+// the password check of a login.
 func (t *LoginTokens) userWithMostTokens() (name string) {
 	most := 0
 	for user, n := range t.countByUser { // the result does not depend on the order

@@ -135,10 +135,12 @@ func (s *Subject) credentialsChanged() bool {
 	return s.user != nil && s.revision < s.user.credentialsRevision
 }
 
-// CheckRight returns nil if the caller has the right r, which does not depend on keys.
+// CheckRight returns nil if the caller has the right r. Such a right does not refer to specific
+// keys.
 //
-// As in etcd, an outdated auth revision is accepted, and [kv.AnyUser] does not require an existing
-// user. Unlike in etcd, the caller must have authenticated after the last password change.
+// As in etcd, the caller may have an outdated auth revision, and the right [kv.AnyUser] does not
+// require that the user exists. Unlike in etcd, the caller must have authenticated after the last
+// password change.
 func (s *Subject) CheckRight(r kv.Right) error {
 	switch {
 	case s.tables == nil:

@@ -35,8 +35,9 @@ func (l Lease) Duration() time.Duration { return time.Duration(l.TTL) * time.Mil
 // Remaining returns the time from now until the deadline, or 0 after the deadline.
 func (l Lease) Remaining(now kv.Time) time.Duration { return max(0, l.Deadline.Sub(now)) }
 
-// record is a lease as stored in [Table]. A renewal changes only deadline, which saves two updates
-// of the index Table.deadlines. The index keeps the older indexedDeadline until [Table.Expired].
+// record is a lease as stored in [Table]. A renewal changes the field deadline, but does not move
+// the lease in the index Table.deadlines. This saves two index updates. The index lists the lease
+// under the older time indexedDeadline until [Table.Expired] moves it.
 type record struct {
 	ttl             int64
 	deadline        kv.Time

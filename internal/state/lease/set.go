@@ -12,9 +12,10 @@ import (
 // linearly; 2 KiB contain about 50 entries.
 const pageBytes = 2 << 10
 
-// set is an ordered set of byte strings. It is a tree of pages, and each page contains many strings
-// without gaps, so that a string needs about a tenth of the memory of a heap object. A copy costs
-// O(1); later changes copy the pages that they modify.
+// set is an ordered set of byte strings. It is a tree of pages, and each page packs many strings
+// into one array. A string therefore needs about a tenth of the memory that it would need as a
+// separate heap object. Copying a set takes O(1) time, because a page is copied only when it is
+// modified later.
 type set struct {
 	// pages contains the pages in order. The key of each page is a lower bound of
 	// its entries; the key of the first page is "".

@@ -88,9 +88,10 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	return caller.CheckRight(kv.ManageCluster)
 }
 
-// authorizePut returns nil if the caller may write the key and, as in etcd
-// (server/etcdserver/apply/auth.go), all other keys of the put's lease. If the result
-// contains the previous value, the caller also needs read access to the key.
+// authorizePut returns nil if the caller may write the key. If the put has a lease, the caller must
+// also be allowed to write all other keys of that lease, as in etcd
+// (server/etcdserver/apply/auth.go). If the put returns the previous value, the caller also needs
+// read access to the key.
 func (m *Machine) authorizePut(op *kv.Op) error {
 	caller := &m.access.caller
 	err := caller.CheckKeys(kv.WriteAccess, op.Key, nil)
@@ -153,9 +154,9 @@ func authorizeTxnOps(caller *auth.Subject, t *kv.Txn, authorizePut func(*kv.Op) 
 	return nil
 }
 
-// ViewAs returns a view that allows only what the caller may read. It checks the
-// permissions at the time of the call, and its methods can return the errors of
-// [kv.AuthStore]. If c is nil, ViewAs does the same as [Machine.View].
+// ViewAs returns a view through which the caller c can read only what its permissions allow. The
+// view uses the permissions that c has when ViewAs is called. Methods of the view can return the
+// errors of [kv.AuthStore]. If c is nil, ViewAs does the same as [Machine.View].
 func (m *Machine) ViewAs(c *kv.Caller) View {
 	if c == nil {
 		return m.View()
@@ -182,14 +183,15 @@ func (v View) AuthorizeWatch(w *kv.WatchRequest) error {
 	return v.caller.CheckWatch(kv.ReadAccess, w.Key, w.End)
 }
 
-// AuthorizeTxn returns nil if the caller may run t. Lease permissions are checked only by Apply.
+// AuthorizeTxn returns nil if the caller may run t. It does not check the permissions for the other
+// keys of a lease that t uses; only [Machine.Apply] checks those.
 func (v View) AuthorizeTxn(t *kv.Txn) error {
 	return authorizeTxnOps(&v.caller, t, func(op *kv.Op) error { return v.caller.CheckKeys(kv.WriteAccess, op.Key, nil) })
 }
 
-// authorizeLeases returns nil if the caller may read all keys of these leases. These keys can be
-// newer than the view. As in etcd, a permission change after the creation of the view therefore
-// causes [kv.ErrAuthOldRevision].
+// authorizeLeases returns nil if the caller may read all keys of these leases. The keys can be
+// newer than the view, but the permissions are those of the view. If permissions have changed since
+// the view was created, authorizeLeases therefore returns [kv.ErrAuthOldRevision], as etcd does.
 func (v View) authorizeLeases(leases *lease.Table, ids ...kv.LeaseID) error {
 	if v.caller.IsRoot() {
 		return nil

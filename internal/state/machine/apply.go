@@ -111,9 +111,9 @@ type putResult struct {
 // caller retains one result, the whole array of 2 KiB remains in memory.
 const resultsPerAllocation = 16
 
-// newPutResult returns a new result for a put. To save allocations, results share an
-// array. A result with a previous value has its own allocation, so that a large value
-// does not stay in memory with the array.
+// newPutResult returns a new result for a put. To save allocations, several results share one
+// array. A result that contains the previous value of the key is allocated separately. Otherwise,
+// the shared array could keep a large value in memory.
 func (m *Machine) newPutResult(prev []kv.KeyValue) *putResult {
 	var r *putResult
 	switch {

@@ -22,8 +22,8 @@ type decoder struct {
 	data []byte
 	// err is set if this program cannot decode the command. The member must then stop.
 	err error
-	// rejected is the error for a well-formed command that exceeds a limit. Each member returns the
-	// same error, so the member does not stop.
+	// rejected is the error for a well-formed command that exceeds a limit. Such a command does not
+	// stop the member, because all members reject it with the same error.
 	rejected error
 	// upload contains the values that were uploaded for this transaction. It is nil if
 	// the upload is missing or incomplete.

@@ -55,10 +55,12 @@ func (m *Machine) addModRevisions(keys []ExpiredKey, now kv.Time) []ExpiredKey {
 	return kept
 }
 
-// Expiry returns a command for the leader of term that removes expired leases and expired keys,
-// at most max of each. It returns nil if nothing has expired at the cluster time now. If only
-// access tokens have expired, the command contains no leases or keys, because every log entry
-// removes expired tokens. more is true if there may be other expired leases or keys.
+// Expiry returns a command that removes expired leases and expired keys, at most max of each. Only
+// the leader of the given term may propose the command. The result more is true if there may be
+// other expired leases or keys. The command is nil if nothing has expired at the cluster time now.
+//
+// If only access tokens have expired, Expiry returns a command without leases and keys. That is
+// sufficient, because applying any log entry removes the expired tokens.
 func (m *Machine) Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool) {
 	leases, keys, more := m.Expired(now, max)
 	if len(leases)+len(keys) == 0 && now < m.AuthTables().NextExpiry() {
@@ -82,16 +84,18 @@ func (m *Machine) TimeCommand(term kv.Term, since kv.Time) []byte {
 	return EncodeExpire(nil, term, nil, nil)
 }
 
-// A time command stores the cluster time in the log; see [Machine.TimeCommand]. If only access
-// tokens can expire, the interval between time commands is 1/64 of the time until the next expiry,
-// but at most one hour. A leader change then extends a token's lifetime by at most 1/64.
+// A time command stores the cluster time in the log; see [Machine.TimeCommand]. These constants
+// apply if access tokens are the only things that can expire. The interval between time commands is
+// then 1/64 of the time until the next expiry, but at most one hour. A new leader continues from
+// the last stored time, so a leader change extends the lifetime of a token by at most 1/64.
 const (
 	timeCommandFraction    = 64
 	maxTimeCommandInterval = kv.Time(time.Hour / time.Millisecond)
 )
 
-// timeCommandDue reports whether the next expiry of an access token requires a time command (see
-// [Machine.TimeCommand]) at the cluster time now. last is the time of the last log entry.
+// timeCommandDue reports whether the leader must now store the cluster time in the log, because an
+// access token will expire (see [Machine.TimeCommand]). The argument last is the cluster time of
+// the last log entry, and the argument now is the current cluster time.
 func (a *publishedAccess) timeCommandDue(last, now kv.Time) bool {
 	next := a.tables.NextExpiry()
 	return next != math.MaxInt64 && now-last >= min((next-last)/timeCommandFraction, maxTimeCommandInterval)

@@ -62,7 +62,8 @@ type Machine struct {
 	scratch
 	holdsMu bool
 	access  accessControl // other goroutines may read access.published
-	// unwrittenPrefix is Options.Prefix until a command puts a key with this prefix.
+	// unwrittenPrefix has the value of Options.Prefix as long as no command has put a key with that
+	// prefix.
 	unwrittenPrefix string
 
 	// storeMu guards store and storeReplaced, because Restore replaces them. The
@@ -71,8 +72,8 @@ type Machine struct {
 	store         *mvcc.Store
 	storeReplaced chan struct{} // closed when store is replaced
 
-	// mu guards Machine.shared. A command that changes leases or TTLs holds mu until it has also
-	// changed the keys. Readers hold mu only for one lookup or copy.
+	// mu guards Machine.shared. A command that changes leases or TTLs does not unlock mu before it
+	// has also changed the affected keys. Readers hold mu only for one lookup or copy.
 	mu       sync.Mutex
 	shared   shared
 	expiries []revisionRange // ascending; also guarded by mu
