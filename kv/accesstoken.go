@@ -267,8 +267,8 @@ func TokenIDOf(ctx context.Context) *TokenID {
 	return id
 }
 
-// NoTokenMark is the value of [Caller.Token] until the token has been checked. No valid token has
-// this [TokenID.Mark], so the store rejects a caller that still has it.
+// NoTokenMark is the value of [Caller.Token] until the token has been checked. [TokenID.Mark] never
+// returns this value for a valid token, so the store rejects a caller whose token was not checked.
 const NoTokenMark = 1<<64 - 1
 
 // tokenUser is the prefix of [Caller.User] for access tokens.

@@ -69,9 +69,9 @@ type AutopilotStatus struct {
 // ReadSettings is an optional interface of a [Cluster] that returns and changes the [ReadRules].
 type ReadSettings interface {
 	ReadRules(ctx context.Context) (ReadRules, error)
-	// ChangeReadRules applies the non-nil fields of c. The error has the code [InvalidArgument] for
-	// an invalid value. It has the code [FailedPrecondition] if c changes the history retention
-	// although the members set it with a startup option.
+	// ChangeReadRules applies the non-nil fields of c. For an invalid value, it returns an error
+	// with the code [InvalidArgument]. If the members set the history retention with a startup
+	// option, an attempt to change it returns an error with the code [FailedPrecondition].
 	ChangeReadRules(ctx context.Context, c ReadChange) error
 }
 

@@ -26,12 +26,12 @@ type Caller struct {
 	// operations on keys with [ErrAuthOldRevision], as in etcd. The client must then
 	// authenticate again.
 	AuthRevision uint64
-	// Token is the [TokenID.Mark] of the token that authenticated the caller, or 0. If
-	// Token is set, the store ignores AuthRevision. Instead, it checks the token when it
-	// executes the request, and returns [ErrInvalidAuthToken] if the token is invalid.
+	// Token is the [TokenID.Mark] of the token that authenticated the caller, or 0. If Token is
+	// set, the store ignores AuthRevision. Instead, it checks the token when it executes the
+	// request, and returns [ErrInvalidAuthToken] if the token is invalid.
 	//
-	// A watch ends when its [AccessToken] expires or is revoked. The end of a [LoginToken]
-	// does not affect watches.
+	// A running watch ends when its [AccessToken] expires or is revoked. A watch that was started
+	// with a [LoginToken] continues in both cases.
 	Token uint64
 }
 
@@ -296,12 +296,12 @@ type LoginTokenStore interface {
 	// first is deleted. If all users together have reached theirs, a token of the user
 	// with the most tokens is deleted.
 	AddToken(ctx context.Context, t LoginToken) (Header, error)
-	// TokenCaller returns the caller of a login token or access token, or
-	// [ErrInvalidAuthToken]. It sometimes renews a login token.
+	// TokenCaller returns the [Caller] that a login token or access token authenticates, or
+	// [ErrInvalidAuthToken]. As a side effect, it may renew a login token.
 	//
-	// TokenCaller reads the local state. It contacts other members only if the local
-	// state does not contain the token. The store checks the token again when it
-	// executes a request of the returned caller.
+	// TokenCaller reads the local state. It contacts other members only if the local state does not
+	// contain the token. The store checks the token again when it executes a request of the
+	// returned caller.
 	TokenCaller(ctx context.Context, id TokenID) (Caller, error)
 	// RevokeToken deletes a token. Each member rejects the token as soon as it has
 	// applied the change. It is not an error if the token does not exist. The caller

@@ -12,9 +12,9 @@ import (
 // [Cluster]. Nil fields are not supported. A server reads the capabilities once, when
 // it starts; see [CapabilitiesOf].
 type Capabilities struct {
-	// Owner is the store or cluster that returned these capabilities. A wrapper that embeds a
-	// member inherits the method Capabilities, but is not the Owner. For such a wrapper,
-	// [CapabilitiesOf] checks which interfaces the wrapper itself implements.
+	// Owner is the store or cluster that returned these capabilities. [CapabilitiesOf] uses it to
+	// detect a wrapper type that embeds a member and only inherits the method Capabilities. For
+	// such a wrapper, CapabilitiesOf checks which interfaces the wrapper itself implements.
 	Owner any
 
 	// Auth stores users and roles, and checks the permissions of clients. If Auth is nil,
@@ -47,8 +47,8 @@ type Capabilities struct {
 	Stats StatsReporter
 	// ServerStats receives the statistics of the server that serves this member.
 	ServerStats ServerStatsSink
-	// Observe adds an observer of the member. Until stop is called, the member also
-	// calls count for each finished call of its API.
+	// Observe adds an observer of the member. The member also calls the function count for each
+	// finished call of its API. Both end when the returned function is called.
 	Observe func(o observe.Observer, count func(observe.API)) (stop func())
 	// ReportLimit passes a limit event of the server to all observers.
 	ReportLimit func(observe.Limit)
@@ -60,8 +60,9 @@ type Capabilities struct {
 	PeerScheme func() string
 	// Backup writes a backup in Concord's format. If it returns an error, the backup is incomplete.
 	Backup func(ctx context.Context, w io.Writer) error
-	// RevisionAt returns the latest revision that is known to have existed at a cluster time, or 0 if
-	// no retained revision is that old. The result can be a few seconds older than the time.
+	// RevisionAt returns the latest revision that is known to have existed at the given cluster
+	// time, or 0 if no retained revision is that old. The result can be the revision of a few
+	// seconds before that time.
 	RevisionAt func(Time) Revision
 	// Image returns a view of the complete state of this member at one moment. The
 	// caller must close the view.

@@ -19,7 +19,8 @@ type ChildrenRequest struct {
 	// Limit is the maximum number of children; 0 means no limit.
 	Limit int
 	Level ReadLevel
-	// NoCount allows the result to contain 0 as the [Child.Count] of a group.
+	// NoCount means that the caller does not need the number of keys in each group. [Child.Count]
+	// of a group may then be 0.
 	NoCount bool
 }
 
@@ -139,8 +140,8 @@ func (l *childrenLister) start() []byte {
 	return l.after(l.request.After)
 }
 
-// after returns the first possible key after the child that contains key. It returns nil if
-// there is none.
+// after finds the child that contains the given key, and returns the smallest possible key that
+// sorts after this child. It returns nil if there is no such key.
 func (l *childrenLister) after(key []byte) []byte {
 	group := l.group(key)
 	if group == nil {

@@ -10,16 +10,17 @@ import (
 type change struct {
 	key []byte
 	end []byte // the first key after a deleted range; nil for a put
-	// op is the index, in its branch, of the operation that makes the change. For a change in a
-	// nested transaction, op is the index of that whole transaction.
+	// op is the index of the operation that makes the change, within its branch (Success or
+	// Failure). If the change is inside a nested transaction, op is the index of the nested
+	// transaction itself.
 	op     int
 	nested bool
 }
 
-// checkDuplicates returns ErrDuplicateKey if a branch of t changes a key twice. Like etcd
-// (server/etcdserver/api/v3rpc/key.go, checkIntervals), it allows two cases: a nested transaction
-// may delete a key that an earlier nested transaction puts, and any operation may put a key in a
-// range that another operation deletes, if this range has no upper bound.
+// checkDuplicates returns ErrDuplicateKey if a branch of t changes a key twice. There are two
+// exceptions, as in etcd (server/etcdserver/api/v3rpc/key.go, checkIntervals). First, a nested
+// transaction may delete a key that an earlier nested transaction puts. Second, if an operation
+// deletes a range without an upper bound, any other operation may put a key in this range.
 func checkDuplicates(t *Txn) error {
 	for _, ops := range [...][]Op{t.Success, t.Failure} {
 		if _, err := branchChanges(ops); err != nil {
@@ -88,7 +89,8 @@ func conflict(changes []change) bool {
 		for len(deletes) > 0 && bytes.Compare(deletes[0].end, c.key) <= 0 {
 			heap.Pop(&deletes)
 		}
-		// A put conflicts with any covering delete, unless both are nested and the put is first.
+		// A put conflicts with each delete whose range contains its key. The exception is a put
+		// that comes before the delete, if both are in nested transactions.
 		before := math.MaxInt
 		if c.nested {
 			before = c.op
@@ -101,8 +103,9 @@ func conflict(changes []change) bool {
 	return false
 }
 
-// order returns the priority of a delete in a deleteHeap: -1, or the operation index if the delete
-// is nested. A nested put conflicts only with deletes whose order is below the put's index.
+// order returns the sort key of a delete in a deleteHeap. It is c.op for a delete in a nested
+// transaction, and -1 for any other delete. A put in a nested transaction conflicts with a delete
+// only if this sort key is less than the field op of the put.
 func (c *change) order() int {
 	if c.nested {
 		return c.op
@@ -110,7 +113,8 @@ func (c *change) order() int {
 	return -1
 }
 
-// deleteHeap is a min-heap, by change.order, of the deletes whose range may contain the next put.
+// deleteHeap is a min-heap of the deletes whose range may contain the key of the next put. The
+// method change.order returns the sort key.
 type deleteHeap []*change
 
 func (h deleteHeap) Len() int           { return len(h) }

@@ -69,8 +69,8 @@ func (o *Overview) Health() Health {
 	return h
 }
 
-// summarized lists the health conditions whose [Condition.Reason] [Overview.Health] replaces with
-// its own text.
+// summarized lists the conditions that [Overview.Health] describes with its own text. It does not
+// show their [Condition.Reason].
 var summarized = []string{"leader", "caught_up", "disk_writes", "disk_space", "memory"}
 
 func (c *Condition) nextStep() string {

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// The buckets of a [DurationHistogram] have nine bounds per power of two. Eight are the bounds of
+// A [DurationHistogram] has nine bucket bounds per power of two. Eight of them are the bounds of
 // Prometheus's native histograms with schema 3 (source: Prometheus, "Native Histograms", schemas).
-// The ninth bound is at the common values 1 ms, 2 ms, 4 ms and so on.
+// The ninth is added so that the common values 1 ms, 2 ms, 4 ms and so on are bounds too.
 const (
 	boundsPerOctave = 9
 	// The bucket bounds are between 2^firstOctave seconds, about 1 µs, and 2^lastOctave seconds, 64 s.
@@ -18,8 +18,8 @@ const (
 	DurationBuckets = (lastOctave-firstOctave)*boundsPerOctave + 2
 )
 
-// octaveBounds are the bucket bounds between two neighboring powers of two, divided by
-// the lower power.
+// octaveBounds are the bucket bounds in the interval (1, 2]. The bounds between 2^n and 2^(n+1)
+// seconds are these values multiplied by 2^n.
 var octaveBounds = [boundsPerOctave]float64{
 	1.024,              // 1 ms is 1.024 · 2⁻¹⁰ s
 	1.0905077326652577, // 2 to the power of 1/8, and so on
@@ -59,7 +59,8 @@ func DurationBucket(d time.Duration) int {
 	if fraction == 1 {
 		return bucket - 1
 	}
-	// A table lookup by the four highest bits of the mantissa leaves at most two comparisons.
+	// The four highest bits of the mantissa select the bound at which the search starts. The loop
+	// then needs at most two comparisons.
 	at := firstBounds[bits>>48&15]
 	for fraction > octaveBounds[at] {
 		at++
@@ -67,8 +68,9 @@ func DurationBucket(d time.Duration) int {
 	return bucket + int(at)
 }
 
-// firstBounds is a lookup table for 16 equal parts of the interval [1, 2). Element i is the index
-// of the first element of octaveBounds that is at least 1 + i/16.
+// firstBounds tells the search in octaveBounds where to start. It divides the interval [1, 2) into
+// 16 equal parts. Element i is the index of the first element of octaveBounds that is at least 1 +
+// i/16.
 var firstBounds = [16]uint8{0, 1, 2, 2, 3, 4, 4, 5, 5, 6, 6, 7, 7, 7, 8, 8}
 
 // DurationBucketBound returns the upper bound of bucket i in seconds. For the last

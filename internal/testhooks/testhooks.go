@@ -1,9 +1,8 @@
-// Package testhooks allows package concordtest to run members with a disk in memory, a
-// simulated network and clock, and a way to end a member like a crash. An [Environment]
-// is passed in the context of concord.Open, so that it is not an option of the public
-// API.
+// Package testhooks allows package concordtest to run members with an in-memory disk, a simulated
+// network and a simulated clock, and to simulate the crash of a member. An [Environment] is passed
+// to concord.Open in its context argument, so that the public API needs no option for it.
 //
-// Source: the idea is that of internal/nettrace in Go's standard library.
+// Source: the idea comes from internal/nettrace in Go's standard library.
 package testhooks
 
 import (

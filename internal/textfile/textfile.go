@@ -86,9 +86,9 @@ func Content(line string) string {
 	return line
 }
 
-// FirstLine calls content for the lines of r and returns the first result that is not "". It reads
-// no further than necessary, so that a user can enter the line without ending the input. It returns
-// "" if there is no such result.
+// FirstLine passes each line of r to the function content, and returns the first result that is not
+// "". It returns "" if there is no such result. It does not wait for the end of the input, so a
+// user at a terminal only has to enter the line.
 func FirstLine(r io.Reader, content func(line string) string) (string, error) {
 	var data []byte
 	buf := make([]byte, 4<<10)

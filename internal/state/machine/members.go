@@ -252,13 +252,12 @@ func checkMemberSize(m *kv.Member) error {
 	return nil
 }
 
-// checkPeerAddrs returns an error if the member id has a peer address that another
+// checkPeerAddrs returns an error if the member with the given ID has a peer address that another
 // member also has.
 //
-// Two members may have the same peer address only while a member rejoins after data
-// loss. Its new identity is then a learner with the name and address of the old one,
-// which is still a voter. Later, one change promotes the learner and removes the old
-// identity.
+// There is one exception: a member that rejoins after data loss is in the table twice, with the
+// same name and address. Its old ID is still a voter, and its new ID is a learner. Later, a single
+// change promotes the learner and removes the old ID.
 func (s *membership) checkPeerAddrs(id kv.MemberID) error {
 	at, ok := s.find(id)
 	if !ok {

@@ -25,11 +25,12 @@ func (m *Machine) notePut(key []byte) {
 // revisionRange contains the revisions from the field first to the field last, including both.
 type revisionRange struct{ first, last kv.Revision }
 
-// maxExpiries is the minimum number of recent expire commands recorded for [Machine.IsExpiry].
+// maxExpiries is the number of recent expire commands that [Machine.IsExpiry] always remembers. It
+// can remember up to twice as many.
 const maxExpiries = 1024
 
-// noteExpiry records that an expire command created the revisions from before+1 to the current
-// revision. The caller holds m.mu.
+// noteExpiry records the revisions that an expire command has created. The argument is the revision
+// before the command. The caller holds m.mu.
 func (m *Machine) noteExpiry(before kv.Revision) {
 	last := m.store.Revision()
 	if last == before {

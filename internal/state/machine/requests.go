@@ -29,8 +29,8 @@ const (
 	// maxSmallResultBytes is the maximum size of a result that is stored in the
 	// slot itself. The result of a put has 16 to 25 bytes.
 	maxSmallResultBytes = 31
-	// maxExpiredPerEntry is the maximum number of clients whose results one entry
-	// discards because of their age. It limits the time to apply an entry.
+	// maxExpiredPerEntry limits the time to apply one log entry. Each log entry discards the
+	// expired results of at most this many clients.
 	maxExpiredPerEntry = 1024
 )
 
@@ -56,7 +56,8 @@ type requestResults struct {
 	recorded          uint64
 	epoch             uint64 // incremented by each copy
 	buf               []byte // for encoding
-	// These limits are the constants maxTotalResultBytes and maxRequestClients, except in tests.
+	// maxBytes is maxTotalResultBytes, and maxClients is maxRequestClients. Only tests use other
+	// values.
 	maxBytes   int64
 	maxClients int
 }
@@ -68,9 +69,9 @@ type ringLinks struct{ older, newer int32 }
 // window contains the results of one client's recent requests, to answer repeated requests.
 type window struct {
 	id [16]byte
-	// highest is the highest sequence number of an applied request. Requests with a sequence number
-	// <= floor are rejected, because their results may have been discarded. Any other request is
-	// new if no slot contains its result.
+	// Requests with a sequence number <= floor are rejected, because their results may have been
+	// discarded. A request above floor is new if the field slots has no result for it. The field
+	// highest is the highest sequence number of an applied request.
 	floor, highest uint64
 	lastUpdate     kv.Time // when the last result was recorded
 	updateNumber   uint64  // requestResults.recorded at that time
@@ -227,8 +228,9 @@ func (w *window) grow() {
 	}
 }
 
-// addClient adds a client and returns its number. At the limit r.maxClients, the new client
-// replaces the least recently active client; r.find has already checked that this is allowed.
+// addClient adds a client and returns its number. If there are already r.maxClients clients, the
+// new client replaces the least recently active one. The method find has already checked that this
+// client may be replaced.
 func (r *requestResults) addClient(id [16]byte) int32 {
 	w := &window{id: id, epoch: r.epoch}
 	oldest := r.ring[0].newer

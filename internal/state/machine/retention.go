@@ -31,9 +31,10 @@ type revisionSamples struct {
 	list []revisionSample
 }
 
-// add adds a sample if the revision has changed. The new sample overwrites the newest sample if the
-// second-newest is less than sampleTime and sampleBytes old. The last revision before an idle
-// period therefore always has a sample.
+// add adds a sample if the revision has changed. The new sample overwrites the newest sample if,
+// since the second-newest sample, less than sampleTime has passed and fewer than sampleBytes were
+// written. The new sample is stored in both cases, so the last revision before an idle period
+// always has a sample.
 func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	n := len(s.list)
 	if n > 0 && rev == s.list[n-1].revision {
@@ -65,8 +66,9 @@ func (s *revisionSamples) at(t kv.Time) (rev kv.Revision) {
 	return rev
 }
 
-// within returns the oldest sampled revision whose later history fits into the limit (argument
-// bytes), or the current revision if none fits. It returns 0 if the whole sampled history fits.
+// within returns the oldest sampled revision such that the size of all later writes is at most the
+// argument bytes. If there is no such revision, it returns the current revision. It returns 0 if
+// the whole sampled history is within this limit.
 func (s *revisionSamples) within(bytes, written int64, current kv.Revision) kv.Revision {
 	if len(s.list) == 0 || written-s.list[0].written <= bytes {
 		return 0
@@ -102,8 +104,8 @@ func (m *Machine) RevisionAt(t kv.Time) kv.Revision {
 	return m.shared.history.at(t)
 }
 
-// RevisionWithin returns the first sampled revision after which at most the given
-// number of bytes was written, or 0 if the whole history is smaller.
+// RevisionWithin returns the oldest sampled revision such that all later writes together have at
+// most the given size. It returns 0 if the whole history is within this size.
 func (m *Machine) RevisionWithin(bytes int64) kv.Revision {
 	m.mu.Lock()
 	defer m.mu.Unlock()

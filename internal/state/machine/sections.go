@@ -96,8 +96,8 @@ func (s *sectionReader) atMost(limit uint64) uint64 {
 // int reads a number of at most math.MaxInt64.
 func (s *sectionReader) int() int64 { return int64(s.atMost(math.MaxInt64)) }
 
-// take reads n bytes. It allocates memory in steps, so that a wrong n cannot allocate
-// much more than the size of the snapshot.
+// take reads n bytes. In a damaged snapshot, n can be far too large. Therefore, the buffer grows in
+// steps and never becomes much larger than the snapshot.
 func (s *sectionReader) take(n uint64) (b []byte) {
 	const step = 1 << 20
 	for n > 0 && s.err == nil {

@@ -119,12 +119,11 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	return nil
 }
 
-// Restore replaces the state by a snapshot. Until it returns, readers see the old
-// state, and views of the old state remain valid until they are closed. After an error,
-// the state is unchanged.
+// Restore replaces the state by a snapshot. Readers see the old state until Restore returns. Views
+// of the old state remain valid until they are closed. After an error, the state is unchanged.
 //
-// A damaged snapshot cannot use unlimited memory: Restore allocates at most the sum of
-// the data size, MaxUploadBytes and maxTotalResultBytes.
+// Even for a damaged snapshot, Restore allocates at most the size of the snapshot data plus
+// MaxUploadBytes plus maxTotalResultBytes.
 func (m *Machine) Restore(r io.Reader) error {
 	buffered := bufio.NewReaderSize(r, 64<<10)
 	c, err := m.readSnapshot(buffered)

@@ -1,7 +1,8 @@
 package machine
 
-// flagTrace is set for a command with a trace trailer: the trace context (1 to [MaxTrace] bytes)
-// and its length (1 byte). Apply ignores the trailer; observers on each member read it.
+// flagTrace is set if a command ends with a trace context (1 to [MaxTrace] bytes), followed by the
+// length of this context (1 byte). Apply ignores these bytes. The observers on each member read
+// them.
 const flagTrace = 1 << 4
 
 // MaxTrace is the maximum length of a trace context in bytes.

@@ -36,8 +36,8 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return earlier
 	}
 	result := m.runNewTxn(t, d.uploadIncomplete)
-	// Do not retain an error for the request ID: nothing changed, so the client may
-	// repeat the request.
+	// Retain only a successful result. A transaction that returned an error has changed nothing, so
+	// the client may repeat it with the same request ID.
 	if r, ok := result.(*kv.TxnResult); ok {
 		m.requests.record(t.ID, m.applied.time, r, &m.applied.hash)
 	}
@@ -87,8 +87,8 @@ func (m *Machine) runNewTxn(t *kv.Txn, uploadIncomplete bool) any {
 	return result
 }
 
-// setHeaders sets the header of t and of its nested transactions. The results of reads
-// have their own headers.
+// setHeaders sets the header of t and of its nested transactions. It does not change the results of
+// reads, which have their own headers.
 func setHeaders(t *kv.TxnResult, h kv.Header) {
 	t.Header = h
 	for i := range t.Ops {
@@ -151,8 +151,8 @@ func (p *plan) check(t *kv.Txn) error {
 	return nil
 }
 
-// checkRevision returns an error for a future or compacted revision. It ignores whether
-// the versions are still in memory, because this can differ between members.
+// checkRevision returns an error for a future or compacted revision. A compacted revision is an
+// error even if its versions are still in memory, because members free them at different times.
 func (p *plan) checkRevision(rev kv.Revision) error {
 	switch {
 	case rev > p.revision:

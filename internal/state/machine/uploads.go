@@ -14,8 +14,9 @@ const (
 	// PieceBytes is the maximum size of each piece of an upload. Writing 1 MiB to the log does not
 	// delay heartbeats.
 	PieceBytes = 1 << 20
-	// DirectBytes is the maximum size of a transaction without an upload: etcd's default request
-	// limit. An upload needs additional log entries and one more copy of the value.
+	// DirectBytes is the maximum size of a transaction that is sent without an upload. It equals
+	// etcd's default request limit. Smaller transactions avoid an upload, because an upload needs
+	// additional log entries and one more copy of the value.
 	DirectBytes = 1536 << 10
 	// MaxUploadBytes is the maximum total size of all uploads, and therefore of a single value.
 	MaxUploadBytes = 512 << 20
@@ -51,10 +52,10 @@ func EncodePiece(dst []byte, p Piece, data []byte) []byte {
 	return append(dst, data...)
 }
 
-// EncodeUploadTxn encodes t as a command that refers to an upload instead of containing
-// the values of at least minBytes bytes. The upload must contain these values one after
-// the other, as [UploadedValues] returns them. The command removes the upload, even
-// after an error. Its result is that of t.
+// EncodeUploadTxn encodes t as a command that does not contain the large values of t, but refers to
+// them in an upload. A value is large if it has at least minBytes bytes. The upload must contain
+// these values in the order in which [UploadedValues] returns them. The result of the command is
+// the result of t. The command removes the upload, even if t fails.
 func EncodeUploadTxn(dst []byte, t *kv.Txn, id UploadID, minBytes int) []byte {
 	dst = appendRequestID(append(dst, byte(kindUploadTxn), 0), len(dst)+1, t.ID)
 	dst = append(dst, id[:]...)
@@ -78,8 +79,8 @@ func UploadedValues(t *kv.Txn, minBytes int) [][]byte {
 	return values
 }
 
-// uploadedValues replaces values of at least minBytes bytes by their positions in an upload while a
-// transaction is encoded. offset is the position of the next such value.
+// uploadedValues is used while a transaction is encoded. Each value with at least minBytes bytes is
+// encoded as its position in an upload. The field offset is the position of the next such value.
 type uploadedValues struct {
 	minBytes int
 	offset   int
@@ -109,8 +110,9 @@ func (s span) end() uint64 { return s.offset + uint64(len(s.data)) }
 
 type upload struct {
 	id UploadID
-	// buf is allocated for the whole upload when the first piece arrives, so that other uploads
-	// cannot take this space. Received bytes never change, so a snapshot can read them at any time.
+	// buf is allocated with the size of the whole upload when the first piece arrives. Other
+	// uploads therefore cannot take the space that the later pieces need. Received bytes never
+	// change, so a snapshot can read them at any time.
 	buf []byte
 	// spans lists the received ranges of buf, sorted and merged. It is replaced, never modified.
 	spans     []span

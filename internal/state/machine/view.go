@@ -23,8 +23,9 @@ type View struct {
 
 // View returns a view of the keys after the last applied entry. Any goroutine may call it.
 func (m *Machine) View() View {
-	// Read the time before the keys. If an entry is applied between the two reads, the time is too
-	// low, and remaining TTLs appear slightly too long. The opposite order could show expired keys.
+	// Read the cluster time before the keys. If an entry is applied between the two reads, the time
+	// is older than the keys, and remaining TTLs only appear slightly too long. In the opposite
+	// order, the view could contain keys that have already expired at the time of the view.
 	now := kv.Time(m.clusterTime.Load())
 	m.storeMu.RLock()
 	keys := m.store.View()
@@ -68,8 +69,8 @@ func (v View) SharedChanges(from, to kv.Revision, w *kv.WatchRequest, limit mvcc
 	return v.keys.SharedChanges(from, to, w, limit, yield)
 }
 
-// Txn runs a read-only transaction; see [kv.Txn.ReadOnly]. It can call t.Reserve several times, with an increasing
-// size of all results.
+// Txn runs a read-only transaction; see [kv.Txn.ReadOnly]. It can call t.Reserve several times.
+// Each call passes the total size of all results so far.
 func (v View) Txn(t *kv.Txn) (kv.TxnResult, error) {
 	if !t.ReadOnly() {
 		return kv.TxnResult{}, kv.Errorf(kv.InvalidArgument, "cannot write in a read-only transaction")
@@ -123,8 +124,8 @@ func (r *viewReader) Range(q *kv.Range) (kv.RangeResult, error) {
 	return res, err
 }
 
-// add adds the size of a result to r.total. It reserves memory only when the total has grown by
-// more than an eighth, so that many small results need few reservations.
+// add adds the size of a result to r.total. It calls r.reserve only if the total has grown by more
+// than an eighth since the last call. Many small results therefore need only a few calls.
 func (r *viewReader) add(bytes int64) error {
 	if r.total += bytes; r.total > r.reserved+max(minReserve, r.reserved/8) {
 		r.err = r.reserve(r.total)
@@ -157,8 +158,9 @@ func (r *viewReader) Ascend(key, end []byte, yield func(mvcc.Record) bool) {
 	}
 }
 
-// ReserveResult calls t.Reserve with the estimated result size of t in bytes, unless it is 0. Use
-// it before a write transaction, because the result size cannot be limited during the execution.
+// ReserveResult estimates the size of the result of t in bytes. If the size is not 0, it passes the
+// size to t.Reserve. Call ReserveResult before a write transaction runs, because the size of its
+// result cannot be limited while it runs.
 func (v View) ReserveResult(t *kv.Txn) error {
 	if t.Reserve == nil {
 		return nil
@@ -169,7 +171,8 @@ func (v View) ReserveResult(t *kv.Txn) error {
 	return nil
 }
 
-// errNotCopied aborts [mvcc.View.Range] when the result size is known, before keys are copied.
+// errNotCopied stops [mvcc.View.Range] after it has computed the size of the result and before it
+// copies any keys.
 var errNotCopied = errors.New("not copied")
 
 // resultBytes returns the total size of the keys and values that ops would return in this view.

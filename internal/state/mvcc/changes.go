@@ -28,8 +28,9 @@ func (v View) Changes(from, to kv.Revision, w *kv.WatchRequest, limit ChangeLimi
 	})
 }
 
-// ChangeLimit filters changes before they are copied. bytes is the size of the event's keys and
-// values. If skip is true, the change is omitted; if more is also false, the iteration ends.
+// ChangeLimit filters changes before they are copied. The argument bytes is the size of the keys
+// and values in the event. If the result skip is true, the change is omitted. If skip is true and
+// the result more is false, the iteration ends.
 type ChangeLimit func(rev kv.Revision, bytes int) (skip, more bool)
 
 func (v View) checkLimit(limit ChangeLimit, k keyRecord, c version, prev bool) (skip, more bool) {
@@ -139,8 +140,9 @@ func (v View) event(k keyRecord, c version, prev bool) (ev kv.Event) {
 	return ev
 }
 
-// previous returns the version that the key had in the revision before version c. ok is false if
-// the key did not exist, or if that revision is compacted: some members may have freed the version.
+// previous returns the version that the key had one revision before version c was written. ok is
+// false if the key did not exist in that revision. ok is also false if that revision is compacted,
+// because some members may already have freed the version.
 func (v View) previous(c version) (p version, ok bool) {
 	if c.mod() <= v.compacted {
 		return p, false

@@ -7,45 +7,52 @@ import (
 )
 
 const (
-	// maxChainWalk is the maximum number of versions of a key that compaction reads to
-	// move one record. If the key has more versions, the record remains in place until
-	// compaction has removed some of them.
+	// To move a record to another page, compaction follows the list of the key's versions.
+	// maxChainWalk is the maximum number of versions that it follows. If the key has more versions,
+	// the record is not moved until compaction has removed some of them.
 	maxChainWalk = 128
-	// If a record of a page cannot be moved, compaction tries to free the page again after
-	// stuckRevisions more revisions have been compacted.
+	// Compaction cannot free a page if it cannot move one of the page's records. It tries again
+	// after stuckRevisions more revisions have been compacted.
 	stuckRevisions = 1024
-	// Compaction moves live records out of sparse pages when unneeded (dead) records exceed both
-	// minDeadBytes and 1/deadShare of all key and version pages. Memory use is then at most
-	// 1/(1-1/7) = 1.17 times the live data, and few records are moved under a steady load.
+	// Dead records are records that are no longer needed. Compaction frees their memory by moving
+	// the live records out of the pages with the highest share of dead records. It does so when the
+	// size of the dead records exceeds both minDeadBytes and 1/deadShare of all key and version
+	// pages. Memory use is therefore at most 1/(1-1/7) = 1.17 times the live data, and few records
+	// are moved under a steady load.
 	deadShare    = 7
 	minDeadBytes = 2 * pageSize
 )
 
 // compaction records the progress of freeing compacted history. Only the writer uses it.
 type compaction struct {
-	// A compacted revision moves through three fields; 0 means none. queued: set by SetCompacted.
-	// pending: waits until no view can read older revisions. target: removeHistory frees the
-	// history before this revision.
+	// The revision of a compaction moves through three fields, in which 0 means none. SetCompacted
+	// stores it in the field queued. It then waits in the field pending until no view can read
+	// older revisions. Finally it moves to the field target, and removeHistory frees the history
+	// before it.
 	queued, pending kv.Revision
 	pendingEpoch    uint64
 	target          kv.Revision
 
-	// removeHistory continues at revision c.next, with the version at index nextVersion.
-	// withTombstones is true if the current pass over this revision also frees tombstones.
+	// The fields next and nextVersion are the position at which removeHistory continues: a
+	// revision, and an index in the versions of this revision. withTombstones is true if
+	// removeHistory also frees the tombstones of this revision.
 	next           kv.Revision
 	nextVersion    int
 	withTombstones bool
 	prunedRevision kv.Revision // last revision that is done except for its tombstones
 
-	// dead is the size in bytes of unneeded records in key and version pages, except retired pages.
+	// dead is the total size in bytes of the records that are no longer needed, in key pages and
+	// version pages. It does not include pages that are already waiting to be freed.
 	dead int64
-	// evacuating is the slot of the page whose live records are being moved out; 0 means none.
-	// offset is the position of the next record to move. stuck is set if a move has failed.
+	// The field evacuating is the slot of the page whose live records are being moved to other
+	// pages; 0 means none. The field offset is the position of the next record to move. The field
+	// stuck is true if a record could not be moved.
 	evacuating uint32
 	offset     uint32
 	stuck      bool
-	// If no page was sparse enough to be emptied, the next search for such a page starts when
-	// compaction.dead reaches retryAtDead, or compaction.target reaches retryAtRevision.
+	// If compaction finds no page with enough dead records, it stops searching for such pages. It
+	// searches again when the field dead reaches retryAtDead, or the field next reaches
+	// retryAtRevision.
 	retryAtDead     int64
 	retryAtRevision kv.Revision
 }
@@ -62,8 +69,8 @@ func (s *Store) SetCompacted(rev kv.Revision) {
 	s.advanceTarget()
 }
 
-// advanceTarget lets removeHistory proceed to the next compacted revision (compaction.pending), if
-// no open view can read older revisions.
+// advanceTarget sets compaction.target to the next compacted revision, so that removeHistory can
+// free more history. It does so only if no open view can read older revisions.
 func (s *Store) advanceTarget() {
 	c := &s.compact
 	for range 2 {
@@ -105,9 +112,10 @@ func (s *Store) CompactStep(budget int) (more bool) {
 	return more
 }
 
-// removeHistory frees the versions that were replaced at or before the compacted revision
-// (compaction.target), and the tombstones before it. All versions written in that revision remain,
-// including tombstones, because watchers can still read them as events.
+// removeHistory frees the history before the revision compaction.target. It frees the versions that
+// were replaced in or before this revision, and the tombstones that were written before it. All
+// versions and tombstones written in this revision remain, because watchers can still read them as
+// events.
 func (s *Store) removeHistory(budget *int) (more bool) {
 	c := &s.compact
 	var buf [1]uint64
@@ -150,8 +158,9 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	return false
 }
 
-// removeSuperseded frees the predecessor of version r. final means that r is older than the
-// compacted revision: if r is then a tombstone and the newest version, r and its key are freed too.
+// removeSuperseded frees the version that version r has replaced. The argument final is true if r
+// is older than the compacted revision. In this case, if r is a tombstone and the newest version of
+// its key, r and the key are freed too.
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
 	if p := v.prev(); p != 0 && (final || s.version(p).mod() != v.mod()) {
@@ -306,8 +315,8 @@ func (s *Store) moveVersion(r ref, v version, size int64) bool {
 }
 
 // moveKey copies a key record or a separator to another page and updates all references to it. It
-// returns false if the key has more than maxChainWalk versions. For current readers, the old record
-// still refers to the version that was the newest before the move.
+// returns false if the key has more than maxChainWalk versions. Readers can continue to use the old
+// record: it still refers to the version that was the newest before the move.
 func (s *Store) moveKey(r ref, k keyRecord) bool {
 	if k.words[1]&keySeparator != 0 {
 		to, _ := writeKey(&s.keys, k.bytes(), 0, keySeparator)

@@ -7,14 +7,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Each inner node of the tree contains the number of live keys below each child. A key is live if its newest version
-// is not a tombstone. The number of keys in a range therefore depends only on the height of the tree.
+// Each inner node of the tree contains the number of live keys below each child. A key is live if
+// its newest version is not a tombstone. The time to count the keys in a range therefore depends
+// only on the height of the tree.
 //
 // The writer changes the numbers one after the other, so keyCount is odd during each transaction that creates or
 // deletes keys. A reader that finds the same even keyCount before and after its search has a correct number. Source:
 // Lameter, "Effective synchronization on Linux/NUMA systems", 2005 (sequence locks).
 
-// beginCount must be called before a transaction creates or deletes a key.
+// beginCount makes Store.keyCount odd, which tells readers that the numbers of keys are changing.
+// Call it before a transaction creates or deletes a key.
 func (t *Tx) beginCount() {
 	if !t.counting {
 		t.counting = true
@@ -22,7 +24,8 @@ func (t *Tx) beginCount() {
 	}
 }
 
-// endCount makes Store.keyCount even again. Call it after the transaction has become visible.
+// endCount makes Store.keyCount even, which tells readers that the numbers of keys are consistent
+// again. Call it after the transaction has become visible.
 func (t *Tx) endCount() {
 	if t.counting {
 		t.counting = false
@@ -30,7 +33,8 @@ func (t *Tx) endCount() {
 	}
 }
 
-// addLive adds n, which is 1 or -1, to the numbers of live keys on the path to key.
+// addLive adds n, which is 1 or -1, to the count of live keys in each inner node on the path from
+// the root to the given key.
 func (t *tree) addLive(key []byte, n int32) {
 	r, height := t.rootAndHeight()
 	for range height {
@@ -41,7 +45,8 @@ func (t *tree) addLive(key []byte, n int32) {
 	}
 }
 
-// countLive returns the number of live keys in items, which contains key records. It does not count the key skip.
+// countLive returns how many of the key records in items are live (not deleted). It ignores the
+// record given in the argument skip.
 func (t *tree) countLive(items []uint64, skip ref) (n uint32) {
 	for _, r := range items {
 		if ref(r) != skip && t.isLive(ref(r)) {
@@ -85,10 +90,12 @@ func (t *tree) liveBefore(key []byte) (n int64) {
 }
 
 const (
-	// countAttempts limits the attempts of Store.count while transactions change the key counts.
+	// countAttempts is how often Store.count tries to get a consistent result while concurrent
+	// transactions create or delete keys.
 	countAttempts = 64
-	// maxCountCorrection is the maximum age, in revisions, for which Store.count derives its result
-	// from the current key counts. For older revisions it calls countOld.
+	// Store.count computes the number of keys at a recent revision by correcting the current
+	// number. maxCountCorrection is the maximum age of such a revision, in revisions. For older
+	// revisions, Store.count calls countOld.
 	maxCountCorrection = 1024
 )
 
@@ -124,15 +131,17 @@ type oldCount struct {
 	n        int64
 }
 
-// oldCounts caches recent results of countOld. The index is a hash of range end and revision.
+// oldCounts caches recent results of countOld. The array index is a hash of the end of the range
+// and the revision.
 type oldCounts [64]atomic.Pointer[oldCount]
 
 // maxOldCountBytes is the maximum of len(key)+len(end) for a range that countOld caches.
 const maxOldCountBytes = 4 << 10
 
-// countOld counts the keys of a range at an old revision. A paginated read uses the same range end
-// and revision for each page. For a later page, countOld therefore scans only the previous page and
-// subtracts its keys from the cached count.
+// countOld counts the keys of a range at an old revision, and caches the count. The cache helps
+// paginated reads, in which all pages have the same range end and revision. For each page after the
+// first, countOld counts only the keys of the previous page and subtracts them from the cached
+// count.
 func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 	visit := func(key, end []byte) (n int64) {
 		s.scan(key, end, rev, func(found []keyVersion) bool {
@@ -165,7 +174,8 @@ func (s *Store) liveBeforeFirst(key []byte) int64 {
 	return s.tree.liveBefore(key)
 }
 
-// createdAfter returns the net number of keys created in [key, end) by the revisions (from, to].
+// createdAfter returns the number of created keys minus the number of deleted keys, in the key
+// range [key, end) and the revisions (from, to].
 func (s *Store) createdAfter(from, to kv.Revision, key, end []byte) (n int64) {
 	var buf [1]uint64
 	for rev := from + 1; rev <= to; rev++ {

@@ -203,8 +203,8 @@ func (h *hashIndex) resize() {
 	h.tables.Store(&tables{current: t, old: both.current})
 }
 
-// migrate moves the keys from the next n slots of the old table to the new one. After
-// the last slot, it retires the old table.
+// migrate moves the keys from the next n slots of the old table to the new one. After the last
+// slot, it schedules the old table to be freed.
 func (h *hashIndex) migrate(n uint64) {
 	both := h.tables.Load()
 	if both.old.slots == 0 {

@@ -38,8 +38,9 @@ type Watcher struct {
 	// Guarded by hub.mu.
 	node       *intervalNode // nil for a single key
 	next, prev *Watcher      // watchers of the same range or the same hash
-	// first, between and last are the revisions that changed the watched range since the last call
-	// of TakeRevisions. The list is incomplete if count exceeds maxTakenRevisions.
+	// The fields first, between and last together list the revisions that changed the watched range
+	// since the last call of TakeRevisions. The list is incomplete if the field count exceeds
+	// maxTakenRevisions.
 	first, last kv.Revision
 	between     []kv.Revision
 	count       int // number of these revisions
@@ -97,8 +98,10 @@ func (w *Watcher) prepend(first *Watcher) *Watcher {
 }
 
 // NotifiedRevision returns the revision up to which all registered watchers were notified. It can
-// be one less than the current revision. If a later call of TakeRevisions returns nothing, the
-// watcher has received all changes up to the returned revision.
+// be one less than the current revision.
+//
+// A watcher can call NotifiedRevision and then TakeRevisions. If TakeRevisions returns nothing, the
+// watcher has received all changes up to the notified revision.
 func (h *Hub) NotifiedRevision() kv.Revision { return kv.Revision(h.notified.Load()) }
 
 // NotifiedRevision returns the result of [Hub.NotifiedRevision].

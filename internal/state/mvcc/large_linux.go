@@ -13,9 +13,9 @@ import (
 // record larger than sharedSize/8 has its own mapping.
 const sharedSize = 64 << 20
 
-// largeMemory allocates memory for large records. Linux limits the number of mappings per process
-// (vm.max_map_count, by default 65,530). One mapping per record would limit the number of large
-// values.
+// largeMemory allocates memory for large records. Several records share one memory mapping, because
+// Linux limits the number of mappings per process (vm.max_map_count, by default 65,530). With one
+// mapping per record, this limit would also apply to the number of large values.
 type largeMemory struct {
 	shared map[uintptr]*sharedMapping // by address
 	free   map[int64][]*sharedMapping // mappings with free blocks, by block size
@@ -28,9 +28,9 @@ type sharedMapping struct {
 	blocks int
 }
 
-// blockSize rounds n up to a size class; there are four classes per power of two. The padding is
-// never written and therefore uses no physical memory. Each size is a multiple of 64 KiB, the
-// largest page size of Linux.
+// blockSize rounds n up to the next block size. There are four block sizes per power of two. Each
+// is a multiple of 64 KiB, the largest page size of Linux. The unused end of a block is never
+// written, so it uses no physical memory.
 func blockSize(n int64) int64 {
 	step := max(64<<10, int64(1)<<(bits.Len64(uint64(n-1))-3))
 	return (n + step - 1) &^ (step - 1)

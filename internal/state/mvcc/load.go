@@ -45,13 +45,15 @@ type loader struct {
 	builder treeBuilder
 	totals  loadTotals
 	subs    []subChange
-	// oldest is the oldest version loaded so far of the last key in the previous chunk.
+	// The versions of the last key of a chunk can continue in the next chunk. The field oldest is
+	// the oldest version of this key that has been loaded so far.
 	oldest ref
 }
 
 type loadTotals struct{ keys, live, versions, bytes, history int64 }
 
-// subChange is the second or a later change of one revision; sub is its position in the revision.
+// subChange is a change that is not the first one of its revision. The field sub is its position
+// among the changes of the revision.
 type subChange struct {
 	rev kv.Revision
 	sub int64
@@ -289,8 +291,9 @@ func (l *loader) addChunk(job *loadChunk) error {
 	return nil
 }
 
-// addContinued handles a key whose versions continue in the next chunk: it links these older
-// versions, starting with the argument newest, to the last key of the previous chunk.
+// addContinued handles a chunk that starts with more versions of the previous chunk's last key. It
+// appends these older versions to the versions of that key. The argument is the newest of the
+// appended versions.
 func (l *loader) addContinued(newest ref) error {
 	s := l.s
 	if l.oldest == 0 {
@@ -307,8 +310,8 @@ func (l *loader) addContinued(newest ref) error {
 	return nil
 }
 
-// finish completes the tree, writes a list of the changes for each revision with several
-// changes, and makes the loaded state visible to readers.
+// finish completes the tree and the revision index, and makes the loaded state visible to readers.
+// For each revision that has several changes, it writes a record that lists them.
 func (l *loader) finish() error {
 	s := l.s
 	slices.SortFunc(l.subs, func(a, b subChange) int {
@@ -385,7 +388,8 @@ func (b *treeBuilder) finish() {
 	t.store.retire(retired{kind: retiredLeaf, ref: old})
 }
 
-// level builds the parents of the nodes in b.kids. The argument is the height of the parents.
+// level builds one level of the tree: the parents of the nodes in b.kids. The argument is the
+// height of this level.
 func (b *treeBuilder) level(level int) {
 	var kids, seps []ref
 	var live []uint32

@@ -19,19 +19,21 @@ const (
 	slotBits  = 22
 	maxSlots  = 1 << slotBits
 	refMask   = 1<<(slotBits+offBits) - 1
-	// largeRecord is the size in bytes from which a record gets its own page from largeMemory.
-	// Smaller records leave at most an eighth of a shared page unused.
+	// A record with at least largeRecord bytes gets its own page, which largeMemory allocates.
+	// Smaller records share pages. With this limit, at most an eighth of a shared page remains
+	// unused.
 	largeRecord = 256 << 10
-	// A store with more than hugePageThreshold pages requests huge pages; smaller stores use less
-	// memory without them. Only full pages are converted, which the kernel does in the background.
-	// A huge page for a new, empty page would block the writer for milliseconds.
+	// A store requests huge pages only if it has more than hugePageThreshold pages, because a small
+	// store uses less memory without them. It requests them only for pages that are already full,
+	// and the kernel converts these pages in the background. Requesting a huge page for a new,
+	// empty page would block the writer for milliseconds.
 	hugePageThreshold = 16
 	// The store keeps some freed pages mapped for reuse, to avoid page faults under a steady load.
-	// Their maximum number is minSparePages + (mapped pages / spareShare).
+	// It keeps at most minSparePages + (number of mapped pages / spareShare) of them.
 	minSparePages = 2
 	spareShare    = 32
-	// populateBytes is the amount of memory that one system call prefaults. Prefaulting takes a
-	// third less time than separate page faults.
+	// populateBytes is the amount of memory that the function populate prepares with one system
+	// call. This call takes a third less time than the page faults that it avoids.
 	populateBytes = 64 << 10
 )
 
@@ -57,8 +59,9 @@ const (
 // pageInfo describes one page slot. Only the writer uses it.
 type pageInfo struct {
 	kind pageKind
-	// open: new records are allocated from the page. evacuating: its live records are being moved
-	// to other pages. retired: the page is freed when no reader can access it.
+	// The field open is true while new records are allocated from the page. The field evacuating is
+	// true while its live records are moved to other pages. The field retired is true if the page
+	// will be freed as soon as no reader can access it.
 	open, evacuating, retired bool
 	used                      uint32 // allocated bytes, from the start of the page
 	live                      int64  // live bytes; for an open page, its bumpAllocator counts the newest ones
@@ -68,12 +71,13 @@ type pageInfo struct {
 
 const pageInfoSize = int64(unsafe.Sizeof(pageInfo{}))
 
-// arena allocates pages and translates refs. The slot table and the pages are mapped
-// outside of the Go heap, so the garbage collector does not scan them.
+// arena allocates pages and converts a ref to a memory address. The pages and the table of their
+// addresses are mapped outside of the Go heap, so the garbage collector does not scan them.
 //
-// Readers only call the method at. The address of a page is written before the first reference
-// to the page is published with an atomic store. A slot is reused only when no reader can have
-// a reference to it (see epochs). Therefore, the method at can use plain loads.
+// Readers call only arena.at. This method needs no atomic loads, for two reasons. First, the
+// address of a page is written before an atomic store publishes the first reference to the page.
+// Second, a slot of the table is reused only when no reader can have a reference to it (see the
+// type epochs).
 type arena struct {
 	table unsafe.Pointer // addresses of the pages, maxSlots entries
 
@@ -100,9 +104,9 @@ func (a *arena) info(slot uint32) *pageInfo {
 	return (*pageInfo)(unsafe.Add(a.infos, int64(slot)*pageInfoSize))
 }
 
-// mapMemory maps memory. It panics if the system has no free memory, because a member that
-// cannot store its state must stop. The memory limit, which is checked before a command enters
-// the log, prevents such a panic.
+// mapMemory maps memory. It panics if the system has no free memory, because a member that cannot
+// store its state must stop. To prevent this panic, the member checks its memory limit before it
+// adds a command to the log.
 func mapMemory(n int64) unsafe.Pointer {
 	p, err := tryMapMemory(n)
 	if err != nil {

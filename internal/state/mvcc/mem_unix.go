@@ -17,8 +17,9 @@ func tryMapMemory(n int64) (unsafe.Pointer, error) {
 	return p, nil
 }
 
-// mapAligned maps n bytes at an address divisible by n, a power of two. The first attempt
-// usually succeeds, because the kernel places a new mapping directly below the previous one.
+// mapAligned maps n bytes at an address that is divisible by n. n must be a power of two. An
+// ordinary mapping usually has such an address already, because the kernel places it directly below
+// the previous aligned mapping.
 func mapAligned(n int64) unsafe.Pointer {
 	p := mapMemory(n)
 	if int64(uintptr(p))%n == 0 {

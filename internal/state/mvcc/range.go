@@ -169,8 +169,9 @@ func (s *Store) copyRecords(all []keyVersion, keysOnly bool, reserve func(int64)
 	return kvs, nil
 }
 
-// minOwnValue is the minimum size in bytes of a value that gets its own allocation. Unlike make, [bytes.Clone] does
-// not clear the memory before it copies the value.
+// minOwnValue is the minimum size in bytes of a value that is copied separately, with
+// [bytes.Clone]. Unlike the built-in function make, bytes.Clone does not first fill the new memory
+// with zeros.
 const minOwnValue = 32 << 10
 
 func copyBytes(kvs []kv.KeyValue, size int, keysOnly bool) {

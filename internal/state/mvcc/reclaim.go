@@ -11,7 +11,8 @@ const (
 	retiredTable
 )
 
-// retired is removed data that readers may still access. Its memory can be reused two epochs later.
+// retired describes removed data that readers may still access. Its memory can be reused after the
+// epoch has advanced twice; see the type epochs.
 type retired struct {
 	kind  retiredKind
 	epoch uint64
@@ -39,8 +40,8 @@ func (s *Store) retire(r retired) {
 	l.items = append(l.items, r)
 }
 
-// reclaim frees the memory of up to n retired items (removed data) that no reader can access any
-// more. It returns true if it may be possible to free more items.
+// reclaim frees the memory of up to n items in s.retired. It frees only items that no reader can
+// access any more. It returns true if another call may be able to free more items.
 func (s *Store) reclaim(n int) (more bool) {
 	l := &s.retired
 	for l.first < len(l.items) {
@@ -130,8 +131,9 @@ type nodeAllocator struct {
 	searchAbove int    // number of free nodes from which on to search for sparse pages
 }
 
-// hasSparsePages reports whether free nodes occupy more than one page and more than a quarter of
-// the node memory. It returns false while the search is postponed; see postponeSearch.
+// hasSparsePages reports whether free tree nodes occupy more than one page and more than a quarter
+// of the memory for nodes. After a call of postponeSearch, it returns false until there are more
+// free nodes.
 func (b *nodeAllocator) hasSparsePages() bool {
 	free, all := int64(len(b.free))*b.size, b.store.mem.kindBytes[b.kind].Load()
 	if free < pageSize/2 {
@@ -140,8 +142,8 @@ func (b *nodeAllocator) hasSparsePages() bool {
 	return free > max(pageSize, all/4) && len(b.free) > b.searchAbove
 }
 
-// postponeSearch delays the next search for a sparse page until the free nodes have grown by one
-// page. Call it after an unsuccessful search.
+// postponeSearch delays the next search for a page with many free nodes until the total size of the
+// free nodes has grown by one page. Call it after a search has found no such page.
 func (b *nodeAllocator) postponeSearch() { b.searchAbove = len(b.free) + int(pageSize/b.size) }
 
 func (b *nodeAllocator) alloc() ref {

@@ -117,8 +117,9 @@ func (v version) size() int64 {
 // prefetchBytes is the maximum number of value bytes that version.prefetch loads.
 const prefetchBytes = 512
 
-// prefetch reads the start of the value into the CPU cache, one byte per cache line, so that the
-// cache misses of several values overlap. The result has no meaning.
+// prefetch loads the start of the value into the CPU cache by reading one byte of each cache line.
+// The CPU can then wait for the memory of several values at the same time. The result has no
+// meaning.
 func (v version) prefetch() (sum byte) {
 	for at, end := int64(64), min(24+int64(v.words[1]>>40), prefetchBytes); at < end; at += 64 {
 		sum += *(*byte)(unsafe.Add(unsafe.Pointer(v.words), at))
@@ -152,8 +153,8 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 		head |= flagSub
 	}
 	size = fixedSize(head) + roundUp8(int64(len(f.value)))
-	// Only the length of the value may decide flagLarge. The actual header size must not, because
-	// snapshots omit some header fields.
+	// flagLarge must depend only on the length of the value. Do not use the actual size of the
+	// header here: it can differ after a restore, because snapshots omit some header fields.
 	if roundUp8(int64(len(f.value)))+maxVersionHeader >= largeRecord {
 		head |= flagLarge
 		size += 8
@@ -161,8 +162,9 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 	return head, size
 }
 
-// writeFields writes the record at p, except the references in its first two words. If f.value
-// is already in the memory of the record, it is not copied.
+// writeFields writes a version record at address p. It does not write the references in the first
+// two words of the record. It does not copy f.value if the value is already at its place in the
+// record.
 func writeFields(p unsafe.Pointer, head uint64, mod kv.Revision, f *fields) {
 	v, at := version{(*[8]uint64)(p)}, 3
 	put := func(x uint64) { *v.word(at) = x; at++ }

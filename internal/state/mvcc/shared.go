@@ -8,8 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// sharedEvents finds the copies of recent events, so that the watchers of a key share one copy of each event.
-// The table does not keep events in memory: the garbage collector frees an event when no watcher uses it.
+// sharedEvents is a cache of recent events, so that all watchers of a key share one copy of each
+// event. The cache does not keep an event in memory: the garbage collector frees the event when no
+// watcher uses it.
 type sharedEvents [512]atomic.Pointer[recentEvent]
 
 type recentEvent struct {

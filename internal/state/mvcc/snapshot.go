@@ -44,8 +44,9 @@ const (
 	headerSize  = 32
 	chunkHeader = 16
 	chunkBytes  = 256 << 10
-	// maxChunk is the maximum size in bytes of a chunk of records. The last record starts within
-	// chunkBytes, and has at most a value just below largeRecord and a key of maximum length.
+	// maxChunk is the maximum size in bytes of a chunk of records. The last record of a chunk
+	// starts within the first chunkBytes bytes. Its value is smaller than largeRecord, and its key
+	// has at most maxKey bytes.
 	maxChunk = chunkBytes + largeRecord + maxKey + 128
 	// entryContinued is larger than any shared length.
 	entryContinued = maxKey + 1
@@ -90,8 +91,8 @@ func (v View) WriteTo(w io.Writer) (int64, error) {
 	header := append(make([]byte, 0, headerSize), streamMagic...)
 	header = binary.LittleEndian.AppendUint64(header, uint64(v.rev))
 	header = binary.LittleEndian.AppendUint64(header, uint64(v.compacted))
-	// Write the number of keys in the hash table. It is at least the number of keys in the
-	// view, because the table retains all keys of the view and can contain newer ones.
+	// Write an upper bound for the number of keys in the view: the number of keys in the hash
+	// table. The table contains all keys of the view, and possibly newer keys.
 	header = binary.LittleEndian.AppendUint64(header, uint64(v.store.hash.keys.Load()))
 	e.write(header)
 	v.store.tree.walk(nil, []byte{0}, func(b *leafKeys) bool {
@@ -144,8 +145,9 @@ func (e *snapshotWriter) flush() {
 }
 
 // collectVersions selects the versions that the snapshot needs for the keys of one leaf, and
-// prefetches their values. It interleaves the reads for all keys, so that the cache misses overlap.
-// Otherwise, a snapshot with a long history would take three times as long.
+// prefetches their values. It reads one version of each key in turn, so that the CPU can handle
+// several cache misses at the same time. Otherwise, a snapshot with a long history would take three
+// times as long.
 func (e *snapshotWriter) collectVersions(b *leafKeys) {
 	s, rev, compacted := e.view.store, e.view.rev, e.view.compacted
 	var at [leafItems]ref

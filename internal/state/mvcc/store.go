@@ -113,10 +113,11 @@ func (s *Store) CompactRevision() kv.Revision { return kv.Revision(s.compacted.L
 // Hub returns the registry of watchers.
 func (s *Store) Hub() *Hub { return s.hub }
 
-// AdvanceRevision sets the current revision to rev, which must be higher, and changes no keys.
-// Earlier revisions become compacted, but their memory is not freed, so write the state to a
-// snapshot immediately. A cluster restored from a backup uses this to start above the revisions of
-// the old cluster.
+// AdvanceRevision sets the current revision to rev, which must be higher. It changes no keys. A
+// cluster that is restored from a backup uses it to start above the revisions of the old cluster.
+//
+// Earlier revisions become compacted, but their memory is not freed. The caller should therefore
+// write the state to a snapshot immediately.
 func (s *Store) AdvanceRevision(rev kv.Revision) {
 	if rev <= s.Revision() || s.tx.open {
 		panic("mvcc: AdvanceRevision to a lower revision or during a transaction")
@@ -167,7 +168,8 @@ func (s *Store) View() View {
 	if !ok {
 		return View{store: s}
 	}
-	// Retry if a concurrent compaction has passed rev between the two atomic loads.
+	// Between the two atomic loads, a concurrent compaction can make the compacted revision greater
+	// than rev. In this case, load both again.
 	for {
 		rev, compacted := s.Revision(), s.CompactRevision()
 		if compacted <= rev {

@@ -38,14 +38,15 @@ const (
 	levelShift       = 40 // inner nodes: level, 1 is directly above the leaves
 	comparePrefixBit = 1 << 20
 
-	// A node with fewer than minLeafItems keys (minChildren children) is merged with a neighbor if
-	// the merged node has at most maxMergedItems keys (maxMergedChildren children).
+	// A leaf with fewer than minLeafItems keys is merged with a neighbor if the merged leaf has at
+	// most maxMergedItems keys. minChildren and maxMergedChildren are the same limits for the
+	// children of an inner node.
 	minLeafItems, maxMergedItems   = 5, 12
 	minChildren, maxMergedChildren = 10, 26
 )
 
-// leaf contains up to 15 keys in arbitrary positions. perm contains the number of keys
-// and their order.
+// leaf is a leaf of the tree. It contains up to 15 keys, which are stored unsorted. The field perm
+// contains the number of keys and their sorted order.
 type leaf struct {
 	perm      uint64 // atomic: number of keys (4 bits), then the position of each key in order (4 bits each)
 	head      uint64 // nodeLive, prefix length
@@ -73,7 +74,8 @@ type tree struct {
 func permCount(p uint64) int     { return int(p & 15) }
 func permAt(p uint64, i int) int { return int(p >> (4 + 4*i) & 15) }
 
-// permInsert inserts place, an index in leaf.refs, at position i of the leaf's key order p.
+// permInsert returns p, a value of leaf.perm, with one more key at position i of the sorted order.
+// The argument place is the index of this key in leaf.refs.
 func permInsert(p uint64, i, place int) uint64 {
 	low := uint64(1)<<(4+4*i) - 1
 	return (p&low | p&^low<<4 | uint64(place)<<(4+4*i)) + 1
@@ -125,7 +127,8 @@ func (t *tree) childIndex(n *inner, key []byte) int {
 		return 0
 	}
 	if n.head&comparePrefixBit != 0 {
-		// A key that sorts before or after all separators may lack their common prefix.
+		// All separators of the node have a common prefix. A key without this prefix sorts before
+		// or after all of them.
 		first := t.store.key(n.sep(0)).bytes()
 		switch c := bytes.Compare(key[:min(prefix, len(key))], first[:prefix]); {
 		case c < 0:
@@ -194,8 +197,9 @@ type path struct {
 	leaf    ref
 }
 
-// descend stores in p the path from the root to the leaf whose range contains key. If the argument
-// stop is a node on this path, the path ends at that node, and p.leaf is set to it.
+// descend stores in p the path from the root to the leaf whose range contains the key. If this path
+// contains the node given in the argument stop, the path ends there, and p.leaf is set to that
+// node.
 func (t *tree) descend(key []byte, stop ref, p *path) {
 	r, height := t.rootAndHeight()
 	p.depth = 0
@@ -314,8 +318,9 @@ func (k *childList) add(n *inner, from, to int) {
 	k.level = n.head >> levelShift & 15
 }
 
-// nodeChange replaces n adjacent tree nodes by one or two new nodes, with the separator sep between
-// them. live counts the live keys of each new node; it is unused if one node replaces one node.
+// nodeChange describes the replacement of n adjacent tree nodes by one or two new nodes. The field
+// sep is the separator between two new nodes. The field live contains the number of live keys in
+// each new node. It is unused if one node replaces one node.
 type nodeChange struct {
 	n     int
 	nodes [2]ref
@@ -466,7 +471,8 @@ func (t *tree) remove(key []byte) {
 	t.store.retire(retired{kind: retiredLeaf, ref: old})
 }
 
-// copyItems copies the key references of leaf l to dst in key order, except position skip.
+// copyItems copies the key references of leaf l to dst in key order. It omits the key at the
+// position given in the argument skip.
 func copyItems(dst []uint64, l *leaf, skip int) (n int) {
 	for j := range permCount(l.perm) {
 		if j != skip {
@@ -477,8 +483,9 @@ func copyItems(dst []uint64, l *leaf, skip int) (n int) {
 	return n
 }
 
-// mergeLeaf merges items[:n], the new keys of p.leaf, with a neighboring leaf. It returns false if
-// the merged leaf would have more than maxMergedItems keys.
+// mergeLeaf merges p.leaf with a neighboring leaf. items[:n] are the keys that p.leaf has after the
+// current change. mergeLeaf returns false if the merged leaf would have more than maxMergedItems
+// keys.
 func (t *tree) mergeLeaf(p *path, items []uint64, n int) bool {
 	d := p.depth
 	parent, at := t.inner(p.nodes[d-1]), p.childAt[d-1]

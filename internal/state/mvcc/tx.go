@@ -220,8 +220,8 @@ func (t *Tx) Commit() kv.Revision {
 	}
 	s.rev.Store(int64(rev))
 	t.endCount()
-	// s.rev must be stored before notify runs. A watcher that registers between these two steps
-	// gets no notification, but its view already contains the changes.
+	// Store s.rev before calling s.hub.notify. A watcher that registers too late for the
+	// notification then finds the changes in its view.
 	s.hub.notify(rev, t.versions)
 	s.hub.notified.Store(int64(rev))
 	t.versions, t.keys = t.versions[:0], 0

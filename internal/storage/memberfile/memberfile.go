@@ -40,13 +40,15 @@ type File struct {
 	// Left is set when the member has left the cluster or was removed. It cannot start
 	// again from this directory.
 	Left bool `json:"left,omitempty"`
-	// DataMismatch is set if the member's state differed from that of a majority, or of another
-	// cluster with the same name. The member then discards this directory's data when it rejoins.
+	// DataMismatch is set if the member's state differed from the state of a majority, or from the
+	// state of another cluster with the same name. The member then discards the data in this
+	// directory when it rejoins.
 	DataMismatch bool `json:"divergent,omitempty"`
 	// LogLost is set if acknowledged entries were missing in the log at the last start.
 	// A member that rejoins then discards the data in this directory.
 	LogLost bool `json:"lost,omitempty"`
-	// StartCount counts the member's starts. A decrease reveals an old copy of the data directory.
+	// StartCount is the number of times that the member has started. If this number decreases, the
+	// data directory was replaced by an old copy.
 	StartCount uint64 `json:"incarnation"`
 	// ReadLease is set if the member may have granted the leader a read lease before it stopped.
 	// After a restart, the member must not vote for a new leader until this lease has expired.
@@ -114,8 +116,8 @@ func read(fs vfs.FS, path string) (_ []byte, err error) {
 	return io.ReadAll(io.NewSectionReader(f, 0, min(size, maxBytes+1)))
 }
 
-// parse decodes b, the content of member.json. path is used only in errors. If b is not exactly what the
-// function encode writes for the decoded file, parse returns an error.
+// parse decodes b, the content of member.json. It encodes the result again, and returns an error if
+// this does not produce exactly b. The argument path is used only in errors.
 func parse(path string, b []byte) (File, error) {
 	var head struct {
 		Format *int `json:"format"`
@@ -156,11 +158,12 @@ func (f File) encode() ([]byte, error) {
 // file and tries again.
 const reserveBytes = 1 << 20
 
-// Save atomically replaces the file in dir. When it returns nil, the new file is
-// durable. After an error or a crash, either the old or the new file exists.
+// Save atomically replaces the file in dir. When it returns nil, the new file is durable. After an
+// error or a crash, either the old or the new file exists.
 //
-// Save also works on a full disk: it overwrites member.json.tmp, which contains the previous
-// version. On copy-on-write file systems, Save then removes the reserve file to free space.
+// Save also works on a full disk. It needs no new space, because it overwrites member.json.tmp,
+// which contains the previous version. Copy-on-write file systems need new space even for this.
+// There, Save frees space by removing the file "reserve" in dir.
 func Save(fs vfs.FS, dir string, f File) error {
 	f.Format = Format
 	path := filepath.Join(dir, Name)

@@ -18,8 +18,8 @@ import (
 const (
 	suffix     = ".snap"
 	tempSuffix = ".tmp"
-	// syncBytes is the number of bytes written between two syncs. A sync of more data
-	// would delay the syncs of the log.
+	// syncBytes is the number of bytes written to a snapshot file between two syncs. Syncing more
+	// data at once would delay the syncs of the write-ahead log.
 	syncBytes = 8 << 20
 )
 
@@ -208,7 +208,8 @@ func (s *Store) readBack(f vfs.File, name string, want Meta) error {
 	return err
 }
 
-// verify checks all checksums of the snapshot file. It also copies the file to raw, if not nil.
+// verify checks all checksums of the snapshot file. If the writer raw is not nil, verify also
+// copies the file to it.
 func (r *Reader) verify(raw io.Writer) (Meta, error) {
 	d, err := r.newDecoder(raw)
 	if err != nil {

@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// lockFile locks f until f is closed. It locks a byte after the end of the content, because
-// other processes cannot read locked bytes. Several processes can hold a shared lock at the same time.
+// lockFile locks f until f is closed. On Windows, other processes cannot read locked bytes. To keep
+// the content readable, lockFile locks only one byte after its end. If the argument shared is true,
+// several processes can hold the lock at the same time.
 func lockFile(f *os.File, shared bool) error {
 	flags := uint32(windows.LOCKFILE_FAIL_IMMEDIATELY)
 	if !shared {

@@ -136,7 +136,7 @@ func (n *inode) sync() {
 	n.durableSize = n.size
 }
 
-// subtract returns the byte ranges of u that no element of the argument overlaps.
+// subtract returns the parts of u that overlap none of the given byte ranges.
 func (u undo) subtract(others []undo) []undo {
 	parts := []undo{u}
 	for _, o := range others {

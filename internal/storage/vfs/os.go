@@ -126,7 +126,8 @@ func IsLocked(name string) (bool, error) {
 }
 
 const (
-	// Lock retries, because a concurrent IsLocked briefly holds a shared lock on the same file.
+	// The method Lock tries several times, because a concurrent call of IsLocked briefly holds a
+	// shared lock on the same file.
 	lockAttempts = 10
 	lockPause    = 5 * time.Millisecond
 )

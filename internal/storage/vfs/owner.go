@@ -7,8 +7,9 @@ import (
 	"path/filepath"
 )
 
-// CopyOwner changes the owner of path, and of everything in it, to the owner in like. It does nothing
-// unless this process runs as root: files that root replaces must remain accessible to their user.
+// CopyOwner gives path, and everything in it, the same owner as the given fs.FileInfo. It does
+// nothing unless this process runs as root. When root replaces files, CopyOwner keeps them
+// accessible to their previous owner.
 func CopyOwner(path string, like fs.FileInfo) error {
 	user, group, ok := Owner(like)
 	if !ok || os.Geteuid() != 0 {

@@ -129,7 +129,8 @@ func (h header) encode(sector []byte) {
 }
 
 // decodeHeader decodes a segment header. It returns ErrFormat for an intact header of another
-// format version; magic, version and checksum have the same offsets in all versions.
+// format version. It can recognize such a header, because the magic bytes, the version and the
+// checksum have the same offsets in all versions.
 func decodeHeader(sector []byte, path string) (header, error) {
 	damaged := func(reason string) (header, error) {
 		return header{}, &CorruptError{File: path, Reason: reason}

@@ -9,13 +9,15 @@ import (
 // bytes. Each location uses 40 bytes of memory.
 const locationSpacing = 32 << 10
 
-// entryLocation is the position of a log entry in a segment. Log.Entries starts to read there.
+// entryLocation is the position of a log entry in a segment. The method Log.Entries uses these
+// positions as starting points for reading.
 type entryLocation struct {
 	index, term uint64
 	segment     *segment
 	offset      int64  // in the payload of the segment
 	seq         uint64 // number of the write that contains the entry
-	// discontinuous is set unless this entry directly follows entry index-1 in the same file.
+	// discontinuous is false if this entry directly follows the entry with the previous index, in
+	// the same file. Otherwise it is true.
 	discontinuous bool
 }
 
@@ -35,11 +37,11 @@ type entryIndex struct {
 	truncations   uint64          // number of times that entries were replaced or dropped
 }
 
-// op is the change of an entryIndex that one log record causes, both in Append and in recovery. The
+// op describes how one log record changes an entryIndex. Both Append and recovery use it. The
 // change is applied only when the record is durable.
 type op struct {
-	// kind is the kind of the log record. kindEntry adds op.location to the entryIndex, and
-	// kindCommit sets the index of the last entry.
+	// kind is the kind of the log record. An op with kindEntry adds the field location to the
+	// entryIndex. An op with kindCommit sets the index of the last entry.
 	kind     byte
 	a, b, c  uint64 // the numbers of the record
 	location entryLocation
@@ -129,7 +131,7 @@ func (x *entryIndex) term(i uint64) (uint64, error) {
 func (x *entryIndex) countRemovable(segs []*segment, first uint64) int {
 	n := 0
 	for n < len(segs)-1 {
-		// end is the log index of the first entry in the segments after segs[n].
+		// Find the index of the first log entry that is stored in a later segment than segs[n].
 		end := x.last + 1
 		for _, p := range x.locations {
 			if p.segment.header.number > segs[n].header.number {

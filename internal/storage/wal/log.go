@@ -28,8 +28,9 @@ type Log struct {
 	current   *segment // the last one of segments
 	err       error    // reason why the log accepts no writes; ErrNoSpace is temporary
 	baseMoved bool     // index.base has changed since the last base record
-	// failedAppend is the number of a write that failed because the disk was full. appended is set
-	// if Log.recover finds this write complete on disk; the repeated Append then writes nothing.
+	// failedAppend is the sequence number of a write that failed because the disk was full. The
+	// field appended is true if Log.recover has found that this write is nevertheless complete on
+	// disk. When the caller then repeats the Append, nothing is written.
 	failedAppend uint64
 	appended     bool
 	lastSync     time.Duration
@@ -68,8 +69,9 @@ func (l *Log) LastIndex() uint64 {
 	return l.index.last
 }
 
-// Term returns the term of entry i, of the entry before the first one, or of the last entry in the
-// last snapshot. For other indexes it returns ErrCompacted or ErrUnavailable.
+// Term returns the term of entry i. In addition to the entries in the log, i can be FirstIndex()-1
+// or the index of the last snapshot. For other indexes, Term returns ErrCompacted or
+// ErrUnavailable.
 func (l *Log) Term(i uint64) (uint64, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -111,9 +113,10 @@ func (l *Log) AllocationError() error {
 	return nil
 }
 
-// RetryAllocation tries again to prepare the next segment and the reserve file. DiskFull then
-// returns the new state. After any error except a full disk, the next Append fails. If
-// Options.Synchronous is set, RetryAllocation must not be called concurrently with other methods.
+// RetryAllocation tries again to prepare the next segment and the reserve file. Afterwards,
+// DiskFull reports whether the disk is still full. If the attempt fails for another reason, the
+// next Append fails too. If Options.Synchronous is set, RetryAllocation must not be called
+// concurrently with other methods.
 func (l *Log) RetryAllocation() { l.preparer.Load().retry() }
 
 // LastSyncDuration returns the duration of the last write's fdatasync. Only the
@@ -210,14 +213,16 @@ func (l *Log) validate(batches []Batch) (int64, error) {
 	return size, nil
 }
 
-// beginWrite starts a write with size bytes of payload. It switches to a new segment unless the
-// given number of spare sectors would remain free in the current segment.
+// beginWrite starts a write whose payload has the given size in bytes. The argument spare is the
+// number of sectors that must remain free in the segment after the write. If the current segment
+// has too little space, beginWrite switches to a new one.
 func (l *Log) beginWrite(size, spare int64) error {
 	preparer := l.preparer.Load()
 	if err := preparer.failure(); err != nil {
 		return l.fail(err)
 	}
-	// fixed is the maximum size in bytes of the begin, base, snapshot, state and commit records.
+	// Each write can contain one record of each of the kinds begin, base, snapshot, state and
+	// commit. This constant is their maximum total size in bytes.
 	const fixed = 5 * (recordHeaderSize + maxBodySize)
 	sectors := (size+fixed)/payloadSize + 2
 	seg, sector := l.current, l.current.used.Load()
@@ -274,9 +279,9 @@ func (l *Log) commitWrite() error {
 	return nil
 }
 
-// fail makes the log reject all further writes. After a failed write or sync, the
-// content of the disk is unknown, and the kernel may report success for the next sync.
-// If the disk was full, the next call of recover makes the log usable again.
+// fail makes the log reject all further writes. This is necessary because the content of the disk
+// is unknown after a failed write or sync, even if the next sync succeeds. If the cause was a full
+// disk, the next call of Log.recover makes the log usable again.
 func (l *Log) fail(err error) error {
 	reason := ErrFailed
 	if vfs.IsNoSpace(err) {
@@ -286,8 +291,8 @@ func (l *Log) fail(err error) error {
 	return l.err
 }
 
-// recover returns nil if the log accepts writes. If a write failed with ErrNoSpace, which happens
-// only on copy-on-write file systems, recover first reopens the log.
+// recover returns nil if the log accepts writes. If an earlier write failed with ErrNoSpace, this
+// method first reopens the log. Such a failure happens only on copy-on-write file systems.
 func (l *Log) recover() error {
 	if !errors.Is(l.err, ErrNoSpace) {
 		return l.err

@@ -96,7 +96,8 @@ func (f *recovery) repair() error {
 }
 
 // rewriteLastWrite writes the sectors of the last complete write again and syncs them. A sync alone
-// is not sufficient: after a failed sync, the kernel marks unwritten pages as clean.
+// is not sufficient. If an earlier sync has failed, the kernel has marked the unwritten pages as
+// clean, and a new sync would skip them.
 func (f *recovery) rewriteLastWrite(buf []byte) error {
 	seg := f.segments[f.lastUsed]
 	end := seg.used.Load() * sectorSize

@@ -19,18 +19,21 @@ const (
 	// zeroStep is the number of bytes between two syncs while a new segment is filled with zeros.
 	// Larger steps would delay the syncs of Append.
 	zeroStep = 512 << 10
-	// zeroLead is the number of bytes of a new segment that are zeroed before throttling starts.
+	// zeroLead is the number of bytes at the start of a new segment that are filled with zeros
+	// without delay. The method throttle delays the remaining zeros.
 	zeroLead = 1 << 20
-	// While the average write has largeWrite bytes or more, new segments are not filled with zeros.
-	// For such writes, the zeros save little time, and need a fifth of the member's CPU time.
+	// New segments are not filled with zeros while the average size of a write is at least
+	// largeWrite bytes. The zeros make such large writes only slightly faster, and writing them
+	// takes a fifth of the member's CPU time.
 	largeWrite = 128 << 10
 )
 
 var errStopped = errors.New("stopped")
 
 // preparer creates the next segment in advance: it allocates the file, fills it with zeros and
-// makes its name durable. A background goroutine writes the zeros twice as fast as the current
-// segment fills. With Options.Synchronous, the methods of Log do this work instead.
+// makes its name durable. A background goroutine does this work. It writes the zeros at twice the
+// rate at which the log writes to the current segment. With Options.Synchronous, there is no
+// goroutine, and the methods of Log prepare the segment.
 type preparer struct {
 	fs       vfs.FS
 	dir      string
@@ -58,7 +61,7 @@ type preparer struct {
 
 	currentUsed, currentSize int64 // of the current segment, in bytes
 	averageWrite             int64 // moving average of the size of a write, in bytes
-	// zeroAt is the used share of the current segment above which throttle stops waiting.
+	// The method throttle waits until the used fraction of the current segment exceeds zeroAt.
 	zeroAt float64
 }
 
@@ -188,8 +191,8 @@ func (p *preparer) makeNext() error {
 	return nil
 }
 
-// makeSegment creates the next segment. recycled is the path of a file whose old data must
-// be overwritten with zeros, or "".
+// makeSegment creates the next segment. If the argument recycled is not empty, it is the path of an
+// old file to reuse. The old data in this file must be overwritten with zeros.
 func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err error) {
 	path, flag := recycled, os.O_RDWR
 	if recycled == "" {
@@ -215,9 +218,11 @@ func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err err
 	return p.publish(f, path, size)
 }
 
-// smallSize returns the segment size for a full disk without a reserve file: 1 MiB by default.
-// Every allocation also leaves this much disk space free, because file systems with quotas need
-// free space even to overwrite allocated blocks.
+// smallSize returns the size of a segment that is created when the disk is full and there is no
+// reserve file. The default is 1 MiB.
+//
+// It is also the disk space that every allocation leaves free, because file systems with quotas
+// need free space even to overwrite allocated blocks.
 func (p *preparer) smallSize() int64 {
 	return max(p.options.SegmentSize/16/sectorSize, 4) * sectorSize
 }
@@ -257,7 +262,8 @@ func (p *preparer) publish(f vfs.File, path string, size int64) (*segment, error
 }
 
 // writeZeros fills a new segment file with zeros, because writes to initialized blocks are faster
-// than writes to blocks that are only allocated. used is true if the file contains old data.
+// than writes to blocks that are only allocated. The argument used is true if the file contains old
+// data.
 func (p *preparer) writeZeros(f vfs.File, size int64, used bool) error {
 	zeros := make([]byte, min(zeroStep, size))
 	for off := int64(0); off < size; off += int64(len(zeros)) {
@@ -281,9 +287,10 @@ func (p *preparer) writeZeros(f vfs.File, size int64, used bool) error {
 	return nil
 }
 
-// throttle blocks the zeroing of the next segment at offset off until the current segment is full
-// enough. In an idle log, the wait never ends. throttle therefore removes obsolete segments while
-// it waits, and keeps one of them for reuse.
+// throttle limits the rate at which the next segment is filled with zeros. Before the zeros at
+// offset off are written, it waits until the current segment is full enough. If the log is idle,
+// this wait never ends, so throttle also removes obsolete segments while it waits. It keeps one of
+// them for reuse.
 func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -309,13 +316,14 @@ func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	return p.urgent > 0 || p.averageWrite >= largeWrite, nil
 }
 
-// canWait reports whether the next zeros for the next segment are not needed yet. The caller holds mu.
+// canWait reports whether the current segment is still so empty that writing more zeros to the next
+// segment can wait. The caller holds mu.
 func (p *preparer) canWait() bool {
 	return p.currentSize > 0 && float64(p.currentUsed)/float64(p.currentSize) <= p.zeroAt
 }
 
-// setCurrent records the used size of the current segment, on which throttle depends. written is the
-// size of the last write in bytes.
+// setCurrent records how much of the current segment is used. The method throttle needs this value.
+// The argument written is the size of the last write in bytes.
 func (p *preparer) setCurrent(seg *segment, written int64) {
 	p.mu.Lock()
 	p.currentUsed, p.currentSize = seg.used.Load()*sectorSize, seg.size
@@ -355,8 +363,8 @@ func (p *preparer) makeReserve() error {
 	return nil
 }
 
-// useReserve turns the reserve file into the next segment. Copy-on-write file systems and
-// quotas can prevent this; useReserve then removes the file to free its space.
+// useReserve turns the reserve file into the next segment. This can fail for lack of space on a
+// copy-on-write file system or with a quota. useReserve then removes the file to free its space.
 func (p *preparer) useReserve() (*segment, error) {
 	path := filepath.Join(p.dir, reserveName)
 	f, err := p.fs.OpenFile(path, os.O_RDWR)
@@ -435,7 +443,9 @@ func (p *preparer) prepareNow() (*segment, error) {
 	return p.makeSegment("", p.smallSize())
 }
 
-// lockUrgent locks fileMu for a caller that must not wait. It disables throttle until unlockUrgent.
+// lockUrgent locks fileMu for a caller that needs the lock quickly. The method throttle can wait
+// for a long time while fileMu is held, so lockUrgent disables this waiting until unlockUrgent is
+// called.
 func (p *preparer) lockUrgent() {
 	p.mu.Lock()
 	p.urgent++
@@ -470,8 +480,8 @@ func (p *preparer) discard(segs []*segment) error {
 	return p.failure()
 }
 
-// removeFiles removes segments. If reuse is true, it retains the file of one segment for
-// reuse, unless a reader still uses this file.
+// removeFiles removes the files of the given segments. If the argument reuse is true, it may keep
+// one file for a later segment, but not a file that a reader still uses.
 func (p *preparer) removeFiles(segs []*segment, reuse bool) error {
 	for _, seg := range segs {
 		last, err := seg.release()

@@ -61,8 +61,8 @@ func (l *Log) Entries(lo, hi uint64, maxBytes int64) ([]Entry, error) {
 	return c.entries, nil
 }
 
-// locate returns consecutive entries of one segment that include index lo and end before index hi.
-// The caller must release the segment.
+// locate finds a range of consecutive entries in one segment. The range includes index lo and ends
+// before index hi. The caller must release the segment.
 func (l *Log) locate(lo, hi uint64) (segmentRange, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

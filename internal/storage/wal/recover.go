@@ -35,8 +35,8 @@ type recovery struct {
 	chainKnown bool
 	// lastWriteStart is the first sector of the last complete write, in segments[lastUsed].
 	lastWriteStart int64
-	// torn is set if an incomplete write left sectors on disk. lastTouched is the index of the last
-	// segment with such sectors; without them, it equals lastUsed.
+	// The field torn is true if an incomplete write left sectors on disk. lastTouched is the index
+	// of the last segment with such sectors. If there are none, lastTouched equals lastUsed.
 	torn        bool
 	lastTouched int
 	hasReserve  bool
@@ -75,8 +75,9 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	return f, f.checkComplete()
 }
 
-// listSegments returns the last consecutive run of segment numbers, in ascending order. It adds
-// older segments to f.leftovers; checkComplete verifies that the log does not need them.
+// listSegments returns the numbers of the segments in ascending order. If there is a gap in the
+// numbers, it returns only those after the last gap, and adds the older segments to f.leftovers.
+// checkComplete later verifies that the log does not need these segments.
 func (f *recovery) listSegments() ([]uint64, error) {
 	names, err := f.fs.ReadDir(f.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -128,8 +129,9 @@ func (f *recovery) readWrites(buf []byte) error {
 	return f.checkTail(buf)
 }
 
-// readFirstWrite reads the write number and entry index at which the oldest segment starts. It
-// skips segments with only an incomplete write; checkComplete verifies that they are not needed.
+// readFirstWrite reads the first write of the oldest segment, to get the write number and the entry
+// index at which the log starts. It skips segments that contain only an incomplete write.
+// checkComplete later verifies that the log does not need these segments.
 func (f *recovery) readFirstWrite(buf []byte) error {
 	if f.segments[0].header.number == 1 {
 		f.chainKnown = true
@@ -221,8 +223,8 @@ func (f *recovery) checkTail(buf []byte) error {
 	return nil
 }
 
-// addGap adds the position of the first unwritten sector to err, if err is a CorruptError. That
-// sector may be the real location of the damage.
+// addGap adds the position of the first unwritten sector to err, if err is a CorruptError. The
+// damage may have started at that sector, before the position that err reports.
 func (f *recovery) addGap(err error) error {
 	var c *CorruptError
 	if f.gap != "" && errors.As(err, &c) {

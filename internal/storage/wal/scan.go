@@ -58,8 +58,8 @@ func (s *scanner) corrupt(reason string, args ...any) error {
 	return &CorruptError{File: s.segment.path, Offset: s.sector * sectorSize, Reason: fmt.Sprintf(reason, args...)}
 }
 
-// loadSector reads a sector of the current write. It returns errUnwritten if the last
-// byte of the sector is zero.
+// loadSector reads a sector of the current write. It returns errUnwritten if the last byte of the
+// sector, which is the sector type, is zero.
 func (s *scanner) loadSector(number int64) error {
 	s.sector = number
 	sector, err := s.sectors.sector(number)
@@ -198,8 +198,9 @@ func (s *scanner) checkCommit(r record, before uint64) error {
 	return nil
 }
 
-// readWrite reads the records of the next write, and appends to ops the changes that they cause in
-// x. It returns errUnwritten if the write is missing or incomplete.
+// readWrite reads the records of the next write in the segment. It appends to ops the changes that
+// these records cause in the index x. It returns errUnwritten if the write is missing or
+// incomplete.
 func (s *scanner) readWrite(x *entryIndex, ops []op, chained bool) ([]op, error) {
 	r, err := s.nextRecord()
 	if err != nil {
@@ -212,7 +213,8 @@ func (s *scanner) readWrite(x *entryIndex, ops []op, chained bool) ([]op, error)
 		return ops, s.corrupt("write %d does not follow the previous write", s.seq)
 	}
 	if !chained {
-		// The chain (the hash of all earlier sectors) is unknown, so take it from the begin record.
+		// The hash of all earlier sectors (s.chain) is not known yet. Take it from the first record
+		// of this write.
 		s.chain = r.numbers[1]
 	}
 	w := writeChecker{scanner: s, base: x.base.Index, last: x.last, lastLocation: s.segment.lastLocation}

@@ -14,7 +14,7 @@ type segment struct {
 	file   vfs.File
 	size   int64 // usable file size in bytes, a multiple of sectorSize
 
-	// Only recovery and the goroutine that calls Append use lastLocation.
+	// lastLocation is used only during recovery and by the goroutine that calls Append.
 	lastLocation int64 // payload offset of the last entryLocation; -1 if there is none
 	// The lowest and the highest entry index in the file. Only recovery sets these fields.
 	lowest, highest uint64

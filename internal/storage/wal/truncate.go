@@ -33,7 +33,7 @@ func TruncateDamaged(fs vfs.FS, dir string) (first *CorruptError, err error) {
 }
 
 // truncateAfterLastWrite removes everything after the last complete write of the log. Each call
-// removes or shortens at least one file.
+// removes or shortens at least one file, so the loop in TruncateDamaged ends.
 func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	numbers, err := f.listSegments()
 	if err != nil {

@@ -22,13 +22,14 @@ type Position struct{ Index, Term uint64 }
 // Batch is a set of changes that become durable together: after a crash, the log
 // contains either all of them or none.
 type Batch struct {
-	// Entries are new log entries with consecutive indexes. They replace all existing
-	// entries from the index of the first new entry on, which is at most LastIndex()+1.
+	// Entries are new log entries with consecutive indexes. The first index must be at most
+	// LastIndex()+1. Existing entries with this index or a higher one are removed.
 	Entries []Entry
 	// State replaces the stored hard state of Raft. The zero State changes nothing.
 	State State
-	// Snapshot is the last entry that a snapshot on disk includes; the zero Position changes
-	// nothing. Unless Reset is set, its index must be from FirstIndex()-1 to the last index.
+	// Snapshot is the position of the last entry that a snapshot on disk includes. The zero
+	// Position changes nothing. Unless Reset is set, the index must be at least FirstIndex()-1 and
+	// at most the index of the last entry.
 	Snapshot Position
 	// Reset removes all existing entries before Entries are added. Reset requires
 	// Snapshot: the next entry follows the position of that snapshot.
@@ -37,8 +38,9 @@ type Batch struct {
 
 // Options configures a log. The zero value is suitable for a server.
 type Options struct {
-	// SegmentSize is the maximum size of a segment file in bytes; 0 means 16 MiB. Segments start at
-	// 4 MiB and double in size up to this maximum. Only a larger Append creates a larger segment.
+	// SegmentSize is the maximum size of a segment file in bytes; 0 means 16 MiB. The first segment
+	// has 4 MiB, and each further segment is twice as large, up to this maximum. A segment exceeds
+	// the maximum only if a single Append needs more space.
 	SegmentSize int64
 	// Reserve is the size in bytes of a reserve file, which the log uses when the disk
 	// is full. 0 means SegmentSize; a negative value disables the file.

@@ -20,8 +20,8 @@ type Method struct {
 	started   atomic.Uint64
 	ended     [codeCount]atomic.Uint64 // by status code
 	durations kv.DurationRecorder
-	// received and sent count the messages on streams. Unary calls always receive one message,
-	// and send one if they succeed.
+	// The fields received and sent count the messages on streams. Unary calls need no such
+	// counters: they always receive one message, and send one if they succeed.
 	received, sent atomic.Uint64
 }
 
@@ -71,8 +71,9 @@ type methodCounts struct {
 	endedCalls   [codeCount]uint64 // by status code
 }
 
-// counts copies the call counters of all methods and of all routes. It reads the number of started calls last,
-// so that this number is never less than the number of ended calls.
+// counts returns a copy of the call counters of all gRPC methods and HTTP routes. It reads the
+// number of ended calls before the number of started calls, so that the copy never has more ended
+// calls than started calls.
 func (m *Metrics) counts() (methods, routes []methodCounts) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -91,8 +92,8 @@ func countsOf(list []*Method) []methodCounts {
 	return all
 }
 
-// CallsInProgress returns the number of running calls, including open streams. It can be too
-// high if calls start and end during the call of CallsInProgress.
+// CallsInProgress returns the number of running calls, including open streams. The result can be
+// too high if calls start and end while the counters are being read.
 func (m *Metrics) CallsInProgress() (n int64) {
 	methods, routes := m.counts()
 	for _, c := range append(methods, routes...) {
@@ -123,8 +124,9 @@ func (m *Metrics) MethodStats(service string, methods ...string) (stats kv.CallS
 
 var methodLabels = []string{"grpc_type", "grpc_service", "grpc_method"}
 
-// exported reports whether a call counter with the value n is exported. Streaming methods also
-// export 0, because etcd's dashboards subtract finished streams from started streams.
+// exported reports whether a call counter with the value n appears in the metrics. Counters with
+// the value 0 appear only for streaming methods. etcd's dashboards need both counters of such a
+// method, because they subtract finished streams from started streams.
 func (c *Method) exported(n uint64) bool { return n > 0 || c.kind != unary }
 
 func perMethod(value func(c *methodCounts) uint64) func(s *sample, put func(v float64, labels ...string)) {

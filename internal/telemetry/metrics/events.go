@@ -178,7 +178,8 @@ func (e *Events) membership(m observe.Membership) {
 	e.countKind(membersAdded, int(m.Kind), int(observe.MemberUpdated))
 }
 
-// countKind increments the counter of an event kind. Valid kinds are 1 to last; others are ignored.
+// countKind increments the counter for one kind of event. The argument first is the index of the
+// counter for kind 1, and the argument last is the highest valid kind. Invalid kinds are ignored.
 func (e *Events) countKind(first, kind, last int) {
 	if kind >= 1 && kind <= last {
 		e.counters[first+kind-1].Add(1)

@@ -88,7 +88,8 @@ type histogram struct {
 func (h *histogram) Desc() *prometheus.Desc { return h.desc }
 
 // The bucket bounds of classic histograms are powers of two, from 2^firstBoundExponent ms (62.5 µs)
-// to 2^lastBoundExponent ms (8.192 s). The bounds from 1 ms on are those of etcd's disk histograms.
+// to 2^lastBoundExponent ms (8.192 s). The bounds of 1 ms and more are the same as in etcd's disk
+// histograms.
 const firstBoundExponent, lastBoundExponent = -4, 13
 
 // Write implements [prometheus.Metric].
@@ -112,10 +113,11 @@ func (h *histogram) Write(out *dto.Metric) error {
 // nativeSchema is the resolution of native histograms: 2^3 buckets per power of two.
 const nativeSchema = 3
 
-// addNativeBuckets adds the buckets of the native histogram to p. [kv.DurationHistogram] has
-// nine buckets per power of two, a native histogram eight. Therefore, the first two of nine
-// become one native bucket. Source: Prometheus, "Native Histograms" (specification);
-// client_model, metrics.proto.
+// addNativeBuckets adds the buckets of the native histogram to p. [kv.DurationHistogram] has nine
+// buckets per power of two, but a native histogram has eight. Therefore, the first two buckets of
+// each group of nine are merged.
+//
+// Source: Prometheus, "Native Histograms" (specification); client_model, metrics.proto.
 func addNativeBuckets(p *dto.Histogram, d *kv.DurationHistogram) {
 	p.Schema, p.ZeroThreshold, p.ZeroCount = proto.Int32(nativeSchema), proto.Float64(kv.DurationBucketBound(0)), proto.Uint64(d.Counts[0])
 	base := int32(math.Round(math.Log2(kv.DurationBucketBound(0)))) << nativeSchema

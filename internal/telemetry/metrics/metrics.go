@@ -20,8 +20,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Source contains functions that return the values of a member and its server. Each function
-// is called once per request for metrics. Member can be nil; its values are then 0.
+// Source contains functions that return the values of a member and its server. Each function is
+// called once per request for metrics. If the field Member is nil, the values that it would return
+// are 0.
 type Source struct {
 	Status func() kv.Status
 	Member func() kv.Stats

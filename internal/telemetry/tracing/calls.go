@@ -60,7 +60,8 @@ func (t *Tracer) startServerSpan(ctx context.Context, parent trace.SpanContext, 
 	return observe.WithTrace(ctx, pack(span.SpanContext())), span
 }
 
-// untracedServices are prefixes of services without spans: they do not read or write data.
+// untracedServices are the name prefixes of the gRPC services that are not traced, because they do
+// not read or write data.
 var untracedServices = []string{"grpc.health.", "grpc.reflection."}
 
 // Registrar returns a registrar that adds tracing to services and registers them with s. A
@@ -168,7 +169,8 @@ func (t *Tracer) Handler(next http.Handler) http.Handler {
 		parent := extractParent(r.Context(), headers)
 		sampled := t.shouldSample(parent)
 		if !sampled && gateway {
-			// Mark the gateway's gRPC call as not sampled, like the HTTP request that causes it.
+			// The HTTP request is not sampled. Mark the gRPC call that the JSON gateway sends for
+			// it as not sampled too.
 			setGatewayParent(r, "00-"+unsampledParent+"-00")
 		}
 		if !sampled {
@@ -198,7 +200,8 @@ func (t *Tracer) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// spanName prefers the route pattern as the span name, because a URL path can contain a key.
+// spanName returns the name of the span for an HTTP request. It uses the route pattern instead of
+// the URL path if possible, because the path can contain a key of the store.
 func spanName(r *http.Request) string {
 	if strings.Contains(r.Pattern, " ") { // method and path
 		return r.Pattern

@@ -103,7 +103,8 @@ func (c Config) endpointURL(path string) (string, error) {
 type gathererProducer struct {
 	source  prometheus.Gatherer
 	version string
-	// start is the start time of counters if the metric process_start_time_seconds is missing.
+	// start is used as the start time of counters if the metric process_start_time_seconds is
+	// missing.
 	start time.Time
 }
 

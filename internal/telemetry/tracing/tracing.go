@@ -42,9 +42,9 @@ type Config struct {
 	Endpoint string
 	// Protocol is "grpc", the default, or "http".
 	Protocol string
-	// Sample is the share of requests that are sampled, from 0 to 1. For requests with a
-	// traceparent header, the client decides. If Sample is negative, OTEL_TRACES_SAMPLER
-	// applies or, if it is not set, [DefaultSample].
+	// Sample is the share of requests that are sampled, from 0 to 1. If a request has a traceparent
+	// header, this header decides whether it is sampled. If Sample is negative, OTEL_TRACES_SAMPLER
+	// is used instead. If this variable is not set, [DefaultSample] is used.
 	Sample float64
 	// Service (default "concord"), Member and Version are sent as the attributes
 	// service.name, service.instance.id and service.version.
@@ -85,7 +85,8 @@ func (c Config) Check() error {
 
 type sampling struct {
 	ratio float64 // of the requests without a parent span
-	// ignoreParent makes sampling.ratio apply to all requests, even to those with a parent span.
+	// If ignoreParent is true, the field ratio applies to all requests, even to those with a parent
+	// span.
 	ignoreParent bool
 }
 
