@@ -32,8 +32,9 @@ func newConfig(dir string, opts []Option) config {
 	return c
 }
 
-// Name sets the member's name. The default is "n1". For a member of a [Cluster] the default is the
-// host name, with the port if it is not 2380; the member keeps that name.
+// Name sets the member's name. The default is "n1". With the option [Cluster], the default is the
+// host name, followed by the port if the port is not 2380. The member keeps this default name after
+// it was chosen.
 func Name(name string) Option { return func(c *config) { c.Name = name } }
 
 // ClientAddrs sets the addresses at which this program serves clients. They are
@@ -70,9 +71,10 @@ func Timing(heartbeat, election time.Duration) Option {
 	return func(c *config) { c.Heartbeat, c.ElectionTimeout = heartbeat, election }
 }
 
-// AutoCompaction replaces the history settings of the cluster ([Settings]) while this
-// member is the leader. Use the same value on all members. Compaction then also deletes
-// revisions that a slow watch still needs, and the size of the history is not limited.
+// AutoCompaction sets how this member compacts the history while it is the leader. It overrides the
+// history settings of the cluster ([Settings]). Use the same value on all members. With this
+// option, the size of the history is not limited, and compaction also deletes revisions that a slow
+// watch still needs.
 func AutoCompaction(how Compaction) Option {
 	return func(c *config) { c.Compaction = (*member.Compaction)(&how) }
 }
@@ -84,9 +86,10 @@ func Observe(o observe.Observer) Option {
 	return func(c *config) { c.Observers = append(c.Observers, o) }
 }
 
-// SlowRequests logs each call that takes d or longer as "slow request", with the time of
-// each stage. 0, the default, logs none. At most ten calls per second are logged. The next
-// line contains the number of calls that were not logged, as "unlogged".
+// SlowRequests makes the member log each call that takes d or longer. The log line has the message
+// "slow request" and the duration of each stage of the call. The default, 0, disables these lines.
+// At most ten calls per second are logged. If calls were omitted, the next log line reports their
+// number in the attribute "unlogged".
 func SlowRequests(d time.Duration) Option { return func(c *config) { c.SlowRequests = d } }
 
 // Cluster makes the node a member of the cluster with this name. Processes with the same
@@ -136,15 +139,17 @@ func SecretFile(path string) Option { return func(c *config) { c.Cluster.SecretF
 // NewSecret returns a new random secret: letters and digits with 130 bits of entropy.
 func NewSecret() string { return secret.New() }
 
-// Rejoin allows a member that is new, or whose data directory is damaged, to join its cluster with
-// a new member ID. It joins as a learner, copies the data from the other members, and is then
-// promoted. A damaged directory is renamed, not deleted. An intact directory is used unchanged,
-// unless Open has returned [ErrClusterConflict] for it before. Rejoin needs [Cluster] or [Peers].
+// Rejoin allows a member to join its cluster with a new member ID if the member is new or its data
+// directory is damaged. The member joins as a learner, copies the data from the other members, and
+// is then promoted. It renames a damaged directory and does not delete it. It continues to use an
+// intact directory, unless [Open] has returned [ErrClusterConflict] for this directory before.
+// Rejoin needs the option [Cluster] or [Peers].
 func Rejoin() Option { return func(c *config) { c.Rejoin = true } }
 
-// KeepData resolves a conflict between two clusters with the same name and secret: the data of this
-// member remains valid. Start the members of the other cluster with [Rejoin]. Without KeepData, a
-// single voter rejects writes during a conflict, so that clients do not use two stores as one.
+// KeepData resolves a conflict between two clusters that have the same name and secret. It declares
+// that the data of this member is the valid data. Start the members of the other cluster with
+// [Rejoin]. Without KeepData, a cluster with a single voter rejects writes during a conflict. This
+// prevents clients from using two separate stores as if they were one.
 func KeepData() Option { return func(c *config) { c.KeepData = true } }
 
 // ServeConflict makes [Open] return a member instead of the error [ErrClusterConflict]. This member
@@ -158,10 +163,11 @@ func Peers(own string, all map[string]string) Option {
 	return func(c *config) { c.PeerAddr, c.Peers = own, all }
 }
 
-// PeerListener sets the listener for connections from other members, instead of the address of
-// [Peers] or [Listen]. The member closes l. The member may need a new listener, for example after
-// it has renamed a damaged data directory. It then calls the method Again() (net.Listener, error)
-// of l or, if l has no such method, listens on the address of l.
+// PeerListener makes the member accept connections from other members on l, instead of on the
+// address from [Peers] or [Listen]. The member closes l. Later, the member may need a new listener,
+// for example after it has renamed a damaged data directory. If l has a method with the signature
+// "Again() (net.Listener, error)", the member calls this method to get the new listener. Otherwise
+// it listens on the address of l.
 func PeerListener(l net.Listener) Option { return func(c *config) { c.PeerListener = l } }
 
 // PeerTLS sets the TLS configuration for all connections between members. All members need it.
@@ -172,8 +178,8 @@ func PeerTLS(server *tls.Config, client func() *tls.Config) Option {
 	return func(c *config) { c.PeerTLS = member.TLSConfig{Server: server, Client: client} }
 }
 
-// ClusterToken is etcd's initial-cluster-token: processes with different tokens do not
-// form a cluster together from their lists of [Peers]. The default is empty.
+// ClusterToken sets the equivalent of etcd's initial-cluster-token for members that use [Peers].
+// Members with different tokens do not form a cluster together. The default is empty.
 func ClusterToken(token string) Option { return func(c *config) { c.Token = token } }
 
 // OperatorManaged disables autopilot for a member that uses [Peers]: as in etcd, an operator adds,
@@ -183,9 +189,9 @@ func ClusterToken(token string) Option { return func(c *config) { c.Token = toke
 func OperatorManaged() Option { return func(c *config) { c.OperatorManaged = true } }
 
 // JoinExisting starts a member that an operator has added with [Admin].AddMember, like etcd's
-// initial-cluster-state "existing". Open requests the member with this peer address from the other
-// [Peers]. Open fails if no peer has such a member, or if that member was started before.
-// JoinExisting implies [OperatorManaged]. It has no effect on a member that has data.
+// initial-cluster-state "existing". [Open] asks the other [Peers] for the member that was added
+// with this peer address. Open fails if no peer knows such a member, or if that member was started
+// before. JoinExisting implies [OperatorManaged]. It has no effect on a member that has data.
 func JoinExisting() Option {
 	return func(c *config) { c.OperatorManaged, c.JoinExisting = true, true }
 }
@@ -195,20 +201,21 @@ type ClusterOption func(*clusterConfig)
 
 type clusterConfig member.ClusterConfig
 
-// Size sets how many processes form the cluster; default 3. All processes need the same value. To
-// prevent two separate clusters, n must be more than half the number of processes that start with
-// empty data directories. Autopilot maintains n voters, unless [Settings] define another number.
+// Size sets the number of members that form a new cluster; default 3. All members need the same
+// value. n must be more than half the number of Concord processes that start with an empty data
+// directory. Otherwise these processes could form two separate clusters. After the cluster is
+// formed, autopilot maintains n voters, unless [Settings] define another number.
 func Size(n int) ClusterOption { return func(c *clusterConfig) { c.Size = n } }
 
-// Join adds peer addresses (HOST or HOST:PORT, default port 2380) of processes of this cluster. One
-// reachable address is sufficient. The list can contain the member's own address.
+// Join adds the peer addresses of members of this cluster (HOST or HOST:PORT, default port 2380).
+// One reachable address is sufficient. The list can contain the member's own address.
 func Join(addrs ...string) ClusterOption {
 	return func(c *clusterConfig) { c.SeedAddrs = append(c.SeedAddrs, addrs...) }
 }
 
-// JoinDNS adds DNS names that resolve to processes of this cluster: names with A or AAAA
-// records (NAME or NAME:PORT, default port 2380), such as a headless service of Kubernetes,
-// or names with SRV records (_concord-peer._tcp.NAME).
+// JoinDNS adds DNS names that resolve to members of this cluster. A name can have A or AAAA
+// records, as a headless service of Kubernetes does. Write such a name as NAME or NAME:PORT; the
+// default port is 2380. A name can also have SRV records (_concord-peer._tcp.NAME).
 func JoinDNS(names ...string) ClusterOption {
 	return func(c *clusterConfig) { c.SeedDNS = append(c.SeedDNS, names...) }
 }
@@ -231,8 +238,8 @@ func Gossip(addr string) ClusterOption { return func(c *clusterConfig) { c.Gossi
 // NoMulticast disables discovery by multicast.
 func NoMulticast() ClusterOption { return func(c *clusterConfig) { c.NoMulticast = true } }
 
-// ListenFirst is for a cluster of [Size] 1. It sets how long the process searches for an
-// existing cluster with this name before it forms a new one. The default is 3s.
+// ListenFirst sets how long a new member searches for an existing cluster with the same name before
+// it forms a new cluster. The default is 3s. The option applies to a cluster of [Size] 1.
 func ListenFirst(d time.Duration) ClusterOption {
 	return func(c *clusterConfig) { c.ListenFirst = d }
 }

@@ -25,8 +25,8 @@ type MemberOverview struct {
 	Err    string
 	// Connected is true if the member is the leader or connected to the leader.
 	Connected bool
-	// Silent is the time since the members that sent a Report last received a message from this
-	// member. It is 0 if this member also sent a Report, or if the time is unknown.
+	// Silent is how long no message from this member has arrived at the members that sent a report.
+	// It is 0 if this member itself sent a report, or if the time is unknown.
 	Silent time.Duration
 	// RoundTrip is the last measured round-trip time between the leader and this
 	// member, or 0 if it is unknown. It is also 0 for the leader.
@@ -73,7 +73,8 @@ type MemberReport struct {
 	Peers []PeerReport
 	// Wrong contains the health conditions that the member does not meet.
 	Wrong []Condition
-	// Figures contains the statistics of the member, and Served the statistics of its server.
+	// Figures contains the statistics of the member. Served contains the statistics of the server
+	// that handles the member's clients.
 	Figures Stats
 	Served  ServerStats
 }

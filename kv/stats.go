@@ -89,16 +89,18 @@ type SnapshotStats struct {
 
 // StateStats describes the keys and their memory usage in bytes.
 type StateStats struct {
-	// Puts and Deletes are the numbers of put and deleted keys, by requests to any member. Both
-	// restart at 0 when the member starts or installs a snapshot of another member.
+	// Puts is the number of keys that were put, and Deletes is the number of keys that were
+	// deleted. They count the requests to all members. Both counters restart at 0 when this member
+	// starts or installs a snapshot from another member.
 	Puts, Deletes uint64
-	// Versions is the number of versions in memory: of existing keys, history and deletions.
+	// Versions is the number of key versions in memory. It includes current versions, old versions
+	// and deletions.
 	Versions int64
 	// Pinned is the size of old versions that are retained only for reads and watches in progress.
 	Pinned int64
-	// These fields are parts of [Status.MemoryBytes]. Keys is the memory of the keys, and Records that
-	// of the versions with their values. Tree is the ordered index of keys, Hash the hash index of
-	// keys, and Index the index of revisions.
+	// These fields are parts of [Status.MemoryBytes]. Keys is the memory of the keys. Records is
+	// the memory of the key versions, including their values. Tree, Hash and Index are the memory
+	// of the ordered key index, the hash index of keys, and the revision index.
 	Keys, Records, Tree, Hash, Index int64
 }
 
@@ -138,9 +140,9 @@ type MembershipStats struct {
 	// Voters and Learners are the numbers of members with and without a vote. Reached is
 	// the number of voters to which this member is connected, including itself.
 	Voters, Learners, Reached int64
-	// Known is the number of processes of this cluster that discovery has found, and
-	// Strangers the number of processes of other clusters. Problems is the number of
-	// discovery methods that currently fail.
+	// Known is the number of Concord processes that peer discovery has found for this cluster.
+	// Strangers is the number of discovered processes that belong to other clusters. Problems is
+	// the number of discovery methods that currently fail.
 	Known, Strangers, Problems int64
 }
 
@@ -177,11 +179,11 @@ type ServerStatsSink interface {
 
 // ServerStats contains the counters of a server since its start, and its current connections.
 type ServerStats struct {
-	// Connections is the number of open client connections. Under is the number of
-	// calls and streams in progress.
+	// Connections is the number of open client connections. The field Under is the number of calls
+	// and streams in progress.
 	Connections, Under int64
-	// ReservedBytes is the memory for requests and responses in progress. The member does not
-	// reject writes because of this memory.
+	// ReservedBytes is the memory that is reserved for requests and responses in progress. This
+	// memory does not count when the member decides whether to reject writes.
 	ReservedBytes int64
 	// Reads describes the calls that read keys. Writes describes puts, deletes and
 	// transactions. Other calls are not counted.

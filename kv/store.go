@@ -153,9 +153,10 @@ type WatchRequest struct {
 	// ProgressRequests is an optional channel. Each value requests a progress notification.
 	// The watch yields the notification after all changes up to the current revision.
 	ProgressRequests <-chan struct{}
-	// Reserve limits the memory for events; nil means no limit. A member calls it with the context of the watch
-	// before it copies events of more than 16 KiB, and calls release after it has delivered these events. Reserve
-	// may wait for memory. An error ends the watch. A network client ignores Reserve.
+	// Reserve limits the memory for events; nil means no limit. Before a member copies more than 16
+	// KiB of events, it calls Reserve with the context of the watch. After it has delivered these
+	// events, it calls the function release. Reserve may wait for memory. If Reserve returns an
+	// error, the watch ends. A network client ignores Reserve.
 	Reserve func(ctx context.Context, bytes int64) (release func(), err error)
 }
 
@@ -200,8 +201,9 @@ const (
 	MatchEnter
 	// MatchChange means that the key matched before the event and still matches.
 	MatchChange
-	// MatchLeave means that the key was deleted or no longer matches. If the state of the key
-	// before the event has been compacted, it is possible that the key did not match before.
+	// MatchLeave means that the key was deleted or no longer matches the filter. If the previous
+	// state of the key has been compacted, MatchLeave can also be reported for a key that did not
+	// match before the event.
 	MatchLeave
 )
 

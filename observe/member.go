@@ -59,9 +59,9 @@ const stateName = "state.change"
 
 // State is the Raft state of a member after a change.
 type State struct {
-	// Role is "follower", "pre-candidate", "candidate", "leader", "learner" or "recovering". A
-	// started member is recovering until it has applied its existing log. Before is the
-	// previous role; it is empty at the start.
+	// Role is "follower", "pre-candidate", "candidate", "leader", "learner" or "recovering". After
+	// a start, a member has the role "recovering" until it has applied its existing log. The field
+	// Before is the previous role; it is empty at the start.
 	Role, Before string
 	Member, Term uint64
 	// Leader is 0 if no leader is known.

@@ -40,7 +40,8 @@ type routes struct {
 	// requirements maps each URL pattern to its access rule: "nothing", "user", "right" or "method"
 	// (the gRPC method checks the rights). Only tests read this map.
 	requirements map[string]string
-	// rest maps a path prefix to the routes that use the remainder of the path as a parameter.
+	// The field rest contains the routes that end with a parameter, such as a key. The map key is
+	// the path prefix before this parameter.
 	rest map[string]restRoutes
 	// apiRoutes contains the routes of Concord's own API. Only tests read it.
 	apiRoutes []httpapi.Route

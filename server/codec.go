@@ -12,15 +12,17 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// The server decodes messages before it authenticates the caller. An empty operation has 2 bytes in
-// a message, and more than 100 bytes in memory. Large messages are therefore checked before they
-// are decoded.
+// These constants limit the memory for decoding gRPC messages. The server decodes a message before
+// it authenticates the caller, and the decoded message can be much larger: an empty transaction
+// operation has 2 bytes when encoded, and more than 100 bytes when decoded. The server therefore
+// checks large messages before it decodes them.
 const (
 	// smallMessage is the maximum size of messages that are not checked before they are
 	// decoded. Such a message uses at most about 2 MiB of memory.
 	smallMessage = 16 << 10
-	// maxListMessage is the maximum size of a watch request. Its decoded list of filters needs ten
-	// times as much memory as the encoded list. etcd has the same default maximum for all messages.
+	// maxListMessage is the maximum size of a watch request. The limit is necessary because the
+	// request contains a list of filters, which becomes ten times as large when it is decoded. By
+	// default, etcd applies the same limit to all messages.
 	maxListMessage = 2 << 20
 	// maxNestedOps is the maximum number of comparisons and operations in all nested transactions
 	// together. The outer transaction has its own limit for them, see [kv.Limits.Ops].
@@ -31,9 +33,11 @@ const (
 type boundedCodec struct {
 	encoding.CodecV2
 	ops int // kv.Limits.Ops
-	// decoding limits how many operations of large transactions are decoded at the same time.
+	// The semaphore decoding limits the total number of operations in the large transactions that
+	// are decoded at the same time.
 	decoding *semaphore.Weighted
-	// releaseFunc returns the function to call after the response was sent, or nil if there is none.
+	// releaseFunc returns a function that releases the memory reserved for a response, or nil if
+	// none is reserved. The returned function must be called after the response was sent.
 	releaseFunc func(response any) func()
 }
 
@@ -44,7 +48,8 @@ func newBoundedCodec(ops int) *boundedCodec {
 // Marshal implements [encoding.CodecV2].
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
-	// A small response can also have reserved memory: its result can be larger than its encoding.
+	// Memory can be reserved even for a small encoded response, because the result in memory can be
+	// larger than its encoding.
 	release := c.releaseFunc(v)
 	switch {
 	case release == nil:
@@ -101,8 +106,8 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 			most := maxElements(c.ops)
 			n := countElements(flat.ReadOnlyData(), most, 0)
 			if n > most {
-				// Replace the request with one that exceeds the limit of operations by one, so that the API
-				// returns its usual error for too many operations.
+				// The request has too many operations. Replace it with a request that has exactly
+				// one operation too many, so that the API returns its usual error for this case.
 				r.Success = make([]*pb.RequestOp, c.ops+1)
 				return nil
 			}
@@ -118,8 +123,8 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return c.CodecV2.Unmarshal(data, v)
 }
 
-// maxElements returns the maximum number of comparisons and operations in a transaction, including
-// nested ones. ops is the maximum length of one list.
+// maxElements returns the maximum total number of comparisons and operations in a transaction and
+// its nested transactions. ops is the maximum length of each list (Compare, Success and Failure).
 func maxElements(ops int) int { return 3*ops + maxNestedOps }
 
 // Field numbers of etcdserverpb.TxnRequest and RequestOp.

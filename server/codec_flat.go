@@ -8,12 +8,15 @@ import (
 )
 
 // flatResponse is a response with watch events, or the response to a lease renewal. The server
-// encodes it without the protobuf library, which would need 15 % of the CPU time of a watch event.
+// encodes it by hand. Encoding with the protobuf library would take 15 % of the CPU time that the
+// server spends per watch event.
 type flatResponse struct {
 	header *pb.ResponseHeader
-	// The protobuf fields 2, 3 and 7. A field with the value 0 is not sent.
+	// id, ttl and fragment are the protobuf fields with the numbers 2, 3 and 7. A field with the
+	// value 0 is not sent.
 	id, ttl, fragment uint64
-	// encoded contains the unknown protobuf fields. Package etcdapi stores encoded events there.
+	// The field encoded contains the unknown fields of the protobuf message. Package etcdapi uses
+	// the unknown fields to pass watch events that are already encoded.
 	encoded []byte
 }
 
@@ -32,7 +35,8 @@ func flatten(v any) (f flatResponse, ok bool) {
 	return f, false
 }
 
-// flatHeadBytes is the usual maximum size of an encoded flatResponse without its field encoded.
+// flatHeadBytes is the buffer size for the output of flatResponse.appendHead. This size is usually
+// sufficient.
 const flatHeadBytes = 80
 
 // appendHead appends the encoding of all fields except f.encoded.
@@ -53,7 +57,7 @@ func appendNumber(dst []byte, field protowire.Number, value uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(dst, field, protowire.VarintType), value)
 }
 
-// marshal encodes f. The result refers to f.encoded, because many responses share these bytes.
+// marshal encodes f. It does not copy the bytes in f.encoded, because many responses share them.
 func (f *flatResponse) marshal() mem.BufferSlice {
 	// One allocation contains all parts of the result.
 	out := new(struct {

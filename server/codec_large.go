@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// A messagePool provides the buffers for sizes above 1<<minPooledBits and up to 1<<maxPooledBits
-	// bytes. gRPC's own pool would clear 1 MiB for each such message.
+	// A messagePool provides buffers that are larger than 1<<minPooledBits bytes and at most
+	// 1<<maxPooledBits bytes large. For each message in this range, gRPC's own pool would fill a
+	// buffer of 1 MiB with zeros.
 	minPooledBits, maxPooledBits = 15, 20
 	// minSharedValue is the minimum size of values that are sent without a copy.
 	minSharedValue = 8 << 10
@@ -65,8 +66,9 @@ func hasLargeValues(r *pb.RangeResponse) bool {
 // Field numbers of etcdserverpb.RangeResponse and mvccpb.KeyValue.
 const fieldKvs, fieldValue protowire.Number = 2, 5
 
-// marshalSharingValues encodes r. The result refers to the values of r, which must not change afterwards. Protobuf
-// allows any order of fields, so the keys are last in the response, and each value is last in its key.
+// marshalSharingValues encodes r without copying its values, so the values must not change
+// afterwards. It encodes the key-value pairs after the other fields of r, and each value after the
+// other fields of its pair. This is valid because protobuf allows any order of fields.
 func marshalSharingValues(r *pb.RangeResponse) (data mem.BufferSlice, err error) {
 	pairs := r.Kvs
 	r.Kvs = nil

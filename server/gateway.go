@@ -48,7 +48,8 @@ type gateway struct {
 	limit      int64 // bytes per request body, or per message of a stream
 	incomplete *incompleteLimit
 
-	// Canceling stopping ends the requests of websockets. Canceling killed closes the websockets.
+	// When the context stopping is canceled, websockets stop reading requests. When the context
+	// killed is canceled, the websockets are closed.
 	stopping, killed  context.Context
 	stopReading, kill context.CancelFunc
 
@@ -133,8 +134,9 @@ func (s jsonMarshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// boundedReader limits a JSON text to left bytes. Its field elements limits the number of opening
-// braces and commas, because small JSON values use far more memory than their text.
+// boundedReader limits a JSON text. The field left is the number of bytes that may still be read.
+// The field elements is the number of opening braces and commas that may still be read. The second
+// limit is necessary because a small JSON value uses far more memory than its text.
 type boundedReader struct {
 	reader   io.Reader
 	left     int64

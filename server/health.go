@@ -37,7 +37,7 @@ type checkResult struct {
 
 func (v checkResult) failed() bool { return v.reason != "" && !v.warning }
 
-// line formats v as one line of etcd's health pages.
+// The method line formats the result v as one line of a health page, in etcd's format.
 func (v checkResult) line(name string) string {
 	next := ""
 	if v.next != "" {
@@ -61,8 +61,9 @@ func resultOf(err error) checkResult {
 
 // readiness contains the health checks of a member.
 type readiness struct {
-	// The list live contains the checks of /livez, and ready those of /readyz. Both start with
-	// etcd's checks, under etcd's names, and do not change after the start of the server.
+	// The field live contains the checks of /livez, and the field ready contains the checks of
+	// /readyz. Each list begins with the checks that etcd has, with the same names as in etcd. The
+	// lists do not change after the server has started.
 	live, ready []check
 
 	// Safe for concurrent use.

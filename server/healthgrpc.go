@@ -14,20 +14,22 @@ import (
 // the health status. A change of the leader also starts a check.
 const healthInterval = time.Second
 
-// healthService is gRPC's health service. Each service of the server, and the
-// empty name, has the status of /readyz. The service grpc.health.v1.Health
-// itself is always serving, so that clients can check whether the process runs.
+// healthService implements gRPC's health checking protocol. It reports the status of /readyz for
+// each gRPC service of the server, and for the empty service name. The exception is the service
+// grpc.health.v1.Health: its status is always SERVING, so that clients can check whether the
+// process runs.
 type healthService struct {
 	*health.Server
 	ready *readiness
 
-	// services lists the gRPC services whose status follows /readyz. It is constant after run starts.
+	// services lists the gRPC services that have the same status as /readyz. The map does not
+	// change after the method run has started.
 	services map[string]bool
-	// ended is canceled when the health service stops, which cancels running checks.
+	// The context ended is canceled when the health service stops. This cancels the running checks.
 	ended context.Context
 	end   context.CancelFunc
 
-	// refreshing combines concurrent runs of the health checks into one run.
+	// The field refreshing combines concurrent runs of the health checks into one run.
 	refreshing singleflight.Group
 }
 

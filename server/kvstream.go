@@ -17,8 +17,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The server offers the gRPC service KVStream only if [Config.Streams] is at least this value. With
-// a lower limit, the open streams of KVStream could delay the other calls of a connection.
+// The server offers the gRPC service KVStream only if [Config.Streams] is at least
+// minStreamsForKVStream. Open KVStream streams count towards that limit. With a low limit, other
+// calls on the same connection might have to wait for a free stream.
 const minStreamsForKVStream = 256
 
 // kvStreams serves the gRPC service KVStream (api/kvstream.proto). It passes each request to the
@@ -55,7 +56,8 @@ func (k *kvStreams) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	}
 }
 
-// serve serves one KVStream stream. It replaces unary calls, so [ClientLimits.Streams] ignores it.
+// serve serves one stream of the gRPC service KVStream. Clients use such a stream instead of unary
+// calls, so the stream does not count towards [ClientLimits.Streams].
 func (k *kvStreams) serve(name string, srv any, handle grpc.MethodHandler, stream grpc.ServerStream) error {
 	if !k.limits.open.admit(k.limits.open.connOf(stream.Context())) {
 		return etcdapi.StatusOf(kv.ErrTooManyStreams)
@@ -83,11 +85,12 @@ type kvStream struct {
 	*kvStreams
 	srv    any
 	handle grpc.MethodHandler
-	// Both fields wrap the same gRPC stream. requests skips the rate limit, which handle applies.
+	// The fields requests and responses wrap the same gRPC stream. The field requests does not
+	// apply the rate limit, because the function handle applies it.
 	requests, responses grpc.ServerStream
 
-	// busy guards end, and is locked while a request is executed and answered. The field end is the
-	// final status of the stream; after it is set, no request is executed.
+	// The mutex busy guards the field end, and is locked while a request is executed and answered.
+	// The field end is the final status of the stream. After it is set, no request is executed.
 	busy sync.Mutex
 	end  error
 }
@@ -102,7 +105,8 @@ func (s *kvStream) answerAll() error {
 		return nil
 	}
 	for {
-		// Receive the request before the handler starts, so that the latency metrics exclude the wait.
+		// Receive the request before the handler starts. The latency metrics of the handler must
+		// not include the time in which the server waits for the next request.
 		if err := s.requests.RecvMsg(&request); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {

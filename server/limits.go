@@ -31,13 +31,15 @@ import (
 // all callers while authentication is off, are identified by their IP address. Zero fields mean
 // their defaults; a negative value means no limit.
 type ClientLimits struct {
-	// InFlightBytes limits the memory of the large requests in progress, for all callers together; default
-	// 512 MiB. Requests below 64 KiB do not count. Requests above 256 KiB need twice their size, and wait until
-	// there is memory. A request that needs more than InFlightBytes waits until it is the only one.
+	// InFlightBytes limits the memory of the large requests in progress, for all callers together;
+	// default 512 MiB. Requests below 64 KiB do not count. A request above 256 KiB counts with
+	// twice its size, and waits until this much memory is available. If a request needs more than
+	// InFlightBytes, it waits until no other large request is in progress.
 	InFlightBytes int64
-	// ArrivingBytes limits the memory of incomplete messages of all clients together; default
-	// InFlightBytes. While the memory is above the limit, the server closes connections: first the
-	// one with the largest product of buffered bytes and age.
+	// ArrivingBytes limits the memory of partly received messages, for all clients together;
+	// default InFlightBytes. While these messages exceed the limit, the server closes connections.
+	// It first closes the connection for which the number of buffered bytes, multiplied by their
+	// age, is highest.
 	ArrivingBytes int64
 	// Rate is the number of requests per second that one caller may make on average; default
 	// unlimited. Burst is the number of requests that it may make at once; default Rate. Above the
@@ -156,7 +158,8 @@ func (t *keyedCounter) release(key uint64) {
 }
 
 // address is the origin of a call: an IPv4 address, the /64 network of an IPv6 address, or the name
-// of a unix socket. RFC 6177 recommends to assign at least a /64 per customer.
+// of a unix socket. A whole /64 network counts as one origin, because RFC 6177 recommends that each
+// customer receives at least such a network.
 type address struct {
 	ip   netip.Addr
 	name string
@@ -224,8 +227,9 @@ func callAddress(ctx context.Context) address {
 // pipeNetwork is the network name of the in-process connection between the JSON gateway and gRPC.
 const pipeNetwork = "bufconn"
 
-// callerKey returns the hash that identifies the caller for the per-caller limits. A call with a
-// token counts for the client's address until the token is verified, and then for its user.
+// callerKey returns the hash that identifies the caller for the per-caller limits. If the call has
+// a token, the caller is the user of this token. Until the token is verified, the caller is
+// identified by the client's address instead.
 func (l *limits) callerKey(ctx context.Context) uint64 {
 	token, certificate := etcdapi.Credentials(ctx)
 	if token == "" && certificate != "" {

@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// A callerTable is a set-associative cache of a fixed size, so its memory does not grow with the
-// number of callers. Each shard has one lock. A new caller evicts the entry with the lowest value
-// in its set. A seeded hash selects the set, so that a client cannot choose the evicted entry.
+// A callerTable is a set-associative cache. It has a fixed size, so its memory does not grow with
+// the number of callers. The table is divided into shards with one lock each, and each shard
+// contains sets of entries. In its set, a new caller evicts the entry whose field value is lowest.
+// A seeded hash selects the set, so that a client cannot choose which entry is evicted.
 const (
 	tableShards = 64
 	tableSets   = 64
@@ -70,7 +71,8 @@ func (t *callerTable) addressKey(a address) uint64 {
 }
 
 // rateLimiter limits the request rate per caller with the generic cell rate algorithm (ITU-T I.371,
-// annex A, virtual scheduling). callerEntry.value is the theoretical arrival time.
+// annex A, virtual scheduling). The field callerEntry.value stores what this algorithm calls the
+// "theoretical arrival time" of the next request.
 type rateLimiter struct {
 	*callerTable
 	epoch           time.Time

@@ -6,23 +6,26 @@ import (
 	"strings"
 )
 
-// An empty operation has 3 bytes in a JSON transaction, and needs up to elementBytes after it is decoded. The server
-// therefore counts the operations while it reads a transaction, and reserves memory before the decoder runs.
+// These constants limit the memory for decoding JSON transactions. An empty operation has 3 bytes
+// in JSON, but needs up to elementBytes bytes after it is decoded. The server therefore counts the
+// operations while it reads a transaction, and reserves memory before the decoder runs.
 const (
 	elementBytes = 768
 	// A transaction with at most fewElements operations and conditions needs no memory reservation.
 	fewElements = 256
-	// elementMemory is the size in bytes of the pool for the decoded operations of all JSON
-	// transactions. A larger transaction waits until it can reserve the whole pool.
+	// elementMemory is the size in bytes of the memory pool that all JSON transactions share for
+	// their decoded operations. A transaction that needs more memory than this waits until it can
+	// reserve the whole pool.
 	elementMemory = 32 << 20
 )
 
 type elementCounter struct {
 	pool *memoryPool
-	// most is the maximum number of operations and conditions, derived from the memory limit.
+	// The field most is the maximum number of operations and conditions. It is derived from the
+	// memory limit.
 	most int64
-	// nested is true if the JSON format allows nested transactions. Then every JSON object and array
-	// counts as an operation.
+	// The field nested is true if the JSON format allows nested transactions. In this case, every
+	// JSON object and array counts as an operation.
 	nested bool
 
 	count             int64
@@ -68,8 +71,10 @@ func (e *elementCounter) add(text []byte) {
 	}
 }
 
-// admitElements counts the transaction operations and conditions in the next part of the body. When
-// the count exceeds fewElements, it reserves memory for the highest count that the body can reach.
+// admitElements counts the operations and conditions in text, which is the next part of a JSON
+// transaction. When the count exceeds fewElements, admitElements reserves memory. It reserves
+// enough for the counted elements and for as many elements as the rest of the request body can
+// contain.
 func (b *largeBody) admitElements(text []byte) (err error) {
 	e := b.elements
 	switch e.add(text); {
@@ -78,7 +83,8 @@ func (b *largeBody) admitElements(text []byte) (err error) {
 	case e.count <= fewElements || e.memory != nil:
 		return nil
 	}
-	// To prevent a deadlock, always reserve in the request pool before the pool for operations.
+	// A request can need memory from two pools. To prevent a deadlock, always reserve in the same
+	// order: first for the request body, then for the decoded operations.
 	if b.memory == nil && b.isLarge() {
 		if err := b.wait(); err != nil {
 			return err

@@ -9,8 +9,8 @@ import (
 )
 
 // gatewayMessages is the maximum number of messages in transit between the JSON gateway and a gRPC
-// handler, per stream and direction. gRPC's flow control allows tens of thousands of small
-// messages.
+// handler, per stream and direction. Without this limit, gRPC's flow control would allow tens of
+// thousands of small messages in transit.
 const gatewayMessages = 4
 
 // gatewayWindow is the flow control of one stream of the JSON gateway. Each channel is a semaphore

@@ -17,10 +17,11 @@ const (
 	flagEndStream, flagPadded           = 1, 8
 )
 
-// Memory that gRPC uses for incomplete messages: a goroutine and headers per call, until its first
-// message is complete, and list entries and a buffer per DATA frame. gRPC rounds buffers over 1 KiB
-// up to the sizes of its buffer pool. Source: grpc-go 1.85, mem.defaultBufferPoolSizeExponents and
-// framer.readDataFrame.
+// These constants estimate the memory that gRPC uses for incomplete messages. pendingCallMemory is
+// for the goroutine and the headers of a call whose first message is incomplete. frameOverhead is
+// for the list entries of one DATA frame. Each frame also needs a buffer. gRPC rounds a buffer
+// above 1 KiB up to the next size in its buffer pool. Source: grpc-go 1.85,
+// mem.defaultBufferPoolSizeExponents and framer.readDataFrame.
 const (
 	pendingCallMemory = 4 << 10
 	frameOverhead     = 128
@@ -47,8 +48,10 @@ type frameReader struct {
 	payloadLeft int // bytes that follow of the current frame's payload
 }
 
-// next consumes the start of b and returns the remainder as rest. It consumes either payload bytes,
-// returned as piece, or bytes of a frame header. The result header is true if f.header is complete.
+// The method next parses the start of b and returns the remaining bytes in the result rest. One
+// call consumes either payload bytes or bytes of a frame header. The result piece contains the
+// consumed payload bytes. The result header is true if the call has completed the frame header in
+// f.header.
 func (f *frameReader) next(b []byte) (piece, rest []byte, header bool) {
 	if f.payloadLeft > 0 {
 		n := min(f.payloadLeft, len(b))
@@ -79,30 +82,33 @@ type incompleteConn struct {
 	fromClient, fromServer frameReader
 	added                  bool // only used by the goroutine that reads the connection
 
-	// These fields are set before the connection is used. send writes to the client. requests is the
-	// pool for large messages, and waiters counts the goroutines that wait for this pool.
+	// These fields are set before the connection is used. The function send writes to the client.
+	// The field requests is the memory pool for large messages. The field waiters counts the
+	// goroutines that wait for this pool.
 	conn     *conn
 	send     func(p []byte) (int, error)
 	usage    *connUsage
 	requests *memoryPool
 	waiters  *sync.WaitGroup
-	// addQueued adds the bytes of queued messages to the memory use of the connection. hasStreams is
-	// true after the first report of a queuedStream.
+	// addQueued adds the bytes of queued messages to the memory use of the connection. hasStreams
+	// becomes true when a queuedStream first reports a change of its queues.
 	addQueued  func(bytes int64)
 	hasStreams atomic.Bool
 
 	large atomic.Int64 // number of calls with a large message
-	// writing is locked while frames are sent, and guards fromServer and windows. The field windows
-	// contains the WINDOW_UPDATE frames to send after the current frame.
+	// The mutex writing is locked while frames are sent. It guards the fields fromServer and
+	// windows. The field windows contains the WINDOW_UPDATE frames to send after the current frame.
 	writing sync.Mutex
 	windows []byte
 
-	// calls contains the calls in progress by stream ID. incompleteSource.mu guards these fields.
+	// incompleteSource.mu guards this group of fields. The map calls contains the calls in
+	// progress, by stream ID.
 	calls  map[uint32]*pendingCall
 	spare  *pendingCall // an ended call, for reuse
 	memory int64
-	// current is the call to which the DATA frame being read belongs, or nil if the call has ended.
-	// padding is the length of this frame's padding, or -1 until the Pad Length field is read.
+	// The field current is the call whose DATA frame is being read, or nil if this call has ended.
+	// The field padding is the length of the frame's padding. It is -1 until the frame's Pad Length
+	// field has been read.
 	current *pendingCall
 	padding int
 }
@@ -212,7 +218,8 @@ func (i *incompleteConn) endCall(stream uint32) {
 	}
 }
 
-// payload finds the boundaries of gRPC messages in piece, a part of a DATA frame.
+// The method payload finds the boundaries of gRPC messages in the argument piece, which is a part
+// of the payload of a DATA frame.
 func (i *incompleteConn) payload(piece []byte) {
 	if i.padding < 0 {
 		i.padding, piece = int(piece[0]), piece[1:]

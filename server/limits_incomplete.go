@@ -8,10 +8,11 @@ import (
 	"time"
 )
 
-// incompleteLimit limits the memory of incomplete client messages. gRPC buffers each message
-// completely before the server can identify its sender. Above the limit, the server closes gRPC
-// connections and HTTP/1 requests in descending order of buffered bytes times age. Clients that
-// send quickly are therefore closed last.
+// incompleteLimit limits the memory of partly received client messages. The per-caller limits
+// cannot do this, because the server identifies the caller only after gRPC has buffered the whole
+// message. Above the limit, the server closes gRPC connections and HTTP/1 requests. It starts where
+// the number of buffered bytes, multiplied by their age, is highest. Clients that send quickly are
+// therefore closed last.
 type incompleteLimit struct {
 	// Set by newIncompleteLimit, then read only.
 	max     int64 // bytes; 0 is no limit
@@ -25,8 +26,9 @@ type incompleteLimit struct {
 	sources map[*incompleteSource]struct{} // all sources that have had incomplete messages
 }
 
-// minAge is added to the age of each connection or request, so that new ones are ranked mainly by
-// buffered bytes. It is small, so that stalled clients are closed before fast senders.
+// minAge is added to the age of buffered bytes when the server selects connections and requests to
+// close. Among those with an age near 0, the number of bytes then decides the order. minAge is
+// small, so that the server still closes stalled clients before clients that send quickly.
 const minAge = 10 * time.Millisecond
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {
@@ -41,8 +43,8 @@ type incompleteSource struct {
 	mu      sync.Mutex
 	ended   bool // closed by the limit, or released
 	counted int64
-	// size is an atomic copy of the field counted. since is the time at which the buffering of the
-	// current bytes began, in nanoseconds after limit.epoch.
+	// The field size is an atomic copy of the field counted. The field since is the time at which
+	// the first of the buffered bytes arrived, in nanoseconds after limit.epoch.
 	size, since atomic.Int64
 }
 
@@ -55,8 +57,8 @@ func (a *incompleteSource) set(n int64) {
 	}
 }
 
-// setLocked sets the number of buffered bytes to n. The caller holds a.mu. If the result is true,
-// the limit is exceeded: the caller must unlock a.mu and call closeLargest.
+// setLocked sets the number of buffered bytes to n. The caller holds a.mu. The result is true if
+// the limit is exceeded. In this case, the caller must unlock a.mu and then call closeLargest.
 func (a *incompleteSource) setLocked(n int64) (full bool) {
 	change := n - a.counted
 	if change == 0 || a.ended || a.limit.max == 0 {
@@ -70,7 +72,7 @@ func (a *incompleteSource) setLocked(n int64) (full bool) {
 	return a.limit.total.Add(change) > a.limit.max && change > 0
 }
 
-// release sets the number of buffered bytes of the source a to 0 permanently.
+// release removes the buffered bytes of this source from the total. Later bytes are not counted.
 func (a *incompleteSource) release() {
 	a.mu.Lock()
 	a.setLocked(0)
@@ -142,8 +144,9 @@ func (l *incompleteLimit) newBody(from io.ReadCloser, closeSource func()) *count
 	return &countedBody{ReadCloser: from, source: incompleteSource{limit: l, closeSource: closeSource}}
 }
 
-// Read implements [io.Reader]. Messages up to smallMessage bytes do not count towards the memory
-// limit, because the buffers of the connection are about as large.
+// Read implements [io.Reader]. A message of at most smallMessage bytes does not count towards the
+// limit for incomplete messages. Such a message is about as large as the buffers that the
+// connection has in any case.
 func (b *countedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)

@@ -15,12 +15,13 @@ import (
 //     from any address, but never rejected. A user with the right password can
 //     therefore always log in from another address.
 const (
-	// After this many failed logins, the logins from an address are rejected, and the logins of a user
-	// are delayed.
+	// After freeFailuresPerAddress failed logins from an address, further logins from it are
+	// rejected. After freeFailuresPerUser failed logins of a user, further logins of this user are
+	// delayed.
 	freeFailuresPerAddress = 10
 	freeFailuresPerUser    = 5
-	// The duration of a rejection or delay starts at its minimum, and doubles with each further failed
-	// login up to its maximum.
+	// The time for which logins are rejected or delayed starts at the minimum below. It doubles
+	// with each further failed login, up to the maximum.
 	minRejection = time.Second
 	maxRejection = time.Minute
 	minDelay     = 50 * time.Millisecond
@@ -62,7 +63,8 @@ func (l *loginLimiter) addFailure(t *callerTable, key uint64) {
 	p.extra++
 }
 
-// backOff returns how long to reject or delay a login after count failures.
+// backOff returns how long to reject or delay logins after count failed logins. The result is 0 if
+// count is less than the argument free.
 func backOff(count, free int64, least, most time.Duration) time.Duration {
 	over := count - free
 	if over < 0 {
@@ -71,8 +73,8 @@ func backOff(count, free int64, least, most time.Duration) time.Duration {
 	return min(least<<min(over, 20), most)
 }
 
-// attempt admits, delays or rejects a login. After an admitted login, the caller must call done
-// with the result of the password check.
+// The method attempt admits, delays or rejects a login. If the login is admitted, the caller must
+// check the password and pass the result to the returned function done.
 func (l *loginLimiter) attempt(ctx context.Context, user string, from address) (done func(right bool), err error) {
 	byAddress, byUser := l.addresses.addressKey(from), l.users.key('u', user)
 	if count, last := l.failures(l.addresses, byAddress); !from.isLocal() {

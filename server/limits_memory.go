@@ -27,15 +27,17 @@ const (
 )
 
 const (
-	// The memory budget of all clients is 13/16 of the memory limit, minus the stored data and
-	// processMemory. The budget is at least 1/clientShare of the limit. For comparison, the member
-	// rejects writes at 7/8 of the limit.
+	// These constants define the memory budget that all clients share. The budget is 13/16 of the
+	// memory limit, minus the size of the stored data, minus processMemory. It is never less than
+	// 1/clientShare of the memory limit. The fraction 13/16 is below 7/8, where the member starts
+	// to reject writes.
 	processMemory = 48 << 20
 	clientShare   = 8
 )
 
-// memoryCheckInterval is the time between two checks of the memory that clients use. While there are no connections,
-// the server waits for idleCheckInterval. While clients use too much memory, it waits for minCheckInterval.
+// memoryCheckInterval is the normal time between two checks of the memory that clients use.
+// idleCheckInterval applies instead while there are no connections, and minCheckInterval applies
+// while clients use too much memory.
 const memoryCheckInterval, idleCheckInterval, minCheckInterval = 250 * time.Millisecond, 2 * time.Second, 5 * time.Millisecond
 
 // connTable contains the open client connections. While memory or file descriptors are scarce, it
@@ -43,25 +45,28 @@ const memoryCheckInterval, idleCheckInterval, minCheckInterval = 250 * time.Mill
 type connTable struct {
 	clock atomic.Uint64 // number of connections so far, which orders the calls of idle connections
 
-	// closing is the number of connections that a limit has closed, but that still use memory.
+	// The field closing is the number of connections that were closed because of a limit, but still
+	// use memory.
 	closing atomic.Int64
 
 	mu   sync.Mutex
 	open map[uint64]*conn // by ID
-	// descriptors is the lowest file descriptor number that is reserved for the disk and for
-	// connections to other members; 0 means that none is reserved.
+	// File descriptors with a number >= descriptors are reserved for files and for connections to
+	// other members. If descriptors is 0, none are reserved.
 	descriptors int
 
-	// budget is the memory limit of all clients together in bytes, or 0 for none. used is their memory
-	// use. largest is the memory use of the largest connection while memory is scarce, otherwise 0.
+	// The field budget is the number of bytes that all clients together may use, or 0 for no limit.
+	// The field used is the number of bytes that they currently use. While memory is scarce, the
+	// field largest is the highest memory use of one connection; otherwise it is 0. The method
 	// limitMemory updates these fields.
 	budget, used, largest atomic.Int64
-	// exceeded wakes up watchMemory when the memory use exceeds the budget.
+	// The channel exceeded wakes up the method watchMemory when clients use more memory than the
+	// budget.
 	exceeded chan struct{}
 }
 
-// reservedDescriptors is the number of file descriptors that client connections may not use. If a
-// quarter of all file descriptors of the process is less, only this quarter is reserved.
+// reservedDescriptors is the number of file descriptors that client connections may not use. At
+// most a quarter of the file descriptor limit of the process is reserved.
 const reservedDescriptors = 256
 
 // closeBatch is the number of connections that the server closes at once to admit a new connection.
@@ -149,13 +154,15 @@ func (t *connTable) closeIdle(size int64) (closed int) {
 	return t.closeFirst(idle, size)
 }
 
-// A connection counts as new for newConnTime, which is long enough for a short request.
+// A connection counts as new for the duration newConnTime after it was opened. This time is long
+// enough for a short request.
 const newConnTime = time.Second
 
 func (c *conn) isNew() bool { return time.Since(c.opened) < newConnTime }
 
-// busiestAddress finds the client address with the most connections that have calls in progress. It
-// returns these connections, or nil if there are at most closeBatch.
+// busiestAddress finds the client address that has the most busy connections, and returns these
+// connections. A connection is busy if it has a call in progress. The result is nil if no address
+// has more than closeBatch busy connections.
 func (t *connTable) busiestAddress() (conns []*conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,8 +178,9 @@ func (t *connTable) busiestAddress() (conns []*conn) {
 	return conns
 }
 
-// closeBusy closes connections from conns until size bytes of memory are free, youngest first, so
-// that the older clients of a host remain connected. It skips connections younger than newConnTime.
+// closeBusy closes connections from conns until it has freed the given number of bytes. It starts
+// with the newest connection, so that the older clients of a host remain connected. But it does not
+// close connections that have existed for less than newConnTime.
 func (t *connTable) closeBusy(conns []*conn, size int64) (closed int) {
 	conns = slices.DeleteFunc(conns, (*conn).isNew)
 	slices.SortFunc(conns, func(a, b *conn) int { return cmp.Compare(b.id, a.id) })
@@ -192,8 +200,9 @@ func (t *connTable) closeFirst(conns []*conn, size int64) (closed int) {
 	return closed
 }
 
-// sum returns the connection with calls in progress that uses the most memory, or nil. It also
-// returns the memory of all connections and of the idle connections.
+// sum adds up the memory use of the connections. The result total is for all connections, and the
+// result idle is for those without a call in progress. Among the other connections, largest is the
+// one that uses the most memory, or nil if there is none.
 func (t *connTable) sum() (largest *conn, total, idle int64) {
 	size := int64(0)
 	t.mu.Lock()
@@ -214,8 +223,9 @@ func (t *connTable) sum() (largest *conn, total, idle int64) {
 }
 
 // watchMemory limits the memory of client connections, so that enough memory remains for writes. It
-// closes the connections of slow clients even without a memory limit, because large requests always
-// share a limited pool.
+// also closes the connections of clients that transfer data too slowly. It does this even if the
+// member has no memory limit, because a slow client can block the memory pool that all large
+// requests share.
 func (s *Server) watchMemory(ctx context.Context) error {
 	limited := s.member.caps.Stats != nil
 	for {
@@ -273,7 +283,8 @@ func (s *Server) closeSlowTransfers() {
 	}
 }
 
-// limitMemory sets the memory that all clients together may use, and closes connections to stay below it.
+// limitMemory sets budget as the number of bytes that all clients together may use. If they use
+// more, it closes connections.
 func (t *connTable) limitMemory(budget int64) (closed int) {
 	largest, total, idle := t.sum()
 	size := int64(0)
@@ -321,8 +332,8 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 }
 
 // makeRoom reports whether the server can accept the new connection c. If memory or file
-// descriptors are scarce, it first closes idle connections. Without idle connections, it closes
-// connections of the client address with the most busy connections.
+// descriptors are scarce, it first closes idle connections. If no connection is idle, it finds the
+// client address that has the most busy connections, and closes some of them.
 func (t *connTable) makeRoom(c net.Conn) bool {
 	if budget := t.budget.Load(); (budget == 0 || t.used.Add(connMemory) <= budget) && !t.needsDescriptor(c) {
 		return true
@@ -342,8 +353,9 @@ func (t *connTable) admit(c *conn) bool {
 	return largest == 0 || c == nil || c.usage.bytes() < largest/2
 }
 
-// addMemory adds bytes to the memory use of the connection c, which can be nil, until remove is
-// called. It returns nil if this would exceed the memory budget of all clients.
+// addMemory adds bytes to the memory use of the connection c, and returns a function that subtracts
+// them again. It returns nil instead if the bytes would exceed the memory budget of all clients. If
+// c is nil, nothing is counted.
 func (t *connTable) addMemory(c *conn, bytes int64) (remove func()) {
 	if c == nil {
 		return func() {}
@@ -410,8 +422,9 @@ func connMetadata(_ context.Context, r *http.Request) metadata.MD {
 	return nil
 }
 
-// The first smallHeader bytes of an HTTP/1 header are included in connMemory. Further bytes count
-// headerCopies times until the request ends, because the server stores them as text and parsed.
+// The estimate connMemory already includes the first smallHeader bytes of an HTTP/1 header. Each
+// further byte is counted headerCopies times until the request ends, because the server stores both
+// the text of the header and its parsed form.
 const smallHeader, headerCopies = 4 << 10, 2
 
 func (c *conn) countHeader(bytes int64) {

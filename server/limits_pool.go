@@ -9,8 +9,9 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// While other calls wait for memory, a client must transfer its request or result within
-// transferGrace plus one second per minTransferRate bytes. Otherwise its connection is closed.
+// While other calls wait for memory, a client has a time limit to transfer its request or result.
+// The limit is transferGrace, plus one second for every minTransferRate bytes. After this time, the
+// server closes the connection.
 const (
 	transferGrace   = 10 * time.Second
 	minTransferRate = 4 << 20
@@ -19,18 +20,21 @@ const (
 	stallGrace = 2 * time.Second
 )
 
-// memoryPool is a memory budget that large requests or results share. Calls that wait for memory
-// are served round robin by client address, and in arrival order per address. A call that is larger
-// than the pool waits until it can reserve the whole pool.
+// memoryPool is a memory budget that large requests or results share. Each client address has a
+// FIFO queue for its calls that wait for memory. The pool serves these queues round robin. A call
+// that needs more memory than the pool has waits until it can reserve the whole pool.
 type memoryPool struct {
-	// max is the size of the pool in bytes; 0 means no limit. max and free never change.
+	// The field max is the size of the pool in bytes; 0 means no limit. The fields max and free are
+	// set only once.
 	max  int64
 	free *semaphore.Weighted
-	// stallGrace is how long a client may pause during a request, or 0 for no limit. It is constant.
+	// stallGrace is how long a client may pause during a request, or 0 for no limit. The field
+	// never changes.
 	stallGrace time.Duration
 
-	// used is the reserved memory, and waiting the number of calls that wait for memory. One
-	// reservation may exceed max, up to largest bytes.
+	// The field used is the number of reserved bytes. The field waiting is the number of calls that
+	// wait for memory. The field largest is the maximum size of a single reservation that exceeds
+	// the size of the pool.
 	used, waiting, largest atomic.Int64
 
 	mu   sync.Mutex
@@ -39,7 +43,8 @@ type memoryPool struct {
 	turns map[uint64]*turn
 }
 
-// turn is the queue of one client address. Only the first call in it waits for the pool's memory.
+// A turn is the queue of the waiting calls of one client address. Only the first call in the queue
+// waits for memory from the pool. The other calls wait until they are first.
 type turn struct {
 	first *semaphore.Weighted
 	calls int // guarded by the mutex of the pool
@@ -50,14 +55,15 @@ type reservation struct {
 	conn  *conn // nil if it is unknown
 	size  int64
 	since time.Time
-	// transferred is true after the whole request has arrived.
+	// The field transferred is true after the whole request has arrived.
 	transferred atomic.Bool
-	// received is the last observed value of conn.largeBytes, and receivedAt the time of its last
-	// change. Only slowConns updates these fields.
+	// The field received is the last observed value of conn.largeBytes. receivedAt is the time at
+	// which this value last changed. Only the method slowConns updates these fields.
 	received   int64
 	receivedAt time.Time
-	// blockedAt is the time at which slowConns first observed the current blocked write, or zero.
-	// writes identifies this write by the value of conn.writes. Only slowConns uses these fields.
+	// blockedAt is the time at which the method slowConns first saw that the current write is
+	// blocked, or zero. The field writes is the value of conn.writes at that time, which identifies
+	// the write. Only slowConns uses these fields.
 	writes    int64
 	blockedAt time.Time
 }

@@ -16,11 +16,13 @@ import (
 const (
 	// Approximate memory of a queued message, in addition to its bytes.
 	requestOverhead, responseOverhead = 64, 256
-	// The first uncountedQueues bytes of a call's queues are already included in callMemory.
+	// uncountedQueues is the number of queued bytes per call that are not added to the memory use
+	// of the connection. The estimate callMemory already includes them.
 	uncountedQueues = callMemory
 )
 
-// messageQueue estimates the memory of one gRPC queue. See callQueues for the unit of length.
+// messageQueue estimates the memory of one message queue of gRPC. The field length counts messages
+// in a request queue, and bytes in a response queue.
 type messageQueue struct{ length, memory int64 }
 
 func (q *messageQueue) add(length, memory int64) {
@@ -43,7 +45,8 @@ type callQueues struct {
 	counted   int64        // memory that was added to the connection
 }
 
-// countQueues updates the memory of the connection after a change of the queues of c. The caller holds i.mu.
+// countQueues updates the counted memory use of the connection after the message queues of the call
+// c have changed. The caller holds i.mu.
 func (i *incompleteConn) countQueues(c *pendingCall) {
 	q := &c.queues
 	if change := max(q.requests.memory+q.responses.memory-uncountedQueues, 0) - q.counted; change != 0 {
@@ -89,8 +92,9 @@ func (l *limits) withQueueLimit(stream grpc.ServerStream) grpc.ServerStream {
 	return stream
 }
 
-// queuedStream updates the queue sizes of its call after each message. It skips the first request
-// and a small first response, because many streams have no other messages.
+// queuedStream is a stream that updates the recorded queue sizes of its call after each message. To
+// save work, it does not record the first request, nor the first response if that is small. Many
+// streams have no other messages.
 type queuedStream struct {
 	grpc.ServerStream
 	conn                     *incompleteConn
@@ -106,8 +110,9 @@ func (s *queuedStream) report(change func(*callQueues)) {
 	s.conn.changeQueues(s.id.Load(), change)
 }
 
-// streamID returns the HTTP/2 stream ID of a call, or 0. gRPC has no function for it. TestQueuesOfStreams fails if a
-// new version of gRPC renames the field.
+// streamID returns the HTTP/2 stream ID of a call, or 0. gRPC does not export this ID, so streamID
+// reads an unexported field by reflection. TestQueuesOfStreams fails if a new version of gRPC
+// renames that field.
 func streamID(ctx context.Context) uint32 {
 	if s := reflect.Indirect(reflect.ValueOf(grpc.ServerTransportStreamFromContext(ctx))); s.Kind() == reflect.Struct {
 		if id := s.FieldByName("id"); id.CanUint() {

@@ -14,8 +14,9 @@ import (
 // Source: grpc-go 1.85, inFlow.maybeAdjust.
 
 const (
-	// A large request needs requestCopies times its size in memory: for the received and the decoded
-	// message. requestCopiesJSON is the factor for HTTP requests.
+	// A large gRPC request needs requestCopies times its size in memory, because the server holds
+	// both the received bytes and the decoded message. requestCopiesJSON is the same factor for
+	// HTTP requests.
 	requestCopies     = 2
 	requestCopiesJSON = 4
 )
@@ -95,8 +96,9 @@ func (i *incompleteConn) announceMessage(c *pendingCall, size int64) {
 	}
 }
 
-// admitMessage reserves memory for a message of size bytes. Without enough memory, it returns false
-// and sends the message's WINDOW_UPDATE frame later, when the memory is reserved.
+// admitMessage reserves memory for a message of the given size. If there is not enough memory, it
+// returns false and waits for the memory in the background. The argument window is the
+// WINDOW_UPDATE frame for the message; it is then sent after the memory has been reserved.
 func (i *incompleteConn) admitMessage(stream uint32, size int64, window []byte) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -139,8 +141,8 @@ func (i *incompleteConn) waitForMemory(ctx context.Context, c *pendingCall, m *l
 	_ = i.sendWindows() // after an error, gRPC closes the connection
 }
 
-// setReservation assigns r to the large message of the call c. The message then no longer counts
-// towards the limit for incomplete messages. The caller holds i.mu.
+// setReservation records that r is the memory reserved for the large message of the call c. The
+// message then no longer counts towards the limit for incomplete messages. The caller holds i.mu.
 func (i *incompleteConn) setReservation(c *pendingCall, r *reservation) {
 	c.large.reservation = r
 	i.charge(c, -c.memory)

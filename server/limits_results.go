@@ -11,11 +11,13 @@ import (
 )
 
 const (
-	// The results of all calls together may use 1/resultShare of the memory limit. A single result may
-	// be larger, as long as the process exceeds its memory limit by at most 1/singleShare.
+	// The results of all calls together may use 1/resultShare of the memory limit. A single result
+	// may be larger than this. With such a result, the process may exceed its memory limit by at
+	// most 1/singleShare of the limit.
 	resultShare, singleShare = 2, 4
-	// A result needs resultCopies times its size in memory: for the copied keys and the encoded
-	// response. The factor is higher for the JSON gateway, which decodes and converts the response.
+	// A result needs resultCopies times its size in memory, because the server holds both the
+	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
+	// is higher, because the gateway decodes the response and converts it to JSON.
 	resultCopies     = 2
 	resultCopiesJSON = 10
 )
@@ -58,8 +60,8 @@ func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release f
 	return m.reserve(ctx, bytes, true, "watch fewer keys, watch without previous values, or raise --memory-limit")
 }
 
-// reserve reserves memory for a result. If the result is too large, the error contains the argument
-// next as advice for the client.
+// reserve reserves memory for a result. The argument next is advice for the client. It is added to
+// the error if the result is too large.
 func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
 	p := m.limits.results
 	size := bytes * resultCopies
@@ -106,7 +108,8 @@ type deferredCalls struct {
 	ended bool
 }
 
-// add stores f for a later call. It returns false if run(true) was already called.
+// add stores f, so that the method run calls it later. After the last call of run (with last set to
+// true), add does not store f and returns false.
 func (d *deferredCalls) add(f func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

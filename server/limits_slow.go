@@ -12,11 +12,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// slowReaderChecks is the number of checks for blocked writes per [ClientLimits.SlowReader].
+// slowReaderChecks is how often the server checks for blocked writes within the duration
+// [ClientLimits.SlowReader].
 const slowReaderChecks = 4
 
-// slowReaders aborts writes that block for too long because the client does not read. Writes do not
-// read the clock, so their start and end cost only one atomic store each.
+// slowReaders aborts writes that block for too long because the client does not read. To keep
+// writes fast, it uses the counter in the field tick instead of the system clock. A write then
+// needs only one atomic store when it starts and one when it ends.
 type slowReaders struct {
 	interval time.Duration
 	// tick is a coarse clock for pendingWrite.since. It advances once per interval.
@@ -65,7 +67,7 @@ func (p *slowReaders) run(ctx context.Context) error {
 	}
 }
 
-// check aborts each write that has been blocked for slowReaderChecks ticks.
+// The method check aborts each write that has been blocked for slowReaderChecks check intervals.
 func (p *slowReaders) check() {
 	now := p.tick.Add(1)
 	var late []*pendingWrite
@@ -82,8 +84,9 @@ func (p *slowReaders) check() {
 	}
 }
 
-// endsWithContext lists the gRPC methods whose handler returns when the stream's context ends.
-// serveStream does not wait for other handlers, which can block in SendMsg until the stream ends.
+// endsWithContext lists the gRPC methods whose handler returns when the context of the stream ends.
+// The handlers of other methods can block in SendMsg until the stream itself ends. serveStream
+// therefore does not wait for those handlers after the context has ended.
 var endsWithContext = map[string]bool{
 	"/etcdserverpb.Watch/Watch":          true,
 	"/etcdserverpb.Lease/LeaseKeepAlive": true,

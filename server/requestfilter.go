@@ -45,7 +45,8 @@ type requestFilter struct {
 	cfg         HTTPConfig
 	hostnames   []string
 	authEnabled func() bool
-	// eventPaths contains the paths of event streams, which are filtered like websocket requests.
+	// eventPaths contains the URL paths of the HTTP API's event streams. The filter treats requests
+	// to these paths like websocket requests.
 	eventPaths map[string]bool
 	next       http.Handler
 }
@@ -172,17 +173,18 @@ func (a *requestFilter) isEventPath(path string) bool {
 	return false
 }
 
-// isFromOtherSite reports whether a browser sent r for a page of another site. Browsers do not send
-// the necessary headers with a GET request to a server that is neither local nor uses TLS.
+// isFromOtherSite reports whether a browser sent r for a page of another site. It detects this by
+// headers that the browser adds. It cannot detect a GET request to a remote server without TLS,
+// because browsers do not add the headers to such a request.
 func isFromOtherSite(r *http.Request) bool {
 	var check http.CrossOriginProtection
 	return check.Check(&http.Request{Method: http.MethodPost, Header: r.Header, Host: r.Host, URL: r.URL}) != nil
 }
 
-// hasOnlyCertificate reports whether r is a gateway request with a client certificate, but without
-// a token, while authentication is on. The gateway does not accept certificate names as a login, so
-// the request would be anonymous (CVE-2018-16886). etcd is stricter: it rejects such requests even
-// if they have a token.
+// hasOnlyCertificate reports whether authentication is on and r is a request to the JSON gateway
+// that has a client certificate but no token. Such a request would be anonymous, because the
+// gateway does not accept the name in a certificate as a login (CVE-2018-16886). etcd is stricter:
+// it rejects a gateway request with a client certificate even if the request has a token.
 func (a *requestFilter) hasOnlyCertificate(r *http.Request) bool {
 	if !strings.HasPrefix(r.URL.Path, gatewayPrefix) || !a.authEnabled() || r.Header.Get("Authorization") != "" {
 		return false

@@ -157,9 +157,10 @@ func (p *routes) authorizeREST(route *httpapi.Route, r *http.Request) (context.C
 	return ctx, err
 }
 
-// restClientTLS returns the TLS state of a request if the client certificate may identify the caller,
-// otherwise nil. A browser also sends its certificate with requests from pages of other sites. JSON
-// requests are safe: they need a preflight request, which browsers send without a certificate.
+// restClientTLS returns the TLS state of a request if the client certificate may identify the
+// caller, otherwise nil. The certificate alone is not always sufficient, because a browser also
+// sends it with requests from pages of other sites. A JSON request is safe: before such a page can
+// send it, a CORS preflight request must succeed, and browsers send that without a certificate.
 func restClientTLS(route *httpapi.Route, r *http.Request) *tls.ConnectionState {
 	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !route.Lenient && !isFromOtherSite(r) {
 		return r.TLS

@@ -45,8 +45,9 @@ type Config struct {
 	TLS *tls.Config
 	// Logger is the logger; default: no log output.
 	Logger *slog.Logger
-	// LogLevel is the level of Logger. If LogLevel is not nil, clients with the right to read
-	// telemetry can read it, and those with the right to manage the cluster can change it.
+	// LogLevel is the log level of Logger. If LogLevel is not nil, clients can access it. To read
+	// the level, a client needs the right to read telemetry. To change the level, it needs the
+	// right to manage the cluster.
 	LogLevel *slog.LevelVar
 
 	// Limits limits the size of requests. etcd's defaults are 128 operations and 1.5 MiB.
@@ -168,9 +169,10 @@ type member struct {
 // New returns a Server that listens on all addresses in cfg. To close a Server without serving,
 // call Run with a canceled context.
 //
-// Usually, one [github.com/concord-kv/concord.Node] is both store and cluster. A wrapper of a Node
-// needs only the methods of [kv.Store] and [kv.Cluster], see [kv.CapabilitiesOf]. The member still
-// rejects clients without credentials if authentication is on.
+// Usually, the arguments store and cluster are the same [github.com/concord-kv/concord.Node]. You
+// can also pass a wrapper of a Node. The wrapper needs only the methods of [kv.Store] and
+// [kv.Cluster], see [kv.CapabilitiesOf]. Even with such a wrapper, the member rejects clients
+// without credentials if authentication is on.
 func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) {
 	cfg = cfg.withDefaults()
 	m := member{store, cluster, kv.CapabilitiesOf(store, cluster)}
@@ -282,12 +284,14 @@ func (s *Server) scheme() string {
 const (
 	// headerBytes is the maximum size of the request headers. Tokens are the largest headers.
 	headerBytes = 64 << 10
-	// messageSlack is the difference between gRPC's message limit and the request limit, as in etcd.
-	// The API rejects requests whose size is between these limits with "request is too large".
+	// messageSlack is the number of bytes by which gRPC's message size limit exceeds the request
+	// size limit, as in etcd. A request whose size is between these limits reaches the API, which
+	// rejects it with "request is too large".
 	messageSlack = 512 << 10
-	// streamWindow and connWindow are HTTP/2 flow control windows. gRPC enlarges the stream window
-	// for a large message. The windows are fixed, because gRPC's dynamic windows send a ping for
-	// nearly every request: two additional packets per call.
+	// streamWindow and connWindow are the sizes of the HTTP/2 flow control windows. gRPC still
+	// enlarges the window of a stream for a large message. The server does not use gRPC's dynamic
+	// window sizes, because gRPC would then send a ping for nearly every request. That would cost
+	// two additional packets per call.
 	streamWindow = 256 << 10
 	connWindow   = 16 << 20
 )

@@ -126,8 +126,9 @@ func waitForAlert(ctx context.Context, raw net.Conn) {
 	_, _ = io.CopyN(io.Discard, raw, alertBytes) // ends with an error
 }
 
-// logRejection logs a rejected connection. A TLS error, such as an unknown certificate, is a warning for
-// the 1st, 2nd, 4th, 8th, … time. Other errors are normal, for example those of port scans.
+// logRejection logs a rejected connection. It logs a TLS error, such as an unknown certificate, as
+// a warning the 1st, 2nd, 4th, 8th, … time. It logs all other cases at the debug level, because
+// other errors are normal. For example, port scans cause them.
 func (s *splitter) logRejection(remote net.Addr, err error) {
 	level := slog.LevelDebug
 	if isTLSError(err) {
@@ -232,10 +233,12 @@ type conn struct {
 	gatewayWindow atomic.Pointer[gatewayWindow]
 	closeOnce     sync.Once
 	onClose       func()
-	// slowReaders closes the connection if pendingWrite, the current write, blocks for too long.
+	// pendingWrite tracks the current write. The monitor in the field slowReaders closes the
+	// connection if this write blocks for too long.
 	slowReaders  *slowReaders
 	pendingWrite pendingWrite
-	// The fields traffic and incomplete are nil for HTTP/1, and are set before concurrent use.
+	// The fields traffic and incomplete are nil for HTTP/1. They are set before several goroutines
+	// use the connection.
 	traffic    *traffic
 	incomplete *incompleteConn
 }

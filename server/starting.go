@@ -25,13 +25,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// startingConns is the maximum number of connections per listener while the member is starting. It leaves
-// file descriptors for the member.
+// startingConns is the maximum number of client connections per listener while the member is
+// starting. This limit ensures that the member has enough free file descriptors.
 const startingConns = 256
 
-// Starting responds to clients while a program opens its member, which can wait for other members. The
-// page /livez succeeds. All other requests fail with the reason: HTTP pages with status 503, and gRPC
-// calls with the code Unavailable.
+// Starting is a temporary server. It responds to clients while a program opens its member, which
+// can take long if the member waits for other members. The page /livez succeeds. All other requests
+// fail, and the error says why the member is not ready. HTTP pages return status 503, and gRPC
+// calls return the code Unavailable.
 type Starting struct {
 	reason    atomic.Pointer[string]
 	http      *http.Server
@@ -80,8 +81,8 @@ func (s *Starting) text() string {
 	return "the member does not serve requests yet: " + *s.reason.Load()
 }
 
-// unavailable returns the error for all gRPC calls during the start. Its reason STARTING makes
-// Concord's clients retry the call.
+// unavailable returns the error for all gRPC calls while the member is starting. The error details
+// contain the reason "STARTING", which makes Concord's clients retry the call.
 func (s *Starting) unavailable() error {
 	st := status.New(codes.Unavailable, s.text())
 	detailed, err := st.WithDetails(&errdetails.ErrorInfo{
@@ -117,8 +118,8 @@ func (s *Starting) pages(cfg HTTPConfig) http.Handler {
 	return mux
 }
 
-// serve serves l in the background. It skips a listener without SetDeadline, because Stop could not
-// interrupt its Accept.
+// serve serves the listener l in the background. It does nothing if l has no method SetDeadline,
+// because [Starting.Stop] uses a deadline to interrupt the listener's Accept call.
 func (s *Starting) serve(l net.Listener, cfg *tls.Config) {
 	if own, ok := l.(*listener); ok {
 		l, cfg = own.Listener, own.tls

@@ -39,7 +39,7 @@ type listener struct {
 	net.Listener
 	tls     *tls.Config
 	serving Serving
-	// plain is true if the listener accepts connections with and without TLS.
+	// The field plain is true if the listener accepts connections both with and without TLS.
 	plain bool
 }
 
@@ -48,8 +48,8 @@ func withProtocols(cfg *tls.Config, what Serving) *tls.Config {
 		return nil
 	}
 	// The server selects the first of these protocols that the client offers. gRPC clients offer
-	// only HTTP/2. Clients that offer both, such as curl, browsers and Prometheus, request pages,
-	// which are served over HTTP/1.
+	// only HTTP/2. Other clients, such as curl, browsers and Prometheus, offer both protocols. They
+	// need HTTP/1, because the server serves its HTTP pages only over HTTP/1.
 	protocols := []string{"http/1.1", "h2"}
 	switch what {
 	case OnlyGRPC:

@@ -27,8 +27,8 @@ func hasToken(h http.Header, name, word string) bool {
 
 const websocketChunk = 4 << 10
 
-// bearer is the first websocket subprotocol of clients that send their token as the second
-// subprotocol, as in etcd's gateway.
+// bearer is the name of a websocket subprotocol. As in etcd's gateway, a client sends its token by
+// offering two subprotocols: first this name, then the token.
 const bearer = "Bearer"
 
 // serveWebsocket serves a websocket. The client's messages form the body of a POST request, and
@@ -56,7 +56,7 @@ func (g *gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	body, messages := io.Pipe()
 	defer cancel()
-	// The end of ctx closes the websocket, which also ends the goroutine below and blocked writes.
+	// Close the websocket when ctx ends. This also ends the goroutine below and any blocked writes.
 	defer context.AfterFunc(ctx, func() { _ = ws.Close() })()
 	defer context.AfterFunc(g.killed, cancel)()
 	// When the server stops, discard a partly received request. gRPC ends the open streams.

@@ -74,14 +74,16 @@ type Catalog struct {
 	services map[string]map[string]*entry // by name and ID
 }
 
-// entry contains the decoded keys of one instance, each of which can be missing: its registration,
-// its health state, and the copy of the registration that is retained after a mass failure.
+// entry contains the decoded values of three keys of one service instance: the registration, the
+// health state, and the copy of the registration that is retained after a mass failure. Each of
+// these keys can be missing.
 type entry struct {
 	instance *Instance
 	invalid  *InvalidKey // not nil if the instance key is invalid; the field instance is then nil
 	created  kv.Revision
 	retained *Instance
-	// checked is the modification revision of the health key, or 0 if the instance has no health key.
+	// The field checked is the modification revision of the key that stores the health state of the
+	// instance, or 0 if this key does not exist.
 	checked kv.Revision
 	health  layout.HealthValue
 }

@@ -55,8 +55,9 @@ func ParseCheck(value []byte) (Check, error) {
 	return c.complete("")
 }
 
-// complete validates the check and returns it with all defaults. It expands a short URL, such as
-// "tcp", with hostPort, the address of the instance. If hostPort is empty, short URLs are invalid.
+// The method complete validates the check and returns it with all defaults. It expands a short URL,
+// such as "tcp", with hostPort, the address of the instance. If hostPort is empty, short URLs are
+// invalid.
 func (c Check) complete(hostPort string) (Check, error) {
 	switch {
 	case hostPort == "":

@@ -240,7 +240,7 @@ func invalidf(format string, args ...any) error {
 	return kv.Errorf(kv.InvalidArgument, format, args...)
 }
 
-// quote returns the start of a user's text for an error message.
+// quote returns user input in quotation marks, for an error message. It shortens long input.
 func quote(text string) string {
 	if len(text) > 80 {
 		return fmt.Sprintf("%.72q…", text)

@@ -68,8 +68,9 @@ func read(ctx context.Context, s kv.KV, prefix string, level []kv.ReadLevel) (*C
 }
 
 const (
-	// Watch pauses between two results for pausePerInstance per instance of the service. Each result
-	// contains all instances, so one result per change would take quadratic time.
+	// Between two results, Watch pauses for pausePerInstance multiplied by the number of instances.
+	// Each result contains all instances of the service. Without the pause, a change of all n
+	// instances would cause n results and take O(n²) time.
 	pausePerInstance = 20 * time.Microsecond
 	// If most instances disappear at once, Watch delays its result by massFailureDelay. During this
 	// time, the leader can detect a mass failure and retain the instances.
@@ -125,8 +126,9 @@ func (s Service) clone() Service {
 	return s
 }
 
-// halved reports whether more than half of the healthy instances have disappeared. This can be a
-// mass failure whose instances the leader has not yet retained.
+// halved reports whether more than half of the healthy instances have disappeared. The cause can be
+// a mass failure that the leader has not detected yet. After it detects one, the leader retains the
+// failed instances.
 func halved(before, after Service) bool {
 	return len(before.Instances) >= 5 && !after.MassFailure && 2*len(after.Healthy()) < len(before.Healthy())
 }

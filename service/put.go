@@ -58,8 +58,9 @@ func invalidTTL(ttl time.Duration) error {
 }
 
 // validate validates an instance. If s provides the member list, validate also rejects a health
-// check of a member's port, so that the registration reports this error. The members repeat this
-// validation before each connection of a check.
+// check that would connect to a port of a cluster member. The caller thus receives this error when
+// it registers the instance. The members repeat this validation each time before a health check
+// connects.
 func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 	in, err := in.Validate()
 	cluster, ok := s.(interface {
@@ -125,7 +126,8 @@ func DryRun(ctx context.Context, s kv.Store, in Instance) error {
 	if err != nil {
 		return err
 	}
-	// The store checks the permissions for the branch Failure, but never executes it here.
+	// This transaction has no comparisons, so the store never executes the branch Failure. But the
+	// store still checks the permissions for the operations in this branch.
 	_, err = s.Txn(ctx, kv.Txn{Failure: putOps(in, 0)})
 	return explainPermission(in, err)
 }
@@ -146,7 +148,8 @@ func putOps(in Instance, lease kv.LeaseID) []kv.Op {
 	r := in.ref()
 	ops := []kv.Op{{Kind: kv.OpPut, Key: r.InstanceKey(), Value: in.Value(), Lease: lease}}
 	if in.Check != nil {
-		// The transaction also writes the health key, so that clients never receive an untested instance as "up".
+		// The transaction also sets the health state to "unknown". Otherwise clients would see the
+		// instance as "up" before its health check has run.
 		unknown, _ := json.Marshal(layout.HealthValue{State: string(Unknown)}) // never fails for this type
 		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: r.CheckKey(), Value: in.Check.value(), Lease: lease},
 			kv.Op{Kind: kv.OpPut, Key: r.HealthKey(), Value: unknown, Lease: lease})

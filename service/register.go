@@ -41,9 +41,11 @@ type Registration struct {
 
 	mu        sync.Mutex // held during each change of keys
 	instances map[layout.Ref]Instance
-	// missing contains the instances that must be written again, because their lease has expired.
+	// The field missing contains the instances that must be written again, because their lease has
+	// expired.
 	missing map[layout.Ref]bool
-	// uncertain contains the instances for which Add failed. Their keys may exist in the store.
+	// The field uncertain contains the instances for which Add returned an error. Their keys may
+	// still have been written to the store.
 	uncertain map[layout.Ref]bool
 	closed    bool
 }
@@ -157,7 +159,8 @@ func (r *Registration) delete(ctx context.Context, ref layout.Ref) error {
 
 const closeTimeout = 5 * time.Second
 
-// revokeRetries is how often Close retries a revocation: enough for two failed members out of five.
+// revokeRetries is how often Close tries again to revoke the lease. Two retries are enough if two
+// of five members have failed.
 const revokeRetries = 2
 
 // Close deregisters all instances of the registration. If ctx has already ended, Close has its own time limit
@@ -197,8 +200,9 @@ func (r *Registration) Close(ctx context.Context) error {
 
 const retryPause = 200 * time.Millisecond
 
-// keepAlive renews the lease until ctx ends. A renewal without a response does not delay the next renewal.
-// keepAlive never revokes the lease: after an outage of the cluster, the lease can still be valid.
+// keepAlive renews the lease until ctx ends. A renewal without a response does not delay the next
+// renewal. keepAlive does not revoke the lease when renewals fail, because the lease can still be
+// valid after an outage of the cluster.
 func (r *Registration) keepAlive(ctx context.Context) {
 	// The interval has jitter, so that processes that started at the same time renew at different times.
 	interval := func() time.Duration { return r.ttl/3 - rand.N(r.ttl/30) }
@@ -235,7 +239,8 @@ func (r *Registration) keepAlive(ctx context.Context) {
 
 // renew renews the lease. If the lease has expired, renew writes all instances with a new lease.
 func (r *Registration) renew(ctx context.Context) error {
-	// With this deadline, a network client tries another member before the lease expires.
+	// This deadline makes a network client try another member before the lease expires, if one
+	// member does not respond.
 	renewal, cancel := context.WithTimeout(ctx, r.ttl)
 	defer cancel()
 	lease := r.leaseID()

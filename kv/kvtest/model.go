@@ -32,7 +32,8 @@ type modelLease struct {
 	deadline kv.Time
 }
 
-// Limits for the results that the model retains per client, see [kv.RequestID].
+// These constants limit the transaction results that a [Model] retains per client, see
+// [kv.RequestID].
 const (
 	rememberedResults = 64
 	rememberedFor     = 5 * time.Minute
@@ -40,7 +41,8 @@ const (
 
 type modelClient struct {
 	results map[uint64]kv.TxnResult
-	// forgotten is the highest sequence number of the requests whose results are no longer retained.
+	// The field forgotten is the highest sequence number among the requests whose results are no
+	// longer retained.
 	forgotten uint64
 	last      kv.Time
 }

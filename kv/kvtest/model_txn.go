@@ -63,8 +63,8 @@ func (m *Model) run(t *kv.Txn) (kv.TxnResult, error) {
 	return res, nil
 }
 
-// setHeaders sets the header of a transaction and of its nested transactions. Range
-// results retain their own revision.
+// setHeaders sets the header in the result of a transaction and in the results of its nested
+// transactions. It does not change the headers of range results.
 func setHeaders(res *kv.TxnResult, h kv.Header) {
 	res.Header = h
 	for _, op := range res.Ops {
@@ -74,8 +74,9 @@ func setHeaders(res *kv.TxnResult, h kv.Header) {
 	}
 }
 
-// branch evaluates the comparisons of t and returns the operations of the selected branch. Nested
-// transactions also compare with m.keys, which is unchanged until the outermost transaction ends.
+// The method branch evaluates the comparisons of t and returns the operations of the selected
+// branch. The comparisons of nested transactions also see the state before the transaction, because
+// m.keys does not change until the outermost transaction ends.
 func (m *Model) branch(t *kv.Txn) (ops []kv.Op, succeeded bool) {
 	for i := range t.Compare {
 		if !m.holds(&t.Compare[i]) {
@@ -127,8 +128,8 @@ func related(order int, r kv.Relation) bool {
 	}
 }
 
-// checkPath returns the error of the first operation of t that cannot be executed. It
-// uses the state before the transaction, like the comparisons.
+// checkPath checks the operations that the transaction t would execute, and returns the error of
+// the first one that would fail. Like the comparisons, it uses the state before the transaction.
 func (m *Model) checkPath(t *kv.Txn) error {
 	ops, _ := m.branch(t)
 	for i := range ops {

@@ -78,8 +78,9 @@ func (m *Model) openWatch(ctx context.Context, w *kv.WatchRequest) (next, first 
 	return w.Start, min(w.Start-1, m.revision), nil
 }
 
-// nextBatch returns the first batch with events for w at revision next or later. If there is none,
-// the batch is empty and has the current revision. The next change of the store closes the channel.
+// nextBatch returns the first batch that has events for the watch w and a revision >= next. If
+// there is no such batch, it returns an empty batch with the current revision. The returned channel
+// is closed when the store changes again.
 func (m *Model) nextBatch(ctx context.Context, w *kv.WatchRequest, next kv.Revision) (batch kv.WatchBatch, changed <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -123,7 +124,8 @@ func (m *Model) wanted(w *kv.WatchRequest, b kv.WatchBatch) []kv.Event {
 	return events
 }
 
-// idleTimer expires after a watch has yielded no batch for the duration d, unless d is 0.
+// idleTimer expires when a watch has yielded no batch for the duration d. If d is 0, it never
+// expires.
 type idleTimer struct {
 	d     time.Duration
 	timer *time.Timer

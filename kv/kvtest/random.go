@@ -79,12 +79,14 @@ func (d *comparison) run(steps int) {
 	}
 }
 
-// compareWatch compares the batches that the store and the model yield for the request w,
-// which starts at an old revision. It stops after the last batch of the model.
+// compareWatch runs the watch w on the tested store and on the reference store (d.model), and
+// compares their batches. The watch starts at an old revision. The comparison ends after the last
+// batch of the reference store.
 func (d *comparison) compareWatch(ctx context.Context, w kv.WatchRequest) {
 	name := fmt.Sprintf("watch [%q,%q) from %d, no put %v, no delete %v, previous %v", w.Key, w.End, w.Start, w.NoPut, w.NoDelete, w.PrevKV)
 	d.done = append(d.done, name)
-	// Request one progress notification, which the model yields as its last batch.
+	// Request one progress notification. The watch on the reference store (d.model) yields it as
+	// the last batch.
 	w.ProgressRequests = requests(1)
 	var want []string
 	for batch, err := range d.model.Watch(ctx, w) {
@@ -130,8 +132,8 @@ func (d *comparison) fail(format string, args ...any) {
 		d.seed, len(d.done), fmt.Sprintf(format, args...), strings.Join(tail, "\n  "))
 }
 
-// generator generates random calls of a store. It uses the revisions of the model, so
-// that most calls are valid.
+// generator generates random calls to a store. It chooses revisions from the state of the reference
+// [Model], so that most calls are valid.
 type generator struct {
 	rng       *rand.Rand
 	limits    kv.Limits

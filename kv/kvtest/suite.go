@@ -191,7 +191,8 @@ func (e *testEnv) wantError(err error, want *kv.Error) {
 	}
 }
 
-// rejects fails the test unless the transaction t returns the error want and does not change the store.
+// The method rejects checks that the transaction t fails with the error in the argument want, and
+// that it does not change the store. Otherwise it fails the test.
 func (e *testEnv) rejects(want *kv.Error, t kv.Txn) {
 	e.Helper()
 	e.keepsRevision(func() {

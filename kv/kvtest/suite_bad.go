@@ -90,8 +90,9 @@ func badLevel(e *testEnv) {
 	e.wantInvalid("read level", err)
 }
 
-// badNumbers tests requests with negative or very large numbers. Their results are undefined, but
-// they must not stop a member, even if they are in its log, and reads must not change the revision.
+// badNumbers tests requests with negative or very large numbers. The results of these requests are
+// undefined. But a request must not stop a member, even after it was appended to the Raft log. A
+// read must not change the revision.
 func badNumbers(e *testEnv) {
 	e.puts("a")
 	for _, n := range []int64{-1, math.MinInt64, math.MaxInt64} {

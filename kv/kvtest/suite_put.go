@@ -156,8 +156,8 @@ func onceCases() []testCase {
 	}
 }
 
-// once sets the request ID of t. It adds the key prefix to the client ID, so that the
-// client ID is unique per test case.
+// The method once returns t with a request ID. The client ID starts with the key prefix of the test
+// case, so that different test cases use different client IDs.
 func (e *testEnv) once(client string, seq uint64, t kv.Txn) kv.Txn {
 	copy(t.ID.Client[:], e.prefix+client)
 	t.ID.Seq = seq
@@ -215,7 +215,8 @@ func onceRefused(e *testEnv) {
 	t := e.once("c", 1, success(op))
 	e.rejects(kv.ErrKeyNotFound, t)
 	e.put("a", "1")
-	// A retry of a failed transaction may either return the same error or be executed.
+	// When a client retries a failed transaction, the store may return the same error again, or it
+	// may execute the transaction.
 	if _, err := e.store.Txn(e.ctx, t); err != nil {
 		e.wantError(err, kv.ErrKeyNotFound)
 	}

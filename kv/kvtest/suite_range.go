@@ -164,8 +164,9 @@ func rangeParts(e *testEnv) {
 }
 
 func rangeSort(e *testEnv) {
-	// The expected order is a b c d by key, c a d b by creation, and d c b a by
-	// modification. Keys with equal versions or values are in key order.
+	// Sorted by key, the expected order is a b c d. Sorted by creation revision, it is c a d b.
+	// Sorted by modification revision, it is d c b a. Keys with equal versions or values are in key
+	// order.
 	for _, p := range []struct{ name, value string }{
 		{"c", "x"}, {"a", "x"}, {"d", "y"}, {"b", "y"},
 		{"d", "x"}, {"c", "z"}, {"b", "y"}, {"a", "x"}, {"a", "w"},
@@ -200,8 +201,8 @@ func rangeBounds(e *testEnv) {
 	a := e.put("a", "").Revision
 	e.puts("b", "c")
 	e.put("a", "")
-	// Relative to the revision in the variable a, the keys "a", "b" and "c" were created at +0, +1 and
-	// +2, and last modified at +3, +1 and +2.
+	// The variable a contains a revision. The keys "a", "b" and "c" were created at the revisions
+	// a, a+1 and a+2. They were last modified at the revisions a+3, a+1 and a+2.
 	for _, c := range []struct {
 		name string
 		r    kv.Range

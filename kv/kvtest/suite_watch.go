@@ -70,8 +70,8 @@ func (w *watching) next() kv.WatchBatch {
 	}
 }
 
-// progress returns the revision of the next batch. It fails the test if the batch is not
-// a progress notification.
+// The method progress reads the next batch and returns its revision. It fails the test if the batch
+// is not a progress notification.
 func (w *watching) progress() kv.Revision {
 	w.e.Helper()
 	batch := w.any()
@@ -81,8 +81,8 @@ func (w *watching) progress() kv.Revision {
 	return batch.Revision
 }
 
-// upTo returns the events of all batches up to the revision rev as text. It fails the
-// test if there is no event at rev.
+// upTo reads batches until it reaches the revision rev, and returns their events as text. It fails
+// the test if no batch has the revision rev.
 func (w *watching) upTo(rev kv.Revision) string {
 	w.e.Helper()
 	var all []string

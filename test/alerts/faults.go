@@ -18,13 +18,13 @@ type fault struct {
 	description  string
 	inject, heal func(context.Context) error
 	alerts       []alert
-	// The response of the member readyzOf to /readyz?verbose must contain the text readyz in one line.
-	// The HTTP status must be an error if this text starts with [-], otherwise 200. readyzOf is nil if
-	// no member runs.
+	// readyzOf is the member whose page /readyz?verbose is checked, or nil if no member runs. One
+	// line of the page must contain the text in the field readyz. If this text starts with "[-]",
+	// the HTTP status must be an error. Otherwise it must be 200.
 	readyzOf *cluster.Member
 	readyz   string
-	// 'concord cluster status' and 'concord top' connect to the member statusOf. One line of their
-	// output must contain the text in the field status.
+	// statusOf is the member to which 'concord cluster status' and 'concord top' connect. One line
+	// of their output must contain the text in the field status.
 	statusOf *cluster.Member
 	status   string
 }

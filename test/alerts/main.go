@@ -81,7 +81,8 @@ func runChild(ctx context.Context, o options) error {
 	if err := child.Start(); err != nil {
 		return fmt.Errorf("cannot create a network namespace, which needs root: %w", err)
 	}
-	// The child process also receives the interrupt signal. It then removes its devices and ends.
+	// Wait for the child process even after an interrupt signal. The child receives the same
+	// signal, removes the devices that it has created, and exits.
 	if err := child.Wait(); err != nil {
 		return fmt.Errorf("the test failed: %w (data and logs are in %s)", err, o.Dir)
 	}

@@ -108,7 +108,7 @@ func (a alert) matches(labels map[string]string) bool {
 func checkScrapes(ctx context.Context) error {
 	_, text, err := getPage(ctx, "http://"+prometheusAddr+"/api/v1/query?query=sum(up)")
 	if err == nil && !strings.Contains(text, fmt.Sprintf(`"%d"]`, memberCount)) {
-		err = fmt.Errorf("sum(up) of Prometheus is not the number of members: %s", text)
+		err = fmt.Errorf("the result of the Prometheus query sum(up) is not the number of members: %s", text)
 	}
 	return err
 }

@@ -118,7 +118,8 @@ func checkAnswers(ops []Operation) error {
 	return nil
 }
 
-// changed reports whether o certainly changed its key and the revision of this change is known.
+// The method changed reports whether the operation o certainly changed its key, at a known
+// revision.
 func (o Operation) changed() bool {
 	return !o.Unknown && o.Answer.Revision != 0 && (o.Kind == Put || o.Kind != Get && o.Answer.Done)
 }
@@ -149,7 +150,8 @@ func checkRevisions(ops []Operation) error {
 		slices.Sort(revs)
 	}
 	for _, op := range ops {
-		// Skip reads that found no key: a delete with an unknown outcome may have deleted it.
+		// Skip reads that found no key. A delete operation with an unknown outcome may have removed
+		// the key.
 		if op.Kind != Get || !op.Answer.Done || op.Answer.Revision == 0 {
 			continue
 		}

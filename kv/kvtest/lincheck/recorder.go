@@ -77,7 +77,8 @@ func (r *Recorder) begin(kind Kind, key string) Operation {
 	return Operation{Client: r.client, Kind: kind, Key: key, Call: r.history.clock()}
 }
 
-// end adds the finished operation o to the history, unless err means that o was not executed.
+// The method end adds the finished operation o to the history, unless err means that o was not
+// executed.
 func (r *Recorder) end(o Operation, err error) {
 	o.Return = r.history.clock()
 	o.Unknown = err != nil

@@ -12,12 +12,13 @@ import (
 type register struct {
 	exists bool
 	value  string
-	// at is the revision of the key's last change, or only a lower bound for it if loose is true.
+	// The field at is the revision of the key's last change. If loose is true, the exact revision
+	// is unknown, and at is only a lower bound.
 	at    kv.Revision
 	loose bool
 }
 
-// may reports whether the key's last change can have the revision rev.
+// The method may reports whether rev is a possible revision of the key's last change.
 func (r register) may(rev kv.Revision) bool {
 	if r.loose {
 		return rev > r.at
@@ -25,8 +26,8 @@ func (r register) may(rev kv.Revision) bool {
 	return rev == r.at
 }
 
-// before reports whether the last known change of the key can precede a change at rev. A rev of 0
-// means an unknown revision.
+// The method before reports whether the last known change of the key can precede a change at the
+// revision rev. If rev is 0, that revision is unknown and the result is true.
 func (r register) before(rev kv.Revision) bool { return rev == 0 || rev > r.at }
 
 // registers returns a porcupine model in which each key is an independent register.
@@ -127,7 +128,7 @@ func (o Operation) stepUnknown(r register) []any {
 	return []any{r}
 }
 
-// matches reports whether o, a Swap, can succeed in the state r.
+// matches reports whether the Swap operation o can succeed when the key has the state r.
 func (o Operation) matches(r register) bool {
 	if o.Expect == 0 || !r.exists {
 		return o.Expect == 0 && !r.exists
@@ -135,7 +136,8 @@ func (o Operation) matches(r register) bool {
 	return r.may(o.Expect)
 }
 
-// mustMatch reports whether o, a Swap, certainly succeeds in the state r.
+// mustMatch reports whether the Swap operation o is certain to succeed when the key has the state
+// r.
 func (o Operation) mustMatch(r register) bool { return o.matches(r) && !(r.exists && r.loose) }
 
 func (o Operation) write(r register) register {
@@ -146,5 +148,6 @@ func (o Operation) remove(r register) register {
 	return register{at: o.at(r), loose: o.Answer.Revision == 0}
 }
 
-// at returns the revision at which o changed the key, or a lower bound if it is unknown.
+// The method at returns the revision at which the operation o changed the key. If this revision is
+// unknown, the result is a lower bound.
 func (o Operation) at(r register) kv.Revision { return max(o.Answer.Revision, r.at) }

@@ -33,7 +33,8 @@ func (m *member) measureApply(context.Context) error {
 	})
 }
 
-// levelNames is the number of different key prefixes before the first "/".
+// levelNames is the number of different top-level prefixes of the test keys. The top-level prefix
+// is the part of a key before the first "/".
 const levelNames = 100
 
 func keyName(i int) string { return fmt.Sprintf("%03d/%08d", i%levelNames, i) }
@@ -48,10 +49,12 @@ func (m *member) writeLines(n int) (string, error) {
 	return path, os.WriteFile(path, lines.Bytes(), 0o600)
 }
 
-// writers is the number of clients with which measureLoad compares 'concord load'.
+// writers is the number of concurrent clients that write keys in measureLoad. Their speed is
+// compared with the speed of 'concord load'.
 const writers = 100
 
-// measureLoad writes the same number of keys alternately with 'concord load' and with many clients.
+// measureLoad compares two ways to write the same number of keys: with 'concord load', and with
+// many concurrent clients. It alternates between them.
 func (m *member) measureLoad(ctx context.Context) error {
 	n := m.keys / 10
 	path, err := m.writeLines(n)

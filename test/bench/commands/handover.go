@@ -28,7 +28,8 @@ func (m *member) measureHandOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The worst case is a kill immediately after a renewal, because the whole TTL remains.
+	// The worst case is that the lock holder is killed immediately after it has renewed its lease.
+	// The next process must then wait for the whole TTL.
 	return report(fmt.Sprintf("hand-over after kill -9 at the time of a renewal, TTL %v", m.ttl), m.rounds, func(int) (time.Duration, error) {
 		return m.handOver(ctx, func(h *holder) error {
 			locks, err := coord.List(ctx, m.client, lockName)
@@ -46,8 +47,8 @@ func (m *member) measureHandOver(ctx context.Context) error {
 
 const lockName = "handover"
 
-// holder is a 'concord lock' process that runs cat while it holds the lock. A line of output shows
-// that the lock is acquired. Closing the standard input ends the process.
+// holder is a 'concord lock' process that runs the program cat while it holds the lock. When cat
+// prints a line, the lock has been acquired. When the standard input is closed, the process exits.
 type holder struct {
 	cmd    *exec.Cmd
 	input  io.WriteCloser
@@ -81,8 +82,9 @@ func (h *holder) stop() {
 	_ = h.cmd.Wait()    // the holder may have been killed
 }
 
-// handOver starts two 'concord lock' processes and stops the lock holder with the function end. It
-// returns the time until the second process has started its child process.
+// handOver starts two 'concord lock' processes for the same lock. It calls the argument end to stop
+// the process that holds the lock. It returns the time until the second process has started its
+// child process.
 func (m *member) handOver(ctx context.Context, end func(*holder) error) (time.Duration, error) {
 	first, err := m.startHolder()
 	if err != nil {

@@ -1,6 +1,7 @@
 //go:build linux
 
-// Command commands measures the commands and HTTP routes for configuration and locks with real processes.
+// Command commands is a benchmark of the concord commands and HTTP routes for configuration data
+// and locks. It runs the members and the commands as separate processes.
 // Each measurement uses a new member.
 //
 //	go run ./commands -concord ../../bin/concord -ops handover,streams,apply,load,level

@@ -74,7 +74,8 @@ func skipTo(r *bufio.Reader, prefix string) error {
 	}
 }
 
-// memory returns a field of the file /proc/PID/status of the member, in KiB.
+// The method memory returns the value of a field in the file /proc/PID/status of the member, in
+// KiB.
 func (m *member) memory(field string) (kib int64, err error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.process.Cmd.Process.Pid))
 	if err == nil {

@@ -188,8 +188,9 @@ type writers struct {
 }
 
 type writer struct {
-	// lastWritten contains, for each key of this writer, the number in the last written value. In
-	// insert mode, it covers only the first checkedInserts keys.
+	// lastWritten contains one number for each key of this writer: the number that is encoded in
+	// the value that was written last. In insert mode, it covers only the first checkedInserts
+	// keys.
 	lastWritten []uint64
 	keys        [][]byte
 	latencies   []time.Duration
@@ -260,7 +261,8 @@ func (w *writers) write(ctx context.Context, i int, stop *atomic.Bool) (n int64,
 	return n, nil
 }
 
-// number returns the key number for write n of writer i. Each writer has per keys.
+// number returns the number of the key that writer i uses for its n-th write. The argument per is
+// the number of keys of each writer.
 func (w *writers) number(i int, n int64, per int) int64 {
 	if w.load.insert {
 		return int64(i) + n*int64(len(w.mine))
