@@ -117,8 +117,8 @@ func (r *round) put(ctx context.Context, i int, key string) error {
 // errTwoClusters means that the members formed two clusters, which must never happen.
 var errTwoClusters = errors.New("two clusters were formed")
 
-// countMembers returns the number of data directories that belong to the cluster. It
-// returns errTwoClusters if they contain different cluster IDs.
+// countMembers returns the number of members that have stored the cluster ID in their data
+// directory. It returns errTwoClusters if the members have stored different cluster IDs.
 func (r *round) countMembers() (members int, err error) {
 	for i := range r.processes {
 		data, err := os.ReadFile(filepath.Join(r.dataDir(i), "member.json"))
@@ -228,8 +228,8 @@ func (r *round) formByJoining(ctx context.Context) (time.Duration, error) {
 	return took, nil
 }
 
-// checkAll waits until all processes belong to the cluster. It then writes one key through
-// each member, and reads all these keys through each member.
+// checkAll waits until all started servers are members of the cluster. It then writes one key
+// through each member, and reads all these keys through each member.
 func (r *round) checkAll(ctx context.Context, prefix string) error {
 	err := r.retry(ctx, func() error {
 		members, err := r.countMembers()
@@ -316,8 +316,8 @@ func (r *round) memberID(i int) (string, error) {
 	return fmt.Sprintf("%x", file.ID), err
 }
 
-// allVoters returns the first line of 'concord cluster status' that is expected after all
-// promotions.
+// allVoters returns the expected first line of 'concord cluster status' after the cluster has
+// promoted enough learners to voters.
 func (r *round) allVoters() string {
 	switch {
 	case r.processes < 3:
@@ -357,7 +357,8 @@ func (r *round) changeAddresses(ctx context.Context) (time.Duration, error) {
 	return took, r.checkAll(ctx, "moved")
 }
 
-// retry calls try until it succeeds, or until two clusters exist.
+// retry calls try() until it succeeds. It stops with an error if the members have formed two
+// clusters.
 func (r *round) retry(ctx context.Context, try func() error) error {
 	var twoClusters error
 	err := cluster.Retry(ctx, timeout, func(context.Context) error {

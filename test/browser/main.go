@@ -105,7 +105,8 @@ func run(ctx context.Context, w *cluster.Workspace, changes int) (err error) {
 	return w.Remove()
 }
 
-// write writes keys. It kills the leader after one third of them, and starts it again after two thirds.
+// write writes the given number of keys. It kills the leader after one third of the writes, and
+// restarts this member after two thirds.
 func write(ctx context.Context, c *client.Client, leader *cluster.Member, changes int) error {
 	for i := range changes {
 		switch i {
@@ -130,7 +131,7 @@ func write(ctx context.Context, c *client.Client, leader *cluster.Member, change
 
 func keyName(i int) string { return fmt.Sprintf("k/%05d", i) }
 
-// startMembers starts three members that accept requests of pages from an origin.
+// startMembers starts three members. They accept requests from web pages with the given origin.
 func startMembers(w *cluster.Workspace, origin string) (members []*cluster.Member, release func(), err error) {
 	var releases []func()
 	release = func() {
@@ -249,8 +250,8 @@ func (p *page) Close() { _ = p.server.Close() }
 
 func (p *page) origin() string { return "http://" + p.listener.Addr().String() }
 
-// show writes the members' endpoints into the test page. The last event stream of the page
-// initially connects to endpoints[first].
+// show inserts the members' endpoints into the test page. The argument first is the index of the
+// endpoint to which the page's last event stream initially connects.
 func (p *page) show(endpoints []string, first int) {
 	var members []string
 	for _, e := range endpoints {

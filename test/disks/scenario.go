@@ -21,7 +21,8 @@ import (
 const (
 	keys      = 20
 	valueSize = 1 << 20
-	// recovery is the time limit for the first write after the full disk has free space again.
+	// The constant recovery is the time within which a write must succeed after the test has freed
+	// space on the full disk.
 	recovery = 30 * time.Second
 )
 
@@ -97,8 +98,9 @@ func (t *test) put(ctx context.Context) error {
 	return err
 }
 
-// writeUntilFull writes until the member rejects a put because the disk is full. It compacts the history
-// regularly. It stops after 1000 puts, because a member that always frees enough space rejects no put.
+// writeUntilFull writes until the member rejects a put because the disk is full. It compacts the
+// history regularly, so the member may always be able to free enough space and never reject a put.
+// For this case, writeUntilFull stops after 1000 puts.
 func (t *test) writeUntilFull(ctx context.Context) error {
 	for range 1000 {
 		err := t.put(ctx)
@@ -126,8 +128,9 @@ func (t *test) compact(ctx context.Context) error {
 	return err
 }
 
-// checkDiskUse returns an error if the data directory is larger than docs/LIMITS.md permits.
-// The limit includes a history of up to 100 values between two compactions.
+// checkDiskUse returns an error if the data directory is larger than docs/LIMITS.md permits. The
+// computed limit allows for 100 old values, because the test compacts the history after every 100
+// writes.
 func (t *test) checkDiskUse() error {
 	const limit = 3*(keys+100)*valueSize + 256<<20
 	used, err := diskUse(filepath.Join(t.dir, "data"))
@@ -164,7 +167,7 @@ func (t *test) checkData(ctx context.Context) error {
 			return fmt.Errorf("get %s: %w", key, err)
 		}
 		if got, want := string(e.Value[:10]), fmt.Sprintf("%010d", write); got < want {
-			return fmt.Errorf("%s has the value of write %s, but write %s was acknowledged", key, got, want)
+			return fmt.Errorf("key %s has the value of write number %s, but the later write number %s was acknowledged", key, got, want)
 		}
 	}
 	return nil

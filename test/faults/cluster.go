@@ -142,9 +142,10 @@ func (c *testCluster) inject(m *member, kind string) error {
 		c.proxy.cut(slices.Index(c.members, m), kind != cutOut, kind != cutIn)
 		return nil
 	case kind == powerCut:
-		// Stop the process before the shutdown of the file system: after the shutdown, ext4 can report
-		// success for a sync that lost data, which cannot happen in a real power cut. This happened in 21
-		// of 300 shutdowns, with files whose blocks were allocated but not yet written.
+		// Stop the process before the file system is shut down. Otherwise, ext4 could lose data and
+		// still report a successful sync to the process, which a real power cut cannot cause. ext4
+		// did this in 21 of 300 shutdowns, for files whose blocks were allocated but not yet
+		// written.
 		if err := errors.Join(m.Cmd.Process.Signal(syscall.SIGSTOP), cutPower(m.disk)); err != nil {
 			return err
 		}

@@ -34,8 +34,8 @@ func isPlanned(kind string) bool { return kind == moveLeader || kind == rollRest
 
 func isCut(kind string) bool { return kind == cutBoth || kind == cutIn || kind == cutOut }
 
-// isSilent reports whether the fault closes no connection, so that the other members detect it
-// only by their election timeout.
+// isSilent reports whether a fault leaves all connections open. The other members detect such a
+// fault only when their election timeout expires.
 func isSilent(kind string) bool { return kind == pauseLeader || isCut(kind) }
 
 // silentDuration is how long a member is paused or disconnected, as a multiple of the election
@@ -43,7 +43,8 @@ func isSilent(kind string) bool { return kind == pauseLeader || isCut(kind) }
 const silentDuration = 3
 
 // maxSilentOutage is the longest expected time without a successful write after a member was paused
-// or disconnected. The unit is half an election timeout. Longer outages are printed.
+// or disconnected. It is counted in halves of the election timeout, so 5 means 2.5 election
+// timeouts. The test prints each outage that is longer.
 const maxSilentOutage = 5
 
 // injectFault injects a fault under load. It waits until writes succeed and all members are
@@ -74,8 +75,8 @@ func (o options) injectFault(ctx context.Context, c *testCluster, l *load, kind 
 	return l.longestOutage(start), nil
 }
 
-// faultDuration returns the time between a fault and its end. After a kill, the member is down
-// for up to 1.5 seconds.
+// faultDuration returns how long a fault of the given kind lasts. A killed member is restarted
+// after at most 1.5 seconds.
 func (o options) faultDuration(kind string, rng *rand.Rand) time.Duration {
 	switch {
 	case isSilent(kind):
@@ -148,8 +149,8 @@ func (c *testCluster) selectMembers(kind string, leader *member, rng *rand.Rand)
 	return []*member{leader}
 }
 
-// outages contains, for each kind of fault, the longest time without an acknowledged write
-// after each fault.
+// outages is a map from each kind of fault to a list with one duration per injected fault. This
+// duration is the longest time without an acknowledged write after the fault.
 type outages map[string][]time.Duration
 
 // summary returns a line per kind of fault, with the median, the 99th percentile and the

@@ -22,7 +22,7 @@ import (
 // short and the linearizability check is fast.
 const keysPerRound = 200
 
-// load sends the client requests of one test round. Each round uses different keys.
+// load is the client workload of one test round. Each round uses different keys.
 type load struct {
 	round   int
 	history *lincheck.History
@@ -156,8 +156,8 @@ func (l *load) stop() {
 	}
 }
 
-// finish stops the clients and reads every key once. Only these reads can detect the loss of
-// the last write of a key.
+// finish stops the clients and reads every key once. Without these final reads, the history would
+// not show whether the last write to a key was lost.
 func (l *load) finish(ctx context.Context, c *testCluster) error {
 	l.stop()
 	r := l.history.Recorder(c.client, len(l.clients), kv.Strong)

@@ -138,7 +138,8 @@ func (o options) test(ctx context.Context, c *testCluster) (err error) {
 	return nil
 }
 
-// runRounds injects the faults. It checks the history of a round during the next round.
+// runRounds injects the faults in several rounds. The history of each round is checked in the
+// background while the next round runs.
 func (o options) runRounds(ctx context.Context, c *testCluster, h *historyChecks) error {
 	rng := rand.New(rand.NewPCG(o.seed, 7))
 	all := outages{}

@@ -41,9 +41,9 @@ func cutPower(d *cluster.Disk) error {
 	return nil
 }
 
-// restorePower mounts the file system again, which replays its journal. It retries, because
-// the mount returns errors while another mount namespace still uses the old mount. Each "ip
-// netns exec" creates such a namespace for a short time.
+// restorePower mounts the file system again, which replays its journal. The file system returns I/O
+// errors as long as another mount namespace still uses the old mount. Each "ip netns exec" creates
+// such a namespace for a short time, so restorePower retries.
 func restorePower(d *cluster.Disk) error {
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		err := errors.Join(d.Mount(), checkWritable(d.Dir))

@@ -70,8 +70,9 @@ func (p *proxy) setID(id uint64, member int) {
 	p.members[id] = member
 }
 
-// cut isolates a member from all other members. If in is true, it holds back the data to the
-// member. If out is true, it holds back the data from the member.
+// cut isolates a member from all other members. If the argument "in" is true, the proxy holds back
+// the data that is sent to the member. If "out" is true, it holds back the data that the member
+// sends.
 func (p *proxy) cut(member int, in, out bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -88,8 +89,9 @@ type route struct {
 	to     int
 }
 
-// isCut reports whether the proxy holds back the data on a route. If back is true, the data is that
-// in the opposite direction, to the member that opened the connection.
+// isCut reports whether the proxy currently blocks one direction of a connection. If the argument
+// back is false, this is the direction from the member that opened the connection. Otherwise, it is
+// the direction to this member.
 func (p *proxy) isCut(r route, back bool) bool {
 	if p.isolated == noMember {
 		return false
@@ -115,8 +117,8 @@ func (p *proxy) wait(r route, back bool) bool {
 	return !p.closed
 }
 
-// add registers a connection, so that close can close it. It returns false if the proxy is
-// closed.
+// add registers a connection, so that it is closed together with the proxy. It returns false if the
+// proxy is already closed.
 func (p *proxy) add(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -166,8 +168,8 @@ func (p *proxy) accept(e *entry) {
 	}
 }
 
-// The first message on a connection between members contains a preamble, the cluster ID and the
-// sender's member ID, with 8 bytes each. Source: internal/cluster/transport, hello.
+// The first message on a connection between members has three fields of 8 bytes each: a preamble,
+// the cluster ID and the sender's member ID. See "hello" in package internal/cluster/transport.
 const (
 	helloSize      = 24
 	helloMemberPos = 16

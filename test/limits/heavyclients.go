@@ -19,8 +19,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// discardingClient returns an HTTP client that sends gRPC calls without TLS. Unlike a gRPC
-// client, it does not need memory for a complete response.
+// discardingClient returns an HTTP client that sends gRPC calls without TLS. It can discard a
+// response piece by piece, whereas a gRPC client must hold the complete response in memory.
 func discardingClient() *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)

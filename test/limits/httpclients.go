@@ -77,7 +77,8 @@ func (b *badClients) readGateway(ctx context.Context) error {
 	return b.requestAtOnce(ctx, b.readers/2, http.MethodPost, "/v3/kv/range", `{"key": "YmlnLw==", "range_end": "YmlnMA=="}`) // big/ to big0
 }
 
-// readAsJSON reads values that consist of zero bytes. In JSON, each of these bytes needs six characters.
+// readAsJSON requests values as JSON. The values contain only the byte 0x00, which JSON encodes as
+// six characters.
 func (b *badClients) readAsJSON(ctx context.Context) error {
 	if _, err := b.put(ctx, "zeros", string(make([]byte, 8<<20))); err != nil {
 		return err
@@ -90,7 +91,8 @@ func (b *badClients) readAsJSON(ctx context.Context) error {
 	)
 }
 
-// sendManyOperations sends transactions with many empty operations, each of which needs far more memory than its text.
+// sendManyOperations sends transactions with many empty operations. Each operation is only a few
+// bytes in the request, but needs far more memory after the member has decoded it.
 func (b *badClients) sendManyOperations(ctx context.Context) error {
 	empty := func(n int) string { return `[` + strings.Repeat("{},", n) + `{}]` }
 	txn := &pb.TxnRequest{}

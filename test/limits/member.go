@@ -126,8 +126,9 @@ const reconnectTime = 5 * time.Second
 func (m *member) metric(name string) (int, error) {
 	client := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + m.ClientAddr + "/metrics")
-	// Retry: the member can close new connections from this IP address while the misbehaving clients,
-	// which have the same address, use all memory.
+	// Retry, because the member may close this connection. While the misbehaving clients use all
+	// the memory that the member allows, it can close new connections from their IP address. This
+	// request comes from the same address.
 	for start := time.Now(); err != nil && time.Since(start) < reconnectTime; {
 		time.Sleep(reconnectTime / 50)
 		resp, err = client.Get("http://" + m.ClientAddr + "/metrics")

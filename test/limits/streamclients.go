@@ -40,7 +40,8 @@ func (b *badClients) sendUnread(n int, request func(i int) (method, path, body s
 	return nil
 }
 
-// putEvents writes a 6 MiB value to create a large watch event, and returns its revision.
+// putEvents writes a 6 MiB value to create a large watch event. It returns the revision of the
+// write.
 func (b *badClients) putEvents(ctx context.Context) (kv.Revision, error) {
 	return b.put(ctx, "event", strings.Repeat("x", 6<<20))
 }
@@ -105,8 +106,8 @@ func (b *badClients) openUnreadWatches(ctx context.Context) error {
 	return b.settle(ctx)
 }
 
-// longCondition returns a distinct watch condition for each i, with the largest regular
-// expressions.
+// longCondition returns a watch condition that contains regular expressions of the maximum size.
+// Each i gives a different condition.
 func longCondition(i int) string {
 	return fmt.Sprintf("version == %d", i) + strings.Repeat(` || raw matches "\\d{400}"`, 4)
 }

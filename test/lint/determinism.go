@@ -18,8 +18,9 @@ var corePrefix = map[string]string{"internal/replica": "core", "internal/cluster
 
 func inCore(dir, name string) bool { return strings.HasPrefix(name, corePrefix[dir]) }
 
-// exempt lists files in deterministic packages that may use random numbers, goroutines and
-// select. Each value explains why the results are nevertheless deterministic.
+// exempt is a map of the files in deterministic packages that may use random numbers, goroutines
+// and select statements. Each value explains why the results of the file are nevertheless
+// deterministic.
 var exempt = map[string]string{
 	"internal/state/mvcc/load.go":     "goroutines decode pages in parallel, but the pages are inserted in the order of the stream",
 	"internal/state/mvcc/interval.go": "random numbers determine the shape of the tree of watchers, but not the result of a search",

@@ -35,8 +35,9 @@ func checkGlobals(t *tree) []finding {
 	return out
 }
 
-// isConstantLike reports whether a variable is an error, a table, an embedded file or a check
-// that a type implements an interface.
+// isConstantLike reports whether a package variable is used like a constant. This is true for an
+// error value, a lookup table, an embedded file, and an assertion that a type implements an
+// interface.
 func isConstantLike(gen *ast.GenDecl, spec *ast.ValueSpec) bool {
 	if spec.Names[0].Name == "_" || isEmbedded(gen.Doc) || isEmbedded(spec.Doc) {
 		return true
@@ -56,7 +57,8 @@ func isEmbedded(doc *ast.CommentGroup) bool {
 	return doc != nil && strings.Contains(doc.List[len(doc.List)-1].Text, "//go:embed")
 }
 
-// tableMakers lists the functions that may initialize a package variable with a constant table.
+// tableMakers lists the functions whose result counts as a constant lookup table. A package
+// variable may be initialized by a call of such a function.
 var tableMakers = map[string]bool{
 	"crc32.MakeTable": true, "crc64.MakeTable": true, "regexp.MustCompile": true, "append": true,
 	"strings.NewReplacer": true,

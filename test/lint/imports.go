@@ -16,7 +16,7 @@ var mayImport = map[string]string{
 	"kv":        "observe",
 	"kv/kvtest": "kv",
 
-	// Access to the user's text files, to child processes and to the operating system.
+	// These packages access the user's text files, child processes and the operating system.
 	"internal/textfile":     "",
 	"internal/configfile":   "kv internal/configfile internal/textfile",
 	"internal/childprocess": "",

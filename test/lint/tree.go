@@ -56,8 +56,8 @@ func (t *tree) at(f *file, n ast.Node, format string, args ...any) finding {
 // largestText is the maximum size of a text file in bytes. Larger files are data.
 const largestText = 1 << 20
 
-// load reads the files of a repository. Directories with a go.mod file are nested modules, whose Go
-// files are not parsed.
+// load reads the files of a repository. It does not parse the Go files of nested modules, which are
+// subdirectories with their own go.mod file.
 func load(fsys fs.FS) (*tree, error) {
 	t := &tree{fsys: fsys, fset: token.NewFileSet()}
 	var nested []string

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// words lists patterns of text that the repository must not contain. Each pattern is written
-// so that it does not match itself.
+// words is a list of patterns of text that the repository must not contain. Each pattern is written
+// so that it does not match its own source code.
 var words = []struct {
 	pattern *regexp.Regexp
 	why     string
@@ -30,8 +30,8 @@ var checkedText = []string{
 // exemptFromWords lists files that checkWords does not read.
 var exemptFromWords = []string{"test/lint/rules_test.go", "LICENSE", "go.sum"}
 
-// checkWords reports text that matches a pattern in the list words. It reads all text files, also
-// those in nested modules.
+// checkWords reports text that matches one of the forbidden patterns in the variable words. It
+// reads all text files, including those in nested modules.
 func checkWords(t *tree) []finding {
 	var out []finding
 	for _, file := range t.texts {

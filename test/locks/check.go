@@ -16,15 +16,16 @@ type hold struct {
 	token      int64
 	start, end time.Time
 	worker     int
-	// killed is true if the worker was killed while it used the lock, and frozen if it was suspended.
+	// The field killed is true if the worker was killed while it used the lock. The field frozen is
+	// true if it was suspended during this time.
 	killed, frozen bool
 }
 
 // result is the result of the test.
 type result struct {
 	holds, killed, frozen int
-	// handOver is the longest time from the kill of a lock holder until another worker acquired the
-	// lock. Periods in which another fault started are ignored.
+	// handOver is the longest time between killing a lock holder and the moment when another worker
+	// acquired the lock. A measurement is ignored if another fault started during it.
 	handOver time.Duration
 	overlaps []error
 }
@@ -54,7 +55,8 @@ func holdsOf(w *worker, number int) (all []*hold) {
 	return all
 }
 
-// check detects workers that used the same lock at once. faults contains the faults' start times.
+// check detects workers that used the same lock at the same time. The argument faults contains the
+// start time of each injected fault.
 func check(workers []*worker, faults []time.Time) (r result) {
 	byLock := map[string][]*hold{}
 	for i, w := range workers {

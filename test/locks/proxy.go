@@ -79,8 +79,9 @@ func (p *proxy) connect(from net.Conn) {
 	both.Wait()
 }
 
-// wait blocks while forwarding is interrupted, and returns false if the proxy is closed. A non-nil
-// connection is registered, so that it is closed with the proxy.
+// wait blocks while forwarding is interrupted. It returns false if the proxy is closed. If its
+// argument is not nil, wait also registers this connection, so that it is closed together with the
+// proxy.
 func (p *proxy) wait(add net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -39,8 +39,8 @@ type test struct {
 type worker struct {
 	*cluster.Process
 	proxies []*proxy // one per member
-	// killed is the time at which the process was killed, or 0. frozen contains the times at which it
-	// was suspended and resumed.
+	// The field killed is the time at which the process was killed, or the zero time. The field
+	// frozen contains the start and the end of each period in which the process was suspended.
 	killed time.Time
 	frozen [][2]time.Time
 }
@@ -183,8 +183,9 @@ func (t *test) killLeader(ctx context.Context) error {
 	return m.Start()
 }
 
-// lateWrites returns an error for each accepted write of a worker that had lost its lock: a write with a
-// lower fencing token than an earlier write. It also returns the number of all fenced writes.
+// lateWrites returns an error for each write that the store accepted although the worker had lost
+// its lock. Such a write has a lower fencing token than an earlier write to the same key.
+// lateWrites also returns the total number of writes with a fencing token.
 func (t *test) lateWrites(ctx context.Context) (late []error, writes int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()

@@ -63,8 +63,9 @@ func runWorker(args []string) error {
 	return c.Close()
 }
 
-// use sends fenced writes for up to one second, or sometimes for longer than the TTL. If the lock
-// is lost, it sends one more write, which the store must reject.
+// use simulates the work of a lock holder: it sends writes with the lock's fencing token. It
+// usually does this for up to one second, but sometimes for longer than the TTL. If the worker
+// loses the lock, the function sends one more write, which the store must reject.
 func use(l *coord.Lock, c *client.Client, name string, ttl time.Duration) {
 	print := func(what string) { fmt.Println(what, name, int64(l.Token()), time.Now().UnixNano()) }
 	write := func(ctx context.Context) error {

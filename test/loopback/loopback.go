@@ -12,8 +12,8 @@ import (
 	"strconv"
 )
 
-// The range of reserved ports. The kernel assigns higher ports to other sockets: from 32768 on
-// Linux, and from 49152 according to RFC 6335.
+// The range of ports that Reserve uses. It is below the ephemeral ports, which the kernel assigns
+// to other sockets. Those start at 32768 on Linux, and at 49152 according to RFC 6335.
 const (
 	firstPort = 12000
 	lastPort  = 32000
@@ -22,9 +22,10 @@ const (
 // maxAttempts limits the number of ports that Reserve tries.
 const maxAttempts = 1000
 
-// Reserve returns a free TCP address on 127.0.0.1. Until release is called, no other call of
-// Reserve on this machine returns this address. The reservation is a UDP socket with the same port
-// number, so the kernel ends it when the process ends. Reserve is safe for concurrent use.
+// Reserve returns a free TCP address on 127.0.0.1. Until the caller calls the returned function, no
+// other call of Reserve on this machine returns this address. Reserve marks the port as reserved by
+// opening a UDP socket with the same port number. The reservation therefore also ends when the
+// process exits. Reserve is safe for concurrent use.
 func Reserve() (addr string, release func(), err error) {
 	for range maxAttempts {
 		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(lastPort-firstPort)))

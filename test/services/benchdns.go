@@ -24,13 +24,14 @@ const (
 	benchInstances = 3 // per service
 	benchRounds    = 3
 	benchSeconds   = "2" // per round, server and record type
-	// targetRatio is the required number of queries per second of Concord, relative to CoreDNS.
+	// targetRatio is how many times as many queries per second Concord must answer as CoreDNS.
 	targetRatio = 3
 	etcdAddr    = "127.0.0.1:12379"
 )
 
-// benchCorefile configures two CoreDNS servers. The second is only a reference: its cache can
-// return stopped service instances for 30 seconds.
+// benchCorefile configures two CoreDNS servers, one without a cache and one with a cache. The
+// second server is measured only for information, because it can return a service instance for 30
+// seconds after the instance has stopped.
 const benchCorefile = `concord:1053 {
     etcd {
         endpoint http://` + etcdAddr + `
@@ -44,7 +45,8 @@ concord:1054 {
 }
 `
 
-// dnsServer is a DNS server under test, with all processes whose CPU time counts for it.
+// dnsServer is a DNS server under test. Its CPU time is the sum over all processes that take part
+// in answering a query.
 type dnsServer struct {
 	name, addr string
 	processes  []*cluster.Process
@@ -90,8 +92,9 @@ func (t *test) benchDNS(ctx context.Context) error {
 
 func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
-// startDNSServers returns a member, CoreDNS, and CoreDNS with a cache. CoreDNS uses an etcd with
-// one member, whose reads need no messages to other members.
+// startDNSServers starts etcd and CoreDNS. It returns the three DNS servers to compare: a Concord
+// member, CoreDNS, and CoreDNS with a cache. CoreDNS reads from an etcd cluster with only one
+// member, so its reads need no messages between members.
 func (t *test) startDNSServers(ctx context.Context) ([]dnsServer, error) {
 	corefile := filepath.Join(t.dir, "Corefile")
 	etcd, err := t.start("etcd", "etcd", "--data-dir", filepath.Join(t.dir, "etcd"),

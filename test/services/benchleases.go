@@ -29,9 +29,11 @@ const (
 )
 
 // benchLeases measures the CPU time of the members while clients only renew their leases. Each
-// client has its own connection and lease, like a process. Each member has a third of the clients.
+// client has its own connection and lease, as if it were a separate process. Each member serves a
+// third of the clients.
 func (t *test) benchLeases(ctx context.Context) error {
-	// Each garbage collection scans the goroutines of all clients, and delays their renewals on a small machine.
+	// Run the garbage collector less often. Each collection scans the goroutines of all clients,
+	// which delays their renewals on a small machine.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	began := time.Now()
 	clients, registrations := make([]*client.Client, leaseClients), make([]*service.Registration, leaseClients)
@@ -88,8 +90,8 @@ func registerInstances(ctx context.Context, c *client.Client, i int) (r *service
 	return r, err
 }
 
-// measureRenewals measures the members' CPU usage for one TTL. An unchanged revision proves that no
-// lease has expired.
+// measureRenewals measures the members' CPU usage for the duration of one TTL. It also checks that
+// no lease expires in this time: an expiry would delete keys and thus change the revision.
 func (t *test) measureRenewals(ctx context.Context) error {
 	all := kv.Range{Key: []byte(service.Prefix), End: kv.Prefix([]byte(service.Prefix)), CountOnly: true}
 	first, err := t.client.Range(ctx, all)

@@ -26,7 +26,8 @@ import (
 // realClient is a program that finds the instances of the service "web".
 type realClient struct {
 	name string
-	// find returns text with the addresses of the service instances that this client currently uses.
+	// find returns a text that contains the addresses of the service instances that this client
+	// currently uses.
 	find func(context.Context) (string, error)
 }
 
@@ -46,8 +47,9 @@ var realClients = []realClient{
 // forwarderPort is the port of the CoreDNS that forwards queries to the members.
 const forwarderPort = "1053"
 
-// clients tests service discovery with real client programs while each member is killed in turn.
-// Each program must use exactly the running instances after instances start, exit and crash.
+// clients is a test of service discovery with real client programs. It kills each member in turn,
+// while service instances start, exit and crash. After each change, every client program must use
+// all running instances and no others.
 func (t *test) clients(ctx context.Context) error {
 	running, err := t.startService(ctx, "web", 4)
 	if err != nil {

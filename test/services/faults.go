@@ -19,13 +19,16 @@ import (
 )
 
 const (
-	// faultInstances is so large that the instance crashes within 10 s never count as a mass failure.
+	// faultInstances is the number of service instances in the test "faults". Concord reports a
+	// mass failure if more than half of the instances fail within 10 s. With this number, the
+	// crashes in the test never reach that threshold.
 	faultInstances = 12
 	queryInterval  = 5 * time.Millisecond
 )
 
-// faults stops members and service instances concurrently, and sends DNS queries to each member. At
-// the end, it compares all responses with the lifetimes of the instances.
+// faults is a test that stops members and service instances concurrently, and sends DNS queries to
+// each member. At the end, it checks each response against the periods in which the instances were
+// running.
 func (t *test) faults(ctx context.Context) error {
 	fmt.Printf("seed %d, %d instances with a TTL of %v, faults for %v\n", t.seed, faultInstances, t.ttl, t.duration)
 	running, err := t.startService(ctx, "web", faultInstances)
@@ -71,8 +74,9 @@ func between(rng *rand.Rand, low, high time.Duration) time.Duration {
 	return low + time.Duration(rng.Int64N(int64(high-low)))
 }
 
-// replaceInstances replaces service instances one at a time until the end time. Each group of four
-// replacements covers SIGKILL and SIGTERM for both registration methods.
+// replaceInstances replaces service instances, one at a time, until the given end time. It stops an
+// instance with SIGKILL or SIGTERM, and the instances use two registration methods. Each series of
+// four replacements covers all four combinations.
 func (t *test) replaceInstances(ctx context.Context, end time.Time, running []*instance) error {
 	rng := rand.New(rand.NewPCG(t.seed, 1))
 	for time.Now().Before(end) {
@@ -112,8 +116,8 @@ func awaitRegistered(ctx context.Context, in *instance) error {
 	})
 }
 
-// stopMembers stops one member after another until the time end. Each group of six faults
-// contains each signal for the leader and for a follower.
+// stopMembers stops one member after another until the given end time. It sends SIGKILL, SIGSTOP or
+// SIGTERM to the leader or to a follower. Each series of six faults covers all six combinations.
 func (t *test) stopMembers(ctx context.Context, end time.Time, h *history) error {
 	rng := rand.New(rand.NewPCG(t.seed, 2))
 	for {

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// cleanLimit is the time after a clean exit in which an instance must disappear from DNS.
+	// cleanLimit is the maximum time that an instance may remain in DNS after a clean exit.
 	cleanLimit = 100 * time.Millisecond
-	// crashMargin is the time after the TTL in which a crashed instance must disappear from DNS.
+	// crashMargin is how much longer than its TTL a crashed instance may remain in DNS.
 	crashMargin = time.Second
 	clockFormat = "15:04:05.000"
 )
@@ -38,10 +38,11 @@ type fault struct {
 	member int
 	leader bool
 	signal syscall.Signal
-	// began is the time just before the signal was sent. elected is the time when a new leader was
-	// observed; it equals began if the signal was sent to a follower.
+	// The field began is the time just before the signal was sent. The field elected is the time
+	// when a new leader was observed. If the signal was sent to a follower, both times are equal.
 	began, elected time.Time
-	// The member was restarted or continued at f.resumed, and had caught up at f.current.
+	// The field resumed is the time at which the member was restarted or received SIGCONT. The
+	// field current is the time at which it had caught up with the cluster.
 	resumed, current time.Time
 }
 
@@ -49,11 +50,13 @@ func (f fault) String() string {
 	return fmt.Sprintf("%s of n%d (leader: %t) at %s", unix.SignalName(f.signal), f.member+1, f.leader, f.began.Format(clockFormat))
 }
 
-// absence returns the period in which the affected member's DNS responses may fail or be stale.
+// absence returns the period in which DNS queries to the member with this fault may fail or return
+// stale data.
 func (f fault) absence() period { return period{f.began, f.current.Add(cleanLimit)} }
 
-// excuses reports whether the fault permits a failed or stale DNS response from its member. A
-// restarted member may reject queries until it has caught up, but must not return stale data.
+// excuses reports whether the fault explains a failed or stale DNS response from the affected
+// member. A restarted member may reject queries until it has caught up, but must not return stale
+// data.
 func (f fault) excuses(s sample) bool {
 	afterRestart := f.signal != syscall.SIGSTOP && s.from.After(f.resumed)
 	return f.absence().overlaps(s.period) && (s.err != nil || !afterRestart)
@@ -73,16 +76,18 @@ type result struct {
 	missing  []error // a running instance disappeared
 	failed   []error // a query failed, or its response reported a mass failure
 
-	// The delays from the signal to an instance until no member returns it in DNS. The fields with the
-	// suffix InFault contain the delays that overlap a fault of a member.
+	// Each duration is the time from stopping an instance until no member returns it in DNS. If a
+	// member had a fault during this time, the duration is in a field with the suffix InFault.
 	cleanExits, crashes, cleanExitsInFault, crashesInFault []time.Duration
-	// lagging counts the responses that contained an error because the member was not yet up to date.
+	// The field responses counts the checked responses. The field lagging counts the responses that
+	// contained a stopped instance because the member had not yet caught up after SIGCONT.
 	responses, lagging int
 }
 
-// check finds DNS responses that violate the guarantees of service discovery. There are two
-// exceptions by design: leases do not expire without a leader, and a member briefly returns stale
-// data after SIGCONT.
+// check finds DNS responses that violate the guarantees of service discovery. It accepts a stopped
+// instance in a response in two cases, which are intended behavior. First, leases do not expire
+// while there is no leader, so the removal is delayed. Second, a suspended member returns stale
+// data for a short time after SIGCONT.
 func (h *history) check() (r result) {
 	var current [memberCount][]sample
 	for member, samples := range h.samples {
@@ -95,7 +100,7 @@ func (h *history) check() (r result) {
 			case s.err != nil:
 				r.failed = append(r.failed, fmt.Errorf("a query to n%d failed at %s: %w", member+1, s.from.Format(clockFormat), s.err))
 			case s.massFailure:
-				r.failed = append(r.failed, fmt.Errorf("n%d reported a mass failure at %s", member+1, s.from.Format(clockFormat)))
+				r.failed = append(r.failed, fmt.Errorf("member n%d reported at %s that most instances have failed (a mass failure), want no such report", member+1, s.from.Format(clockFormat)))
 			default:
 				current[member] = append(current[member], s)
 				r.responses++
@@ -145,14 +150,16 @@ func (h *history) checkPresence(in *instance, samples [memberCount][]sample) err
 			if slices.Contains(s.addrs, in.addr) {
 				seen = true
 			} else if seen {
-				return fmt.Errorf("n%d omitted the running instance %s at %s; %s", member+1, in.addr, s.from.Format(clockFormat), h.lastFault(s.from))
+				return fmt.Errorf("the DNS response of member n%d must contain the running instance %s, but did not at %s; %s", member+1, in.addr, s.from.Format(clockFormat), h.lastFault(s.from))
 			}
 		}
 	}
 	return nil
 }
 
-// checkRemoval records in r how long a stopped instance remained in DNS, and any missed deadline.
+// checkRemoval records in r how long DNS responses still contained an instance after it was
+// stopped. If a response contained it after the deadline for its removal, checkRemoval also records
+// a violation.
 func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *result) {
 	last, removed := in.stopped, in.stopped // the last response with the instance, and the next response
 	for _, samples := range samples {

@@ -31,7 +31,7 @@ const (
 	instancePort     = 8080
 )
 
-// registrar is the method by which a service instance is registered.
+// registrar specifies how a service instance is registered.
 type registrar int
 
 const (
@@ -46,13 +46,14 @@ type instance struct {
 	addr      string
 	registrar registrar
 
-	// stopped is the time just before the signal was sent, and exited the time just after the process
-	// ended. Both are zero while the instance runs.
+	// The field stopped is the time just before the signal was sent. The field exited is the time
+	// just after the process ended. Both are zero while the instance runs.
 	stopped, exited time.Time
 	crashed         bool // the signal was SIGKILL
 }
 
-// startInstance starts an instance with a new address. It does not wait for the registration.
+// startInstance starts a service instance with a new IP address. It does not wait until the
+// instance is registered.
 func (t *test) startInstance(name string, by registrar) (*instance, error) {
 	t.mu.Lock()
 	n := len(t.instances)

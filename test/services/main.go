@@ -35,11 +35,12 @@ type options struct {
 	seed     uint64
 }
 
-// part is a test or benchmark that can be selected by name. It runs on a new cluster.
+// part is a test or benchmark that the user can select by name. Each one runs on a new cluster.
 type part struct {
 	name, about string
 	run         func(*test, context.Context) error
-	// The required Debian packages, and the names of the required entries of goPrograms.
+	// The Debian packages and the Go programs that this test needs. The names of the programs are
+	// keys of the map goPrograms.
 	packages, programs []string
 }
 

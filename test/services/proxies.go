@@ -19,8 +19,9 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// prometheusConfig has one service discovery URL, whose host name resolves to all members. With one
-// URL per member, Prometheus would keep the stale targets from a stopped member.
+// prometheusConfig configures a single URL for service discovery. Its host name resolves to the
+// addresses of all members. If each member had its own URL, Prometheus would keep the last targets
+// that it received from a stopped member, even after they have become stale.
 const prometheusConfig = `scrape_configs:
   - job_name: web
     scrape_interval: 1s

@@ -59,8 +59,8 @@ func prepareSandbox() error {
 	})
 }
 
-// writeFiles writes each text to its path. It replaces a symbolic link, because the target of a
-// link in /etc can be outside the sandbox.
+// writeFiles writes each text to its path. If the path is a symbolic link, it replaces the link
+// instead of following it, because a link in /etc can point to a file outside the sandbox.
 func writeFiles(files map[string]string) error {
 	for path, text := range files { // the order has no effect
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.RemoveAll(path)); err != nil {

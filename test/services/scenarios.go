@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// quorum checks that each member responds without a quorum, and that the loss of the quorum removes no instance.
+// quorum is a test of a cluster that has lost its quorum. Each member must still answer DNS
+// queries, and no service instance may disappear.
 func (t *test) quorum(ctx context.Context) error {
 	instances, err := t.startService(ctx, "web", 4)
 	if err != nil {
@@ -61,8 +62,8 @@ func (t *test) killMembers(except *cluster.Member) {
 	}
 }
 
-// startMassFailure kills 4 of 6 instances of "web" and waits until the members report a mass
-// failure.
+// startMassFailure starts six instances of the service "web" and kills four of them. It waits until
+// the members report a mass failure, which means that most instances have failed at once.
 func (t *test) startMassFailure(ctx context.Context) (survivors []*instance, retained answer, _ error) {
 	instances, err := t.startService(ctx, "web", 6)
 	if err != nil {
@@ -112,7 +113,8 @@ func (t *test) massFailure(ctx context.Context) error {
 	)
 }
 
-// retention checks that the members stop returning failed instances 5 minutes after a mass failure.
+// retention is a test of how long DNS responses keep the failed instances after most instances of a
+// service have failed at once (a mass failure). The members must remove them after 5 minutes.
 func (t *test) retention(ctx context.Context) error {
 	const limit, early = 5 * time.Minute, 10 * time.Second
 	survivors, retained, err := t.startMassFailure(ctx)
@@ -130,7 +132,8 @@ func (t *test) retention(ctx context.Context) error {
 	)
 }
 
-// healthChecks tests health checks of instances that have no lease, while only two members run.
+// healthChecks tests service instances that have a health check instead of a lease. It kills the
+// leader, so the two remaining members must run the checks.
 func (t *test) healthChecks(ctx context.Context) error {
 	checks := []string{"tcp", "/health", "grpc"}
 	var instances []*instance

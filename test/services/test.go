@@ -28,11 +28,12 @@ const (
 	dnsPort     = "8600"
 	// clusterHost is a host name with the addresses of all members.
 	clusterHost = "concord.example"
-	// patience limits each step that has no guaranteed duration. It is long because the machine may be busy.
+	// The constant patience is the timeout for steps for which Concord guarantees no maximum
+	// duration. It is long because the machine may be busy.
 	patience = time.Minute
 )
 
-// memberAddrs returns the address of each member with a port.
+// memberAddrs returns the address of each member as IP:port, with the given port.
 func memberAddrs(port string) (addrs []string) {
 	for i := range memberCount {
 		addrs = append(addrs, fmt.Sprintf("10.0.0.%d:%s", i+1, port))
@@ -40,8 +41,8 @@ func memberAddrs(port string) (addrs []string) {
 	return addrs
 }
 
-// endpointsFrom returns the members' client addresses, rotated left by i. The order matters,
-// because a client uses its first endpoint until this endpoint fails.
+// endpointsFrom returns the members' client addresses, starting with member i modulo the number of
+// members. The order matters, because a client uses its first endpoint until this endpoint fails.
 func endpointsFrom(i int) []string {
 	addrs := memberAddrs(clientPort)
 	return slices.Concat(addrs[i%memberCount:], addrs[:i%memberCount])
@@ -140,7 +141,8 @@ func awaitCurrent(ctx context.Context, m *cluster.Member) error {
 	}
 }
 
-// leader waits until a running member other than except is the leader.
+// leader waits until a running member is the leader, and returns it. It ignores the member in the
+// argument except.
 func (t *test) leader(ctx context.Context, except *cluster.Member) (*cluster.Member, error) {
 	candidates := slices.DeleteFunc(slices.Clone(t.members), func(m *cluster.Member) bool { return m == except || m.Process == nil })
 	return cluster.Leader(ctx, t.client, patience, candidates)

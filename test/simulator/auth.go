@@ -16,7 +16,8 @@ type authAdmin struct {
 // guestUser is the user without the root role.
 const guestUser = "guest"
 
-// initialAuthChanges are executed first, because most later changes depend on them.
+// initialAuthChanges are the first changes to users and roles in a simulation. Most of the later
+// changes depend on them.
 var initialAuthChanges = []auth.Change{
 	{Op: auth.AddUser, Name: kv.RootName}, {Op: auth.GrantRole, Name: kv.RootName, Role: kv.RootName},
 	{Op: auth.AddUser, Name: guestUser}, {Op: auth.AddRole, Role: "some"}, {Op: auth.GrantRole, Name: guestUser, Role: "some"}, {Op: auth.Enable},

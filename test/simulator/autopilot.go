@@ -30,8 +30,8 @@ func (p *process) runAutopilot() {
 	}
 }
 
-// autopilotView returns the input of the autopilot. leads is false if this member is not the
-// leader.
+// autopilotView returns the input of the autopilot. The second result is false if this member is
+// not the leader.
 func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	peers := p.core.Peers()
 	if peers.Term == 0 {

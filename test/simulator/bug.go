@@ -19,12 +19,12 @@ type Bug struct {
 	Disk func(fs vfs.FS) vfs.FS
 	// BeforeStart is called before a member restarts.
 	BeforeStart func(m *member)
-	// Input changes the inputs of a replica core. Output changes the outputs of the core, after the
-	// simulator's checks have read them.
+	// Input is a function that modifies each input of the replica core. Output is a function that
+	// modifies each output of the core, after the simulator has checked this output.
 	Input  func(p *process, in *replica.Input)
 	Output func(p *process, out *replica.Output)
-	// AutopilotView changes the input of the autopilot. SplitAction replaces an action of the
-	// autopilot by several actions.
+	// AutopilotView modifies the input of the autopilot, which manages the cluster membership.
+	// SplitAction replaces one action of the autopilot by several actions.
 	AutopilotView func(p *process, v *autopilot.View)
 	SplitAction   func(a *autopilot.Action) []*autopilot.Action
 	replica       replicaBug
@@ -39,7 +39,8 @@ func (b *Bug) splitAction(a *autopilot.Action) []*autopilot.Action {
 
 // replicaBug selects bugs to inject into the simulated goroutines of replica.Replica.
 type replicaBug struct {
-	// ackBeforeWrite reports log writes to the replica core as complete before they have started.
+	// If ackBeforeWrite is true, the replica core is told that a log write is complete before the
+	// write has started.
 	ackBeforeWrite bool
 	// skipReadIndex serves linearizable reads without a read index. readBeforeApply serves them
 	// before the read index is applied. ignoreLeaseTime serves leader reads after the read lease
@@ -47,7 +48,8 @@ type replicaBug struct {
 	skipReadIndex, readBeforeApply, ignoreLeaseTime bool
 	// retryUnknown repeats proposals whose outcome is unknown, so they can be executed twice.
 	retryUnknown bool
-	// revokeWithoutTerm expires leases with a command that remains valid after the leader's term.
+	// If revokeWithoutTerm is true, the leader expires a lease with an ordinary revoke command.
+	// Such a command still takes effect after the leader's term has ended.
 	revokeWithoutTerm bool
 	// addVoters adds new members as voters immediately, without a phase as learners.
 	addVoters bool

@@ -30,8 +30,9 @@ func (m *member) recordContact(id uint64) {
 // maxPromotionLag is the maximum number of entries that a learner may lack when it is promoted.
 const maxPromotionLag = 16
 
-// checkAction reports a violation if the autopilot promotes a lagging or lost learner, removes a
-// member too early, or reduces the failure tolerance.
+// checkAction checks a membership change of the autopilot. The change must not promote a learner
+// that lags behind or has stopped permanently. It must not remove a member too early, and must not
+// reduce the number of failures that the cluster survives.
 func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	conf := p.member.expectedLog.conf
 	newVoters := slices.Clone(conf.GetVoters())
@@ -68,7 +69,7 @@ func (m *member) knowsLossOf(other *member) bool {
 }
 
 // failureTolerance returns how many more voters can fail before the cluster loses its quorum. A
-// failed voter counts as available until m must have detected the failure.
+// failed voter counts as available until the member m has had enough time to detect the failure.
 func (m *member) failureTolerance(voters []uint64) int {
 	available := 0
 	for _, id := range voters {
@@ -79,7 +80,8 @@ func (m *member) failureTolerance(voters []uint64) int {
 	return available - len(voters)/2 - 1
 }
 
-// checkVoters requires an odd number of voters with different names if the autopilot is enabled.
+// checkVoters reports a violation if the number of voters is even, or if two voters have the same
+// name. It checks this only if the autopilot is enabled.
 func (s *simulation) checkVoters(conf *raftpb.ConfState) {
 	if !s.settings.autopilot.enabled {
 		return
@@ -97,8 +99,9 @@ func (s *simulation) checkVoters(conf *raftpb.ConfState) {
 	}
 }
 
-// checkMembership reports a violation if the autopilot has not replaced all lost voters and
-// promoted all learners, as far as this was possible, by the end of the run.
+// checkMembership checks at the end of a run that the autopilot has finished its work. It reports a
+// violation if a learner could still replace a voter that has stopped permanently, or if learners
+// could still be promoted to reach the required number of voters.
 func (s *simulation) checkMembership() {
 	if !s.settings.autopilot.enabled {
 		return

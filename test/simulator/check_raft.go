@@ -64,7 +64,8 @@ type pendingVote struct {
 	state replica.HardState
 }
 
-// checkVotes checks the votes that the log writes up to the number seq have made durable.
+// checkVotes checks the votes that have become durable. All log writes up to the sequence number
+// seq are complete.
 func (p *process) checkVotes(seq uint64) {
 	for b := &p.logWriter.votes; len(*b) > 0 && (*b)[0].seq <= seq; *b = (*b)[1:] {
 		s := (*b)[0].state

@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkResult checks the response to a command. The result must be equal to a result of the model.
-// It must not be older than notBefore, the newest version that was acknowledged before the request
-// started.
+// checkResult checks the response to a command. The result must equal one of the reference model's
+// results for this command. It must not be older than notBefore, which is the newest revision and
+// cluster time that any client had received before the request started.
 func (s *simulation) checkResult(c *command, notBefore stateVersion, res any, err error) {
 	var got any = res
 	if err != nil {
@@ -62,9 +62,10 @@ type response struct {
 	err    error
 }
 
-// checkRead checks that a read returned the same keys as the model at the revision of the response.
-// Only an eventual read may be older than notBefore, the newest version acknowledged before it
-// started.
+// checkRead checks that a read returned the same keys as the reference model has at the revision of
+// the response. notBefore is the newest revision and cluster time that any client had received
+// before the read started. The response must not be older, unless the read has the level
+// kv.Eventual.
 func (s *simulation) checkRead(m *member, request *kv.Range, notBefore stateVersion, got response) {
 	if err := got.err; err != nil {
 		switch {

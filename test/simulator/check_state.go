@@ -51,7 +51,8 @@ func (s *simulation) checkExpiry() {
 	}
 }
 
-// checkFinalState reports a violation unless all members end with the same state as the model.
+// checkFinalState reports a violation unless all members end with the same state as the reference
+// model.
 func (s *simulation) checkFinalState() {
 	s.checkExpiry() // before waitForApply, because expiry has stopped with the clients
 	s.waitForApply()
@@ -71,8 +72,9 @@ func (s *simulation) checkFinalState() {
 	s.workload.checkedOps = s.clientHistory.check(2 * time.Second)
 }
 
-// waitForApply extends the simulation until members that started late can have applied all entries.
-// It allows 3*applyTime per entry, because applying a single entry takes 2*applyTime on average.
+// waitForApply extends the simulation, so that members that started late have time to apply all
+// entries. An entry that is applied alone takes 2*applyTime on average, so waitForApply allows
+// 3*applyTime per entry.
 func (s *simulation) waitForApply() {
 	last, behind := s.raft.lastCommitted(), uint64(0)
 	for _, m := range s.members {
@@ -95,8 +97,8 @@ func (m *member) inCluster() bool {
 	return slices.Contains(conf.GetVoters(), m.id) || slices.Contains(conf.GetLearners(), m.id)
 }
 
-// checkState compares the keys, history and leases of a member with those of the model, if both
-// have applied the same entries.
+// checkState compares the keys, history and leases of a member with those of the reference model,
+// if both have applied the same entries.
 func (m *member) checkState() {
 	s, p := m.sim, m.process
 	if p.applyLoop.applied != s.modelIndex {

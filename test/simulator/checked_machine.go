@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkedMachine wraps the state machine of a member. For each entry, it compares the results and
-// the state hash with those of the other members, of earlier processes of this member, and of the
-// model.
+// checkedMachine wraps the state machine of a member, and checks the results and the state hash of
+// each applied entry. It compares them with those of the other members, of this member before a
+// restart, and of the reference model.
 type checkedMachine struct {
 	replica.Machine // the real machine, or an injected bug that wraps it
 

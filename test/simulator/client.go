@@ -20,8 +20,8 @@ const (
 	actions
 )
 
-// client sends one request at a time to any member. It repeats requests without a response, with
-// the same request ID, and checks all results.
+// client is a simulated client. It sends one request at a time to any member, and checks all
+// results. If it receives no response, it repeats the request with the same request ID.
 type client struct {
 	sim      *simulation
 	id       int
@@ -170,8 +170,8 @@ func (c *client) read(rangeRequest *kv.Range, seen func(*kv.RangeResult)) {
 	c.start(r)
 }
 
-// propose sends a command and does not retry it after an unknown outcome. At the end, the callback
-// receives true if the command succeeded.
+// propose sends a command. It does not retry the command if the outcome is unknown. When the
+// request has ended, propose calls the callback, whose argument is true if the command succeeded.
 func (c *client) propose(cmd *command, then func(ok bool)) {
 	s := c.sim
 	cmd = s.registerCommand(cmd)

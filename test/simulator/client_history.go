@@ -34,15 +34,15 @@ type registerOutput struct {
 	unknown bool
 }
 
-// clientHistory records the operations of all clients per key, for a linearizability check that
-// uses neither the revisions nor the model.
+// clientHistory records the operations of all clients, separately for each key. It is the input of
+// a linearizability check, which is independent of the revisions and of the reference model.
 type clientHistory struct {
 	byKey map[string]*keyHistory
 	limit int // maximum number of operations per key, because the check can take exponential time
 }
 
-// keyHistory contains the operations on one key. At its size limit, it stops recording operations
-// and results, as if the simulation had ended.
+// keyHistory contains the operations on one key. When it reaches its maximum size, it records no
+// further operations or results, as if the simulation had ended at this point.
 type keyHistory struct {
 	ops    []porcupine.Operation
 	closed bool
@@ -102,8 +102,9 @@ var registerModel = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprintf("%+v -> %+v", input, output) },
 }
 
-// check reports a violation if the history of a key is not linearizable. A history that cannot be
-// checked within the time budget per key counts as correct; other checks cover its revisions.
+// check reports a violation if the history of a key is not linearizable. The argument budget limits
+// the time for checking one key. If this time is exceeded, the history of the key is accepted.
+// Other checks still verify the revisions in the responses for this key.
 func (h *clientHistory) check(budget time.Duration) (checked int) {
 	keys := make([]string, 0, len(h.byKey))
 	for k := range h.byKey {

@@ -65,7 +65,8 @@ func (c *client) newTxn(a action) (*kv.Txn, []registerInput) {
 	return t, as
 }
 
-// addKeys adds puts and deletes of random keys, except the given key, and a final range read to t.
+// addKeys adds operations to the transaction t: puts and deletes of random keys, and then a range
+// read. The puts and deletes do not use the key in the argument first.
 func (c *client) addKeys(t *kv.Txn, first string) (as []registerInput) {
 	seen := map[string]bool{first: true}
 	for range 1 + c.sim.clientRand.IntN(4) {

@@ -125,8 +125,8 @@ func (s *simulation) disconnected(at, peer int) {
 	})
 }
 
-// close releases all processes and watches, because the Go garbage collector does not free their
-// memory.
+// close closes all simulated processes and watches explicitly, because they use memory that the Go
+// garbage collector does not free.
 func (s *simulation) close() {
 	s.clientsStopped = true
 	for _, w := range s.workload.watchers {

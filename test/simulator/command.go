@@ -6,8 +6,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// command is a command for the state machine, in encoded form and as input of the model. Exactly
-// one of txn, piece, grant, keepAlive, revoke, compact, expire, authChange and tokenChange is set.
+// command is a command for the state machine. It contains the encoded command for the members, and
+// the decoded command for the reference model. Exactly one of the fields txn, piece, grant,
+// keepAlive, revoke, compact, expire, authChange and tokenChange is set.
 type command struct {
 	encoded []byte
 
@@ -24,8 +25,9 @@ type command struct {
 	caller      *kv.Caller // nil: the embedding program, which has all permissions
 	expiryBug   bool       // the revoke is an expiry by an injected bug, not a request
 
-	// proposedAt is the virtual time of the command's first proposal. proposed and applied count its
-	// proposals and its applied log entries. modelResults has the model's result for each entry.
+	// proposedAt is the virtual time at which the command was first proposed. The fields proposed
+	// and applied count how often it was proposed and applied. modelResults contains one result of
+	// the reference model for each time that it was applied.
 	proposedAt        int64
 	proposed, applied int
 	modelResults      []any
@@ -44,8 +46,8 @@ type expiry struct {
 	keys   []machine.ExpiredKey
 }
 
-// registerCommand encodes a command and adds it to a map whose key is the encoding. The model uses
-// this map to find the command of an applied log entry.
+// registerCommand encodes a command and stores the command in a map, with the encoded bytes as the
+// key. The reference model uses this map to find the command of an applied log entry.
 func (s *simulation) registerCommand(c *command) *command {
 	switch {
 	case c.txn != nil && c.upload != machine.UploadID{}:

@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// equalResult reports whether the result of a state machine is equal to the model's result.
+// equalResult reports whether the result of a member's state machine equals the result of the
+// reference model.
 func equalResult(want, got any) bool {
 	switch want := want.(type) {
 	case *kv.TxnResult:

@@ -96,9 +96,10 @@ func (m *member) proposeConfChange(change *replica.ConfChange, done func(error))
 	})
 }
 
-// retireRemoved stops a removed member and calls the callback. It first waits until the cluster has
-// left a joint configuration and a majority has stored a commit index that includes the removal.
-// Until then, an election after a power failure could need this member's vote.
+// retireRemoved permanently stops a member that was removed from the cluster, and then calls the
+// callback. It first waits for two conditions: the cluster is not in a joint configuration, and a
+// majority has stored a commit index that includes the removal. Until then, an election after a
+// power failure could still need this member's vote.
 func (m *member) retireRemoved(then func()) {
 	if !m.sim.confIsKnown() || slices.Contains(m.sim.conf.GetVoters(), m.id) || len(m.sim.conf.GetVotersOutgoing()) > 0 {
 		m.sim.loop.after(m.sim.settings.election, func() { m.retireRemoved(then) })

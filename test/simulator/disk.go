@@ -23,7 +23,8 @@ var (
 	errFull  = fmt.Errorf("injected: %w", syscall.ENOSPC)
 )
 
-// disk is the disk of a member with its faults. It survives crashes.
+// disk is the simulated disk of a member, with the state of its injected faults. It survives a
+// crash of the member.
 type disk struct {
 	member *member
 	fs     vfs.FS // the file system of the processes: memory, or a wrapper by an injected bug
@@ -152,8 +153,8 @@ func (d *disk) flipBit(dir string, r random) (where string, ok bool) {
 		return "", false
 	}
 	if dir == "wal" {
-		// The last bytes of the log can have random values, also 0. Round up to whole sectors, so
-		// that the result does not depend on these bytes.
+		// The loop above also skips bytes at the end of the last record if they are 0 by chance.
+		// Round up to whole sectors, so that the result does not depend on these bytes.
 		used = min(len(data), (used+vfs.SectorSize-1)/vfs.SectorSize*vfs.SectorSize)
 	}
 	off := int64(r.IntN(used))

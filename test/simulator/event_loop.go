@@ -18,7 +18,8 @@ type eventLoop struct {
 	executed uint64  // number of events that have run
 }
 
-// The method at schedules a call of fn at the time t, or now if t is in the past.
+// at is the method that schedules a call of fn for the time t. If t is in the past, it uses the
+// current time instead.
 func (l *eventLoop) at(t int64, fn func()) {
 	l.seq++
 	l.queue = append(l.queue, event{at: max(t, l.now), seq: l.seq, fn: fn})

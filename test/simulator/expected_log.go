@@ -9,8 +9,8 @@ import (
 
 // expectedLog describes the content that the log of a member must have.
 type expectedLog struct {
-	// The terms of the log entries that the core has issued, that the disk contains, and that
-	// were acknowledged to the core.
+	// The terms of the log entries at three stages: the replica core has requested the write, the
+	// disk contains the entry, and the core has been told that the write is complete.
 	issued, written, acknowledged logTerms
 	// The last hard state that was acknowledged to the core, and the last one that was written to
 	// the disk.
@@ -36,7 +36,7 @@ func (t *logTerms) termAt(i uint64) (term uint64, ok bool) {
 	return t.terms[i-t.first], true
 }
 
-// write updates the terms in t for the log writes in the batch b.
+// write updates the recorded terms, so that they match the log after the batch b is written.
 func (t *logTerms) write(b *replica.Batch) {
 	if b.Reset {
 		*t = logTerms{first: b.Snapshot.Index, terms: append(t.terms[:0], b.Snapshot.Term)}
@@ -67,8 +67,9 @@ func (m *member) checkRecoveredLog(p *process) {
 	for i := max(m.expectedLog.acknowledged.first, recovered.first); i < m.expectedLog.acknowledged.end(); i++ {
 		want, _ := m.expectedLog.acknowledged.termAt(i)
 		got, ok := recovered.termAt(i)
-		// Accept the latest write that the replica core requested, even if it is unacknowledged: a newer
-		// leader can delete an acknowledged entry, or replace it by one with a lower term.
+		// Accept the result of the last write that the replica core requested, even if the disk did
+		// not acknowledge it. A newer leader can delete or replace an acknowledged entry, even by
+		// one with a lower term.
 		if issued, wrote := m.expectedLog.issued.termAt(i); ok == wrote && got == issued {
 			continue
 		}

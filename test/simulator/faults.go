@@ -15,9 +15,10 @@ type fault struct {
 	inject   func(*simulation)
 }
 
-// drawFaults selects the faults of a run and their rates. Each type is enabled with a probability
-// of two thirds, and occurs every 0.5 s to 60 s. If names is not empty, only the named types occur,
-// at least every 5 s on average.
+// drawFaults randomly selects the types of faults for a run, and the mean interval between the
+// faults of each type. Each type is enabled with a probability of two thirds. Its mean interval is
+// between 0.5 s and 60 s, or four times as long for "blackout" and "flip". If the argument names is
+// not empty, only these types are enabled, with a mean interval of at most 5 s.
 func drawFaults(r random, names []string) []fault {
 	kinds := []fault{
 		{name: "kill", inject: (*simulation).faultKill},
@@ -82,8 +83,9 @@ func (s *simulation) scheduleFaults() {
 	}
 }
 
-// faultTarget returns the member for a fault: with a probability of 50% the leader, because its
-// faults have the largest effect, otherwise any member.
+// faultTarget selects the member that a fault affects. With a probability of 50%, it selects the
+// leader, because faults of the leader have the largest effect. Otherwise, it selects a random
+// member.
 func (s *simulation) faultTarget() *member {
 	if s.faultRand.chance(0.5) {
 		if m := s.leader(); m != nil {
@@ -217,9 +219,10 @@ func (s *simulation) faultStall() {
 	s.logf("%s: disk stalls until %v", m, time.Duration(m.disk.stalledUntil))
 }
 
-// faultSlowDisk makes the leader's disk slow for a long time. The leader must then transfer
-// leadership. The leader needs several writes to detect the slow disk, and never transfers
-// leadership in the first ten election timeouts after its election.
+// faultSlowDisk makes the leader's disk slow, and checks that the leader then transfers its
+// leadership. The disk stays slow for a long time, for two reasons. The leader needs several writes
+// to detect a slow disk. Also, a new leader does not transfer its leadership for ten election
+// timeouts.
 func (s *simulation) faultSlowDisk() {
 	m := s.leader()
 	if m == nil || slices.ContainsFunc(s.members, func(m *member) bool { return m.disk.slowUntil > s.loop.now }) {
@@ -234,8 +237,8 @@ func (s *simulation) faultSlowDisk() {
 	})
 }
 
-// faultDiskError causes an error in one of the next disk operations. The member must then
-// stop, and must not use data of the failed write.
+// faultDiskError makes one of the next disk operations of a member fail. The member must then stop,
+// and must not use the data of the failed write.
 func (s *simulation) faultDiskError() {
 	if m := s.faultTarget(); m.running() {
 		m.disk.failAfter(1+s.faultRand.IntN(12), errIO)
@@ -253,8 +256,8 @@ func (s *simulation) faultDiskFull() {
 }
 
 // faultFlip inverts a bit on the disk of a member. The member must detect the damage and must not
-// return wrong data. Only a minority of the voters is ever damaged, because the cluster cannot
-// survive more.
+// return wrong data. faultFlip damages only a minority of the voters, because the cluster cannot
+// survive the loss of a majority.
 func (s *simulation) faultFlip() {
 	lost := 0
 	for _, m := range s.members {

@@ -11,7 +11,8 @@ import (
 
 // FormationOptions configures the simulated bootstrap of a cluster.
 type FormationOptions struct {
-	// Kind is one of [FormationKinds]. Seed determines everything else.
+	// Kind selects the scenario, and must be one of [FormationKinds]. All other settings of the run
+	// are derived from Seed.
 	Kind  string
 	Seed  uint64
 	Trace io.Writer
@@ -25,8 +26,8 @@ type FormationBug struct {
 	Name string
 	// Settings changes the settings of the run, so that the bug has an effect more often.
 	Settings func(set *formationSettings)
-	// LoseRecord reports whether a crash loses the record rec, so that the process restarts with
-	// the previous record, old.
+	// LoseRecord reports whether a crash loses the stored bootstrap record rec. If so, the process
+	// restarts with the previous record, which is the first argument.
 	LoseRecord func(old, rec *bootstrap.Record) bool
 	// Input is called before each input of a process. It may change the input or the process.
 	Input func(p *formationProcess, in *bootstrap.Input)
@@ -43,11 +44,13 @@ type FormationResult struct {
 	Err      error
 	At       time.Duration
 	Settings string
-	// Clusters counts new clusters, and Bootstrapped counts their initial members. Joined counts
-	// processes that joined later. Duplicates counts the pairs of separate clusters that members
-	// detected. Blocked counts processes that accepted a proposal whose proposer lost its disk.
+	// Clusters is the number of clusters that were formed. Bootstrapped is the number of their
+	// initial members, and Joined is the number of members that joined later. Duplicates is the
+	// number of pairs of separate clusters that members detected. Blocked is the number of servers
+	// that accepted a proposal for a new cluster from a server that then lost its disk.
 	Clusters, Bootstrapped, Joined, Duplicates, Blocked int
-	// Duration is the virtual time from the end of the faults until all processes are members.
+	// Duration is the virtual time from the end of the faults until all simulated servers are
+	// cluster members.
 	Duration time.Duration
 	Events   uint64
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 )
 
-// addMember adds a process as a voter. It replaces any voter with the same name: a placeholder with
-// a reserved ID, or the same process before it lost its disk.
+// addMember adds the server p to the cluster as a voter. If a voter with the same name exists, p
+// replaces it. That voter is either a placeholder for which the cluster has reserved an ID, or the
+// old identity of p before p lost its disk.
 func (c *formedCluster) addMember(p *formationProcess) {
 	place := slices.ContainsFunc(c.proposal.Members, func(m bootstrap.Member) bool { return m.Placeholder && m.ID == p.record.ID })
 	if place && c.usedPlaceholders[p.record.ID] {
@@ -52,8 +53,9 @@ func (s *formation) checkRecord(p *formationProcess) {
 	s.checkSingleCluster()
 }
 
-// checkPromise reports a violation if a member leaves its cluster. It also reports a process that
-// drops an accepted bootstrap proposal after a process other than the proposer became a member.
+// checkPromise reports a violation if a member leaves its cluster. It also checks that p keeps a
+// proposal for a new cluster that p has accepted. p may abandon the proposal only as long as no
+// server except the proposer has become a member of this cluster.
 func (s *formation) checkPromise(p *formationProcess) {
 	old := p.previousRecord.Proposal
 	if old == nil || p.record.Proposal != nil && p.record.Proposal.Cluster == old.Cluster {
@@ -110,8 +112,8 @@ func (p *formationProcess) sameSettings(q *formationProcess) bool {
 		slices.Equal(slices.Sorted(maps.Keys(p.settings.Peers)), slices.Sorted(maps.Keys(q.settings.Peers)))
 }
 
-// checkSingleCluster reports a violation if the processes have formed two clusters that can both
-// have a majority.
+// checkSingleCluster reports a violation if two separate clusters were formed and each of them can
+// have a quorum.
 func (s *formation) checkSingleCluster() {
 	if !s.settings.allowsOneCluster(s.identities) {
 		return
@@ -140,7 +142,8 @@ func (s *formation) recordDuplicate(p *formationProcess, r *bootstrap.DuplicateC
 	s.logf("%v reports cluster %x", p, r.Other)
 }
 
-// finished reports whether all processes are members and all duplicate clusters have been reported.
+// finished reports whether all simulated servers are cluster members, and whether members have
+// detected each pair of separate clusters.
 func (s *formation) finished() bool {
 	for _, p := range s.processes {
 		if !p.started || !p.running() || !p.memory.member {
@@ -150,8 +153,8 @@ func (s *formation) finished() bool {
 	return s.duplicatesReported()
 }
 
-// duplicatesReported reports whether members have reported every pair of clusters that both have
-// members.
+// duplicatesReported reports whether each pair of separate clusters has been detected by a member.
+// It ignores clusters that have no members.
 func (s *formation) duplicatesReported() bool {
 	var peopled []uint64
 	for _, c := range s.clusters {
@@ -169,8 +172,8 @@ func (s *formation) duplicatesReported() bool {
 	return true
 }
 
-// checkFinalState reports a violation unless, at the end, each process is a member or reports the
-// reason why it is not.
+// checkFinalState checks each simulated server at the end of the run. The server must either be a
+// cluster member, or report a problem that explains why it is not a member.
 func (s *formation) checkFinalState() {
 	if !s.duplicatesReported() {
 		violate("no member has reported the duplicates among %d clusters", len(s.clusters))
@@ -191,8 +194,8 @@ func (s *formation) checkFinalState() {
 	}
 }
 
-// isBlocked reports whether a process has accepted the proposal of a process that then lost its
-// disk.
+// isBlocked reports whether p has accepted a proposal for a new cluster from a server that then
+// lost its disk.
 func (s *formation) isBlocked(p *formationProcess) bool {
 	return p.record.Phase == bootstrap.Promised && s.processByID(p.record.Proposal.Proposer) == nil
 }

@@ -59,8 +59,9 @@ func (c *formedCluster) hasQuorum() bool {
 	return 2*n > len(c.voters)
 }
 
-// joinID returns the member ID with which p joins: the unused ID that the cluster has reserved for
-// the name of p or, if there is none, the ID of p.
+// joinID returns the member ID with which p joins the cluster. If the cluster has reserved an ID
+// for the name of p, and this ID is still unused, joinID returns it. Otherwise, it returns the ID
+// that p already has.
 func (c *formedCluster) joinID(p *formationProcess) uint64 {
 	if !c.sim.settings.usePlaceholders {
 		return p.record.ID

@@ -18,8 +18,8 @@ type formationProcess struct {
 	// settings contains the settings of the last start.
 	settings bootstrap.Settings
 
-	// record is the bootstrap record on the disk. previousRecord is the record before it, which an
-	// injected bug can restore. saving is the record that is being written.
+	// The field record is the bootstrap record on the disk. previousRecord is the one before it,
+	// which an injected bug can restore. The field saving is the record that is being written.
 	record, previousRecord bootstrap.Record
 	saving                 *bootstrap.Record
 
@@ -28,15 +28,15 @@ type formationProcess struct {
 	memory     *processMemory
 }
 
-// processMemory is the state of a running process that a crash deletes.
+// processMemory is the in-memory state of a simulated process. It is lost in a crash.
 type processMemory struct {
 	machine   *bootstrap.Machine
 	startedAt int64
 	writing   bool     // a record is being written
 	queue     []func() // events that wait for the end of the write
 	targets   []*queryTarget
-	// finished is set when the bootstrap has ended. Then the process either is a member, or must
-	// join an existing cluster.
+	// The field finished is true when the bootstrap has ended. If the field member is also true,
+	// the process is a cluster member. Otherwise, it must join an existing cluster.
 	finished, member bool
 	joinError        error
 }

@@ -12,22 +12,24 @@ import (
 // formationSettings contains the settings that a seed selects for a run.
 type formationSettings struct {
 	processes int
-	// expect is the number of initial members, or 0 if the processes use a static list of peers.
+	// The field expect is the number of initial members, or 0 if the servers use a static list of
+	// peers.
 	expect     int
 	timeouts   bootstrap.Timeouts
 	startTimes []time.Duration
-	// misconfigured is true if the processes have different settings. single is true if a process may
-	// bootstrap a one-member cluster after it has searched for other processes.
+	// The field misconfigured is true if the simulated servers have contradictory settings. The
+	// field single is true if a server may form a one-member cluster after it has searched for
+	// other servers.
 	misconfigured, single bool
-	// usePlaceholders is true if a new cluster reserves member IDs for processes that have not started
-	// yet. Otherwise, these processes join with new IDs.
+	// usePlaceholders is true if a new cluster reserves member IDs for servers that have not
+	// started yet. Otherwise, these servers join with new IDs.
 	usePlaceholders bool
 	changeAddrs     bool
 	formationIO
 	formationFaults
-	// maxDuration is the maximum virtual time from the end of the faults until all processes are
-	// members. It is several times the sum of all timeouts. duration is the time that the run
-	// really needed.
+	// maxDuration is the limit for the virtual time from the end of the faults until all servers
+	// are members. It is several times the sum of all timeouts. The field duration is the time that
+	// this actually took.
 	maxDuration, duration time.Duration
 }
 
@@ -69,14 +71,14 @@ func (set *formationSettings) bootstrapSettings(p *formationProcess) bootstrap.S
 	return s
 }
 
-// allowsOneCluster reports whether the settings prevent a second cluster, given the number of
-// member IDs that the processes have created.
+// allowsOneCluster reports whether the settings guarantee that at most one cluster is formed. The
+// argument is the number of member IDs that the servers have created.
 func (set *formationSettings) allowsOneCluster(identities int) bool {
 	return set.expect == 0 && !set.misconfigured || set.single || 2*set.expect > identities
 }
 
-// formationKinds contains, for each kind of run, the function that selects the settings. The name
-// of a kind is part of the random seed, so a new name changes all runs of this kind.
+// formationKinds maps the name of each scenario to the function that selects its settings. The name
+// is part of the random seed, so renaming a scenario changes all its runs.
 var formationKinds = map[string]func(set *formationSettings, seed uint64, r random){
 	"five":     kindFive,
 	"ten":      kindTen,
@@ -118,13 +120,13 @@ func (set *formationSettings) drawStartTimes(r random) {
 	}
 }
 
-// kindFive has five processes, of which three are initial members.
+// kindFive configures a scenario with five servers, of which three are the initial members.
 func kindFive(set *formationSettings, _ uint64, r random) {
 	set.processes, set.expect, set.changeAddrs = 5, 3, r.chance(0.3)
 	set.drawStartTimes(r)
 }
 
-// kindTen has ten processes and an unreliable network.
+// kindTen configures a scenario with ten servers and an unreliable network.
 func kindTen(set *formationSettings, _ uint64, r random) {
 	set.processes, set.expect = 10, pick(r, 6, 6, 7, 10)
 	set.dropRate, set.slowRate = pick(r, 0.01, 0.1, 0.3), pick(r, 0.01, 0.1)
@@ -133,7 +135,8 @@ func kindTen(set *formationSettings, _ uint64, r random) {
 	set.drawStartTimes(r)
 }
 
-// kindThree has three processes, which start in all orders and with many delays.
+// kindThree configures a scenario with three servers. Their start order and the delays between
+// their starts depend on the seed.
 func kindThree(set *formationSettings, seed uint64, r random) {
 	set.processes, set.expect = 3, 3
 	if r.chance(0.3) {
@@ -146,8 +149,8 @@ func kindThree(set *formationSettings, seed uint64, r random) {
 	}
 }
 
-// staggerStarts selects the start order and start times of three processes. Consecutive seeds
-// enumerate all combinations.
+// staggerStarts selects the start order of three servers and the delays between their starts. A
+// series of consecutive seeds covers all combinations of orders and delays.
 func (set *formationSettings) staggerStarts(seed uint64) {
 	delays := []time.Duration{0, 10 * time.Millisecond, 300 * time.Millisecond, time.Second, 2 * time.Second, 3 * time.Second, 4 * time.Second, 10 * time.Second}
 	n := uint64(len(delays))
@@ -160,8 +163,9 @@ func (set *formationSettings) staggerStarts(seed uint64) {
 	}
 }
 
-// kindAlone has three processes, each of which may bootstrap a cluster alone. There are no faults,
-// and therefore the processes find each other in time.
+// kindAlone configures a scenario with three servers, each of which may form a one-member cluster.
+// There are no crashes or partitions, so the servers find each other before a second one forms a
+// cluster.
 func kindAlone(set *formationSettings, seed uint64, r random) {
 	set.processes, set.expect, set.single = 3, 1, true
 	set.staggerStarts(seed)
@@ -170,7 +174,8 @@ func kindAlone(set *formationSettings, seed uint64, r random) {
 	set.discoveryTime = r.logUniform(time.Millisecond, 200*time.Millisecond)
 }
 
-// kindList gives the processes a list of peers. A majority of these peers can bootstrap the cluster.
+// kindList configures a scenario in which all servers have a static list of peers. A majority of
+// these peers can form the cluster.
 func kindList(set *formationSettings, _ uint64, r random) {
 	set.processes, set.usePlaceholders = pick(r, 1, 2, 3, 4, 5), r.chance(0.5)
 	set.drawStartTimes(r)
@@ -179,7 +184,8 @@ func kindList(set *formationSettings, _ uint64, r random) {
 	}
 }
 
-// kindWiped configures the maximum number of disk losses that cannot lead to a second cluster.
+// kindWiped configures a scenario in which servers lose their disks. It allows as many losses as
+// possible without the risk that a second cluster is formed.
 func kindWiped(set *formationSettings, _ uint64, r random) {
 	set.expect = pick(r, 3, 4, 5)
 	set.processes = set.expect + r.IntN(2)
@@ -188,7 +194,7 @@ func kindWiped(set *formationSettings, _ uint64, r random) {
 	set.drawStartTimes(r)
 }
 
-// kindRelist configures a static list of peers, like kindList, and adds disk losses.
+// kindRelist configures the same scenario as kindList, but servers also lose their disks.
 func kindRelist(set *formationSettings, seed uint64, r random) {
 	kindList(set, seed, r)
 	set.processes = max(set.processes, 2)
@@ -197,7 +203,8 @@ func kindRelist(set *formationSettings, seed uint64, r random) {
 	set.maxDiskLosses, set.diskLossInterval = 1+r.IntN(5), r.logUniform(30*time.Millisecond, time.Second)
 }
 
-// kindIslands starts so many processes that they could form more than one cluster.
+// kindIslands configures a scenario with at least twice as many servers as a new cluster needs. The
+// servers can therefore form more than one cluster.
 func kindIslands(set *formationSettings, _ uint64, r random) {
 	set.expect = pick(r, 1, 2, 3)
 	set.processes = 2*set.expect + r.IntN(3)
@@ -207,7 +214,8 @@ func kindIslands(set *formationSettings, _ uint64, r random) {
 	set.drawStartTimes(r)
 }
 
-// kindLate configures short timeouts, so processes abandon proposals and receive stale messages.
+// kindLate configures a scenario with short timeouts. Servers therefore often abandon a proposal
+// for a new cluster, and receive messages that are already outdated.
 func kindLate(set *formationSettings, _ uint64, r random) {
 	set.processes, set.expect = 5, pick(r, 3, 4)
 	set.timeouts = bootstrap.Timeouts{Lost: 300 * time.Millisecond, Search: -1}
@@ -219,7 +227,7 @@ func kindLate(set *formationSettings, _ uint64, r random) {
 	set.drawStartTimes(r)
 }
 
-// kindMistaken selects contradictory settings for the processes.
+// kindMistaken configures a scenario in which the servers have contradictory settings.
 func kindMistaken(set *formationSettings, _ uint64, r random) {
 	set.misconfigured, set.processes, set.maxDuration = true, 5, 30*time.Second
 	set.discoveryTime = min(set.discoveryTime, 300*time.Millisecond) // all processes discover each other

@@ -17,7 +17,8 @@ type logWriter struct {
 	votes          []pendingVote // votes in writes that the disk has not acknowledged
 }
 
-// write queues writes to the log, and the deletion of the log entries with an index below truncate.
+// write adds log writes to the queue. It also requests the deletion of all log entries before the
+// index in the argument truncate.
 func (p *process) write(writes []replica.Write, truncate uint64) {
 	p.logWriter.queue = append(p.logWriter.queue, writes...)
 	p.logWriter.truncateBefore = max(p.logWriter.truncateBefore, truncate)

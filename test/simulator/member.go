@@ -52,7 +52,7 @@ func (m *member) deliver(generation uint64, fn func()) {
 	}
 }
 
-// stopIfFailed ends the simulated process after a simulated power failure or an error.
+// stopIfFailed ends the simulated process if its power has failed, or if it has had a fatal error.
 func (m *member) stopIfFailed() {
 	switch p := m.process; {
 	case p == nil:

@@ -19,8 +19,9 @@ func membershipFaults(r random) []fault {
 	}
 }
 
-// configureAutopilot replaces random membership changes by faults that the autopilot must repair.
-// It extends the final phase without faults, so that the autopilot can finish.
+// configureAutopilot adapts a run in which the autopilot manages the membership. It disables the
+// random membership changes, and adds faults that the autopilot must repair. It also extends the
+// final phase, which has no faults, so that the autopilot can finish the repairs.
 func (s *simulation) configureAutopilot() {
 	if !s.settings.autopilot.enabled {
 		return
@@ -66,8 +67,8 @@ func (s *simulation) faultJoin() {
 	}
 }
 
-// faultAbsence stops or disconnects a member for some time: 0.5 to 3 times the period after which
-// the autopilot considers the member dead.
+// faultAbsence stops or disconnects a member temporarily. The fault lasts 0.5 to 3 times deadAfter,
+// which is the time after which the autopilot considers an unreachable member dead.
 func (s *simulation) faultAbsence() {
 	m := s.faultTarget()
 	duration := s.faultRand.between(s.settings.autopilot.deadAfter/2, 3*s.settings.autopilot.deadAfter)
@@ -103,8 +104,9 @@ func (m *member) name() string {
 	return m.String()
 }
 
-// canLose reports whether the cluster keeps its quorum without m. A membership change can make the
-// cluster depend on m, so the result is false until a majority has stored the change as committed.
+// canLose reports whether the cluster keeps its quorum if the member m is lost. During a membership
+// change, the quorum can depend on m. The result is therefore false until a majority of the voters
+// has stored a commit index that includes the change.
 func (s *simulation) canLose(m *member) bool {
 	if m.retired || len(s.conf.GetVotersOutgoing()) > 0 || s.confChangePending() || !s.confIsKnown() {
 		return false
@@ -128,8 +130,8 @@ func (s *simulation) confChangePending() bool {
 	return false
 }
 
-// confIsKnown reports whether a majority of the voters has stored that the newest configuration is
-// committed.
+// confIsKnown reports whether a majority of the voters has stored a commit index that includes the
+// newest configuration change.
 func (s *simulation) confIsKnown() bool {
 	voters, stored := s.conf.GetVoters(), 0
 	for _, id := range voters {

@@ -37,16 +37,17 @@ type storedResult struct {
 	result *kv.TxnResult
 }
 
-// clientRequests contains a client's results, ordered by sequence number. Only the results of the
-// last 64 sequence numbers are kept: those above discardedSeq.
+// clientRequests contains the results of one client's requests, ordered by sequence number. It
+// keeps only the results of the last 64 sequence numbers. The results up to discardedSeq have been
+// discarded.
 type clientRequests struct {
 	results      []storedResult
 	discardedSeq uint64
 }
 
-// model is a simple implementation of the store as package kv documents it. It retains all data and
-// has no indexes. It applies each committed command once, and the simulation compares all results
-// of all members with it.
+// model is the reference model: a simple implementation of the store that follows the documentation
+// of package kv. It retains all data and has no indexes. It applies each committed command once.
+// The simulation compares every result of every member with the result of this model.
 type model struct {
 	revision, compacted kv.Revision
 	now                 kv.Time
@@ -69,7 +70,7 @@ func newModel() *model {
 	}
 }
 
-// modelTxn is a transaction in progress with its changes.
+// modelTxn is a transaction that the reference model is executing, with the changes made so far.
 type modelTxn struct {
 	model    *model
 	revision kv.Revision // revision of the changes
@@ -107,8 +108,9 @@ func (txn *modelTxn) keys(key, end []byte) []string {
 	return out
 }
 
-// txn executes a transaction, or returns the stored result if its request ID was already executed.
-// complete is false if pieces of an uploaded value are missing.
+// txn executes a transaction. If a transaction with the same request ID was already executed, it
+// returns the stored result instead. The argument complete is false if pieces of an uploaded value
+// are missing.
 func (m *model) txn(t *kv.Txn, complete bool) (*kv.TxnResult, error) {
 	if t.ID.IsZero() {
 		return m.runTxn(t, complete)

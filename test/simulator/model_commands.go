@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// applyCommand applies a committed command to the model. It compares the model's result with got,
-// the result of the first member that applied the command.
+// applyCommand applies a committed command to the reference model. It compares the result with the
+// argument got, which is the result from the first member that applied the command.
 func (m *model) applyCommand(s *simulation, term uint64, bytes []byte, got any) {
 	c := s.workload.commands[string(bytes)]
 	if c == nil {
@@ -97,9 +97,9 @@ func (m *model) compact(rev kv.Revision) error {
 	return nil
 }
 
-// expire removes the leases and keys that the leader has decided to expire, if their deadline has
-// passed in cluster time. Leases that were renewed and keys that were changed after this decision
-// remain.
+// expire removes the leases and keys that the leader has selected for expiry, if the cluster time
+// has reached their deadline. It keeps a lease that was renewed, or a key that was changed, after
+// the leader had selected it.
 func (m *model) expire(s *simulation, e *expiry) {
 	for _, x := range e.leases {
 		l := m.leases[x.ID]

@@ -5,8 +5,8 @@ import "time"
 // maxMembers is the maximum number of members in a run, including removed ones.
 const maxMembers = 16
 
-// Numbers of the channels between two members, as in package transport. Messages are ordered only
-// within a channel.
+// The channels between two members, numbered as in package transport. Messages keep their order
+// only within one channel.
 const (
 	channelControl = iota
 	channelAppend
@@ -52,8 +52,9 @@ type network struct {
 	links    [maxMembers][maxMembers][channelCount]link
 	cuts     [maxMembers][maxMembers]cutMode
 
-	// deliver is called for each message that arrives. disconnected is called when the member with the
-	// number at loses its connection to the member with the number peer.
+	// The function deliver is called for each message that arrives. The function disconnected is
+	// called when a member loses a connection. Its arguments are the numbers of this member and of
+	// the member at the other end.
 	deliver      func(r route, payload []byte)
 	disconnected func(at, peer int)
 
@@ -140,7 +141,8 @@ func (n *network) heal(from, to int) {
 	}
 }
 
-// deliverHeld delivers the messages that a partition delayed, unless the link has failed again.
+// deliverHeld delivers the messages that were held back during a network partition. It does nothing
+// if the connection has failed again in the meantime.
 func (n *network) deliverHeld(r route, epoch uint64) {
 	l := n.link(r)
 	if l.connection != epoch || n.cuts[r.from][r.to] != cutNone {
@@ -175,8 +177,9 @@ func (n *network) closeConnection(from, to int) {
 	}
 }
 
-// closeAll breaks all connections of a member. If notify is true, the other members detect this at
-// once. This is the case for a killed process, but not for a power failure.
+// closeAll breaks all connections of a member. If the argument notify is true, the other members
+// detect this at once, as they do when a process is killed. If it is false, they are not notified,
+// as after a power failure.
 func (n *network) closeAll(number int, notify bool) {
 	for peer := range maxMembers {
 		if peer == number {

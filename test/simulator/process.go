@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// process is one process of a member, with everything that a crash deletes from memory. It replaces
-// the goroutines of replica.Replica by events.
+// process is a running process of a simulated member. It contains all state that is lost in a
+// crash. The work that replica.Replica does in goroutines runs here as simulation events.
 type process struct {
 	member         *member
 	generation     uint64
@@ -98,7 +98,8 @@ func (p *process) tick() {
 	p.step(replica.Input{Kind: replica.InputTick})
 }
 
-// planTick schedules the next tick that the core needs, as the method runCore of replica.Replica does.
+// planTick schedules the next tick for the time at which the replica core needs it. It simulates
+// what the method runCore of replica.Replica does.
 func (p *process) planTick() {
 	next := p.core.NextTick(p.nextTick)
 	if next == p.nextTick {
@@ -134,7 +135,8 @@ func (p *process) step(in replica.Input) {
 	}
 }
 
-// catchPanic runs fn. A panic ends the process, and is reported as a violation if there was no disk fault.
+// catchPanic calls fn. If fn panics, the simulated process ends. The panic is also reported as a
+// violation, unless a disk fault was injected.
 func (p *process) catchPanic(fn func()) {
 	defer func() {
 		r := recover()

@@ -32,8 +32,9 @@ type localProposal struct {
 	done  callback
 }
 
-// propose proposes a command on a member. If an error guarantees that this attempt was not
-// executed, the command must not have been applied more often than the number of other attempts.
+// propose proposes a command on a member. Some errors guarantee that an attempt was not executed,
+// and propose checks this guarantee. Such an attempt is not counted, and the command must not have
+// been applied more often than the number of counted attempts.
 func (m *member) propose(cmd *command, answer callback) {
 	generation := m.generation
 	cmd.proposed++
@@ -62,7 +63,8 @@ func (m *member) propose(cmd *command, answer callback) {
 	})
 }
 
-// proposeLocal proposes a command that is valid only if this member leads the given term.
+// proposeLocal proposes a command that is valid only if this member is the leader in the given
+// term.
 func (p *process) proposeLocal(term uint64, cmd *command) {
 	g := &replica.Group{RequiredTerm: term}
 	g.Add(cmd.encoded)
@@ -72,7 +74,8 @@ func (p *process) proposeLocal(term uint64, cmd *command) {
 }
 
 // leadership returns the term and the cluster time if this member has been the leader for at least
-// an election timeout. Before that, the leader must not expire leases and keys.
+// one election timeout. The caller uses them to expire leases and keys, which a leader must not do
+// earlier.
 func (p *process) leadership() (term kv.Term, now kv.Time, ok bool) {
 	s := &p.member.state
 	if s.LeaderSince == 0 || s.DiskStalled || p.member.clock()-s.LeaderSince < int64(p.member.sim.settings.election) {

@@ -17,9 +17,9 @@ func violate(format string, args ...any) { panic(violation{fmt.Sprintf(format, a
 
 type entryID struct{ index, term uint64 }
 
-// entryContent contains a hash of the entry and the term of the entry before it. If entries with
-// equal IDs have equal contents in all logs, all entries before them are equal, too (log matching,
-// by induction).
+// entryContent contains the hash of a log entry and the term of the previous entry. It is
+// sufficient to check Raft's log matching property. If all entries with the same index and term
+// have the same entryContent, it follows by induction that the entries before them are equal, too.
 type entryContent struct{ hash, previousTerm uint64 }
 
 type voteID struct{ member, term uint64 }
@@ -49,8 +49,8 @@ func newRaftHistory() *raftHistory {
 	}
 }
 
-// recordLeader records that a member leads a term. It returns true for the first report of the
-// term. A term has at most one leader.
+// recordLeader records that a member is the leader of a term. It reports a violation if the term
+// already has another leader. It returns true if this is the first call for the term.
 func (h *raftHistory) recordLeader(member, term uint64) (first bool) {
 	if other, ok := h.leaders[term]; ok {
 		if other != member {
@@ -83,8 +83,8 @@ func (h *raftHistory) recordEntry(member uint64, s entryID, c entryContent) {
 
 func (h *raftHistory) lastCommitted() uint64 { return uint64(len(h.committed) - 1) }
 
-// recordCommit records that a member considers an entry committed. It returns true for the first
-// report of the index. First reports must have consecutive indexes.
+// recordCommit records that a member considers an entry committed. It returns true if no member has
+// committed this index before. Such a new index must directly follow the last committed index.
 func (h *raftHistory) recordCommit(member uint64, s entryID) (first bool) {
 	c, ok := h.entries[s]
 	if !ok {

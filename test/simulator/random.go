@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// random is a stream of random numbers. Streams of one seed with different names are independent.
-// Therefore, a change of the workload does not change the faults of a seed. A new name for a stream
-// changes the events of all seeds.
+// random is a stream of random numbers, determined by a seed and a name. Streams with the same seed
+// and different names are independent. The workload and the faults use different streams, so a
+// change of the workload does not change the faults. Renaming a stream changes its numbers for
+// every seed.
 type random struct{ *rand.Rand }
 
 func newRandom(seed uint64, stream string) random {

@@ -20,8 +20,9 @@ type request struct {
 	next       func() // called instead of scheduling the client's next request
 }
 
-// stateVersion is a revision with its cluster time. A response must not be older than the newest
-// version that clients had received before the request was sent.
+// stateVersion identifies a state of the store by its revision and its cluster time. It is used to
+// detect stale responses. A response is stale if any client had received a newer state before the
+// request was sent.
 type stateVersion struct {
 	revision kv.Revision
 	time     kv.Time

@@ -110,8 +110,8 @@ func (set *runSettings) String() string {
 		set.members, set.election, set.clockSkew, set.applyTime, set.network, set.disk, set.replica, set.workload, set.autopilot)
 }
 
-// autopilotSettings configures the autopilot. If it is disabled, the fault conf-change changes the
-// membership at random.
+// autopilotSettings configures the autopilot, which manages the cluster membership. If the
+// autopilot is disabled, the simulator changes the membership at random (the fault "conf-change").
 type autopilotSettings struct {
 	enabled   bool
 	deadAfter time.Duration

@@ -38,7 +38,7 @@ type observations struct {
 	clientHistory *clientHistory
 	// acknowledged is the newest revision and cluster time that a client has received.
 	acknowledged stateVersion
-	// modelIndex is the index of the last entry that the model has applied.
+	// modelIndex is the index of the last entry that the reference model has applied.
 	modelIndex uint64
 	// conf is the newest cluster configuration that a member has applied. confIndex is the index of
 	// its log entry.

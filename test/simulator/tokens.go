@@ -100,8 +100,8 @@ func (a *authAdmin) newTokenID() (id kv.TokenID) {
 	return id
 }
 
-// modelToken is an access token in the model. The permissions of the token are in the
-// authentication tables.
+// modelToken is an access token in the reference model. Its permissions are stored separately, in
+// auth.Tables.
 type modelToken struct {
 	user        string  // user name of the caller
 	expires     kv.Time // 0: never
@@ -109,7 +109,7 @@ type modelToken struct {
 	ttl         time.Duration
 }
 
-// advanceTime sets the cluster time of the model and removes expired access tokens.
+// advanceTime sets the cluster time of the reference model and removes expired access tokens.
 func (m *model) advanceTime(s *simulation, now kv.Time) {
 	m.now = max(m.now, now)
 	for id, t := range m.tokens {
@@ -123,7 +123,7 @@ func (m *model) advanceTime(s *simulation, now kv.Time) {
 }
 
 // subject returns the permissions of a user or access token. It reports a violation if package auth
-// and the model disagree on whether the token is valid.
+// and the reference model disagree on whether the token is valid.
 func (m *model) subject(c *kv.Caller) auth.Subject {
 	if c.Token == 0 {
 		return m.auth.Subject([]byte(c.User), c.AuthRevision)

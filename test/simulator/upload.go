@@ -40,8 +40,8 @@ func (m *model) storePiece(p *piece) {
 	m.uploads[p.Upload][p.Offset] = int64(len(p.data))
 }
 
-// finishUpload deletes the uploaded pieces of the value that a command uses. It returns true if the
-// pieces were the complete value, or if the command uses no upload.
+// finishUpload deletes the pieces of a large value that a client has uploaded for the command c. It
+// returns true if no piece was missing, or if the command has no uploaded value.
 func (m *model) finishUpload(c *command) bool {
 	if c.upload == (machine.UploadID{}) {
 		return true

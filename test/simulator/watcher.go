@@ -62,8 +62,8 @@ func (w *watcher) detach() {
 // Wake implements [mvcc.Waker]. It does nothing, because runWatchers wakes all watchers.
 func (*watcher) Wake() {}
 
-// readIfWoken reads new changes. It reports a violation if the watcher missed a notification for
-// one.
+// readIfWoken reads new changes of the watched keys. It reports a violation if the watcher was not
+// notified of one of these changes.
 func (w *watcher) readIfWoken() {
 	select {
 	case <-w.replaced:
@@ -84,7 +84,7 @@ func (w *watcher) readIfWoken() {
 	}
 }
 
-// read reads all changes since the last call and compares them with the model.
+// read reads all changes since the last call and compares them with those of the reference model.
 func (w *watcher) read() (seen int) {
 	v := w.member.process.machine.View()
 	defer v.Close()

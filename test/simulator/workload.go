@@ -52,7 +52,8 @@ func (s *simulation) expiringKey() string {
 	return fmt.Sprintf("k%03d", s.clientRand.IntN(s.settings.workload.keys)|1)
 }
 
-// mayExpire reports whether a key may have a lease or a TTL: only if its last digit is odd.
+// mayExpire reports whether a key may have a lease or a TTL. The simulated clients set these only
+// on keys that end with an odd digit.
 func mayExpire(key string) bool { return (key[len(key)-1]-'0')&1 == 1 }
 
 // heldLease returns a random lease that a client renews, or false if there is none.

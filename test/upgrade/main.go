@@ -29,7 +29,8 @@ import (
 // timeout limits each wait for the cluster.
 const timeout = time.Minute
 
-// upgradeTest is a cluster of members with an old and a new version of the program.
+// upgradeTest contains the state of the upgrade test. Each member of its cluster runs either the
+// old or the new version of Concord.
 type upgradeTest struct {
 	cluster.Workspace // contains the new program
 	released          string

@@ -66,12 +66,13 @@ func (t *upgradeTest) roll(ctx context.Context) error {
 	}
 	got, err := t.readAllFormats(ctx)
 	if err == nil && got != want {
-		err = fmt.Errorf("state after the downgrade:\n%s\nwant:\n%s", got, want)
+		err = fmt.Errorf("the downgrade changed the stored data; got:\n%s\nwant:\n%s", got, want)
 	}
 	return err
 }
 
-// replace restarts the members with another program. It waits only for the advice of 'concord cluster status'.
+// replace restarts the members with the given binary, one after another. Before it stops a member,
+// it waits until 'concord cluster status' reports that this is safe. It waits for nothing else.
 func (t *upgradeTest) replace(ctx context.Context, program string, members ...*cluster.Member) error {
 	for _, m := range members {
 		waited, err := t.stopWhenAdvised(ctx, m)
@@ -87,8 +88,8 @@ func (t *upgradeTest) replace(ctx context.Context, program string, members ...*c
 	return nil
 }
 
-// stopWhenAdvised stops m as soon as the cluster status reports can_replace. While m is stopped,
-// can_replace must be false.
+// stopWhenAdvised stops m as soon as the field can_replace in the cluster status is true. It then
+// checks that this field is false while m is stopped.
 func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (waited time.Duration, err error) {
 	start := time.Now()
 	err = cluster.Retry(ctx, timeout, func(ctx context.Context) error {
@@ -171,7 +172,7 @@ func (t *upgradeTest) writeAllFormats(ctx context.Context) error {
 		for i, newest := range t.snapshots() {
 			if newest == old[i] {
 				_, err := t.concord(ctx, large, "put large/fill -")
-				return errors.Join(err, fmt.Errorf("%s has not written a snapshot", t.members[i].Name))
+				return errors.Join(err, fmt.Errorf("member %s has not written a new snapshot", t.members[i].Name))
 			}
 		}
 		return nil
@@ -191,7 +192,8 @@ func (t *upgradeTest) snapshots() (files []string) {
 	return files
 }
 
-// readAllFormats returns a text that describes the data of writeAllFormats.
+// readAllFormats reads the data that the method writeAllFormats has written, and returns it as
+// text.
 func (t *upgradeTest) readAllFormats(ctx context.Context) (string, error) {
 	var state strings.Builder
 	for _, args := range []string{"get --prefix state/", "du large/", "lease ls -o value", "user ls", "role ls", "token ls"} {
@@ -205,7 +207,8 @@ func (t *upgradeTest) readAllFormats(ctx context.Context) (string, error) {
 	return regexp.MustCompile(` +([0-9.]+m?[ms])+\b *| +`).ReplaceAllString(state.String(), " "), nil
 }
 
-// checkDowngradeFails checks that the released program refuses the data directory of m and does not damage it.
+// checkDowngradeFails restarts m with the old, released version of Concord. This version must
+// refuse to use the upgraded data directory, and must not damage it.
 func (t *upgradeTest) checkDowngradeFails(ctx context.Context, m *cluster.Member) error {
 	if err := t.replace(ctx, t.released, m); err != nil {
 		return err
@@ -216,7 +219,7 @@ func (t *upgradeTest) checkDowngradeFails(ctx context.Context, m *cluster.Member
 	select {
 	case <-m.Ended:
 	case <-time.After(timeout):
-		return fmt.Errorf("the released program runs %s, although the upgrade cannot be undone", m.Name)
+		return fmt.Errorf("member %s still runs with the old, released version, which must reject the upgraded data directory and exit", m.Name)
 	}
 	if m.Cmd.ProcessState.Success() {
 		return fmt.Errorf("the released version exited with code 0, but must reject the upgraded data directory:\n%s", m.Output())

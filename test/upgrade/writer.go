@@ -15,8 +15,8 @@ import (
 // writers is the number of concurrent writes.
 const writers = 8
 
-// writer writes new keys through all members until stop is called. The client repeats a write
-// until its timeout ends.
+// writer writes new keys through all members until its function stop is called. Its client retries
+// a failed write until the timeout of this write expires.
 type writer struct {
 	stop func()
 

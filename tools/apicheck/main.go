@@ -57,7 +57,7 @@ func load(fset *token.FileSet) (map[string]*types.Package, error) {
 	for i, path := range public {
 		paths[i] = module + path
 	}
-	// Parse the source of all dependencies, so that each type exists only once.
+	// Load all dependencies from source, so that go/types represents each type by only one object.
 	const mode = packages.NeedName | packages.NeedTypes | packages.NeedSyntax | packages.NeedTypesInfo | packages.NeedImports | packages.NeedDeps
 	loaded, err := packages.Load(&packages.Config{Mode: mode, Fset: fset}, paths...)
 	if err != nil {
@@ -74,9 +74,10 @@ func load(fset *token.FileSet) (map[string]*types.Package, error) {
 	return result, err
 }
 
-// hideFields replaces the types of unexported fields, and all fields of structs from other modules.
-// These fields are not part of the API, but would be most of the export data. Whether a struct can
-// be compared with == does not change.
+// hideFields removes details of structs that are not part of the API, but would make up most of the
+// export data. It replaces the type of each unexported field by a placeholder. In structs from
+// other modules, it replaces all fields. A struct that supports == still supports it afterwards,
+// and other structs still do not.
 func hideFields(p *types.Package) {
 	for _, name := range p.Scope().Names() {
 		object, ok := p.Scope().Lookup(name).(*types.TypeName)
@@ -107,7 +108,8 @@ func hideFields(p *types.Package) {
 	}
 }
 
-// hidden returns a type without fields or methods. It supports == only if t does.
+// hidden returns a placeholder for the type t. The placeholder has no fields or methods, and
+// supports == only if t supports it.
 func hidden(t types.Type) types.Type {
 	empty := types.NewStruct(nil, nil)
 	if types.Comparable(t) {
@@ -169,9 +171,9 @@ func compare(file string, fset *token.FileSet, current map[string]*types.Package
 	return nil
 }
 
-// restoreNames gives renamed or moved types their old name and package again, if the old name
-// is now an alias. apidiff compares parameters and results by package and name, so it would
-// otherwise report each use of such a type.
+// restoreNames handles types that were renamed or moved, and whose old name is now an alias. It
+// gives each such type its old name and package again. Otherwise, apidiff would report every
+// parameter and result of this type as changed, because it compares types by package and name.
 func restoreNames(old, current *types.Package) {
 	for _, name := range old.Scope().Names() {
 		before, ok := old.Scope().Lookup(name).(*types.TypeName)

@@ -21,9 +21,10 @@ import (
 const (
 	// imageName is the name of the image after 'docker load' or 'podman load'.
 	imageName = "concord:latest"
-	// imageUser is the user and group ID of the process in the image.
+	// imageUser is the user ID and the group ID with which the program runs in the container.
 	imageUser = 65532
-	// imageData is the directory for a volume. Docker copies its owner to a new volume.
+	// imageData is the path of the data volume in the container. Docker gives a new volume the same
+	// owner as this directory has in the image.
 	imageData = "/var/lib/concord"
 )
 
@@ -129,8 +130,9 @@ func (a *archive) close() ([]byte, error) {
 	return a.data.Bytes(), a.err
 }
 
-// writeImage writes an OCI image layout as a tar archive. The file manifest.json makes it also an archive of
-// 'docker save', which older versions of Docker require.
+// writeImage writes an OCI image layout as a tar archive. It adds the file manifest.json, so that
+// the archive also has the format of 'docker save'. Older versions of Docker can load only that
+// format.
 func (r *release) writeImage(w io.Writer, img v1.Image) error {
 	manifest, err := img.Manifest()
 	if err != nil {

@@ -29,7 +29,8 @@ func (p *program) setting(key string) string {
 	return ""
 }
 
-// copy copies the binary p to path. It has the signature of build and avoids a second build.
+// copy copies the binary p to path. The caller uses it in place of the function build if the binary
+// has already been built, so both have the same signature.
 func (p program) copy(path, _ string) (program, error) {
 	data, err := os.ReadFile(p.path)
 	p.path = path
@@ -76,7 +77,7 @@ func newRelease(host program) (*release, error) {
 	}
 	r := &release{commit: host.setting("vcs.revision")}
 	if r.commit == "" {
-		return nil, errors.New("the program does not contain its commit: run this command in a git clone")
+		return nil, errors.New("the build information of the binary contains no git commit: run this command in a git clone")
 	}
 	if r.version, err = packageVersion(printed.Version, host.info.Main.Version); err != nil {
 		return nil, err

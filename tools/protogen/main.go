@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 )
 
-// sources maps the file names in descriptors to the paths of our .proto files. The names
-// v3lock.proto and v3election.proto are etcd's.
+// sources is a map from the file names in protobuf descriptors to the paths of Concord's .proto
+// files. v3lock.proto and v3election.proto are the file names that etcd uses.
 var sources = map[string]string{
 	"concord.proto": "../api/concord.proto", "v3lock.proto": "../api/lock.proto", "v3election.proto": "../api/election.proto",
 	"kvstream.proto": "../api/kvstream.proto",

@@ -13,17 +13,18 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// writerLoad configures measureWriter, which compares the latency of puts and direct disk writes.
+// writerLoad contains the parameters of the function measureWriter.
 type writerLoad struct {
 	rounds, calls int
-	// record is the size in bytes of a write that bypasses Concord. It should equal the size of the
-	// Raft log record for one put.
+	// The field record is the size in bytes of a direct write to the disk, without Concord. It
+	// should equal the size of the Raft log record for one put.
 	record, value int
 }
 
-// measureWriter compares two latencies on the same disk, in alternating rounds. The first is a
-// direct write in the way of Concord's log: a write into allocated and zeroed blocks, followed by
-// fdatasync. The second is a put by a single writer to an embedded cluster of one member.
+// measureWriter compares two latencies on the same disk, in alternating rounds. The first is the
+// latency of a direct write to a file. Like Concord's log, this write overwrites allocated blocks
+// that contain zeros, and then calls fdatasync. The second is the latency of a put, which a single
+// writer sends to an embedded cluster with one member.
 func measureWriter(ctx context.Context, dir string, l writerLoad) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

@@ -36,8 +36,8 @@ type cluster struct {
 	tls       *tls.Config
 	conns     []*clientv3.Client
 	login     login
-	// telemetry stops the programs that read the members' telemetry. It is nil if
-	// telemetry is not measured.
+	// The function telemetry stops the collection of the members' traces and metrics. It is nil if
+	// the benchmark does not collect them.
 	telemetry func()
 }
 
@@ -133,8 +133,9 @@ func (s *settings) withCluster(ctx context.Context, name string, f func(context.
 	return f(ctx, c)
 }
 
-// startTwin starts a second cluster of the same store, to compare it with and without an additional
-// load. The argument more names this load.
+// startTwin starts a second cluster of the same store as the given cluster. A benchmark can then
+// put an additional load on only one of the two clusters, and compare them. The last argument is
+// the name of this load.
 func (s *settings) startTwin(ctx context.Context, of *cluster, more string) (*cluster, error) {
 	return s.start(ctx, of.name+"+"+more)
 }
@@ -241,8 +242,9 @@ func (c *cluster) cpu() (total time.Duration, err error) {
 // memberCPU returns the CPU time that each member has used.
 func (c *cluster) memberCPU() (each []time.Duration, err error) {
 	for _, p := range c.processes {
-		// In the clock ID of a process, 2 selects its CPU time: see clock_getcpuclockid(3). This clock is
-		// more precise than /proc, which counts in hundredths of a second.
+		// Linux derives the ID of a process's clock from the process ID and a clock type. Type 2 is
+		// the CPU time: see clock_getcpuclockid(3). This clock is more precise than /proc, which
+		// counts in hundredths of a second.
 		const scheduled = 2
 		var taken unix.Timespec
 		if err := unix.ClockGettime(int32(^p.Process.Pid<<3|scheduled), &taken); err != nil {

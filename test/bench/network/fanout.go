@@ -66,8 +66,9 @@ func (s *settings) measureFanout(ctx context.Context, clusters []*cluster, op st
 	return results, nil
 }
 
-// measure writes fanoutKey and waits until each watcher has received every change. Each watch event
-// counts as one operation. Its latency is measured from the start of the put.
+// measure writes to the key fanoutKey and waits until each watcher has received every change. Each
+// watch event counts as one operation. The latency of an event is measured from the start of the
+// put that caused it.
 func (f fanout) measure(ctx context.Context, c *cluster, receivers []*eventCounter, size int) (measurement, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -226,7 +227,8 @@ func openRawWatch(ctx context.Context, conn *grpc.ClientConn, opts ...grpc.CallO
 		append(opts, grpc.ForceCodecV2(rawCodec{}))...)
 }
 
-// rawCodec encodes requests as usual, and returns responses as bytes. It reuses the slice of the caller.
+// rawCodec is a gRPC codec that encodes requests as usual, but does not decode responses. It copies
+// the bytes of a response into a slice that the caller provides.
 type rawCodec struct{}
 
 func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {

@@ -83,7 +83,8 @@ func (s *settings) measureLeasesOf(ctx context.Context, plain *cluster) error {
 	return nil
 }
 
-// leases contains many leases with one key each, which a few streams renew.
+// leases is a type that manages many leases, each with one attached key. It renews the leases on a
+// few gRPC streams.
 type leases struct {
 	c   *cluster
 	ids []int64
@@ -94,7 +95,8 @@ type leases struct {
 
 const leasePrefix = "lease/"
 
-// share contains the leases that one stream renews. Leases can be added while the stream runs.
+// share is the subset of the leases that one stream renews. Leases can be added while the stream
+// runs.
 type share struct {
 	every time.Duration // time between two renewals
 
@@ -123,8 +125,8 @@ func (l *leases) grant(ctx context.Context, group *sync.WaitGroup, streams int) 
 	}
 	start := time.Now()
 	err = runAll(streams, func(first int) error {
-		// Start to renew as soon as the first lease exists, because granting all leases may take
-		// longer than a TTL.
+		// Start the renewals as soon as the first lease exists. Granting all leases may take longer
+		// than the TTL, so the first leases could otherwise expire.
 		own := &share{every: l.ttl / 3 / time.Duration(max(1, len(l.ids)/streams))}
 		group.Go(func() { l.renew(ctx, first, own) })
 		for i := first; i < len(l.ids); i += streams {
@@ -186,9 +188,9 @@ func (l *leases) renew(ctx context.Context, place int, own *share) {
 	}
 }
 
-// renewOnStream renews the leases on one stream until the stream fails. It first renews all
-// leases at once, because an earlier stream may not have renewed all of them. Later
-// renewals are spread over a third of the TTL.
+// renewOnStream opens a stream and renews leases on it until the stream fails. It first renews all
+// leases at once, because the previous stream may have failed before it renewed some of them. After
+// that, it spreads the renewals evenly over each third of the TTL.
 func (l *leases) renewOnStream(ctx context.Context, client *clientv3.Client, own *share) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -259,8 +261,9 @@ func (l *leases) failOver(ctx context.Context) error {
 	return l.c.launch(victim)
 }
 
-// all returns an error unless the numbers of leases and of their keys both equal the argument want.
-// Unless this number is 0, a renewal of a missing lease is also an error.
+// all is a method that checks the number of leases and the number of keys that are attached to
+// them. Both must equal the argument want. If want is not 0, the method also returns an error if a
+// renewal has failed because its lease did not exist.
 func (l *leases) all(ctx context.Context, want int) error {
 	got, err := l.c.conns[0].Leases(ctx)
 	if err != nil {

@@ -113,7 +113,7 @@ func renewPipelined(ctx context.Context, c *clientv3.Client, _, _ string) error 
 	return err
 }
 
-// grantLeases creates the leases for the operation keepalive that do not exist yet.
+// grantLeases creates the leases that the benchmark "keepalive" renews, unless they already exist.
 func grantLeases(ctx context.Context, c *cluster) error {
 	client := pb.NewLeaseClient(c.conns[0].ActiveConnection())
 	return runAll(renewedLeases, func(i int) error {
@@ -151,7 +151,7 @@ func list(ctx context.Context, c *clientv3.Client, key string, want int, opts ..
 	return err
 }
 
-// load contains the numbers of concurrent callers and of the connections that they share.
+// load specifies the number of concurrent callers, and the number of connections that they share.
 type load struct{ callers, conns int }
 
 // measure repeats the operation op under the given load for the given duration.
@@ -248,9 +248,10 @@ func runAll(n int, do func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-// measureRangeStream reads all keys with one RangeStream request. It prints the duration and the
-// peak of the server's additional memory. The servers are restarted first, because memory that
-// remains from loading the keys would hide the memory that the stream needs.
+// measureRangeStream reads all keys with one RangeStream request. It prints the duration, and the
+// maximum increase of the servers' resident memory. It restarts the servers after it has written
+// the keys. Otherwise, the request could reuse memory that the writes had allocated, and the
+// measured increase would be too small.
 func (s *settings) measureRangeStream(ctx context.Context, clusters []*cluster) error {
 	for _, c := range clusters {
 		if err := s.fill(ctx, c, s.keys); err != nil {

@@ -18,8 +18,8 @@ import (
 // lockFunc acquires a lock and returns the function that releases it.
 type lockFunc func(ctx context.Context, name string) (unlock func(context.Context) error, err error)
 
-// lockers contains one lock function per concurrent caller. The functions use a concurrency.Session
-// for etcd, and package coord for Concord.
+// lockers contains one lock function for each concurrent caller. With etcd, the functions use a
+// concurrency.Session. With Concord, they use package coord.
 type lockers struct {
 	all   []lockFunc
 	close func() error
@@ -102,7 +102,8 @@ func lockPairs(ctx context.Context, c *cluster, l load, duration time.Duration) 
 		}
 		return unlock(ctx)
 	}
-	// Warm up: package coord creates its connection and lease on first use, unlike an etcd session.
+	// Warm up. Package coord creates its connection and its lease on first use, whereas an etcd
+	// session has created them already.
 	if err := runAll(l.callers, pair); err != nil {
 		return measurement{}, errors.Join(err, lockers.close())
 	}
@@ -121,8 +122,9 @@ func lockPairs(ctx context.Context, c *cluster, l load, duration time.Duration) 
 	}, lockers.close)
 }
 
-// lockQueue measures how fast one lock passes through a queue of callers that release it
-// immediately. Each latency is measured from the first release of the lock.
+// lockQueue lets many callers wait for one lock that is held, and then releases this lock. Each
+// caller acquires the lock and releases it immediately. The latency of a caller is the time from
+// the first release until this caller acquires the lock.
 func lockQueue(ctx context.Context, c *cluster, l load, _ time.Duration) (measurement, error) {
 	const name = "queue"
 	lockers, err := newLockers(c, load{l.callers + 1, l.conns})
@@ -165,8 +167,8 @@ func lockQueue(ctx context.Context, c *cluster, l load, _ time.Duration) (measur
 	}, lockers.close)
 }
 
-// timed measures the duration and the servers' CPU time of the function do, which must store its
-// latencies in *took. The function end runs after the measurement.
+// timed calls do() and measures its duration and the CPU time of the servers. The call do() must
+// store its latencies in *took. After the measurement, timed calls end().
 func (c *cluster) timed(took *[][]time.Duration, do, end func() error) (measurement, error) {
 	before, err := c.cpu()
 	if err != nil {

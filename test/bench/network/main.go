@@ -86,7 +86,8 @@ func main() {
 	}
 }
 
-// numbers parses the value of the flag called name. list contains positive numbers, separated by commas.
+// numbers parses the value of a flag, which is a list of positive numbers that are separated by
+// commas. The first argument is the name of the flag.
 func numbers(name, list string) (all []int) {
 	for text := range strings.SplitSeq(list, ",") {
 		n, err := strconv.Atoi(text)
@@ -210,7 +211,9 @@ func (s *settings) alternate(ctx context.Context, clusters []*cluster, op string
 	return results, nil
 }
 
-// round measures each cluster in s.turns short intervals, and appends one result per cluster.
+// round runs one round of a benchmark, and appends one result for each cluster. It divides the
+// round into short intervals, in which the clusters are measured in turn. s.turns is the number of
+// intervals per cluster.
 func (s *settings) round(ctx context.Context, clusters []*cluster, order []int, op string, l load, results [][]result) error {
 	seen, errs := make([]measurement, len(clusters)), make([]error, len(clusters))
 	for range s.turns {
@@ -279,9 +282,10 @@ func report(clusters []*cluster, results [][]result, what string) {
 	}
 }
 
-// formatRatios formats the median, the minimum and the maximum of ratios. For ten or more
-// ratios it adds their geometric mean with its 95 % confidence interval. An arithmetic
-// mean of ratios would be above 1 for two equal stores.
+// formatRatios formats the median, the minimum and the maximum of ratios. For ten or more ratios,
+// it adds their geometric mean with its 95 % confidence interval. The arithmetic mean would be
+// biased: for two equally fast stores, the ratios 2 and 0.5 are equally likely, but their
+// arithmetic mean is above 1.
 func formatRatios(ratios []float64) string {
 	slices.Sort(ratios)
 	n := len(ratios)
@@ -297,8 +301,9 @@ func formatRatios(ratios []float64) string {
 	return fmt.Sprintf("%.2f (rounds %.2f to %.2f%s)", ratios[n/2], ratios[0], ratios[n-1], interval)
 }
 
-// meanInterval returns the mean and half the width of its 95 % confidence interval. It uses 2.1 as
-// the factor of Student's t-distribution, which is correct or slightly too large from 18 values on.
+// meanInterval returns the mean, and half the width of the mean's 95 % confidence interval. It uses
+// 2.1 as the critical value of Student's t-distribution. For 18 or more values, this is correct or
+// slightly too large.
 func meanInterval(values []float64) (mean, half float64) {
 	n := float64(len(values))
 	sum, squares := 0.0, 0.0

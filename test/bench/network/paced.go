@@ -17,7 +17,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// pacedLoad sends one request per client in each pacedPeriod, without waiting for responses.
+// pacedLoad describes a load with a fixed request rate. Each client sends one request in each
+// pacedPeriod, even if its previous request has no response yet.
 type pacedLoad struct {
 	clients int
 	// prepare creates the data and the connections of the clients. The connections end with ctx.
@@ -34,7 +35,7 @@ const (
 	pacedTimeout = 5 * time.Second // of a call
 )
 
-// pacedLoads contains the operations with a fixed rate.
+// pacedLoads contains the benchmarks that send requests at a fixed rate, by name.
 var pacedLoads = map[string]pacedLoad{
 	"renewals":            {clients: 5000, prepare: prepareRenewals},
 	"heartbeats":          {clients: 10_000, prepare: prepareHeartbeats},
@@ -47,14 +48,17 @@ var pacedLoads = map[string]pacedLoad{
 // pacedResult is the result of one round of a pacedLoad.
 type pacedResult struct {
 	result
-	// busy is the CPU time of all members, and leaderBusy that of the leader, in % of a core.
+	// The field busy is the CPU usage of all members together, and leaderBusy is the CPU usage of
+	// the leader. Both are in percent of one core.
 	busy, leaderBusy float64
-	// failed counts failed first attempts. Each is retried once; failedAgain counts failed retries.
+	// The field failed counts the requests whose first attempt failed. Each of them is retried
+	// once, and failedAgain counts the retries that also failed.
 	failed, failedAgain int64
 }
 
-// measurePaced measures the fixed-rate load named op on a new cluster of each store. Only one
-// cluster runs at a time, because the leases of a waiting cluster would expire.
+// measurePaced runs the benchmark op, which sends requests at a fixed rate, on a new cluster of
+// each store. Only one cluster exists at a time. A cluster that waited for its turn would receive
+// no renewals, so its leases would expire.
 func (s *settings) measurePaced(ctx context.Context, stores []string, op string) (results [][]pacedResult, err error) {
 	for _, name := range stores {
 		err := s.withCluster(ctx, name, func(ctx context.Context, c *cluster) error {
@@ -118,8 +122,8 @@ func (l pacedLoad) measureRound(ctx context.Context, c *cluster, do pacedCall, f
 	return r, nil
 }
 
-// run sends requests at a fixed rate, starting with the client whose index is first. Each latency
-// is measured from the scheduled start of the request.
+// run sends requests at a fixed rate. The clients take turns, and the argument first is the index
+// of the client that begins. Each latency is measured from the scheduled start of the request.
 func (l pacedLoad) run(ctx context.Context, do pacedCall, first, calls int) (m measurement, failed, failedAgain int64) {
 	var failures [2]atomic.Int64
 	var all sync.WaitGroup
@@ -157,7 +161,7 @@ func formatPaced(rounds []pacedResult) string {
 		median(rounds, func(r pacedResult) float64 { return r.p99.Seconds() * 1000 }), failed, again)
 }
 
-// forEach calls do for the numbers below n, in 200 goroutines.
+// forEach calls do(i) for each i from 0 to n-1. It distributes the calls over 200 goroutines.
 func forEach(n int, do func(i int) error) error {
 	var next atomic.Int64
 	return runAll(200, func(int) error {

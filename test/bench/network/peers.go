@@ -47,7 +47,8 @@ var rows = []row{
 	{name: "events: 1,000 watches of one key, 100 puts at once", members: 3, op: "fanout", value: 256, more: true, noMinimal: true},
 }
 
-// minimal is the name of the store in the directory minimal/server, which shows the best possible result of a row.
+// minimal is the store name of the server in the directory minimal/server. This server shows the
+// best result that a store can reach in a benchmark.
 const minimal = "minimal"
 
 // stores returns the names of the stores that are measured for the row.
@@ -120,7 +121,8 @@ func (s *settings) measurePeers(ctx context.Context, all bool) error {
 	return nil
 }
 
-// measurePacedRows prints the table of loads with a fixed rate.
+// measurePacedRows runs the benchmarks that send requests at a fixed rate, and prints the results
+// as a table.
 func (s *settings) measurePacedRows(ctx context.Context, all bool) error {
 	fmt.Println("\n| members | load with a fixed rate | Concord | etcd | CPU time ratio | minimal server | CPU time ratio |\n|---|---|---|---|---|---|---|")
 	for _, r := range pacedRows {
@@ -145,7 +147,8 @@ func (s *settings) measurePacedRows(ctx context.Context, all bool) error {
 	return nil
 }
 
-// measurePeerRows runs the benchmarks for one cluster size and returns resource usage table rows.
+// measurePeerRows runs the benchmarks for one cluster size. It returns rows for the table that
+// compares resource usage.
 func (s *settings) measurePeerRows(ctx context.Context, members int, all bool) (used []string, err error) {
 	withIdle := s.selects(row{name: "CPU time without load"}, all)
 	if !withIdle && !slices.ContainsFunc(rows, func(r row) bool { return r.members == members && s.selects(r, all) }) {

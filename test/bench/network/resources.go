@@ -18,7 +18,8 @@ import (
 // peerStores contains the stores of the tables that the flag -peers selects.
 var peerStores = []string{"concord", "etcd"}
 
-// compareLine formats a resource usage table row. values[i][j] is the result of store i in round j.
+// compareLine formats a row for the table that compares resource usage. values[i][j] is the result
+// of store i in round j.
 func compareLine(name string, values [][]float64) string {
 	ratios := make([]float64, len(values[0]))
 	for i := range ratios {
@@ -180,8 +181,9 @@ func startMinimal(p *exec.Cmd) error {
 	return err
 }
 
-// measureStart compares the commands that read one key. Other load on the machine changes the duration of the
-// commands much more than their CPU time.
+// measureStart compares the duration and the CPU time of 'concord get' and 'etcdctl get'. The CPU
+// time is the more reliable result, because other load on the machine affects it much less than the
+// duration.
 func (s *settings) measureStart(ctx context.Context) ([]string, error) {
 	const runs = 20
 	etcdctl, err := s.build(ctx, "etcdctl", "go.etcd.io/etcd/etcdctl/v3")

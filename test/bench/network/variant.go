@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// The name of a store consists of its program and a suffix for its configuration, for
-// example concord-tls or etcd-auth.
+// Suffixes of store names. A store name consists of the name of the program and a suffix that
+// selects a configuration, for example concord-tls or etcd-auth.
 const (
 	withTLS       = "tls"
 	withUser      = "auth"
@@ -42,8 +42,9 @@ func hasSuffix(store, what string) bool {
 // login contains the credentials of the clients. If it is empty, clients do not authenticate.
 type login struct{ user, password, token string }
 
-// protect enables authentication. Clients then use an access token if token is true, otherwise a
-// password. The user has four roles, of which one permits access to all keys.
+// protect enables authentication. If the argument token is true, clients then authenticate with an
+// access token, otherwise with a password. The clients' user has four roles, and one of these roles
+// permits access to all keys.
 func (c *cluster) protect(ctx context.Context, token bool) error {
 	client, err := clientv3.New(clientv3.Config{Endpoints: c.endpoints, TLS: c.tls, DialTimeout: 30 * time.Second})
 	if err != nil {

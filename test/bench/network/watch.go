@@ -19,16 +19,17 @@ import (
 const (
 	// changeRate is the total number of changes to watched keys per second.
 	changeRate = 500
-	// slowWatchers is the number of watchers that never read. Each of them watches all
-	// keys that are written.
+	// slowWatchers is the number of watchers that never read their events. Each of them watches all
+	// keys that the benchmark writes.
 	slowWatchers = 10
 	// settle is the maximum time to wait for events.
 	settle = time.Minute
 )
 
-// measureWatchers compares puts on two clusters of the same store, with and without many watchers
-// of other keys. In phase 1, no watched key changes. In phase 2, watched keys change continuously.
-// In phase 3, additional watchers of all written keys never read their events.
+// measureWatchers measures how watchers affect puts. It compares two clusters of the same store, of
+// which only one has many watchers. These watchers do not watch the keys of the measured puts. In
+// phase 1, no watched key changes. In phase 2, the watched keys change continuously. Phase 3 adds
+// watchers that watch all written keys and never read their events.
 func (s *settings) measureWatchers(ctx context.Context, clusters []*cluster) error {
 	for _, plain := range clusters {
 		for _, prefix := range []bool{false, true} {
@@ -79,8 +80,9 @@ func (s *settings) watchingOne(ctx context.Context, plain *cluster, prefix bool)
 	return s.changing(ctx, w, plain, func() error { return s.compare(ctx, pair, "put") })
 }
 
-// changing writes to watched keys while the function measure runs. It prints the latency of the
-// watch events, and returns an error unless every event arrived exactly once.
+// changing is a measurement phase in which the watched keys change. It calls measure() and writes
+// to these keys until the call returns. It then prints the latency of the watch events. It returns
+// an error unless every event arrived exactly once.
 func (s *settings) changing(ctx context.Context, w *watchers, plain *cluster, measure func() error) error {
 	w.reset()
 	before, err := memoryOf(w.c, plain)
@@ -123,8 +125,8 @@ func memoryOf(clusters ...*cluster) (all []float64, err error) {
 	return all, nil
 }
 
-// watchers contains many watches on a few streams and counts their events. Each watch
-// has its own key or range.
+// watchers is a type that manages many watches on a few gRPC streams, and counts their events. Each
+// watch has its own key or key range.
 type watchers struct {
 	c      *cluster
 	n      int
@@ -184,8 +186,8 @@ func (w *watchers) open(ctx context.Context, streams int) error {
 	return nil
 }
 
-// openStream opens a watch stream and creates its share of the watches: every watch whose number
-// modulo streams equals first. It counts their events in the background.
+// openStream opens one of the watch streams. On it, it creates the watches with the numbers first,
+// first+streams, first+2*streams, and so on. It counts their events in the background.
 func (w *watchers) openStream(ctx context.Context, first, streams int) error {
 	stream, err := pb.NewWatchClient(w.c.conns[first%len(w.c.conns)].ActiveConnection()).Watch(ctx)
 	if err != nil {
@@ -258,7 +260,8 @@ func (w *watchers) neverRead(ctx context.Context, i int) error {
 	return err
 }
 
-// change writes to watched keys at changeRate until ctx ends. It counts only writes to w.c.
+// change writes to watched keys in the cluster c until ctx ends. It sends changeRate writes per
+// second. It counts the writes only if c is the cluster with the watches, w.c.
 func (w *watchers) change(ctx context.Context, c *cluster) error {
 	const putters = 10
 	return runAll(putters, func(i int) error {
@@ -271,7 +274,7 @@ func (w *watchers) change(ctx context.Context, c *cluster) error {
 			case <-tick.C:
 			}
 			began := strconv.FormatInt(time.Now().UnixNano(), 10)
-			// The put continues after the end of ctx, so that its result is known.
+			// Do not cancel the put when ctx ends, because its result would then be unknown.
 			_, err := c.conns[i%len(c.conns)].Put(context.WithoutCancel(ctx), w.key(rand.IntN(w.n)), began)
 			if err != nil {
 				return err

@@ -1,6 +1,7 @@
-// Command restart measures the time that a member needs until it serves after kill -9,
-// and its memory. It measures three states of the data directory: empty, a million keys
-// in a new snapshot, and a snapshot after which half of the keys were written again.
+// Command restart kills a member with SIGKILL and starts it again. It measures the time until the
+// member serves requests, and the member's memory usage. It does this for three states of the data
+// directory: empty, with a million keys in a new snapshot, and after half of these keys were
+// overwritten.
 //
 //	go run ./restart -binary ../concord
 package main

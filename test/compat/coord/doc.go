@@ -1,3 +1,4 @@
-// Package coord checks that package coord, etcd's package concurrency, etcd's service Lock and etcdctl
-// exclude each other, on etcd and on Concord.
+// Package coord tests that a lock has only one holder at a time, even if different clients compete
+// for it. The clients are Concord's package coord, etcd's package concurrency, etcd's Lock service
+// and etcdctl. The tests run against etcd and against Concord.
 package coord

@@ -25,7 +25,7 @@ import (
 	"github.com/concord-kv/concord/test/loopback"
 )
 
-// patience is the time limit for starting or stopping a member on a busy machine.
+// patience is the timeout for starting or stopping a member on a busy machine.
 const patience = 2 * time.Minute
 
 // Names of the servers.

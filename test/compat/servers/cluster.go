@@ -73,7 +73,7 @@ func (c *Cluster) dial(tb testing.TB) {
 	}
 }
 
-// memory is a directory whose files Linux usually keeps in memory.
+// memory is a directory whose files Linux usually keeps in RAM.
 const memory = "/dev/shm"
 
 // dataDir returns a new directory, in memory if possible.
@@ -100,8 +100,8 @@ func listen(tb testing.TB) net.Listener {
 	return l
 }
 
-// freePort returns a port that was free when it was checked, for servers that cannot use an
-// open listener.
+// freePort returns an address whose port was free at the time of the call. Use it for servers that
+// must open their listener themselves.
 func freePort(tb testing.TB) string {
 	tb.Helper()
 	l := listen(tb)

@@ -1,5 +1,5 @@
-// Command concord is the smallest program that embeds Concord. Its argument is the data directory. It prints a line
-// when the store is ready, and ends with its standard input.
+// Command concord is the smallest program that embeds Concord. Its argument is the data directory.
+// It prints a line when the store is ready. It exits when its standard input is closed.
 package main
 
 import (

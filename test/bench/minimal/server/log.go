@@ -17,8 +17,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncedLog writes the data of concurrent requests with one sync. In a cluster, it also sends the data to the other
-// members and waits until one of them has synced it: two disks and one round trip.
+// syncedLog writes the data of concurrent requests to disk with one sync. In a cluster, it also
+// sends the data to the other members and waits until one of them has synced it. A write then needs
+// a sync on two disks and one network round trip.
 type syncedLog struct {
 	wake      chan struct{}
 	followers []net.Conn
@@ -97,7 +98,9 @@ func (l *syncedLog) readAcks(follower net.Conn) {
 	}
 }
 
-// acceptLeaders serves the other members. Each member acts as the leader for the requests of its own clients.
+// acceptLeaders accepts connections from the other members, and acts as a follower on each
+// connection. The minimal server has no single leader: every member replicates the requests of its
+// own clients.
 func acceptLeaders(l net.Listener, dir string) {
 	for i := 0; ; i++ {
 		leader, err := l.Accept()
@@ -123,7 +126,8 @@ func follow(leader net.Conn, file *logFile) {
 	}
 }
 
-// logFile is a file of a fixed size that is overwritten repeatedly, so that a sync writes no file system metadata.
+// logFile is a file that is overwritten repeatedly. Its size never changes, so a sync does not have
+// to write file system metadata.
 type logFile struct {
 	file   *os.File
 	offset int64

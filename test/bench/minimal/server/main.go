@@ -45,8 +45,9 @@ func main() {
 	must(g.Serve(l))
 }
 
-// useConcordSettings sets GOGC and the timer slack to the values of 'concord serve'. The program must execute itself
-// again, so that all threads inherit the timer slack.
+// useConcordSettings sets GOGC and the Linux timer slack to the values that 'concord serve' uses. A
+// change of the timer slack affects only the calling thread. Therefore, the program then restarts
+// itself with exec, so that all threads inherit the new value.
 func useConcordSettings() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -71,7 +72,8 @@ func must(err error) {
 	}
 }
 
-// codec sends the unknown protobuf fields of a response without a copy. The server stores encoded keys and events there.
+// codec is a gRPC codec that sends encoded data without copying it. The server passes this data,
+// encoded keys and events, in the unknown protobuf fields of a response.
 type codec struct{ encoding.CodecV2 }
 
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {

@@ -7,7 +7,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// watchStreams sends each put to all watches, regardless of their keys.
+// watchStreams contains the open watch streams. It sends the event of each put to all watches, even
+// to watches of other keys.
 type watchStreams struct {
 	mu       sync.Mutex
 	revision int64
