@@ -116,9 +116,9 @@ func OnWaiting(f func(reason string)) Option { return func(c *config) { c.OnWait
 // create one. All traffic between members is encrypted and authenticated with keys
 // derived from it.
 //
-// A secret with several lines contains one secret per line. The member uses the first
-// and accepts all; see [SecretFile]. With [Peers], the secret is used for TLS between
-// members unless [PeerTLS] is set.
+// The text s can contain several secrets, one per line. The member uses the first and accepts all;
+// see [SecretFile]. With [Peers], the secret is used for TLS between members unless [PeerTLS] is
+// set.
 func Secret(s string) Option { return func(c *config) { c.Cluster.Secret = s } }
 
 // SecretFile reads the cluster secret from a file with one secret per line. The member

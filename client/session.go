@@ -98,7 +98,7 @@ func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string
 	case s.loginLock <- struct{}{}:
 		defer func() { <-s.loginLock }()
 	case <-ctx.Done(): // the login of another call can take longer than the time limit of this one
-		return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: timeout while waiting for the login of a concurrent call", Err: context.Cause(ctx)}
+		return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: timeout while this call waited for another call to log in", Err: context.Cause(ctx)}
 	}
 	if s.metadata.Load() != had {
 		return nil

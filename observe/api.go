@@ -56,8 +56,8 @@ func (o Op) String() string {
 	return "unknown"
 }
 
-// API is the event that a call to the member has finished. The caller is the program that embeds
-// the member, or a client of the member's server.
+// API is an event that describes a finished call to the member. The caller is the program that
+// embeds the member, or a client of the member's server.
 type API struct {
 	Op Op
 	// Level is the level of a read: "strong", "leader" or "eventual". It is empty for a write.

@@ -167,8 +167,9 @@ func (r *readiness) install(pages *routes) {
 	installChecks(pages, "/readyz", r.ready)
 }
 
-// installChecks adds pages for health checks: path serves the results of all checks, and path/NAME
-// the result of one check. The URL parameter exclude contains names of checks that path does not run.
+// installChecks adds pages for health checks: the page PATH shows the results of all checks, and
+// the page PATH/NAME shows the result of one check. The URL parameter "exclude" lists the checks to
+// skip.
 func installChecks(pages *routes, path string, checks []check) {
 	pages.public(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]

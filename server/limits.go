@@ -34,7 +34,8 @@ type ClientLimits struct {
 	// InFlightBytes limits the memory of the large requests in progress, for all callers together;
 	// default 512 MiB. Requests below 64 KiB do not count. A request above 256 KiB counts with
 	// twice its size, and waits until this much memory is available. If a request needs more than
-	// InFlightBytes, it waits until no other large request is in progress.
+	// InFlightBytes, it waits until no other large request is in progress. Requests of 64 to 256 KiB
+	// have a separate limit of the same size, above which the server rejects them.
 	InFlightBytes int64
 	// ArrivingBytes limits the memory of partly received messages, for all clients together;
 	// default InFlightBytes. While these messages exceed the limit, the server closes connections.

@@ -145,8 +145,7 @@ func (l *incompleteLimit) newBody(from io.ReadCloser, closeSource func()) *count
 }
 
 // Read implements [io.Reader]. A message of at most smallMessage bytes does not count towards the
-// limit for incomplete messages. Such a message is about as large as the buffers that the
-// connection has in any case.
+// limit for incomplete messages, because it is no larger than the buffers of the connection.
 func (b *countedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)

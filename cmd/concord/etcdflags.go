@@ -165,7 +165,7 @@ var etcdFlags = []etcdFlag{
 	{name: "compaction-sleep-interval", def: "0s", kind: durationFlag, ignored: "Concord deletes old revisions in steps of a fixed size, between other requests"},
 	{name: "watch-progress-notify-interval", def: "0s", kind: durationFlag, usage: "time without events after which a watch receives a progress notification, if it requested them; 0 means 10 minutes"},
 	{name: "bootstrap-defrag-threshold-megabytes", def: "0", kind: numberFlag, ignored: noBolt},
-	{name: "downgrade-check-time", def: "5s", kind: durationFlag, ignored: "Concord has no earlier version to which a cluster could be downgraded"},
+	{name: "downgrade-check-time", def: "5s", kind: durationFlag, ignored: "a downgrade of Concord needs no periodic check"},
 	{name: "force-new-cluster", def: "false", kind: boolFlag, usage: "form a new cluster of this member, with its existing data"},
 	{name: "unsafe-no-fsync", def: "false", kind: boolFlag, ignored: "Concord always writes a change to disk before it acknowledges the change"},
 }

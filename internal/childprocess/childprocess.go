@@ -31,7 +31,7 @@ type Options struct {
 	// After the program has started, Run forwards signals to it.
 	Interrupted context.Context
 	// BeforeStop, if not nil, is called before Run forwards SIGINT, SIGTERM or SIGQUIT to the
-	// program. Setting BeforeStop also changes who receives Ctrl-C: this process receives it
+	// program. Setting BeforeStop also changes the receiver of Ctrl-C: this process receives it
 	// instead of the program, until the program first reads from the terminal.
 	BeforeStop func()
 }

@@ -38,9 +38,9 @@ type (
 	membersRequest struct {
 		Members bool `json:"meet"`
 	}
-	// membersResponse is the response to a joinRequest, claimRequest or membersRequest. In the
-	// response to a claimRequest, the field Cluster can be 0. The requester must then save the
-	// member ID that is in the field Members, and repeat the request.
+	// membersResponse is the response to a joinRequest, claimRequest or membersRequest. If the field
+	// Cluster is 0 in the response to a claimRequest, the claim is not complete. The requester must
+	// then save its own member ID, which it finds in the list Members, and repeat the request.
 	membersResponse struct {
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`

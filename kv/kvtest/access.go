@@ -210,7 +210,7 @@ func accessList(a *tokenEnv) {
 		a.Errorf("access tokens in the wrong order: %q", names)
 	}
 	if list, _, err = a.store.AccessTokens(ctx); err != nil || len(list) != 1 || list[0].ID != id {
-		a.Errorf("a token without the right to manage tokens got the list %+v, %v; want only its own entry", list, err)
+		a.Errorf("an access token that may not manage tokens must see only itself in the list of tokens; got %+v (error %v)", list, err)
 	}
 	_, _, err = a.store.AccessTokens(kv.WithCaller(a.ctx, kv.Caller{}))
 	a.wantError("list as an anonymous caller", err, kv.ErrUserEmpty)

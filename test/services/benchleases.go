@@ -126,7 +126,8 @@ func (t *test) measureRenewals(ctx context.Context) error {
 	return err
 }
 
-// cpuPercent returns the share of one core that a process uses during the next duration.
+// cpuPercent waits for the given time, and returns the share of one core that the process has used
+// in this time.
 func cpuPercent(ctx context.Context, p *cluster.Process, duration time.Duration) (float64, error) {
 	began := time.Now()
 	before, err := cpuTime(p)

@@ -150,7 +150,7 @@ func (h *history) checkPresence(in *instance, samples [memberCount][]sample) err
 			if slices.Contains(s.addrs, in.addr) {
 				seen = true
 			} else if seen {
-				return fmt.Errorf("the DNS response of member n%d must contain the running instance %s, but did not at %s; %s", member+1, in.addr, s.from.Format(clockFormat), h.lastFault(s.from))
+				return fmt.Errorf("the DNS response of member n%d lacks the running instance %s (time %s); %s", member+1, in.addr, s.from.Format(clockFormat), h.lastFault(s.from))
 			}
 		}
 	}

@@ -68,8 +68,8 @@ func (m *member) checkRecoveredLog(p *process) {
 		want, _ := m.expectedLog.acknowledged.termAt(i)
 		got, ok := recovered.termAt(i)
 		// Accept the result of the last write that the replica core requested, even if the disk did
-		// not acknowledge it. A newer leader can delete or replace an acknowledged entry, even by
-		// one with a lower term.
+		// not acknowledge it. That write can legally delete an acknowledged entry, or replace it with an
+		// entry of a lower term, because it comes from a newer leader.
 		if issued, wrote := m.expectedLog.issued.termAt(i); ok == wrote && got == issued {
 			continue
 		}

@@ -219,7 +219,7 @@ func (t *upgradeTest) checkDowngradeFails(ctx context.Context, m *cluster.Member
 	select {
 	case <-m.Ended:
 	case <-time.After(timeout):
-		return fmt.Errorf("member %s still runs with the old, released version, which must reject the upgraded data directory and exit", m.Name)
+		return fmt.Errorf("the released version of member %s is still running, want it to exit because it cannot use the upgraded data directory", m.Name)
 	}
 	if m.Cmd.ProcessState.Success() {
 		return fmt.Errorf("the released version exited with code 0, but must reject the upgraded data directory:\n%s", m.Output())

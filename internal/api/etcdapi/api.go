@@ -43,9 +43,8 @@ type Options struct {
 	// Progress is the idle time after which a watch with progress_notify sends a
 	// progress notification; default 10 min, as in etcd. Up to 10 % is added at random.
 	Progress time.Duration
-	// NoLeader is the time without a leader after which the server ends streams that
-	// require one (etcd's clientv3.WithRequireLeader); default 3 s, three of etcd's
-	// default election timeouts.
+	// NoLeader is the time without a leader after which the server ends the streams that require a
+	// leader (etcd's clientv3.WithRequireLeader). The default is 3 s, as in etcd.
 	NoLeader time.Duration
 	// Quota is the maximum size of keys, values and history in bytes, which the status
 	// returns as db_size_quota. A write above it raises the alarm NOSPACE. Zero and

@@ -233,7 +233,7 @@ func writeDeleted(w http.ResponseWriter, res *kv.TxnResult) {
 }
 
 func errKeyAndPrefix() error {
-	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters key and prefix cannot be combined; nothing was done"), "set one of them")
+	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters \"key\" and \"prefix\" cannot be combined; nothing was done"), "set one of them")
 }
 
 // errEmptyPrefix returns the error for a request to delete an empty prefix. Such a request is often

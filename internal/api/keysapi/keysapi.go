@@ -91,7 +91,7 @@ func (a *api) readParams(ctx context.Context, p *httpapi.Params) (rev kv.Revisio
 	}
 	if p.Has("at") {
 		if p.Has("rev") {
-			return 0, 0, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters rev and at cannot be combined"), "set one of them")
+			return 0, 0, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters \"rev\" and \"at\" cannot be combined"), "set one of them")
 		}
 		if rev, err = a.revisionAt(ctx, p); err != nil {
 			return 0, 0, err

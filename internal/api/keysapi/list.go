@@ -26,7 +26,7 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	if p.Has("key") {
 		for _, name := range []string{"prefix", "limit", "delimiter", "keys-only", "where", "start-after"} {
 			if p.Has(name) {
-				return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters key and %s cannot be combined", name), "use prefix to list keys")
+				return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters \"key\" and %q cannot be combined", name), "use prefix to list keys")
 			}
 		}
 		return a.get(w, r)
@@ -43,7 +43,7 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	out := &listWriter{w: w, list: &l}
 	switch {
 	case l.where != "" && len(l.delimiter) > 0:
-		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters where and delimiter cannot be combined"), "set one of them")
+		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters \"where\" and \"delimiter\" cannot be combined"), "set one of them")
 	case l.where != "":
 		f, err := a.filters.Compile(l.where)
 		if err != nil {

@@ -81,7 +81,7 @@ func parseRequest(r *httpapi.Request) (q request, err error) {
 	case len(q.owner) > maxOwner:
 		return q, invalid("the parameter owner is longer than "+strconv.Itoa(maxOwner)+" bytes", "write a shorter text")
 	case shared && p.Has("slots"):
-		return q, invalid("the parameters shared and slots cannot be combined", "remove one of them")
+		return q, invalid("the parameters \"shared\" and \"slots\" cannot be combined", "remove one of them")
 	case p.Has("slots") && (slots < 1 || slots > math.MaxInt32):
 		return q, invalid("invalid number of slots", "write a number of at least 1, as in slots=3")
 	case shared:

@@ -234,7 +234,7 @@ func (r *Record) Check() error {
 	case (r.ID == p.Proposer) != (r.Phase == Proposed) && r.Phase != Formed:
 		return fmt.Errorf("%w: process %x is in phase %s, which is not a valid phase for it if the proposer is process %x", errBadMessage, r.ID, r.Phase, p.Proposer)
 	case r.ID == p.Proposer && r.Seq < p.Seq:
-		return fmt.Errorf("%w: the sequence number of the proposal is higher than the current sequence number of the process that proposed it", errBadMessage)
+		return fmt.Errorf("%w: the proposal is newer than the state of its sender", errBadMessage)
 	}
 	names := map[string]bool{}
 	present := 0

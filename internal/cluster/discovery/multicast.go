@@ -53,7 +53,8 @@ type multicast struct {
 	queried, foreignQueried chan struct{} // a beacon requested a response
 }
 
-// multicastSources returns one source for IPv4 and one for IPv6. Only a [Scan] works without a BeaconKey.
+// multicastSources returns one source for IPv4 and one for IPv6. The sources need a BeaconKey,
+// except during a [Scan].
 func multicastSources(d *Discovery) ([]source, error) {
 	cfg := d.cfg.Multicast
 	if cfg.Off || d.cfg.BeaconKey == nil && d.cfg.Self != nil {

@@ -56,7 +56,8 @@ type Config struct {
 	// Interval is the maximum time between two calls of Step. It is also the maximum delay of an
 	// expiry while there is a leader. 0 means 100ms.
 	Interval time.Duration
-	// TimeInterval is the maximum time between two log entries with the cluster time; 0 means 1s.
+	// TimeInterval is the maximum time between two log entries that record the cluster time; 0 means
+	// 1s.
 	TimeInterval time.Duration
 	// Activity returns a channel that is closed when the next log entry is applied. Deadlines can
 	// become earlier only through a log entry. With this channel, an idle Scheduler can therefore

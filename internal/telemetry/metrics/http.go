@@ -6,7 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// HTTP is the service name of the routes of Concord's HTTP API in [Metrics.MethodStats].
+// HTTP is the service name under which [Metrics.MethodStats] counts the requests to Concord's HTTP
+// API.
 const HTTP = "http"
 
 // AddRoute adds counters for a route of the HTTP API, such as GET /v1/keys.

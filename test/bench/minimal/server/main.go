@@ -72,8 +72,8 @@ func must(err error) {
 	}
 }
 
-// codec is a gRPC codec that sends encoded data without copying it. The server passes this data,
-// encoded keys and events, in the unknown protobuf fields of a response.
+// codec is a gRPC codec that sends encoded data without copying it. The server passes encoded keys
+// and events in the unknown protobuf fields of a response.
 type codec struct{ encoding.CodecV2 }
 
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
