@@ -389,12 +389,12 @@ func (l *limits) AddWatch(ctx context.Context) (remove func(), err error) {
 		return nil, kv.ErrTooManyWatches
 	}
 	if c != nil {
-		c.usage.watches.Add(1)
+		c.usage.add(&c.usage.watches, 1)
 	}
 	return func() {
 		l.watches.release(key)
 		if c != nil {
-			c.usage.watches.Add(-1)
+			c.usage.add(&c.usage.watches, -1)
 		}
 	}, nil
 }

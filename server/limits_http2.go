@@ -129,7 +129,7 @@ type pendingCall struct {
 func newIncompleteConn(of *incompleteLimit, cut func()) *incompleteConn {
 	return &incompleteConn{
 		incompleteSource: incompleteSource{limit: of, closeSource: cut}, fromClient: frameReader{payloadLeft: prefaceRest},
-		usage: &connUsage{clock: new(atomic.Uint64)}, calls: map[uint32]*pendingCall{}, addQueued: func(int64) {},
+		usage: &connUsage{table: new(connTable)}, calls: map[uint32]*pendingCall{}, addQueued: func(int64) {},
 	}
 }
 
@@ -169,8 +169,7 @@ func (i *incompleteConn) frameStart() {
 				c = new(pendingCall)
 			}
 			i.calls[f.streamID()] = c
-			i.usage.calls.Store(int64(len(i.calls)))
-			i.usage.lastCall.Store(i.usage.clock.Load())
+			i.usage.setCalls(len(i.calls), true)
 			i.charge(c, pendingCallMemory+int64(f.length()))
 		}
 	case frameData:
@@ -212,7 +211,7 @@ func (i *incompleteConn) endCall(stream uint32) {
 			i.addQueued(-c.queues.counted)
 		}
 		delete(i.calls, stream)
-		i.usage.calls.Store(int64(len(i.calls)))
+		i.usage.setCalls(len(i.calls), false)
 		*c = pendingCall{}
 		i.spare = c
 	}

@@ -44,6 +44,9 @@ const memoryCheckInterval, idleCheckInterval, minCheckInterval = 250 * time.Mill
 // closes connections without calls, or the connection that uses the most memory.
 type connTable struct {
 	clock atomic.Uint64 // number of connections so far, which orders the calls of idle connections
+	// changed is true if the memory use of a connection may have changed since the last call of
+	// limitMemory. Otherwise limitMemory skips the connections, which keeps an idle member idle.
+	changed atomic.Bool
 
 	// The field closing is the number of connections that were closed because of a limit, but still
 	// use memory.
@@ -80,11 +83,12 @@ func newConnTable() *connTable {
 // add adds c to the table and assigns its ID.
 func (t *connTable) add(c *conn) {
 	c.table, c.id = t, t.clock.Add(1)
-	c.usage.clock = &t.clock
+	c.usage.table = t
 	c.usage.lastCall.Store(c.id)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.open[c.id] = c
+	t.markChanged()
 }
 
 func (t *connTable) remove(c *conn) {
@@ -94,6 +98,7 @@ func (t *connTable) remove(c *conn) {
 		t.closing.Add(-1)
 	}
 	delete(t.open, c.id)
+	t.markChanged()
 }
 
 func (t *connTable) contains(c *conn) bool {
@@ -105,9 +110,29 @@ func (t *connTable) contains(c *conn) bool {
 type connUsage struct {
 	calls    atomic.Int64 // calls and streams in progress
 	watches  atomic.Int64
-	other    atomic.Int64   // bytes, see connTable.addMemory
-	lastCall atomic.Uint64  // value of clock at the start of the last call
-	clock    *atomic.Uint64 // connTable.clock
+	other    atomic.Int64  // bytes, see connTable.addMemory
+	lastCall atomic.Uint64 // value of clock at the start of the last call
+	table    *connTable
+}
+
+// setCalls sets the number of calls in progress. started is true if a call has just started.
+func (u *connUsage) setCalls(n int, started bool) {
+	if u.calls.Store(int64(n)); started {
+		u.lastCall.Store(u.table.clock.Load())
+	}
+	u.table.markChanged()
+}
+
+// add adds n to u.watches or u.other.
+func (u *connUsage) add(counter *atomic.Int64, n int64) {
+	counter.Add(n)
+	u.table.markChanged()
+}
+
+func (t *connTable) markChanged() {
+	if !t.changed.Load() { // a write by every call would move the variable between CPU caches
+		t.changed.Store(true)
+	}
 }
 
 func (u *connUsage) bytes() int64 {
@@ -286,6 +311,10 @@ func (s *Server) closeSlowTransfers() {
 // limitMemory sets budget as the number of bytes that all clients together may use. If they use
 // more, it closes connections.
 func (t *connTable) limitMemory(budget int64) (closed int) {
+	if !t.changed.Swap(false) && t.largest.Load() == 0 && t.used.Load() <= budget-budget/8 {
+		t.budget.Store(budget)
+		return 0
+	}
 	largest, total, idle := t.sum()
 	size := int64(0)
 	if largest != nil {
@@ -321,6 +350,7 @@ func (t *connTable) abort(c *conn) bool {
 	}
 	c.aborted.Store(true)
 	t.closing.Add(1)
+	t.markChanged()
 	c.pendingWrite.abort()
 	return true
 }
@@ -335,6 +365,7 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 // descriptors are scarce, it first closes idle connections. If no connection is idle, it finds the
 // client address that has the most busy connections, and closes some of them.
 func (t *connTable) makeRoom(c net.Conn) bool {
+	defer t.markChanged()
 	if budget := t.budget.Load(); (budget == 0 || t.used.Add(connMemory) <= budget) && !t.needsDescriptor(c) {
 		return true
 	}
@@ -364,9 +395,9 @@ func (t *connTable) addMemory(c *conn, bytes int64) (remove func()) {
 		t.used.Add(-bytes)
 		return nil
 	}
-	c.usage.other.Add(bytes)
+	c.usage.add(&c.usage.other, bytes)
 	return func() {
-		c.usage.other.Add(-bytes)
+		c.usage.add(&c.usage.other, -bytes)
 		t.used.Add(-bytes)
 	}
 }
@@ -374,7 +405,7 @@ func (t *connTable) addMemory(c *conn, bytes int64) (remove func()) {
 // addUsed adds bytes, which can be negative, to the memory use of the connection c. If this exceeds
 // the memory budget of all clients, watchMemory wakes up early.
 func (t *connTable) addUsed(c *conn, bytes int64) {
-	c.usage.other.Add(bytes)
+	c.usage.add(&c.usage.other, bytes)
 	if budget := t.budget.Load(); t.used.Add(bytes) > budget && budget > 0 && bytes > 0 {
 		select {
 		case t.exceeded <- struct{}{}:
@@ -442,11 +473,10 @@ func trackHTTP(raw net.Conn, state http.ConnState) {
 	}
 	switch state {
 	case http.StateActive:
-		c.usage.calls.Store(1)
-		c.usage.lastCall.Store(c.usage.clock.Load())
+		c.usage.setCalls(1, true)
 	case http.StateIdle:
 		c.countHeader(-c.headerBytes.Load())
-		c.usage.calls.Store(0)
+		c.usage.setCalls(0, false)
 		c.results.releaseConn(c)
 		c.afterResponse.run(false)
 	}

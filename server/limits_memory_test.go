@@ -145,3 +145,26 @@ func TestAddMemory(t *testing.T) {
 		t.Error("the memory is not free after remove")
 	}
 }
+
+// limitMemory skips the connections if nothing has changed, but it must notice each change and a lower budget.
+func TestLimitMemoryWithoutChanges(t *testing.T) {
+	table := newConnTable()
+	conns := newTestConns(t, table, 1, 2)
+	const budget = 100 * connMemory
+	wantUsed := func(when string, want int64) {
+		t.Helper()
+		if table.limitMemory(budget); table.used.Load() != want {
+			t.Errorf("%s: the clients use %d bytes, want %d", when, table.used.Load(), want)
+		}
+	}
+	wantUsed("at the start", 2*connMemory)
+	conns[0].usage.watches.Store(1) // only a visit of the connection would find this watch
+	wantUsed("without a reported change", 2*connMemory)
+	conns[0].usage.add(&conns[0].usage.watches, 1)
+	wantUsed("after a new watch", 2*connMemory+2*watchMemory)
+	conns[0].usage.setCalls(1, true)
+	wantUsed("after a new call", 2*connMemory+2*watchMemory+callMemory)
+	if closed := table.limitMemory(2 * connMemory); closed != 1 {
+		t.Errorf("a lower budget has closed %d connections, want 1", closed)
+	}
+}
