@@ -50,6 +50,7 @@ func (p *process) restoreState() error {
 		Snapshot: info, Log: p.log, Options: member.sim.replicaOptions(),
 	})
 	p.core = core
+	member.expectedLog.outputConf = nil
 	if member.expectedLog.conf = info.ConfState; info.ConfState == nil {
 		member.expectedLog.conf = &raftpb.ConfState{}
 	}

@@ -33,6 +33,7 @@ func (m *member) checkOutput(out *replica.Output) {
 	if s.Commit > old.Commit || old.Term == 0 {
 		m.checkCommit(max(old.Commit, m.expectedLog.issued.first), s.Commit)
 	}
+	m.expectedLog.outputConf = m.expectedLog.conf
 }
 
 // checkWrite records the log entries that a replica core writes. Entries with the same index and
@@ -98,8 +99,11 @@ func (m *member) checkCommit(from, to uint64) {
 		if !h.recordCommit(m.id, entryID{i, term}) || i == 1 {
 			continue
 		}
-		conf := m.expectedLog.conf
-		if !m.sim.onMajority(conf.GetVoters(), i, term) || !m.sim.onMajority(conf.GetVotersOutgoing(), i, term) {
+		isStored := func(conf *raftpb.ConfState) bool {
+			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
+		}
+		// One output can report a commit and a configuration change that the core applied after the commit.
+		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)
 		}
 	}

@@ -15,7 +15,9 @@ type expectedLog struct {
 	// The last hard state that was acknowledged to the core, and the last one that was written to
 	// the disk.
 	acknowledgedState, writtenState replica.HardState
-	conf                            *raftpb.ConfState
+	// The field conf is the current Raft configuration. The field outputConf is the configuration at
+	// the time of the core's previous output.
+	conf, outputConf *raftpb.ConfState
 }
 
 // logTerms contains the terms of consecutive log entries. The field first is the first index.
@@ -64,26 +66,33 @@ func (m *member) checkRecoveredLog(p *process) {
 	}
 	var recovered logTerms
 	recovered.readLog(p.log)
-	for i := max(m.expectedLog.acknowledged.first, recovered.first); i < m.expectedLog.acknowledged.end(); i++ {
+	if i := m.expectedLog.firstLost(&recovered); i != 0 {
 		want, _ := m.expectedLog.acknowledged.termAt(i)
-		got, ok := recovered.termAt(i)
-		// Accept the result of the last write that the replica core requested, even if the disk did
-		// not acknowledge it. That write can legally delete an acknowledged entry, or replace it with an
-		// entry of a lower term, because it comes from a newer leader.
-		if issued, wrote := m.expectedLog.issued.termAt(i); ok == wrote && got == issued {
-			continue
-		}
-		if !ok || got < want {
-			violate("%s lost entry %d of term %d, which its disk had acknowledged (log %d-%d)", m, i, want, recovered.first, recovered.last())
-		}
-		if got > want {
-			break // an unacknowledged write has replaced this entry and all later ones
-		}
+		violate("%s lost entry %d of term %d, which its disk had acknowledged (log %d-%d)", m, i, want, recovered.first, recovered.last())
 	}
 	m.expectedLog.issued.copyFrom(&recovered)
 	m.expectedLog.written.copyFrom(&recovered)
 	m.expectedLog.acknowledged.copyFrom(&recovered)
 	m.expectedLog.acknowledgedState, m.expectedLog.writtenState = have, have
+}
+
+// firstLost returns the index of the first acknowledged entry that the recovered log has lost, or 0.
+func (l *expectedLog) firstLost(recovered *logTerms) uint64 {
+	for i := max(l.acknowledged.first, recovered.first); i < l.acknowledged.end(); i++ {
+		want, _ := l.acknowledged.termAt(i)
+		got, ok := recovered.termAt(i)
+		issued, wrote := l.issued.termAt(i)
+		switch {
+		case ok && got == want:
+		case ok && got > want, ok == wrote && got == issued:
+			// An unacknowledged write has replaced this entry and all later ones. The write comes
+			// from a newer leader, so it can also delete the entry or replace it with a lower term.
+			return 0
+		default:
+			return i
+		}
+	}
+	return 0
 }
 
 // readLog sets t to the terms of the log entries on disk. This includes the entry before the first

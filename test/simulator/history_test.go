@@ -68,3 +68,24 @@ func commit(h *raftHistory, index uint64) {
 	h.recordEntry(1, entryID{index, 1}, entryContent{})
 	h.recordCommit(1, entryID{index, 1})
 }
+
+func TestFirstLostEntry(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name              string
+		issued, recovered []uint64
+		want              uint64
+	}{
+		{"complete", []uint64{1, 2, 2}, []uint64{1, 2, 2}, 0},
+		{"last entry lost", []uint64{1, 2, 2}, []uint64{1, 2}, 3},
+		{"entry with an older term", []uint64{1, 2, 2}, []uint64{1, 1, 1}, 2},
+		{"replacement not written", []uint64{1, 3, 3}, []uint64{1, 2, 2}, 0},
+		{"only the first of two new entries written", []uint64{1, 3, 3}, []uint64{1, 3}, 0},
+		{"old entries lost before the replacement", []uint64{1, 3, 3}, []uint64{1}, 2},
+	} {
+		l := expectedLog{acknowledged: logTerms{1, []uint64{1, 2, 2}}, issued: logTerms{1, c.issued}}
+		if got := l.firstLost(&logTerms{1, c.recovered}); got != c.want {
+			t.Errorf("%s: the first lost entry is %d, want %d", c.name, got, c.want)
+		}
+	}
+}
