@@ -109,9 +109,12 @@ func TestMemberWithoutLogReader(t *testing.T) {
 
 func fillPipe(t *testing.T, w *os.File) {
 	t.Helper()
-	_ = w.SetWriteDeadline(time.Now().Add(10 * time.Millisecond))
-	if _, err := w.Write(make([]byte, 1<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("fill the pipe: %v", err)
+	for written := 0; written == 0; { // on a busy machine, the deadline can pass before the write starts
+		_ = w.SetWriteDeadline(time.Now().Add(10 * time.Millisecond))
+		var err error
+		if written, err = w.Write(make([]byte, 1<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("fill the pipe: %v", err)
+		}
 	}
 }
 
