@@ -78,7 +78,7 @@ func TestWaitTimeout(t *testing.T) {
 		c.Kill(2)
 		c.Wipe(2)
 		for want, do := range map[string]func(*Cluster){
-			"waited 1m0s for a leader: no member is a leader":                 func(c *Cluster) { c.Leader() },
+			"waited 1m0s for a leader: no leader is connected":                func(c *Cluster) { c.Leader() },
 			"waited 1m0s for n1 to serve":                                     func(c *Cluster) { c.WaitReady() },
 			"waited 1m0s for n3 to serve requests: the member is not running": func(c *Cluster) { c.WaitReady(2) },
 			"waited 1m0s for cluster time to advance by 1h":                   func(c *Cluster) { c.Advance(time.Hour) },

@@ -376,7 +376,7 @@ func TestSnapshotWithoutQuorum(t *testing.T) {
 	if err == nil {
 		_, err = stream.Recv()
 	}
-	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "2 entries") {
+	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "2 log entries") {
 		t.Errorf("Snapshot: error %v, want FailedPrecondition with the number of entries", err)
 	}
 }
