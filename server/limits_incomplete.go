@@ -26,9 +26,10 @@ type incompleteLimit struct {
 	sources map[*incompleteSource]struct{} // all sources that have had incomplete messages
 }
 
-// minAge is added to the age of buffered bytes when the server selects connections and requests to
-// close. Among those with an age near 0, the number of bytes then decides the order. minAge is
-// small, so that the server still closes stalled clients before clients that send quickly.
+// Above the limit, the server first closes the connection or request with the highest product of
+// buffered bytes and age. The server adds minAge to each age, so that the product is not 0 for a
+// large message that has only just arrived. minAge is small, so that the server still closes
+// stalled clients before clients that send quickly.
 const minAge = 10 * time.Millisecond
 
 func newIncompleteLimit(most int64, tell func(cut uint64)) *incompleteLimit {

@@ -56,9 +56,10 @@ func (n *Node) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, er
 // keepAliveMany implements [kv.Capabilities.KeepAliveMany]. Each renewed lease is reported to
 // observers as a separate API call.
 func (n *Node) keepAliveMany(ctx context.Context, ids []kv.LeaseID) ([]kv.LeaseResult, error) {
-	if len(ids) == 1 { // the command for one lease has a different result
-		ids = []kv.LeaseID{ids[0], 0}
-		results, err := n.keepAliveMany(ctx, ids)
+	if len(ids) == 1 {
+		// The state machine returns a list of results only for a command with two or more IDs. No
+		// lease has the ID 0, so the second ID renews nothing.
+		results, err := n.keepAliveMany(ctx, []kv.LeaseID{ids[0], 0})
 		return results[:min(len(results), 1)], err
 	}
 	c := n.events.Begin(ctx, new(events.Call), observe.OpLeaseKeepAlive)

@@ -34,7 +34,7 @@ type Service struct {
 	// Endpoints are the addresses that DNS responses contain; empty if all instances are down.
 	Endpoints []Endpoint
 	// MassFailure means that most instances failed within seconds. Endpoints then contains the
-	// instances that were healthy before.
+	// instances that were healthy before these failures.
 	MassFailure bool
 }
 

@@ -17,10 +17,9 @@ import (
 type lane struct {
 	loader *loader
 	record string
-	// The fields done and revision are the value and the revision of the key that records the
-	// progress. Both are 0 if that key does not exist.
-	done     int
-	revision kv.Revision
+
+	done     int         // the number of the last input line that the lane has written, or 0
+	revision kv.Revision // the last change of the key that stores done; 0 if the key does not exist
 
 	batch []item
 	index map[string]int // from each key in the batch to its position
