@@ -71,11 +71,15 @@ func (n *Node) keepAliveMany(ctx context.Context, ids []kv.LeaseID) ([]kv.LeaseR
 	if c != nil && err != nil {
 		n.events.End(ctx, c, err)
 	}
-	for i := 0; c != nil && i < len(results); i++ {
+	renewed := 0
+	for i := range results {
 		if results[i].TTL > 0 {
-			c.Revision = int64(results[i].Revision)
-			n.events.End(ctx, c, nil)
+			renewed++
 		}
+	}
+	if c != nil && renewed > 0 {
+		c.Revision = int64(results[0].Revision)
+		n.events.EndMany(ctx, c, renewed, nil)
 	}
 	return results, err
 }

@@ -16,7 +16,7 @@ import (
 
 // Each renewal waits for a quorum, so sequential renewals would be slow for clients with many leases. A stream renews
 // up to streamRenewals leases concurrently. All streams together use at most maxRenewals goroutines for this.
-const streamRenewals, maxRenewals = 64, 1024
+const streamRenewals, maxRenewals = 256, 1024
 
 // LeaseKeepAlive renews the leases that the client sends on the stream.
 func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
@@ -26,108 +26,132 @@ func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	if requiresLeader(ctx) {
 		defer s.leader.watch(cancel)()
 	}
-	k := &keepAliveStream{server: s, stream: stream, ctx: ctx, cancel: cancel, requests: make(chan *pb.LeaseKeepAliveRequest, streamRenewals)}
-	go k.receive()
-	// Many streams have only one request, so answer the first request without a new goroutine. gRPC
-	// flow control cannot block the first response of a stream.
-	if r := k.next(); r != nil {
-		k.answer([]*pb.LeaseKeepAliveRequest{r})
+	k := &keepAliveStream{server: s, stream: stream, ctx: ctx, cancel: cancel}
+	go k.serve() // Recv and Send can block until this handler returns
+	<-ctx.Done()
+	if err := context.Cause(ctx); !errors.Is(err, io.EOF) {
+		return err
 	}
-	if r := k.next(); r != nil {
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			k.answerAll(r)
-		}()
-		select {
-		case <-done:
-		case <-ctx.Done():
-		}
-	}
-	return context.Cause(ctx)
+	return nil
 }
 
 // keepAliveStream is the state of one call of LeaseKeepAlive. If a renewal fails, ctx is canceled.
-// The renewal of a lease that does not exist does not count as a failure.
+// The renewal of a lease that does not exist does not count as a failure. After the response to the
+// last request, ctx is canceled with the cause io.EOF.
 type keepAliveStream struct {
-	server   *leaseServer
-	stream   pb.Lease_LeaseKeepAliveServer
-	ctx      context.Context
-	cancel   context.CancelCauseFunc
-	requests chan *pb.LeaseKeepAliveRequest // closed after the last request of the client
+	server  *leaseServer
+	stream  pb.Lease_LeaseKeepAliveServer
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	request pb.LeaseKeepAliveRequest // reused for each request
 }
 
-func (k *keepAliveStream) receive() {
-	for {
-		r, err := k.stream.Recv()
-		if errors.Is(err, io.EOF) {
-			close(k.requests)
-			return
-		}
-		if err != nil {
-			k.cancel(err)
-			return
-		}
-		select {
-		case k.requests <- r:
-		case <-k.ctx.Done():
+// renewal is the request to renew one lease.
+type renewal struct {
+	id     kv.LeaseID
+	wanted bool // the client accepts Concord's fields
+}
+
+// serve receives all requests of the stream.
+func (k *keepAliveStream) serve() {
+	// Many streams have only one request, so the first request needs no queue and no further goroutine.
+	r, err := k.receive()
+	if err == nil {
+		k.answer([]renewal{r})
+		r, err = k.receive()
+	}
+	if err != nil {
+		k.cancel(err)
+		return
+	}
+	queue := make(chan renewal, streamRenewals)
+	defer close(queue)
+	go k.answerAll(queue)
+	for ; err == nil; r, err = k.receive() {
+		if !k.enqueue(queue, r) {
 			return
 		}
 	}
+	if !errors.Is(err, io.EOF) {
+		k.cancel(err)
+	}
 }
 
-// next waits for the next request. It returns nil at the end of the stream.
-func (k *keepAliveStream) next() *pb.LeaseKeepAliveRequest {
-	if k.ctx.Err() != nil {
-		return nil
+func (k *keepAliveStream) receive() (renewal, error) {
+	if err := k.stream.RecvMsg(&k.request); err != nil {
+		return renewal{}, err
+	}
+	x, err := fieldsOf[extension.Request](&k.request)
+	return renewal{kv.LeaseID(k.request.ID), x.GetWanted()}, err
+}
+
+// enqueue waits until it can add r to the queue. It returns false if the stream ends first.
+func (k *keepAliveStream) enqueue(queue chan<- renewal, r renewal) bool {
+	if len(queue) < cap(queue) { // faster than the select statement
+		queue <- r
+		return true
 	}
 	select {
-	case r := <-k.requests:
-		return r
+	case queue <- r:
+		return true
 	case <-k.ctx.Done():
-		return nil
+		return false
 	}
 }
 
-// answerAll answers r and all later requests. Queued requests are answered as one batch.
-func (k *keepAliveStream) answerAll(r *pb.LeaseKeepAliveRequest) {
-	for ; r != nil; r = k.next() {
-		batch := append(make([]*pb.LeaseKeepAliveRequest, 0, 1+len(k.requests)), r)
+// answerAll answers the requests in the queue until it is closed. All waiting requests are answered as one batch.
+func (k *keepAliveStream) answerAll(queue <-chan renewal) {
+	for r := range queue {
+		batch := append(make([]renewal, 0, 1+len(queue)), r)
 		for len(batch) < cap(batch) {
-			batch = append(batch, <-k.requests)
+			batch = append(batch, <-queue)
 		}
 		k.answer(batch)
 	}
+	k.cancel(io.EOF)
 }
 
 // answer first renews all leases of the batch, and then sends the responses from one goroutine. If
 // the client does not read the responses, only this goroutine blocks.
-func (k *keepAliveStream) answer(batch []*pb.LeaseKeepAliveRequest) {
-	responses := make([]*pb.LeaseKeepAliveResponse, len(batch))
-	if len(batch) > 1 && k.server.caps.KeepAliveMany != nil {
-		if err := k.server.renewMany(k.ctx, batch, responses); err != nil {
-			k.cancel(err)
-			return
-		}
+func (k *keepAliveStream) answer(batch []renewal) {
+	if k.ctx.Err() != nil {
+		return
 	}
-	k.renewEach(batch, responses)
-	for _, resp := range responses {
-		if resp == nil {
-			return
+	results, err := k.renewAll(batch)
+	var header *pb.ResponseHeader // shared by consecutive responses, if it is equal
+	for i := 0; i < len(results) && err == nil; i++ {
+		r, result := batch[i], &results[i]
+		if i == 0 || result.Header != results[i-1].Header || r.wanted != batch[i-1].wanted {
+			header = k.server.header(result.Header, r.wanted)
 		}
-		if err := k.stream.Send(resp); err != nil {
-			k.cancel(err)
-			return
+		response := &pb.LeaseKeepAliveResponse{Header: header, ID: int64(r.id), TTL: seconds(result.TTL)}
+		if r.wanted && result.TTL > 0 {
+			extension.Set(response, leaseFields(result))
 		}
+		err = k.stream.Send(response)
+	}
+	if err != nil {
+		k.cancel(err)
 	}
 }
 
-// renewEach concurrently renews each lease of the batch whose element in responses is still nil. If
-// a renewal fails, renewEach ends the stream, and some elements remain nil.
-func (k *keepAliveStream) renewEach(batch []*pb.LeaseKeepAliveRequest, responses []*pb.LeaseKeepAliveResponse) {
+// renewAll renews the leases of the batch. The TTL in a result is 0 if the lease does not exist.
+func (k *keepAliveStream) renewAll(batch []renewal) (results []kv.LeaseResult, err error) {
+	if len(batch) == 1 || k.server.caps.KeepAliveMany == nil {
+		results = make([]kv.LeaseResult, len(batch))
+	} else if results, err = k.server.renewMany(k.ctx, batch); err != nil {
+		return nil, err
+	}
+	k.renewEach(batch, results)
+	return results, context.Cause(k.ctx)
+}
+
+// renewEach concurrently renews each lease of the batch whose result still has the TTL 0. If a
+// renewal fails, renewEach ends the stream.
+func (k *keepAliveStream) renewEach(batch []renewal, results []kv.LeaseResult) {
 	renew := func(i int) {
 		var err error
-		if responses[i], err = k.server.renew(k.ctx, batch[i]); err != nil {
+		if results[i], err = k.server.renew(k.ctx, batch[i].id); err != nil {
 			k.cancel(err)
 		}
 	}
@@ -135,7 +159,7 @@ func (k *keepAliveStream) renewEach(batch []*pb.LeaseKeepAliveRequest, responses
 	defer renewing.Wait()
 	for i := range batch {
 		switch {
-		case responses[i] != nil:
+		case results[i].TTL > 0:
 		case i == len(batch)-1:
 			renew(i)
 		default:
@@ -152,57 +176,29 @@ func (k *keepAliveStream) renewEach(batch []*pb.LeaseKeepAliveRequest, responses
 	}
 }
 
-// renewMany renews leases with one command, which needs less CPU time than a goroutine and a command per lease. It
-// sets the response only for the leases that it has renewed.
-func (s *leaseServer) renewMany(ctx context.Context, batch []*pb.LeaseKeepAliveRequest, responses []*pb.LeaseKeepAliveResponse) error {
-	ids, wanted := make([]kv.LeaseID, len(batch)), make([]bool, len(batch))
+// renewMany renews leases with one command, which needs less CPU time than a goroutine and a command per lease. The
+// TTL in a result is 0 if the lease was not renewed.
+func (s *leaseServer) renewMany(ctx context.Context, batch []renewal) ([]kv.LeaseResult, error) {
+	ids := make([]kv.LeaseID, len(batch))
 	for i, r := range batch {
-		x, err := fieldsOf[extension.Request](r)
-		if err != nil {
-			return err
-		}
-		ids[i], wanted[i] = kv.LeaseID(r.ID), x.GetWanted()
+		ids[i] = r.id
 	}
 	ctx, err := s.withCaller(ctx)
 	if err != nil {
-		return toStatus(err)
+		return nil, toStatus(err)
 	}
 	results, err := s.caps.KeepAliveMany(ctx, ids)
-	if err != nil {
-		return toStatus(err)
-	}
-	for i := range results {
-		if results[i].TTL > 0 {
-			responses[i] = s.renewed(ids[i], &results[i], wanted[i])
-		}
-	}
-	return nil
+	return results, toStatus(err)
 }
 
-// renew renews one lease. The TTL in the response is 0 if the lease does not exist.
-func (s *leaseServer) renew(ctx context.Context, r *pb.LeaseKeepAliveRequest) (*pb.LeaseKeepAliveResponse, error) {
-	x, err := fieldsOf[extension.Request](r)
-	if err != nil {
-		return nil, err
-	}
+// renew renews one lease. The TTL in the result is 0 if the lease does not exist.
+func (s *leaseServer) renew(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	if s.renewing.add(remoteAddr(ctx), time.Now()) {
 		ctx = kv.AllowDelay(ctx)
 	}
-	res, err := s.store.KeepAlive(ctx, kv.LeaseID(r.ID))
+	result, err := s.store.KeepAlive(ctx, id)
 	if errors.Is(err, kv.ErrLeaseNotFound) {
-		return &pb.LeaseKeepAliveResponse{Header: s.header(s.currentHeader(), x.GetWanted()), ID: r.ID}, nil
+		return kv.LeaseResult{Header: s.currentHeader()}, nil
 	}
-	if err != nil {
-		return nil, toStatus(err)
-	}
-	return s.renewed(kv.LeaseID(r.ID), &res, x.GetWanted()), nil
-}
-
-// renewed returns the response for a renewed lease. If wanted is true, the response has Concord's additional fields.
-func (s *leaseServer) renewed(id kv.LeaseID, res *kv.LeaseResult, wanted bool) *pb.LeaseKeepAliveResponse {
-	resp := &pb.LeaseKeepAliveResponse{Header: s.header(res.Header, wanted), ID: int64(id), TTL: seconds(res.TTL)}
-	if wanted {
-		extension.Set(resp, leaseFields(res))
-	}
-	return resp
+	return result, toStatus(err)
 }

@@ -42,7 +42,10 @@ func (e *Events) Begin(ctx context.Context, c *Call, op observe.Op) *Call {
 func (e *Events) Measures() bool { return e.calls.enabled.Load() }
 
 // End reports a finished call. c must not be nil.
-func (e *Events) End(ctx context.Context, c *Call, err error) {
+func (e *Events) End(ctx context.Context, c *Call, err error) { e.EndMany(ctx, c, 1, err) }
+
+// EndMany reports n finished calls that were executed together as c. c must not be nil.
+func (e *Events) EndMany(ctx context.Context, c *Call, n int, err error) {
 	s := &e.calls
 	ev := observe.API{
 		Op: c.op, Level: c.Level, Result: resultOf(err), Duration: s.now().Sub(c.start),
@@ -53,11 +56,13 @@ func (e *Events) End(ctx context.Context, c *Call, err error) {
 		p.Queued, p.Logged, p.Committed, p.Applied = c.Timing.After(c.start)
 		p.Answered = ev.Duration
 	}
-	if count := s.count.Load(); count != nil {
-		(*count)(ev)
-	}
-	if s.api.Load() || !ev.Trace.IsZero() {
-		e.callEnded(ev)
+	for range n {
+		if count := s.count.Load(); count != nil {
+			(*count)(ev)
+		}
+		if s.api.Load() || !ev.Trace.IsZero() {
+			e.callEnded(ev)
+		}
 	}
 	if err != nil {
 		e.Failed(ctx, ev.Op, err)

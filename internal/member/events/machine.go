@@ -214,8 +214,9 @@ func (m *observedMachine) reportDetails(o *observe.Observer, ev *observe.Apply, 
 }
 
 func (m *observedMachine) reportLeases(o *observe.Observer, d *machine.CommandDetails, expiring []kv.LeaseID) {
+	active := int(m.state.LeaseStats().Live)
 	report := func(kind observe.LeaseKind, id kv.LeaseID) {
-		o.Lease(observe.Lease{Kind: kind, ID: int64(id), TTL: d.TTL, Active: int(m.state.LeaseStats().Live)})
+		o.Lease(observe.Lease{Kind: kind, ID: int64(id), TTL: d.TTL, Active: active})
 	}
 	for _, id := range d.Granted {
 		report(observe.LeaseGranted, id)
