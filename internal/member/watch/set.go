@@ -33,19 +33,26 @@ type Set struct {
 
 	mu   sync.Mutex
 	open []*Watch
-	// unread maps each lagging watch to its next revision, which compaction must not delete.
-	unread map[*Watch]kv.Revision
+	// unread contains the watches that are reading events. It is a slice, because a map would cost
+	// 4 % of the CPU time per event.
+	unread []unreadEvents
+}
+
+// unreadEvents is the next revision of a watch, which compaction must not delete.
+type unreadEvents struct {
+	watch *Watch
+	from  kv.Revision
 }
 
 // NewSet returns an empty Set.
 func NewSet(m Member, state *machine.Machine, events *observe.Hub) *Set {
-	return &Set{member: m, state: state, events: events, unread: map[*Watch]kv.Revision{}}
+	return &Set{member: m, state: state, events: events}
 }
 
 func (s *Set) add(w *Watch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w.position = len(s.open)
+	w.position = int32(len(s.open))
 	s.open = append(s.open, w)
 }
 
@@ -94,22 +101,31 @@ func (s *Set) Run(ctx context.Context) error {
 func (s *Set) setUnread(w *Watch, from kv.Revision) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unread[w] = from
+	if w.unreadPosition == 0 {
+		s.unread = append(s.unread, unreadEvents{watch: w})
+		w.unreadPosition = int32(len(s.unread))
+	}
+	s.unread[w.unreadPosition-1].from = from
 }
 
+// clearUnread must be called once, after one or more calls of setUnread.
 func (s *Set) clearUnread(w *Watch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.unread, w)
+	end := len(s.unread) - 1
+	last := s.unread[end]
+	s.unread[w.unreadPosition-1], last.watch.unreadPosition = last, w.unreadPosition
+	s.unread[end], w.unreadPosition = unreadEvents{}, 0
+	s.unread = s.unread[:end]
 }
 
 // OldestUnread returns the oldest revision that an open watch still has to read, or 0 if there is none.
 func (s *Set) OldestUnread() (oldest kv.Revision) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, rev := range s.unread {
-		if oldest == 0 || rev < oldest {
-			oldest = rev
+	for _, u := range s.unread {
+		if oldest == 0 || u.from < oldest {
+			oldest = u.from
 		}
 	}
 	return oldest

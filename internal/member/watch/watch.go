@@ -31,7 +31,9 @@ type Watch struct {
 
 	state             atomic.Int32 // running, woken or parked
 	progressRequested atomic.Bool
-	position          int // in Set.open, guarded by Set.mu
+	// The field position is the index in Set.open. The field unreadPosition is the index in
+	// Set.unread plus 1, or 0. Set.mu guards both.
+	position, unreadPosition int32
 
 	// Owned by the goroutine that runs the watch.
 
