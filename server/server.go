@@ -103,8 +103,8 @@ type KeepAliveConfig struct {
 	// MinTime is the minimum time between two pings of a client; default 5 s, as in etcd. If a
 	// client sends pings more often, the server closes the connection.
 	MinTime time.Duration
-	// Interval is the time without activity after which the server sends a ping; default 1 min
-	// (etcd: 2 h). With the default Timeout, a lost client is detected within 80 s.
+	// Interval is the time without activity after which the server sends a ping; default 2 h, as in
+	// etcd. Independently of pings, TCP keep-alive probes detect a lost client within 80 s.
 	Interval time.Duration
 	// Timeout is how long the server waits for the response to a ping; default 20 s, as in etcd.
 	Timeout time.Duration
@@ -133,7 +133,7 @@ func (c Config) withDefaults() Config {
 	}
 	c.KeepAlive = KeepAliveConfig{
 		MinTime:       cmp.Or(c.KeepAlive.MinTime, 5*time.Second),
-		Interval:      cmp.Or(c.KeepAlive.Interval, time.Minute),
+		Interval:      cmp.Or(c.KeepAlive.Interval, 2*time.Hour),
 		Timeout:       cmp.Or(c.KeepAlive.Timeout, 20*time.Second),
 		OnlyWithCalls: c.KeepAlive.OnlyWithCalls,
 	}

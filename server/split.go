@@ -178,6 +178,7 @@ func (s *splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 		return ctx.Err()
 	}
 	if grpc {
+		detectLostClient(raw)
 		c.traffic = &s.traffic
 		c.incomplete = newIncompleteConn(s.limits.incomplete, c.pendingWrite.abort)
 		c.incomplete.conn, c.incomplete.send, c.incomplete.usage = c, c.send, &c.usage
