@@ -8,6 +8,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/concord-kv/concord/internal/align"
 )
 
 // healthInterval is the time between two health checks for clients that watch
@@ -111,12 +113,10 @@ func (h *healthService) run(ctx context.Context, m member) {
 			}
 		}
 	}()
-	tick := time.NewTicker(healthInterval)
-	defer tick.Stop()
 	for ctx.Err() == nil {
 		_ = h.refresh(ctx) // only fails when ctx ends
 		select {
-		case <-tick.C:
+		case <-align.After(healthInterval):
 		case <-changes:
 		case <-ctx.Done():
 		}

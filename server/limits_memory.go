@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
+	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/descriptors"
 	"github.com/concord-kv/concord/kv"
 )
@@ -263,7 +264,7 @@ func (s *Server) watchMemory(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(interval):
+		case <-align.After(interval):
 		case <-s.split.open.exceeded:
 			time.Sleep(minCheckInterval)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/leader/consistency"
 	"github.com/concord-kv/concord/internal/leader/expiry"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -62,13 +63,11 @@ const levelInterval = time.Second
 
 func (n *Node) raiseClusterLevel(ctx context.Context) error {
 	l := leader{n}
-	ticker := time.NewTicker(levelInterval)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-ticker.C:
+		case <-align.After(levelInterval):
 		}
 		lowest := n.machine.LowestMemberLevel()
 		term, _, leads := l.Leading()

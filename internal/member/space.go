@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -51,7 +52,7 @@ func (n *Node) watchDiskSpace(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(diskPoll):
+		case <-align.After(diskPoll):
 		}
 		was := full
 		if full = n.wal.DiskFull(); !full {
@@ -103,14 +104,14 @@ func (n *Node) diskUse() int64 {
 // removal frees no space, limitDiskUse therefore waits ten times as long as the removal took before
 // it tries again.
 func (n *Node) limitDiskUse(ctx context.Context) error {
-	wait := diskPoll
+	next := align.After(diskPoll)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(wait):
+		case <-next:
 		}
-		wait = diskPoll
+		next = align.After(diskPoll)
 		used := n.diskUse()
 		if !n.wal.DiskFull() && used <= n.maxDiskUse() {
 			continue
@@ -121,7 +122,7 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 			n.log.Debug("cannot remove old snapshots and log entries", "error", err)
 		}
 		if err != nil || n.diskUse() >= used {
-			wait = max(time.Second, 10*time.Since(began))
+			next = time.After(max(time.Second, 10*time.Since(began)))
 		}
 	}
 }
@@ -148,7 +149,7 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(n.memory.Interval()):
+		case <-align.After(n.memory.Interval()):
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
@@ -51,25 +52,21 @@ func (n *Node) loadServerStats() kv.ServerStats {
 const idleSampleInterval = time.Second
 
 func (n *Node) sampleStats(ctx context.Context) error {
-	tick := time.NewTimer(0)
-	defer tick.Stop()
 	for {
 		applied := n.counters.Activity.Next()
 		s := n.replica.Status()
 		n.history.Record(time.Now(), kv.Index(s.Commit), s.Leader != 0, &n.counters.LogWrites)
-		tick.Reset(idleSampleInterval)
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-align.After(idleSampleInterval):
 			continue
 		case <-applied:
 		}
-		tick.Reset(stats.SampleInterval)
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-time.After(stats.SampleInterval):
 		}
 	}
 }
@@ -184,8 +181,6 @@ const reportInterval = time.Second
 
 // reportStatus regularly tells observers the member's status and how many messages were dropped.
 func (n *Node) reportStatus(ctx context.Context) error {
-	tick := time.NewTicker(reportInterval)
-	defer tick.Stop()
 	lastStatus := time.Now()
 	dropped := map[uint64]uint64{} // by peer, as of the last report
 	for {
@@ -193,14 +188,14 @@ func (n *Node) reportStatus(ctx context.Context) error {
 		if n.transport != nil && o.Transport != nil {
 			n.reportDropped(o, dropped)
 		}
-		if now := time.Now(); o.Status != nil && now.Sub(lastStatus) >= observe.StatusInterval {
+		if now := time.Now(); o.Status != nil && now.Sub(lastStatus) >= observe.StatusInterval-reportInterval/2 {
 			lastStatus = now
 			o.Status(n.statusEvent())
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-align.After(reportInterval):
 		}
 	}
 }

@@ -3,6 +3,8 @@ package replica
 import (
 	"fmt"
 	"time"
+
+	"github.com/concord-kv/concord/internal/align"
 )
 
 type applyWork struct {
@@ -14,8 +16,7 @@ type applyWork struct {
 // tasks, it calls Machine.Maintain: repeatedly until nothing is left to clean up, and then once per
 // second, because running reads can delay the cleanup.
 func (r *Replica) runTasks() error {
-	idle := time.NewTicker(time.Second)
-	defer idle.Stop()
+	idle := align.After(time.Second)
 	more := true // of the machine's cleanup
 	for {
 		for _, work := range r.tasks.take() {
@@ -49,7 +50,8 @@ func (r *Replica) runTasks() error {
 		case <-r.stopped():
 			return nil
 		case <-r.tasks.wake:
-		case <-idle.C:
+		case <-idle:
+			idle = align.After(time.Second)
 			more = r.cfg.Machine.Maintain()
 		}
 	}

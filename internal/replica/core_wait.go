@@ -1,6 +1,10 @@
 package replica
 
-import "go.etcd.io/raft/v3"
+import (
+	"cmp"
+
+	"go.etcd.io/raft/v3"
+)
 
 // NextTick returns the time of the next InputTick that the core needs, on the clock of Input.Now. 0 means that no
 // timer is running: the core then waits only for other inputs. Call NextTick after each call of Take.
@@ -27,6 +31,17 @@ func (c *Core) findNextTick() int64 {
 	if c.hasShortTimer() {
 		return c.lastTick + tick
 	}
+	next := c.nextPeriodicTick()
+	if w := &c.writes; w.maxCommit() > w.savedCommit || w.hardState.Commit > w.savedCommit && !c.isRemoved() {
+		save := max(w.lastDone+heartbeat+1, c.lastTick+tick) // see saveCommitIndex
+		return min(cmp.Or(next, save), save)
+	}
+	return next
+}
+
+// nextPeriodicTick returns the time of the next tick that an idle member needs, or 0.
+func (c *Core) nextPeriodicTick() int64 {
+	tick, heartbeat := int64(c.options.TickInterval), int64(c.options.HeartbeatInterval)
 	if c.isRemoved() && c.state.Leader == raft.None {
 		return 0
 	}
@@ -44,11 +59,8 @@ func (c *Core) findNextTick() int64 {
 
 // hasShortTimer reports whether a pending timeout requires a tick every TickInterval.
 func (c *Core) hasShortTimer() bool {
-	w := &c.writes
-	waits := c.state.Leader == raft.None || w.hardState.Commit > w.savedCommit
-	return waits && !c.isRemoved() || c.election.campaignAt != 0 || c.conf.transferring || c.replaying() ||
-		len(w.pending) > 0 || w.maxCommit() > w.savedCommit ||
-		len(c.queue.groups) > 0 || c.reads.id != 0 || len(c.snapshots.sending) > 0
+	return c.state.Leader == raft.None && !c.isRemoved() || c.election.campaignAt != 0 || c.conf.transferring || c.replaying() ||
+		len(c.writes.pending) > 0 || len(c.queue.groups) > 0 || c.reads.id != 0 || len(c.snapshots.sending) > 0
 }
 
 // isRemoved reports whether this member has applied the entry that removes it from the cluster. A

@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"github.com/concord-kv/concord/internal/align"
 )
 
 // Grow makes sure that the calling goroutine has 4 KiB of free stack. Go enlarges a stack by
@@ -45,8 +47,6 @@ func RaiseInitialSize(ctx context.Context, maxBytes int64) {
 	end := make(chan struct{}) // each value ends one idle goroutine
 	defer idle.Wait()
 	defer close(end)
-	tick := time.NewTicker(countInterval)
-	defer tick.Stop()
 	for n := 0; ; {
 		want := 0
 		if all := runtime.NumGoroutine(); all <= maxGoroutines {
@@ -61,7 +61,7 @@ func RaiseInitialSize(ctx context.Context, maxBytes int64) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-align.After(countInterval):
 		}
 	}
 }

@@ -22,7 +22,8 @@ var mayImport = map[string]string{
 	"internal/childprocess": "",
 	"internal/spelling":     "",
 	"internal/descriptors":  "",
-	"internal/stack":        "",
+	"internal/align":        "",
+	"internal/stack":        "internal/align",
 
 	// Storage, state and replication. These packages must not import those in the groups below.
 	"internal/storage":       "internal/storage/vfs",
@@ -30,13 +31,13 @@ var mayImport = map[string]string{
 	"internal/cluster":       "internal/cluster/peertls internal/textfile",
 	"internal/state":         "kv",
 	"internal/state/machine": "kv internal/state",
-	"internal/replica":       "internal/cluster/transport internal/storage",
+	"internal/replica":       "internal/align internal/cluster/transport internal/storage",
 	"internal/backup":        "kv internal/replica internal/state/machine internal/storage",
 
 	// A member.
 	"internal/leader":          "kv",
 	"internal/password":        "kv",
-	"internal/member":          "kv observe internal/backup internal/cluster internal/leader internal/member internal/password internal/replica internal/state internal/storage internal/testhooks internal/textfile",
+	"internal/member":          "kv observe internal/align internal/backup internal/cluster internal/leader internal/member internal/password internal/replica internal/state internal/storage internal/testhooks internal/textfile",
 	"internal/member/events":   "kv observe internal/replica internal/state/machine internal/storage",
 	"internal/member/memlimit": "kv",
 	"internal/member/stats":    "kv internal/replica internal/storage/snapshot",
@@ -58,7 +59,7 @@ var mayImport = map[string]string{
 	"client":             "kv internal/filter internal/api/extension",
 	"config":             "kv",
 	"coord":              "kv",
-	"server":             "kv observe api internal/api internal/descriptors internal/stack internal/telemetry/metrics",
+	"server":             "kv observe api internal/align internal/api internal/descriptors internal/stack internal/telemetry/metrics",
 
 	// Programs.
 	"internal/certs": "internal/storage/vfs internal/textfile",
