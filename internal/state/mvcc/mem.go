@@ -228,8 +228,9 @@ func (b *bumpAllocator) alloc(n int64) (ref, unsafe.Pointer) {
 	b.used += uint32(n)
 	b.live += n
 	if b.used > b.populated {
-		populate(unsafe.Add(b.base, b.populated), populateBytes)
-		b.populated += populateBytes
+		end := (b.used + populateBytes - 1) / populateBytes * populateBytes
+		populate(unsafe.Add(b.base, b.populated), int64(end-b.populated))
+		b.populated = end
 	}
 	return r, p
 }

@@ -186,7 +186,6 @@ func (t *Tx) write(k keyRecord, r ref, f *fields, tombstone bool) {
 	if head&flagLarge != 0 {
 		v, p = s.mem.allocLarge(size, int64(mod))
 		populate(p, size)
-		populate(p, size)
 	} else {
 		v, p = s.versions.alloc(size)
 		s.versions.maxRev = int64(mod)
