@@ -5,17 +5,19 @@ import (
 	"time"
 )
 
-// tcpKeepAlive detects a lost client within lostClientTime. The operating system sends these probes.
-// A gRPC ping per minute would instead triple the CPU time of an idle member with 10,000 connections.
-var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Minute, Interval: 5 * time.Second, Count: 4}
+// The operating system sends the first TCP keep-alive probe after firstProbe. It closes the connection if the
+// following probes also get no response: after lostClientTime, which is 80 s.
+const (
+	firstProbe, probeInterval, probes = time.Minute, 5 * time.Second, 4
+	lostClientTime                    = firstProbe + probes*probeInterval
+)
 
-const lostClientTime = 80 * time.Second
-
-// detectLostClient makes the operating system close c if the client's host does not respond. It
-// ignores errors, because the connection also works without these socket options.
+// detectLostClient makes the operating system close c if the client's host does not respond. A gRPC
+// ping per minute would instead triple the CPU time of an idle member with 10,000 connections.
+// Errors are ignored, because the connection also works without these socket options.
 func detectLostClient(c net.Conn) {
 	if tcp, ok := c.(*net.TCPConn); ok {
-		_ = tcp.SetKeepAliveConfig(tcpKeepAlive)
+		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: firstProbe, Interval: probeInterval, Count: probes})
 		limitRetransmissions(tcp, lostClientTime)
 	}
 }
