@@ -101,7 +101,7 @@ func SlowRequests(d time.Duration) Option { return func(c *config) { c.SlowReque
 // network. [Join], [JoinDNS] and [JoinFile] add other ways.
 func Cluster(name string, opts ...ClusterOption) Option {
 	return func(c *config) {
-		c.Cluster.Name = name
+		c.SetClusterName(name)
 		for _, opt := range opts {
 			opt((*clusterConfig)(&c.Cluster))
 		}
@@ -269,7 +269,7 @@ func (d DNSConfig) internal() *dnsapi.Config {
 // DNS starts a DNS server that resolves the names of services and members, such as web.service.concord.
 // DNS has no authentication: each allowed client can resolve all services. If the port is in use, the
 // member logs a warning and runs without a DNS server, see [Node.DNSAddr].
-func DNS(d DNSConfig) Option { return func(c *config) { c.registry.DNS = d.internal() } }
+func DNS(d DNSConfig) Option { return func(c *config) { c.registry.SetDNS(d.internal()) } }
 
 // NoHealthChecks prevents this member from running the health checks of services. The other members then
 // run all checks.

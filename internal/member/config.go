@@ -57,6 +57,8 @@ type Config struct {
 	JoinExisting    bool
 
 	Hooks Hooks
+
+	newDiscovery func(discovery.Config) (*discovery.Discovery, error) // set by SetClusterName
 }
 
 // TLSConfig configures TLS between members. The zero value means that the cluster secret is used, or no
@@ -69,7 +71,7 @@ type TLSConfig struct {
 // ClusterConfig configures how a member discovers the other members of its cluster. If Name is empty,
 // the member does not search for them.
 type ClusterConfig struct {
-	Name       string
+	Name       string // see [Config.SetClusterName]
 	Size       int
 	Secret     string
 	SecretFile string

@@ -36,6 +36,10 @@ type peerDiscovery struct {
 
 var _ discovery.Handler = (*peerDiscovery)(nil)
 
+// SetClusterName makes the member discover the other members of the cluster with this name. Only
+// this method refers to the gossip code, so the linker omits that code if a program does not call it.
+func (c *Config) SetClusterName(name string) { c.Cluster.Name, c.newDiscovery = name, discovery.New }
+
 func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandler) error {
 	g := &n.cfg.Cluster
 	if len(g.Advertise) == 0 {
@@ -57,7 +61,7 @@ func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandle
 		cfg.Gossip.Host = addr.IP.String() // do not open a port on other addresses than the peer port
 	}
 	var err error
-	if d.Discovery, err = discovery.New(cfg); err != nil {
+	if d.Discovery, err = n.cfg.newDiscovery(cfg); err != nil {
 		return kv.Errorf(kv.InvalidArgument, "%w", err)
 	}
 	n.discovery = d

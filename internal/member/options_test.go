@@ -52,7 +52,7 @@ func AutoCompaction(how Compaction) Option {
 
 func Cluster(name string, opts ...ClusterOption) Option {
 	return func(c *Config) {
-		c.Cluster.Name = name
+		c.SetClusterName(name)
 		for _, opt := range opts {
 			opt(&c.Cluster)
 		}

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -48,12 +49,33 @@ type Member interface {
 
 // Config configures a Registry. The zero value is valid.
 type Config struct {
-	// DNS configures the DNS server; nil means no DNS server.
+	// DNS configures the DNS server; nil means no DNS server. See [Config.SetDNS].
 	DNS *dnsapi.Config
 	// NoChecks disables health checks on this member. The other members then run all health checks.
 	NoChecks bool
 	// Excluded contains further addresses of this member to which health checks must not connect.
 	Excluded []string
+
+	listenDNS func(dnsapi.Config, dnsapi.Source) (dnsServer, error)
+}
+
+// dnsServer is a [dnsapi.Server].
+type dnsServer interface {
+	Addr() netip.AddrPort
+	Run(ctx context.Context) error
+}
+
+// SetDNS enables the DNS server. Only this method refers to the code of the server, so the linker
+// omits that code if a program does not call it.
+func (c *Config) SetDNS(dns *dnsapi.Config) {
+	c.DNS = dns
+	c.listenDNS = func(cfg dnsapi.Config, source dnsapi.Source) (dnsServer, error) {
+		server, err := dnsapi.Listen(cfg, source)
+		if err != nil {
+			return nil, err
+		}
+		return server, nil
+	}
 }
 
 // Registry runs on one member.
@@ -63,7 +85,7 @@ type Registry struct {
 	cfg    Config
 	log    *slog.Logger
 	mirror *mirror
-	dns    *dnsapi.Server // nil without a DNS server
+	dns    dnsServer // nil without a DNS server
 	stop   context.CancelFunc
 
 	running sync.WaitGroup
@@ -76,7 +98,7 @@ func Start(m Member, cfg Config) (_ *Registry, err error) {
 	if cfg.DNS != nil {
 		dns := *cfg.DNS
 		dns.Logger = r.log
-		if r.dns, err = dnsapi.Listen(dns, dnsSource{r.mirror}); dnsapi.IsPortInUse(err) {
+		if r.dns, err = cfg.listenDNS(dns, dnsSource{r.mirror}); dnsapi.IsPortInUse(err) {
 			r.log.Warn("the DNS port is in use, so this member runs without a DNS server", "address", dns.Addr)
 		} else if err != nil {
 			return nil, err

@@ -233,16 +233,17 @@ func New(cfg Config) (*Discovery, error) {
 	if cfg.Self == nil {
 		return nil, errors.New("discovery: Config.Self is required")
 	}
-	return newDiscovery(cfg)
+	return newDiscovery(cfg, multicastSources, gossipSources, seedSources)
 }
 
-func newDiscovery(cfg Config) (*Discovery, error) {
+// newDiscovery returns a Discovery with the sources that the functions in kinds create.
+func newDiscovery(cfg Config, kinds ...func(*Discovery) ([]source, error)) (*Discovery, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	d := &Discovery{cfg: cfg, problems: newProblems(cfg.Logger)}
 	d.registry = newRegistry(cfg, func(err error) { d.problems.report("self", "", err) })
-	for _, create := range []func(*Discovery) ([]source, error){multicastSources, gossipSources, seedSources} {
+	for _, create := range kinds {
 		sources, err := create(d)
 		if err != nil {
 			return nil, err

@@ -31,8 +31,8 @@ func Scan(ctx context.Context, cfg Config, d time.Duration) (ScanResult, error) 
 	if (cfg.Cluster == "") != (cfg.BeaconKey == nil) {
 		return ScanResult{}, errors.New("to search for clusters in the network, set both the cluster name and the cluster secret, or neither of them")
 	}
-	cfg.Self, cfg.Handler, cfg.Gossip = nil, nil, Gossip{Off: true}
-	found, err := newDiscovery(cfg)
+	cfg.Self, cfg.Handler = nil, nil
+	found, err := newDiscovery(cfg, multicastSources, seedSources)
 	if err != nil {
 		return ScanResult{}, err
 	}
