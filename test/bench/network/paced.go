@@ -129,21 +129,34 @@ func (l pacedLoad) run(ctx context.Context, do pacedCall, first, calls int) (m m
 	var all sync.WaitGroup
 	m.took = make([]time.Duration, calls)
 	start := time.Now()
-	for i := range calls {
-		due := start.Add(pacedPeriod * time.Duration(i) / time.Duration(l.clients))
-		time.Sleep(time.Until(due))
-		all.Go(func() {
-			for try := range failures {
-				ctx, cancel := context.WithTimeout(ctx, pacedTimeout)
-				err := do(ctx, (first+i)%l.clients)
-				if cancel(); err == nil {
-					break
-				}
-				failures[try].Add(1)
+	due := func(i int) time.Time { return start.Add(pacedPeriod * time.Duration(i) / time.Duration(l.clients)) }
+	send := func(i int) {
+		for try := range failures {
+			ctx, cancel := context.WithTimeout(ctx, pacedTimeout)
+			err := do(ctx, (first+i)%l.clients)
+			if cancel(); err == nil {
+				break
 			}
-			m.took[i] = time.Since(due)
-		})
+			failures[try].Add(1)
+		}
+		m.took[i] = time.Since(due(i))
 	}
+	// Idle goroutines are reused, because growing a new stack takes a tenth of the clients' CPU time.
+	next := make(chan int)
+	for i := range calls {
+		time.Sleep(time.Until(due(i)))
+		select {
+		case next <- i:
+		default:
+			all.Go(func() {
+				send(i)
+				for i := range next {
+					send(i)
+				}
+			})
+		}
+	}
+	close(next)
 	all.Wait()
 	m.elapsed = time.Since(start)
 	return m, failures[0].Load(), failures[1].Load()
@@ -239,13 +252,13 @@ func prepareHeartbeats(ctx context.Context, c *cluster, nodes int) (pacedCall, e
 			revisions[node].Store(res.Header.Revision)
 		}
 	}
-	var servers [3]*clientv3.Client
+	var servers [3]pb.KVClient
 	for i := range servers {
 		client, err := clientv3.New(clientv3.Config{Endpoints: c.endpoints, Context: ctx, Logger: zap.NewNop()})
 		if err != nil {
 			return nil, err
 		}
-		servers[i] = client
+		servers[i] = pb.NewKVClient(client.ActiveConnection())
 		go func() {
 			defer client.Close()
 			for ctx.Err() == nil {
@@ -253,10 +266,10 @@ func prepareHeartbeats(ctx context.Context, c *cluster, nodes int) (pacedCall, e
 			}
 		}()
 	}
+	data := []byte(value)
 	return func(ctx context.Context, node int) error {
-		k := key(node)
-		res, err := servers[node%len(servers)].Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(k), "=", revisions[node].Load())).
-			Then(clientv3.OpPut(k, value)).Else(clientv3.OpGet(k)).Commit()
+		request := updateRequest([]byte(key(node)), data, revisions[node].Load())
+		res, err := servers[node%len(servers)].Txn(ctx, request, grpc.WaitForReady(true))
 		switch {
 		case err != nil:
 			return err
@@ -267,6 +280,16 @@ func prepareHeartbeats(ctx context.Context, c *cluster, nodes int) (pacedCall, e
 		}
 		return nil
 	}, nil
+}
+
+// updateRequest returns the transaction with which Kubernetes updates an object. The transaction
+// builder of etcd's client sends the same request, but needs more CPU time.
+func updateRequest(key, value []byte, revision int64) *pb.TxnRequest {
+	return &pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}},
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}}},
+		Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}},
+	}
 }
 
 // discardEvents watches a prefix until the stream fails. It does not decode the events, because the clients share the
