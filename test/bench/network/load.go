@@ -135,7 +135,7 @@ func get(ctx context.Context, c *clientv3.Client, key, value string, opts ...cli
 		return err
 	}
 	if len(res.Kvs) != 1 || len(res.Kvs[0].Value) != len(value) {
-		return fmt.Errorf("key %s: the response has %d keys, want 1", key, len(res.Kvs))
+		return fmt.Errorf("key %s: the response has %d keys, want one key with a value of %d bytes", key, len(res.Kvs), len(value))
 	}
 	return nil
 }

@@ -113,7 +113,7 @@ func (s *settings) measureIdleClients(ctx context.Context, members int) ([]strin
 			return nil, err
 		}
 		time.Sleep(settleTime)
-		used, err := idleCPU(1, time.Minute, c) // includes one keep-alive ping on each connection of Concord
+		used, err := idleCPU(3, 20*time.Second, c)
 		if err != nil {
 			return nil, err
 		}
@@ -121,10 +121,10 @@ func (s *settings) measureIdleClients(ctx context.Context, members int) ([]strin
 	})
 }
 
-// build builds a package, and returns the path of the program.
+// build builds a package without debug information, and returns the path of the program.
 func (s *settings) build(ctx context.Context, name, pkg string) (string, error) {
 	program := filepath.Join(s.dir, name)
-	if out, err := exec.CommandContext(ctx, "go", "build", "-o", program, pkg).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "go", "build", "-ldflags=-s -w", "-o", program, pkg).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build %s: %w: %s", name, err, out)
 	}
 	return program, nil
@@ -161,7 +161,7 @@ func (s *settings) measureEmbedded(ctx context.Context) ([]string, error) {
 	}
 	return []string{
 		compareLine("embedding program: CPU time without load, in % of a core", used),
-		compareLine("embedding program: size in MB", sizes), compareLine("embedding program: modules", modules),
+		compareLine("embedding program: size in MB, without debug information", sizes), compareLine("embedding program: modules", modules),
 	}, nil
 }
 
@@ -183,25 +183,30 @@ func startMinimal(p *exec.Cmd) error {
 
 // measureStart compares the duration and the CPU time of 'concord get' and 'etcdctl get'. The CPU
 // time is the more reliable result, because other load on the machine affects it much less than the
-// duration.
+// duration. The command 'version' only starts the program, so its duration is the lower bound.
 func (s *settings) measureStart(ctx context.Context) ([]string, error) {
-	const runs = 20
+	const runs = 50
 	etcdctl, err := s.build(ctx, "etcdctl", "go.etcd.io/etcd/etcdctl/v3")
 	if err != nil {
 		return nil, err
 	}
 	own := *s
 	own.members = 1
-	cpu, took := make([][]float64, 2), make([][]float64, 2)
+	cpu, took := make([][]float64, 4), make([][]float64, 4)
+	concord := strings.Split(s.programs["concord"], ",")[0]
 	err = own.withCluster(ctx, "concord", func(ctx context.Context, c *cluster) error {
+		get := []string{"get", "ready", "--endpoints", c.endpoints[0]}
 		for range runs {
-			for i, program := range []string{strings.Split(s.programs["concord"], ",")[0], etcdctl} {
-				get, start := exec.CommandContext(ctx, program, "get", "ready", "--endpoints", c.endpoints[0]), time.Now()
-				if out, err := get.CombinedOutput(); err != nil {
-					return fmt.Errorf("%s: %w: %s", program, err, out)
+			for i, cmd := range []*exec.Cmd{
+				exec.CommandContext(ctx, concord, get...), exec.CommandContext(ctx, etcdctl, get...),
+				exec.CommandContext(ctx, concord, "version"), exec.CommandContext(ctx, etcdctl, "version"),
+			} {
+				start := time.Now()
+				if out, err := cmd.CombinedOutput(); err != nil {
+					return fmt.Errorf("%s: %w: %s", cmd, err, out)
 				}
 				took[i] = append(took[i], time.Since(start).Seconds()*1000)
-				cpu[i] = append(cpu[i], (get.ProcessState.UserTime()+get.ProcessState.SystemTime()).Seconds()*1000)
+				cpu[i] = append(cpu[i], (cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()).Seconds()*1000)
 			}
 		}
 		return nil
@@ -210,7 +215,8 @@ func (s *settings) measureStart(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	return []string{
-		compareLine("CPU time of `concord get` and `etcdctl get`, in ms", cpu),
-		compareLine("duration of `concord get` and `etcdctl get`, in ms", took),
+		compareLine("CPU time of `concord get` and `etcdctl get`, in ms", cpu[:2]),
+		compareLine("duration of `concord get` and `etcdctl get`, in ms", took[:2]),
+		compareLine("duration of `concord version` and `etcdctl version`, in ms", took[2:]),
 	}, nil
 }
