@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/concord-kv/concord/internal/align"
 )
 
 const (
@@ -72,7 +74,7 @@ func adjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 	adjustGCPercent := gcPercentAdjuster()
 	var adjusted time.Time
 	for last := int64(math.MaxInt64); ; {
-		if time.Since(adjusted) >= heapLimitInterval {
+		if time.Since(adjusted) >= heapLimitInterval-heapLimitInterval/16 { // the timer can end slightly early
 			adjustGCPercent()
 			adjusted = time.Now()
 		}
@@ -85,7 +87,7 @@ func adjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(nextHeapLimit(limit + limit/4 - state - runtimeBytes())):
+		case <-align.After(nextHeapLimit(limit + limit/4 - state - runtimeBytes())):
 		}
 	}
 }

@@ -63,7 +63,7 @@ var mayImport = map[string]string{
 
 	// Programs.
 	"internal/certs": "internal/storage/vfs internal/textfile",
-	"cmd/concord":    ". kv observe client coord service server internal/api/dnsapi internal/api/restapi internal/api/servicesapi internal/backup internal/certs internal/childprocess internal/configfile internal/migrate internal/spelling internal/stack internal/telemetry/tracing internal/textfile",
+	"cmd/concord":    ". kv observe client coord service server internal/align internal/api/dnsapi internal/api/restapi internal/api/servicesapi internal/backup internal/certs internal/childprocess internal/configfile internal/migrate internal/spelling internal/stack internal/telemetry/tracing internal/textfile",
 	"concordtest":    ". kv internal/storage/vfs internal/testhooks",
 }
 
