@@ -116,20 +116,20 @@ func (s *settings) start(ctx context.Context, name string) (*cluster, error) {
 	return c, c.connect(ctx, slices.Max(s.conns))
 }
 
-// withCluster calls f with a new cluster of a store. Then it cancels the context of f, and removes the cluster.
+// withCluster calls f with a new cluster of a store. Then it removes the cluster, and cancels the context of f.
 func (s *settings) withCluster(ctx context.Context, name string, f func(context.Context, *cluster) error) (err error) {
 	own := *s
 	if own.dir, err = os.MkdirTemp(s.dir, "cluster-"); err != nil {
 		return err
 	}
 	defer os.RemoveAll(own.dir)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // after the members have stopped, because etcd logs a warning for each closed stream
 	c, err := own.start(ctx, name)
 	defer c.stop()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	return f(ctx, c)
 }
 
