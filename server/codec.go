@@ -32,8 +32,7 @@ const (
 // boundedCodec rejects messages that would use far more memory than their encoded size.
 type boundedCodec struct {
 	encoding.CodecV2
-	ops  int // kv.Limits.Ops
-	pool *messagePool
+	ops int // kv.Limits.Ops
 	// The semaphore decoding limits the total number of operations in the large transactions that
 	// are decoded at the same time.
 	decoding *semaphore.Weighted
@@ -43,8 +42,7 @@ type boundedCodec struct {
 }
 
 func newBoundedCodec(ops int) *boundedCodec {
-	large := &largeCodec{CodecV2: encoding.GetCodecV2("proto")}
-	return &boundedCodec{large, ops, &large.pool, semaphore.NewWeighted(int64(maxElements(ops))), func(any) func() { return nil }}
+	return &boundedCodec{encoding.GetCodecV2("proto"), ops, semaphore.NewWeighted(int64(maxElements(ops))), func(any) func() { return nil }}
 }
 
 // Marshal implements [encoding.CodecV2].
@@ -99,11 +97,15 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		return nil
 	}
 	if size := data.Len(); size > smallMessage {
-		flat := data.MaterializeToBuffer(c.pool.forSize(size))
-		defer flat.Free()
-		data = mem.BufferSlice{flat}
+		if size > streamWindow { // a pool would retain the copy of a large message during two garbage collections
+			flat := data.MaterializeToBuffer(mem.NopBufferPool{})
+			defer flat.Free()
+			data = mem.BufferSlice{flat}
+		}
 		switch r := v.(type) {
 		case *pb.TxnRequest:
+			flat := data.MaterializeToBuffer(mem.DefaultBufferPool())
+			defer flat.Free()
 			most := maxElements(c.ops)
 			n := countElements(flat.ReadOnlyData(), most, 0)
 			if n > most {
@@ -114,7 +116,7 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 			}
 			_ = c.decoding.Acquire(context.Background(), int64(n)) // fails only if the context ends
 			defer c.decoding.Release(int64(n))
-			return c.CodecV2.Unmarshal(data, v)
+			return c.CodecV2.Unmarshal(mem.BufferSlice{flat}, v)
 		case *pb.WatchRequest:
 			if size > maxListMessage {
 				return fmt.Errorf("watch request of %d bytes is too large: the maximum is %d bytes", size, maxListMessage)

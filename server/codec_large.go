@@ -14,8 +14,8 @@ import (
 const (
 	// A messagePool provides buffers that are larger than 1<<minPooledBits bytes and at most
 	// 1<<maxPooledBits bytes large. For each message in this range, gRPC's own pool would fill a
-	// buffer of at least 1 MiB with zeros.
-	minPooledBits, maxPooledBits = 15, 21
+	// buffer of 1 MiB with zeros.
+	minPooledBits, maxPooledBits = 15, 20
 	// minSharedValue is the minimum size of values that are sent without a copy.
 	minSharedValue = 8 << 10
 )
@@ -86,20 +86,19 @@ func marshalSharingValues(r *pb.RangeResponse) (data mem.BufferSlice, err error)
 	return data, err
 }
 
+// Unmarshal implements [encoding.CodecV2].
+func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	if len(data) == 1 || !isPooledSize(data.Len()) {
+		return c.CodecV2.Unmarshal(data, v)
+	}
+	flat := data.MaterializeToBuffer(&c.pool)
+	defer flat.Free()
+	return c.CodecV2.Unmarshal(mem.BufferSlice{flat}, v)
+}
+
 // messagePool is a [mem.BufferPool] for the sizes that isPooledSize accepts. It does not clear buffers: the caller
 // must overwrite all bytes.
 type messagePool [maxPooledBits - minPooledBits]sync.Pool
-
-// forSize returns the pool for the copy of a received message of n bytes.
-func (p *messagePool) forSize(n int) mem.BufferPool {
-	switch {
-	case isPooledSize(n):
-		return p
-	case n > 1<<maxPooledBits: // a pool would retain the copy during two garbage collections
-		return mem.NopBufferPool{}
-	}
-	return mem.DefaultBufferPool()
-}
 
 // Get implements [mem.BufferPool].
 func (p *messagePool) Get(n int) *[]byte {

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -14,7 +15,7 @@ import (
 
 // TestLargeCodec encodes and decodes responses around the size limits of the codec. The buffers are reused.
 func TestLargeCodec(t *testing.T) {
-	c := newBoundedCodec(128)
+	c := &largeCodec{CodecV2: encoding.GetCodecV2("proto")}
 	extension := protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 7)
 	lists := [][]int{{}, {0}, {300}, {2000}, {minSharedValue - 1}, {minSharedValue}, {64 << 10, 2 << 20}, {2 << 20, 1}}
 	for _, limit := range []int{1 << minPooledBits, 1 << 16, 1 << maxPooledBits} {

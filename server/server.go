@@ -303,6 +303,7 @@ func (s *Server) receiveBytes() int64 {
 
 func (s *Server) newGRPC() *grpc.Server {
 	codec := newBoundedCodec(s.cfg.Limits.Ops)
+	codec.CodecV2 = &largeCodec{CodecV2: codec.CodecV2}
 	codec.releaseFunc = s.api.ReleaseFunc
 	g := grpc.NewServer(
 		grpc.Creds(splitCredentials{}),

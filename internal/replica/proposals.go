@@ -146,7 +146,7 @@ func (p *proposals) seal() {
 	var data []byte
 	if n := len(p.freeBuffers); n > 0 {
 		data, p.freeBuffers = p.freeBuffers[n-1], p.freeBuffers[:n-1]
-	} else if len(g.waiters) > 1 { // for a single large command, append allocates memory without clearing it
+	} else {
 		data = make([]byte, 0, min(len(g.group.Data)*9/8, p.maxGroupBytes))
 	}
 	p.open = &pendingGroup{group: Group{Data: data}, waiters: make([]*waiter, 0, len(g.waiters)*9/8)}
