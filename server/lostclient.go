@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// The operating system sends the first TCP keep-alive probe after firstProbe. It closes the connection if the
-// following probes also get no response: after lostClientTime, which is 80 s.
+// These constants configure TCP keep-alive. After a minute without traffic, the operating system sends up to
+// four probes, 5 s apart. If the client answers none of them, the connection closes after 80 s in total.
 const (
 	firstProbe, probeInterval, probes = time.Minute, 5 * time.Second, 4
 	lostClientTime                    = firstProbe + probes*probeInterval

@@ -7,8 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitRetransmissions closes c if sent data stays unacknowledged for the given time. TCP sends no
-// keep-alive probes while it has such data. See TCP_USER_TIMEOUT in tcp(7).
+// limitRetransmissions sets TCP_USER_TIMEOUT, see tcp(7). The kernel then closes c if the client does not
+// acknowledge sent data within the timeout. Keep-alive probes cannot detect this case, because TCP
+// sends them only on idle connections.
 func limitRetransmissions(c *net.TCPConn, timeout time.Duration) {
 	if raw, err := c.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { // see detectLostClient

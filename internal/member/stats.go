@@ -188,6 +188,7 @@ func (n *Node) reportStatus(ctx context.Context) error {
 		if n.transport != nil && o.Transport != nil {
 			n.reportDropped(o, dropped)
 		}
+		// The margin prevents a status from being one interval late if the timer ends slightly early.
 		if now := time.Now(); o.Status != nil && now.Sub(lastStatus) >= observe.StatusInterval-reportInterval/2 {
 			lastStatus = now
 			o.Status(n.statusEvent())

@@ -38,7 +38,8 @@ type Set struct {
 	unread []unreadEvents
 }
 
-// unreadEvents is the next revision of a watch, which compaction must not delete.
+// unreadEvents records that a watch still has to read the events that start at the revision in the
+// field from. Compaction must not delete these events.
 type unreadEvents struct {
 	watch *Watch
 	from  kv.Revision

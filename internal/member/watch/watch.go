@@ -31,8 +31,9 @@ type Watch struct {
 
 	state             atomic.Int32 // running, woken or parked
 	progressRequested atomic.Bool
-	// The field position is the index in Set.open. The field unreadPosition is the index in
-	// Set.unread plus 1, or 0. Set.mu guards both.
+	// These fields let the Set remove this watch from its slices without a search. Set.mu guards them.
+	// The field position is the index in Set.open. The field unreadPosition is the position in
+	// Set.unread, counted from 1; it is 0 while the watch reads no events.
 	position, unreadPosition int32
 
 	// Owned by the goroutine that runs the watch.
