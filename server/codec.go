@@ -10,6 +10,8 @@ import (
 	_ "google.golang.org/grpc/encoding/proto" // registers the codec that boundedCodec wraps
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/concord-kv/concord/internal/api/flat"
 )
 
 // These constants limit the memory for decoding gRPC messages. The server decodes a message before
@@ -63,8 +65,8 @@ func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 }
 
 func (c *boundedCodec) marshal(v any) (mem.BufferSlice, error) {
-	if f, ok := flatten(v); ok {
-		return f.marshal(), nil
+	if f, ok := flat.Of(v); ok {
+		return f.Marshal(), nil
 	}
 	return c.CodecV2.Marshal(v)
 }
@@ -98,16 +100,16 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	}
 	if size := data.Len(); size > smallMessage {
 		if size > streamWindow { // a pool would retain the copy of a large message during two garbage collections
-			flat := data.MaterializeToBuffer(mem.NopBufferPool{})
-			defer flat.Free()
-			data = mem.BufferSlice{flat}
+			joined := data.MaterializeToBuffer(mem.NopBufferPool{})
+			defer joined.Free()
+			data = mem.BufferSlice{joined}
 		}
 		switch r := v.(type) {
 		case *pb.TxnRequest:
-			flat := data.MaterializeToBuffer(mem.DefaultBufferPool())
-			defer flat.Free()
+			joined := data.MaterializeToBuffer(mem.DefaultBufferPool())
+			defer joined.Free()
 			most := maxElements(c.ops)
-			n := countElements(flat.ReadOnlyData(), most, 0)
+			n := countElements(joined.ReadOnlyData(), most, 0)
 			if n > most {
 				// The request has too many operations. Replace it with a request that has exactly
 				// one operation too many, so that the API returns its usual error for this case.
@@ -116,7 +118,7 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 			}
 			_ = c.decoding.Acquire(context.Background(), int64(n)) // fails only if the context ends
 			defer c.decoding.Release(int64(n))
-			return c.CodecV2.Unmarshal(mem.BufferSlice{flat}, v)
+			return c.CodecV2.Unmarshal(mem.BufferSlice{joined}, v)
 		case *pb.WatchRequest:
 			if size > maxListMessage {
 				return fmt.Errorf("watch request of %d bytes is too large: the maximum is %d bytes", size, maxListMessage)

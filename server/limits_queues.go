@@ -7,6 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"github.com/concord-kv/concord/internal/api/flat"
 )
 
 // gRPC has two queues per stream: requests that the handler has not received yet, and responses that flow control
@@ -92,6 +94,13 @@ func (l *limits) withQueueLimit(stream grpc.ServerStream) grpc.ServerStream {
 	return stream
 }
 
+// acceptsBatches implements [etcdapi.Options.AcceptsBatches]. A stream of the JSON gateway accepts
+// no batches, because its flow control counts single messages.
+func (l *limits) acceptsBatches(ctx context.Context) bool {
+	c := l.open.connOf(ctx)
+	return c != nil && c.incomplete != nil && flat.CanSend(ctx)
+}
+
 // queuedStream is a stream that updates the recorded queue sizes of its call after each message. To
 // save work, it does not record the first request, nor the first response if that is small. Many
 // streams have no other messages.
@@ -134,8 +143,10 @@ func (s *queuedStream) RecvMsg(m any) error {
 
 // SendMsg implements [grpc.ServerStream].
 func (s *queuedStream) SendMsg(m any) error {
-	size := int64(encodedSize(m))
-	if s.sentFirst || size > uncountedQueues {
+	if batch, ok := m.(*flat.Batch); ok {
+		size := int64(batch.Size())
+		s.report(func(q *callQueues) { q.responses.add(size, responseOverhead+size) })
+	} else if size := int64(encodedSize(m)); s.sentFirst || size > uncountedQueues {
 		memory := int64(responseOverhead)
 		if _, events := m.(*pb.WatchResponse); !events { // many watches share the bytes of an event
 			memory += min(size, streamWindow) // larger results have reserved their memory

@@ -57,7 +57,7 @@ func TestQueuesOfStreams(t *testing.T) {
 	defer cancel()
 	stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
 	must(t, err)
-	const requests = 7000 // their responses are larger than the window, but do not block the handler
+	const requests = 10_000 // their responses are larger than the window, but do not block the handler
 	send := func() {
 		for id := range int64(requests) {
 			must(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: id + 1}))
@@ -68,7 +68,7 @@ func TestQueuesOfStreams(t *testing.T) {
 
 	close(store.proceed)
 	waitUntil(t, "all renewals", func() bool { return store.done.Load() == requests })
-	waitUntil(t, "the responses to count", func() bool { return queuedMemory(s) > 500*responseOverhead })
+	waitUntil(t, "the responses to count", func() bool { return queuedMemory(s) > 32<<10 }) // 53 KiB exceed the window
 	for id := range int64(requests) {
 		if resp, err := stream.Recv(); err != nil || resp.ID != id+1 {
 			t.Fatalf("response %v (error %v), want the response for lease %d", resp, err, id+1)

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/flat"
 	"github.com/concord-kv/concord/internal/api/handlers"
 	"github.com/concord-kv/concord/internal/stack"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
@@ -75,11 +76,17 @@ type countedStream struct {
 	call *metrics.Method
 }
 
-// SendMsg implements [grpc.ServerStream].
-func (s countedStream) SendMsg(m any) error {
-	err := s.ServerStream.SendMsg(m)
+// SendMsg implements [grpc.ServerStream]. It is the last function before gRPC that examines a
+// response, so it also sends a [flat.Batch], which gRPC's SendMsg does not accept.
+func (s countedStream) SendMsg(m any) (err error) {
+	responses := 1
+	if batch, ok := m.(*flat.Batch); ok {
+		responses, err = batch.Len(), batch.Send(s.Context())
+	} else {
+		err = s.ServerStream.SendMsg(m)
+	}
 	if err == nil {
-		s.call.Sent()
+		s.call.Sent(responses)
 	}
 	return err
 }

@@ -207,7 +207,7 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	s.api = etcdapi.New(store, cluster, etcdapi.Options{
 		Limits: cfg.Limits, InFlightBytes: cfg.Clients.InFlightBytes, Quota: cfg.Etcd.Quota,
 		MinLeaseTTL: cfg.Etcd.MinLeaseTTL, Progress: cfg.Etcd.WatchProgress, ClientScheme: s.scheme(), PeerScheme: m.peerScheme(), Capabilities: m.caps,
-		Tokens: tokens, AuthRequired: cfg.Auth.Required, CallerLimits: s.limits, Logger: cfg.Logger,
+		Tokens: tokens, AuthRequired: cfg.Auth.Required, CallerLimits: s.limits, AcceptsBatches: s.limits.acceptsBatches, Logger: cfg.Logger,
 	})
 	s.limits.api, s.limits.open = s.api, s.split.open
 	if m.caps.Stats != nil {

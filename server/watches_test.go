@@ -2,7 +2,9 @@ package server
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -66,4 +68,91 @@ func TestIdleWatchesHaveNoGoroutine(t *testing.T) {
 			t.Fatalf("want an event of watch %d, got %v", i, r)
 		}
 	}
+}
+
+// The server combines the responses of watches that share a stream and a key. Each watch must still
+// receive every revision in order, and no other response may overtake an event.
+func TestManyWatchesOfOneKey(t *testing.T) {
+	const watches, puts = 200, 150
+	node, err := concord.Open(t.Context(), t.TempDir())
+	must(t, err)
+	defer node.Close()
+	p := newMemberServer(t, node)
+	defer func() { must(t, p.end()) }()
+	stream, err := pb.NewWatchClient(p.conn).Watch(t.Context())
+	must(t, err)
+	received := map[int64]int64{} // last revision of each open watch
+	for range watches {
+		must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}))
+		r, err := stream.Recv()
+		must(t, err)
+		received[r.WatchId] = r.Header.Revision
+	}
+	last, responses := received[0]+puts, watches
+	written := make(chan error, 1)
+	go func() { written <- writeAndCancel(t, node, stream, puts) }()
+	for unfinished := watches; unfinished > 0; responses++ {
+		r, err := stream.Recv()
+		must(t, err)
+		switch rev, open := received[r.WatchId]; {
+		case r.WatchId == -1:
+			for id, rev := range received {
+				if rev < r.Header.Revision {
+					t.Fatalf("the server reported progress up to revision %d, but watch %d has received only revision %d", r.Header.Revision, id, rev)
+				}
+			}
+		case !open:
+			t.Fatalf("watch %d received a response after its cancellation", r.WatchId)
+		case r.Canceled:
+			if delete(received, r.WatchId); rev < last {
+				unfinished--
+			}
+		default:
+			for _, e := range r.Events {
+				if rev++; e.Kv.ModRevision != rev {
+					t.Fatalf("watch %d received revision %d, want %d", r.WatchId, e.Kv.ModRevision, rev)
+				}
+			}
+			if received[r.WatchId] = rev; r.Header.Revision != rev {
+				t.Fatalf("the header has revision %d, want %d", r.Header.Revision, rev)
+			}
+			if rev == last {
+				unfinished--
+			}
+		}
+	}
+	must(t, <-written)
+	waitUntil(t, "the metric to count each response", func() bool { return sentMessages(t, p.Server) >= responses })
+}
+
+// writeAndCancel writes values of different sizes to the key "k". Between the writes, it requests
+// progress notifications and cancels some watches.
+func writeAndCancel(t *testing.T, node *concord.Node, stream pb.Watch_WatchClient, puts int) (err error) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for i := 0; i < puts && err == nil; i++ {
+		if _, err = node.Put(t.Context(), "k", strings.Repeat("v", []int{1, 100, 300, 3000}[random.IntN(4)])); err != nil {
+			break
+		}
+		switch random.IntN(10) {
+		case 0:
+			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{}})
+		case 1:
+			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: int64(i)}}})
+		}
+	}
+	return err
+}
+
+// sentMessages returns the number of messages that the server has sent on all gRPC streams.
+func sentMessages(t *testing.T, s *Server) (n int) {
+	families, err := s.Metrics().Gather()
+	must(t, err)
+	for _, f := range families {
+		if f.GetName() == "grpc_server_msg_sent_total" {
+			for _, m := range f.Metric {
+				n += int(m.GetCounter().GetValue())
+			}
+		}
+	}
+	return n
 }

@@ -53,7 +53,7 @@ var mayImport = map[string]string{
 	// APIs. They use a member only through kv.
 	"api":                "",
 	"internal/filter":    "kv internal/spelling",
-	"internal/api":       "kv coord service internal/filter internal/api/extension internal/api/handlers internal/api/httpapi internal/api/lockpb internal/migrate/etcdfile internal/spelling",
+	"internal/api":       "kv coord service internal/filter internal/api/extension internal/api/flat internal/api/handlers internal/api/httpapi internal/api/lockpb internal/migrate/etcdfile internal/spelling",
 	"internal/migrate":   "kv internal/migrate/etcdfile",
 	"internal/telemetry": "kv observe internal/api/handlers internal/descriptors",
 	"client":             "kv internal/filter internal/api/extension",

@@ -52,6 +52,9 @@ type Options struct {
 	Quota int64
 	// CallerLimits limits the logins and watches of each caller; default: no limits.
 	CallerLimits CallerLimits
+	// AcceptsBatches reports whether SendMsg of the stream with the context ctx accepts a pointer
+	// to a Batch of package flat; default: no stream does.
+	AcceptsBatches func(ctx context.Context) bool
 	// Logger is the logger; default: no log output.
 	Logger *slog.Logger
 	// ClientScheme and PeerScheme are added to member addresses without a
@@ -78,6 +81,9 @@ func (o Options) withDefaults() Options {
 	set(&o.NoLeader, 3*time.Second)
 	if o.CallerLimits == nil {
 		o.CallerLimits = noLimits{}
+	}
+	if o.AcceptsBatches == nil {
+		o.AcceptsBatches = func(context.Context) bool { return false }
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)

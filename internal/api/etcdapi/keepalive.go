@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/flat"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -118,9 +119,24 @@ func (k *keepAliveStream) answer(batch []renewal) {
 		return
 	}
 	results, err := k.renewAll(batch)
+	if err == nil {
+		err = k.respond(batch, results)
+	}
+	if err != nil {
+		k.cancel(err)
+	}
+}
+
+// respond sends a response for each renewal of the batch.
+func (k *keepAliveStream) respond(batch []renewal, results []kv.LeaseResult) error {
+	var combined *flat.Batch // nil if each response is sent alone
+	if len(batch) > 1 && k.server.opts.AcceptsBatches(k.ctx) {
+		combined = flat.NewBatch()
+		defer combined.Free()
+	}
 	var header *pb.ResponseHeader // shared by consecutive responses, if it is equal
-	for i := 0; i < len(results) && err == nil; i++ {
-		r, result := batch[i], &results[i]
+	for i, r := range batch {
+		result := &results[i]
 		if i == 0 || result.Header != results[i-1].Header || r.wanted != batch[i-1].wanted {
 			header = k.server.header(result.Header, r.wanted)
 		}
@@ -128,11 +144,17 @@ func (k *keepAliveStream) answer(batch []renewal) {
 		if r.wanted && result.TTL > 0 {
 			extension.Set(response, leaseFields(result))
 		}
-		err = k.stream.Send(response)
+		if combined != nil {
+			f, _ := flat.Of(response) // succeeds, because the response has a header
+			combined.Add(f)
+		} else if err := k.stream.Send(response); err != nil {
+			return err
+		}
 	}
-	if err != nil {
-		k.cancel(err)
+	if combined != nil {
+		return k.stream.SendMsg(combined)
 	}
+	return nil
 }
 
 // renewAll renews the leases of the batch. The TTL in a result is 0 if the lease does not exist.

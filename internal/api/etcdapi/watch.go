@@ -51,6 +51,7 @@ type watchStream struct {
 	// delivered is the highest revision of all events that the stream has sent.
 	delivered kv.Revision
 	progress  progress
+	combined  combinedResponses
 }
 
 // watch is one watch of a stream. It implements [kv.WatchHandler].
@@ -92,6 +93,7 @@ func (s *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	}
 	ws := &watchStream{api: s.API, stream: stream, ctx: ctx, cancel: cancel, callerCtx: ctx, createDone: make(chan struct{}, 1), watches: map[int64]*watch{}}
 	ws.progress.wake.L = &ws.mu
+	ws.combined.allowed = s.opts.AcceptsBatches(ctx)
 	ws.memory.init(s.opts.CallerLimits.StreamMemory(ctx))
 	go ws.receive()
 	<-ctx.Done()
@@ -510,6 +512,7 @@ func (ws *watchStream) header(rev kv.Revision, wanted bool) *pb.ResponseHeader {
 
 // send sends a response unless the stream has ended. The caller holds mu.
 func (ws *watchStream) send(r *pb.WatchResponse) {
+	ws.sendCombined() // these responses are older
 	if !ws.closed && ws.stream.Send(r) != nil {
 		ws.closed = true
 	}

@@ -115,11 +115,14 @@ func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 // sendEvents sends events in one response, or in fragments if they are larger than maxFragment and the client
 // accepts fragments. The caller holds mu.
 func (ws *watchStream) sendEvents(w *watch, events []*kv.SharedEvent) {
-	header := ws.header(events[len(events)-1].KV.ModRevision, w.wanted)
 	how := eventEncoding{0, encodeEvent}
 	if w.wanted {
 		how = eventEncoding{1, encodeExtendedEvent}
 	}
+	if ws.combine(w, events, how) {
+		return
+	}
+	header := ws.header(events[len(events)-1].KV.ModRevision, w.wanted)
 	first, size := 0, 0 // of the current fragment
 	for i := 0; w.fragment && i < len(events); i++ {
 		n := len(events[i].Encoded(how.id, how.encode))

@@ -11,11 +11,23 @@ type queue struct {
 	mu      sync.Mutex
 	waiting []*Watch // from first on
 	first   int
+	taken   int64 // number of watches that workers have taken
+	// deferred contains the calls of [Watch.Defer], oldest first.
+	deferred []deferredCall
 	// standby is true while a newly started worker goroutine has not taken its first watch. If the
 	// queue is not empty, there is always such a free worker. A slow client can therefore block one
 	// worker without delaying other watches.
 	standby bool
 }
+
+// deferredCall is a function that a worker calls when queue.taken has reached the field due.
+type deferredCall struct {
+	due  int64
+	call func()
+}
+
+// maxDeferral is the maximum number of watches that a deferred call waits for.
+const maxDeferral = 1024
 
 // maxIdleQueue limits the memory of an empty queue: its slice is released if it has a larger
 // capacity.
@@ -33,6 +45,17 @@ func (q *queue) add(w *Watch) {
 	q.startWorker()
 }
 
+// addDeferred implements [Watch.Defer].
+func (q *queue) addDeferred(call func()) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n := len(q.waiting) - q.first
+	if n > 0 { // therefore a free worker exists
+		q.deferred = append(q.deferred, deferredCall{q.taken + int64(min(n, maxDeferral)), call})
+	}
+	return n > 0
+}
+
 // startWorker starts a worker goroutine unless q.standby is set. q.mu must be held.
 func (q *queue) startWorker() {
 	if !q.standby {
@@ -44,38 +67,47 @@ func (q *queue) startWorker() {
 // runBatch is the number of watches that a worker runs before other goroutines can run.
 const runBatch = 32
 
-// work runs watches until none is waiting.
+// work runs watches and deferred calls until the queue is empty.
 func (q *queue) work() {
 	for n := 1; ; n++ {
-		w := q.take(n == 1)
-		if w == nil {
+		switch w, call := q.take(n == 1); {
+		case w != nil:
+			w.run()
+		case call != nil:
+			call()
+		default:
 			return
 		}
-		w.run()
 		if n%runBatch == 0 {
 			runtime.Gosched()
 		}
 	}
 }
 
-// take returns the next woken watch, or nil if the queue is empty. The argument starting must be
-// true in the first call that a worker goroutine makes.
-func (q *queue) take(starting bool) *Watch {
+// take returns either a deferred call that is due, or the next woken watch. Both results are nil if
+// the queue is empty. The argument starting must be true in the first call that a worker goroutine
+// makes.
+func (q *queue) take(starting bool) (w *Watch, call func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if starting {
 		q.standby = false
 	}
-	if q.first == len(q.waiting) {
+	switch {
+	case len(q.deferred) > 0 && q.deferred[0].due <= q.taken:
+		call, q.deferred[0].call = q.deferred[0].call, nil
+		q.deferred = q.deferred[1:]
+	case q.first < len(q.waiting):
+		w, q.waiting[q.first] = q.waiting[q.first], nil
+		q.first++
+		q.taken++
+	default:
 		if q.waiting, q.first = q.waiting[:0], 0; cap(q.waiting) > maxIdleQueue {
 			q.waiting = nil
 		}
-		return nil
 	}
-	w := q.waiting[q.first]
-	q.waiting[q.first] = nil
-	if q.first++; q.first < len(q.waiting) {
+	if q.first < len(q.waiting) || len(q.deferred) > 0 {
 		q.startWorker()
 	}
-	return w
+	return w, call
 }

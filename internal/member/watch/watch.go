@@ -112,6 +112,11 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
+// Defer calls f after the watches that are waiting now have started to deliver their events. A
+// handler can then send the events of several watches together. If no watch is waiting, Defer
+// returns false and never calls f. If f blocks, other watches continue.
+func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
+
 func (w *Watch) run() {
 	if err := w.deliver(); err != nil && err != errParked {
 		w.handler.Take(kv.WatchBatch{}, err)

@@ -62,8 +62,8 @@ func (c *Method) End(began time.Duration, code codes.Code) {
 // Received counts a message that the client sent on a stream.
 func (c *Method) Received() { c.received.Add(1) }
 
-// Sent counts a message that the server sent on a stream.
-func (c *Method) Sent() { c.sent.Add(1) }
+// Sent counts n messages that the server sent on a stream.
+func (c *Method) Sent(n int) { c.sent.Add(uint64(n)) }
 
 type methodCounts struct {
 	*Method

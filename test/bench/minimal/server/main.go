@@ -28,6 +28,8 @@ import (
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/api/flat"
 )
 
 func main() {
@@ -158,10 +160,6 @@ type renewal struct {
 
 // LeaseKeepAlive syncs each renewal to disk, like Concord. etcd renews a lease only in memory.
 func (s *server) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
-	respond := func(r renewal) {
-		<-r.synced
-		_ = stream.Send(&pb.LeaseKeepAliveResponse{Header: header(1), ID: r.id, TTL: 3600}) // after an error, Recv also fails
-	}
 	var waiting chan renewal // nil until the second request: most streams have only one request
 	var sending sync.WaitGroup
 	defer sending.Wait()
@@ -174,18 +172,32 @@ func (s *server) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 		}
 		next := renewal{r.ID, s.log.append(make([]byte, 8))}
 		if first {
-			respond(next)
+			<-next.synced
+			_ = stream.Send(&pb.LeaseKeepAliveResponse{Header: header(1), ID: next.id, TTL: 3600}) // after an error, Recv also fails
 			continue
 		}
 		if waiting == nil {
 			waiting = make(chan renewal, 1024)
 			defer close(waiting)
-			sending.Go(func() {
-				for r := range waiting {
-					respond(r)
-				}
-			})
+			sending.Go(func() { respondInBatches(stream.Context(), waiting) })
 		}
 		waiting <- next
+	}
+}
+
+// respondInBatches responds to renewals after they are on disk. Like Concord, it combines the responses.
+func respondInBatches(ctx context.Context, waiting <-chan renewal) {
+	batch, h := flat.NewBatch(), header(1)
+	defer batch.Free()
+	for r := range waiting {
+		for more := len(waiting); ; more-- {
+			<-r.synced
+			if batch.Add(flat.Response{Header: h, ID: uint64(r.id), TTL: 3600}); more == 0 {
+				break
+			}
+			r = <-waiting
+		}
+		_ = batch.Send(ctx) // after an error, Recv also fails
+		batch.Reset()
 	}
 }

@@ -5,6 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/concord-kv/concord/internal/api/flat"
 )
 
 // watchStreams contains the open watch streams. It sends the event of each put to all watches, even
@@ -84,12 +86,27 @@ func (s *server) Watch(stream pb.Watch_WatchServer) error {
 				return err
 			}
 		}
-		for id := int64(0); id < watches && len(events) > 0; id++ {
-			response := &pb.WatchResponse{Header: h, WatchId: id}
-			response.ProtoReflect().SetUnknown(events)
-			if err := stream.Send(response); err != nil {
-				return err
-			}
+		if err := sendEvents(stream, h, watches, events); err != nil {
+			return err
 		}
 	}
+}
+
+// sendEvents sends one response with the events to each watch. Like Concord, it combines small responses.
+func sendEvents(stream pb.Watch_WatchServer, h *pb.ResponseHeader, watches int64, events []byte) (err error) {
+	batch := flat.NewBatch()
+	defer batch.Free()
+	for id := int64(0); id < watches && len(events) > 0 && err == nil; id++ {
+		if watches == 1 || len(events) > 2<<10 {
+			response := &pb.WatchResponse{Header: h, WatchId: id}
+			response.ProtoReflect().SetUnknown(events)
+			err = stream.Send(response)
+			continue
+		}
+		if batch.Add(flat.Response{Header: h, ID: uint64(id), Encoded: events}); batch.IsFull() || id == watches-1 {
+			err = batch.Send(stream.Context())
+			batch.Reset()
+		}
+	}
+	return err
 }

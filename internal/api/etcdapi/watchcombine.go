@@ -1,0 +1,77 @@
+package etcdapi
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/concord-kv/concord/internal/api/flat"
+	"github.com/concord-kv/concord/kv"
+)
+
+// maxCombinedBytes is the maximum size of the events in a response that is combined with others.
+// For larger responses, the copy would cost more CPU time than the combined send saves.
+const maxCombinedBytes = 2 << 10
+
+// deferrer is an optional interface of a [kv.CallbackWatch]. The watches of a member implement it.
+type deferrer interface {
+	// Defer calls f after the store has run the other watches that have events now. If there are no
+	// such watches, Defer returns false and never calls f.
+	Defer(f func()) bool
+}
+
+// combinedResponses collects small responses if several watches of a stream receive the same
+// revision. The stream then passes these responses to gRPC with one call.
+type combinedResponses struct {
+	allowed bool        // the gRPC stream accepts batches
+	batch   *flat.Batch // nil unless a call of finishCombining is pending
+	// header is the header of the last response in the batch. wanted is true if this header
+	// contains Concord's fields.
+	header *pb.ResponseHeader
+	wanted bool
+}
+
+// combine adds a response with the events of the watch w to ws.combined. If the result is false,
+// the caller must send the response itself. The caller holds mu.
+func (ws *watchStream) combine(w *watch, events []*kv.SharedEvent, how eventEncoding) bool {
+	c, rev := &ws.combined, events[len(events)-1].KV.ModRevision
+	// The first response for a new revision does not wait, because it is often the only one.
+	if !c.allowed || c.batch == nil && rev > ws.delivered {
+		return false
+	}
+	size := 0
+	for _, e := range events {
+		if size += len(e.Encoded(how.id, how.encode)); size > maxCombinedBytes {
+			return false
+		}
+	}
+	if c.batch == nil {
+		if feed, ok := w.feed.(deferrer); !ok || !feed.Defer(ws.finishCombining) {
+			return false
+		}
+		c.batch = flat.NewBatch()
+	}
+	if c.header.GetRevision() != int64(rev) || c.wanted != w.wanted {
+		c.header, c.wanted = ws.header(rev, w.wanted), w.wanted
+	}
+	c.batch.Add(flat.Response{Header: c.header, ID: uint64(w.id), Encoded: ws.api.lastBatch.encode(events, how)})
+	if c.batch.IsFull() {
+		ws.sendCombined()
+	}
+	return true
+}
+
+// sendCombined sends the responses in ws.combined unless the stream has ended. The caller holds mu.
+func (ws *watchStream) sendCombined() {
+	if b := ws.combined.batch; b != nil && b.Len() > 0 {
+		ws.closed = ws.closed || ws.stream.SendMsg(b) != nil
+		b.Reset()
+	}
+}
+
+// finishCombining sends the responses in ws.combined, and frees their memory.
+func (ws *watchStream) finishCombining() {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	ws.sendCombined()
+	ws.combined.batch.Free()
+	ws.combined.batch, ws.combined.header = nil, nil
+}
