@@ -348,6 +348,9 @@ func (ws *watchStream) deliver(w *watch, b kv.WatchBatch) bool {
 		} else if w.notify && !w.startsAfter(b.Revision) {
 			ws.send(&pb.WatchResponse{Header: ws.header(b.Revision, w.wanted), WatchId: w.id})
 		}
+		if p := &ws.progress; p.pending && w.synced < p.minRevision {
+			w.requestProgress() // the store had not yet notified its watches of the newest revision
+		}
 		ws.finishProgress()
 		return true
 	}

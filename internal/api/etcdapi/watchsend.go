@@ -102,7 +102,7 @@ func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	for p.pending && rev > p.minRevision {
 		w.synced = rev - 1 // batches are complete and in order
 		ws.finishProgress()
-		if p.pending {
+		if p.pending && rev > p.minRevision { // finishProgress may have started the next progress request
 			p.wake.Wait()
 		}
 		if !ws.isActive(w) {

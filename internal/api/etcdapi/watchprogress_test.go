@@ -1,0 +1,79 @@
+package etcdapi_test
+
+import (
+	"context"
+	"iter"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/kv"
+)
+
+// scriptedStore is a store whose watch delivers only the batches that the test sends.
+type scriptedStore struct {
+	kv.Store
+	batches  chan kv.WatchBatch
+	requests chan struct{} // receives a value for each progress request
+}
+
+func (s scriptedStore) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	return func(yield func(kv.WatchBatch, error) bool) {
+		for more := yield(kv.WatchBatch{Revision: 1}, nil); more; {
+			select {
+			case b := <-s.batches:
+				more = yield(b, nil)
+			case <-r.ProgressRequests:
+				s.requests <- struct{}{}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// pendingProgress returns a stream with one watch at revision 1. The store is at revision 2, and has
+// received a progress request for the watch.
+func pendingProgress(t *testing.T) (*watcher, scriptedStore) {
+	store := scriptedStore{model(), make(chan kv.WatchBatch), make(chan struct{}, 10)}
+	w := watch(t, serve(t, store, leaderID, etcdapi.Options{}))
+	w.created(&pb.WatchCreateRequest{Key: []byte("k")})
+	put(t, store, "other", "v")
+	w.progress()
+	<-store.requests
+	return w, store
+}
+
+func (w *watcher) expectProgress(revision int64) {
+	w.t.Helper()
+	if r := w.recv(); r.WatchId != -1 || r.Header.Revision != revision {
+		w.t.Fatalf("got %v, want a progress response with revision %d", r, revision)
+	}
+}
+
+// A member publishes a new revision before it notifies the watches. In this moment, a watch answers
+// a progress request with the previous revision.
+func TestProgressAfterAnOldAnswer(t *testing.T) {
+	w, store := pendingProgress(t)
+	store.batches <- kv.WatchBatch{Revision: 1}
+	<-store.requests
+	store.batches <- kv.WatchBatch{Revision: 2}
+	w.expectProgress(2)
+}
+
+// An event can complete the first of two progress requests. The second request then needs this
+// event, so the event must not wait for the second response.
+func TestEventBetweenTwoProgressResponses(t *testing.T) {
+	w, store := pendingProgress(t)
+	w.progress()
+	w.create(&pb.WatchCreateRequest{StartRevision: -1})
+	w.recv() // the rejection shows that the server has received the second progress request
+	put(t, store, "k", "v")
+	store.batches <- kv.WatchBatch{Revision: 3, Events: []kv.Event{{KV: kv.KeyValue{Key: []byte("k"), ModRevision: 3}}}}
+	w.expectProgress(2)
+	if r := w.recv(); len(r.Events) != 1 {
+		t.Fatalf("got %v, want the event", r)
+	}
+	w.expectProgress(3)
+}
