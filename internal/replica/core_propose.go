@@ -26,6 +26,10 @@ func (f *proposalFlow) committed(index uint64) {
 	f.uncommitted = f.uncommitted[n:]
 }
 
+// Waiting commands with a total size of largeEntry bytes do not wait for the commit of the previous
+// entry. The leader then prepares their entry while the disk still writes the previous entry.
+const largeEntry = 64 << 10
+
 // allows reports whether another log entry may be proposed. The argument inProgress is the number
 // of uncommitted entries. If few commands are waiting, only one entry may be uncommitted, because
 // one large entry costs less than two small ones. If many are waiting, the limit is 2 entries. On
@@ -38,7 +42,7 @@ func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool 
 	if c.writes.areSlow() {
 		limit = 4
 	}
-	return inProgress < limit && (count >= max(16, f.lastCount/2) || bytes >= int64(c.options.MaxEntryBytes)/2)
+	return inProgress < limit && (count >= max(16, f.lastCount/2) || bytes >= min(largeEntry, int64(c.options.MaxEntryBytes)/2))
 }
 
 // mayPropose reports whether the leader may now propose a log entry with count commands.
