@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/binary"
+	"math/bits"
 	"sync"
 	"sync/atomic"
 )
@@ -19,9 +20,8 @@ const (
 
 // These constants estimate the memory that gRPC uses for incomplete messages. pendingCallMemory is
 // for the goroutine and the headers of a call whose first message is incomplete. frameOverhead is
-// for the list entries of one DATA frame. Each frame also needs a buffer. gRPC rounds a buffer
-// above 1 KiB up to the next size in its buffer pool. Source: grpc-go 1.85,
-// mem.defaultBufferPoolSizeExponents and framer.readDataFrame.
+// for the list entries of one DATA frame. Each frame also needs a buffer. Source: grpc-go 1.85,
+// framer.readDataFrame.
 const (
 	pendingCallMemory = 4 << 10
 	frameOverhead     = 128
@@ -29,15 +29,23 @@ const (
 
 // frameMemory returns the memory that gRPC uses for a DATA frame of n bytes.
 func frameMemory(n int) int64 {
-	switch {
-	case n == 0:
+	if n == 0 {
 		return 0
-	case n > 4<<10:
-		n = max(n, 16<<10)
-	case n > 1<<10:
-		n = 4 << 10
 	}
-	return int64(n) + frameOverhead
+	return bufferSize(int64(n)) + frameOverhead
+}
+
+// bufferSize returns the size of the buffer for a frame or a response of n bytes. Buffers above
+// 1 KiB come from pools that have only a few sizes: gRPC's pool (grpc-go 1.85,
+// mem.defaultBufferPoolSizeExponents) and messagePool.
+func bufferSize(n int64) int64 {
+	switch {
+	case n <= 1<<10:
+		return n
+	case n <= 4<<10:
+		return 4 << 10
+	}
+	return max(16<<10, int64(1)<<bits.Len64(uint64(n-1)))
 }
 
 // frameReader finds the boundaries of HTTP/2 frames in one direction of a connection.

@@ -149,7 +149,7 @@ func (s *queuedStream) SendMsg(m any) error {
 	} else if size := int64(encodedSize(m)); s.sentFirst || size > uncountedQueues {
 		memory := int64(responseOverhead)
 		if _, events := m.(*pb.WatchResponse); !events { // many watches share the bytes of an event
-			memory += min(size, streamWindow) // larger results have reserved their memory
+			memory += bufferSize(min(size, streamWindow)) // larger results have reserved their memory
 		}
 		s.report(func(q *callQueues) { q.responses.add(messagePrefix+size, memory) })
 	}

@@ -82,6 +82,25 @@ func TestQueuesOfStreams(t *testing.T) {
 	waitUntil(t, "empty queues after the end of the stream", func() bool { return queuedMemory(s) == 0 })
 }
 
+// discardingStream is a stream whose SendMsg does nothing.
+type discardingStream struct{ grpc.ServerStream }
+
+func (discardingStream) SendMsg(any) error { return nil }
+
+// A queued response occupies a buffer from a pool, and this buffer can be much larger than the response.
+func TestQueueCountsWholeBuffers(t *testing.T) {
+	for size, buffer := range map[int]int64{500: 500, 1100: 4 << 10, 4200: 16 << 10, 17_000: 32 << 10, 33_000: 64 << 10, 70_000: 128 << 10} {
+		call := new(pendingCall)
+		s := &queuedStream{ServerStream: discardingStream{}, conn: newIncompleteConn(nil, nil), sentFirst: true}
+		s.id.Store(1)
+		s.conn.calls[1] = call
+		must(t, s.SendMsg(&pb.SnapshotResponse{Blob: make([]byte, size)}))
+		if got := call.queues.responses.memory; got < buffer || got > buffer+2*responseOverhead {
+			t.Errorf("a response of %d bytes counts as %d bytes, want about %d", size, got, buffer)
+		}
+	}
+}
+
 // The gateway must not read far more requests than the handler has received.
 func TestQueuesOfTheGateway(t *testing.T) {
 	s, store := serveRenewals(t)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -86,9 +87,16 @@ type Monitor struct {
 // returns the size of the stored data in bytes. The callback heap returns the size of all other
 // memory that the process uses; see [Heap].
 func New(limit int64, state, heap func() int64) *Monitor {
-	m := &Monitor{limit: limit, state: state, heap: heap, collect: debug.FreeOSMemory, fullPeers: map[kv.MemberID]time.Time{}}
+	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]time.Time{}}
 	m.free.Store(math.MaxInt64)
 	return m
+}
+
+// freeMemory runs two garbage collections, because only the second one frees the unused buffers in
+// a sync.Pool.
+func freeMemory() {
+	runtime.GC()
+	debug.FreeOSMemory()
 }
 
 // Usable returns the memory use, in bytes, at which writes are rejected.

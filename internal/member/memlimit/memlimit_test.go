@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"math"
+	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -151,6 +153,28 @@ func TestCollect(t *testing.T) {
 			t.Errorf("after %v: full = %v after %d collections; want %v after %d", step.after, full, collections, step.full, step.collections)
 		}
 	}
+}
+
+// After a burst of requests, pools contain many free buffers. These buffers must not cause the rejection of writes.
+func TestFreeBuffersAreNotCounted(t *testing.T) {
+	const limit, buffers = 64 << 20, 64
+	var heap Heap
+	m := New(limit, func() int64 { return 0 }, func() int64 { return heap.Needed(time.Now(), func() int64 { return 0 }) })
+	all := make([]*[2 << 20]byte, buffers)
+	for i := range all {
+		all[i] = new([2 << 20]byte)
+	}
+	runtime.GC()
+	var pool sync.Pool
+	for i := range all {
+		pool.Put(all[i])
+	}
+	clear(all)
+	if full, _ := m.Measure(time.Now()); full {
+		_, used, _ := m.Usage()
+		t.Errorf("writes are rejected, because the monitor counts %d MiB", used>>20)
+	}
+	runtime.KeepAlive(&pool)
 }
 
 // TestAdmitDuringCollection checks that a few writes are accepted during a garbage collection, and that others wait
