@@ -31,9 +31,10 @@ const (
 	// A member that has reached its memory limit accepts writes again when its memory use is at
 	// least 1/resumeShare of the limit below [Monitor.Usable].
 	resumeShare = 16
-	// If less than 1/tightShare of [Monitor.Usable] is free, the history of revisions is limited to
-	// 1/tightHistory of the memory limit.
-	tightShare, tightHistory = 8, 16
+	// The connections of clients can need 1/clientShare of the limit at any moment, faster than a
+	// compaction frees memory. If less memory is free (see Monitor.isTight), the history of
+	// revisions is therefore limited to 1/tightHistory of the limit.
+	clientShare, tightHistory = 8, 16
 	// During a forced garbage collection, clients can write up to 1/collectShare of the limit.
 	collectShare = 32
 	// While writes are rejected, the history of revisions is compacted completely if it exceeds both
@@ -223,10 +224,16 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 		if current > max(m.limit/fullHistory, minHistory) {
 			return 0
 		}
-	case m.limit > 0 && m.used >= m.Usable()-m.Usable()/tightShare:
+	case m.limit > 0 && m.isTight():
 		return min(configured, m.limit/tightHistory)
 	}
 	return configured
+}
+
+// isTight reports whether new connections of clients could raise the memory use above the value at
+// which a full member accepts writes again. mu must be held.
+func (m *Monitor) isTight() bool {
+	return m.used+m.limit/clientShare >= m.Usable()-m.limit/resumeShare
 }
 
 // MinHistory returns the size in bytes of the history that is retained while memory is scarce.

@@ -262,9 +262,9 @@ func TestMaxHistory(t *testing.T) {
 	m, state := newTestMonitor(800 * mib)
 	for _, step := range []struct{ used, configured, current, want int64 }{
 		{0, 256, 100, 256},
-		{612, 256, 100, 256},
-		{613, 256, 100, 50},
-		{613, 1, 100, 1},
+		{549, 256, 100, 256},
+		{550, 256, 100, 50}, // 100 MiB for clients must fit below 650 MiB
+		{550, 1, 100, 1},
 		{700, 256, 100, 0},
 		{700, 256, 3, 256},
 		{651, 256, 100, 0},
