@@ -13,8 +13,8 @@ const maxCombinedBytes = 2 << 10
 
 // deferrer is an optional interface of a [kv.CallbackWatch]. The watches of a member implement it.
 type deferrer interface {
-	// Defer calls f after the store has run the other watches that have events now. If there are no
-	// such watches, Defer returns false and never calls f.
+	// Defer asks the member to call f later, when other watches have received their new events. If
+	// no other watch is waiting for delivery, Defer returns false, and f is never called.
 	Defer(f func()) bool
 }
 
@@ -29,8 +29,9 @@ type combinedResponses struct {
 	wanted bool
 }
 
-// combine adds a response with the events of the watch w to ws.combined. If the result is false,
-// the caller must send the response itself. The caller holds mu.
+// combine tries to add the response for the watch w to the batch that the stream sends later. It
+// returns false if the response is too large or should not wait. The caller must then send the
+// response at once. The caller holds mu.
 func (ws *watchStream) combine(w *watch, events []*kv.SharedEvent, how eventEncoding) bool {
 	c, rev := &ws.combined, events[len(events)-1].KV.ModRevision
 	// The first response for a new revision does not wait, because it is often the only one.
@@ -59,7 +60,7 @@ func (ws *watchStream) combine(w *watch, events []*kv.SharedEvent, how eventEnco
 	return true
 }
 
-// sendCombined sends the responses in ws.combined unless the stream has ended. The caller holds mu.
+// sendCombined sends the batch of collected responses unless the stream has ended. The caller holds mu.
 func (ws *watchStream) sendCombined() {
 	if b := ws.combined.batch; b != nil && b.Len() > 0 {
 		ws.closed = ws.closed || ws.stream.SendMsg(b) != nil
@@ -67,7 +68,7 @@ func (ws *watchStream) sendCombined() {
 	}
 }
 
-// finishCombining sends the responses in ws.combined, and frees their memory.
+// finishCombining sends the last collected responses, and frees the memory of the batch.
 func (ws *watchStream) finishCombining() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -64,7 +64,8 @@ func randomResponses(n int) (all []*pb.WatchResponse) {
 	return all
 }
 
-// sendInBatches sends most of the responses in batches, and some with gRPC's own method.
+// sendInBatches sends the responses in order. It passes every hundredth response to stream.Send, and
+// all other responses to Batch.Send.
 func sendInBatches(stream pb.Watch_WatchServer, responses []*pb.WatchResponse) error {
 	if !CanSend(stream.Context()) {
 		return errors.New("this version of gRPC does not support batches")

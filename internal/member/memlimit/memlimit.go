@@ -31,8 +31,9 @@ const (
 	// A member that has reached its memory limit accepts writes again when its memory use is at
 	// least 1/resumeShare of the limit below [Monitor.Usable].
 	resumeShare = 16
-	// The connections of clients can need 1/clientShare of the limit at any moment, faster than a
-	// compaction frees memory. If less memory is free (see Monitor.isTight), the history of
+	// Package server always allows its clients to use 1/clientShare of the limit; its constant with
+	// the same name must have the same value. Clients can fill this memory faster than a compaction
+	// frees memory. If too little memory is free for them (see Monitor.isTight), the history of
 	// revisions is therefore limited to 1/tightHistory of the limit.
 	clientShare, tightHistory = 8, 16
 	// During a forced garbage collection, clients can write up to 1/collectShare of the limit.

@@ -20,9 +20,9 @@ type queue struct {
 	standby bool
 }
 
-// deferredCall is a function that a worker calls when queue.taken has reached the field due.
+// deferredCall is a function that was passed to [Watch.Defer] and has not been called yet.
 type deferredCall struct {
-	due  int64
+	due  int64 // a worker calls the function when queue.taken has reached this value
 	call func()
 }
 
@@ -67,7 +67,8 @@ func (q *queue) startWorker() {
 // runBatch is the number of watches that a worker runs before other goroutines can run.
 const runBatch = 32
 
-// work runs watches and deferred calls until the queue is empty.
+// work is the loop of a worker goroutine. It lets each waiting watch deliver its events, and calls
+// the functions that were passed to [Watch.Defer]. It returns when the queue is empty.
 func (q *queue) work() {
 	for n := 1; ; n++ {
 		switch w, call := q.take(n == 1); {
@@ -84,9 +85,9 @@ func (q *queue) work() {
 	}
 }
 
-// take returns either a deferred call that is due, or the next woken watch. Both results are nil if
-// the queue is empty. The argument starting must be true in the first call that a worker goroutine
-// makes.
+// take returns the next task of a worker: a function from [Watch.Defer] whose wait has ended, or
+// else the next woken watch. Both results are nil if the queue is empty. The argument starting must
+// be true in the first call that a worker goroutine makes.
 func (q *queue) take(starting bool) (w *Watch, call func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

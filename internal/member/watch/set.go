@@ -38,11 +38,11 @@ type Set struct {
 	unread []unreadEvents
 }
 
-// unreadEvents records that a watch still has to read the events that start at the revision in the
-// field from. Compaction must not delete these events.
+// unreadEvents describes the part of the history that a watch has not read yet. Compaction must not
+// delete this part.
 type unreadEvents struct {
 	watch *Watch
-	from  kv.Revision
+	from  kv.Revision // oldest unread revision
 }
 
 // NewSet returns an empty Set.

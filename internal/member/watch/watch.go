@@ -112,9 +112,10 @@ func (w *Watch) AskProgress() (first bool) {
 	return first
 }
 
-// Defer calls f after the watches that are waiting now have started to deliver their events. A
-// handler can then send the events of several watches together. If no watch is waiting, Defer
-// returns false and never calls f. If f blocks, other watches continue.
+// Defer lets a handler collect the events of several watches before it sends them. Defer adds f to
+// the queue of watches that have new events. A worker goroutine calls f after the earlier watches in
+// this queue have started to deliver, or after maxDeferral of them. If the queue is empty, Defer
+// returns false, and f is never called. If f blocks, other watches continue.
 func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
 
 func (w *Watch) run() {

@@ -92,7 +92,8 @@ func (s *server) Watch(stream pb.Watch_WatchServer) error {
 	}
 }
 
-// sendEvents sends one response with the events to each watch. Like Concord, it combines small responses.
+// sendEvents sends one response with the events to each watch. Like Concord, it passes
+// several small responses to gRPC with one call.
 func sendEvents(stream pb.Watch_WatchServer, h *pb.ResponseHeader, watches int64, events []byte) (err error) {
 	batch := flat.NewBatch()
 	defer batch.Free()
