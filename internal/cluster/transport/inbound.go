@@ -236,7 +236,7 @@ func (t *Transport) joinLink(conn net.Conn, h hello) (*inboundLink, RejectReason
 	if l == nil && len(t.inbound) >= t.cfg.MaxPeers && (*t.peers.Load())[h.from] == nil {
 		return nil, Busy
 	}
-	next := &inboundLink{t: t, from: h.from, incarnation: h.incarnation, number: h.link, active: 1, done: make(chan struct{})}
+	next := &inboundLink{t: t, from: h.from, incarnation: h.incarnation, number: h.link, opened: t.lastLink.Add(1), active: 1, done: make(chan struct{})}
 	next.conns[h.purpose] = conn
 	if l != nil {
 		if next.previous = l.incarnation; l.incarnation == h.incarnation {
@@ -256,6 +256,7 @@ type inboundLink struct {
 	t                   *Transport
 	from                uint64
 	incarnation, number uint64
+	opened              uint64          // value of Transport.lastLink when this member accepted the link
 	previous            uint64          // incarnation of the last link from another process with this ID; 0 if there was none
 	copied              bool            // two running processes have this ID
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
@@ -287,7 +288,7 @@ func (l *inboundLink) serve(conn net.Conn, ch Channel) error {
 	}
 	if ch == Control {
 		if p := (*l.t.peers.Load())[l.from]; p != nil {
-			p.inboundUp(l.incarnation)
+			p.inboundUp(l)
 		}
 	}
 	err := l.receive(conn, ch)
@@ -307,7 +308,7 @@ func (l *inboundLink) connEnded(quiet bool) {
 	stopping := t.runCtx.Err() != nil
 	t.mu.Unlock()
 	if p := (*t.peers.Load())[l.from]; lost && !quiet && !stopping && p != nil {
-		p.reportDown(l.incarnation)
+		p.reportDown(l.incarnation, l.opened)
 	}
 	if l.previousDone != nil {
 		<-l.previousDone

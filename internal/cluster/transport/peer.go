@@ -50,10 +50,10 @@ type peer struct {
 	// Bytes, including frame headers.
 	sent, received atomic.Uint64
 
-	mu           sync.Mutex // also serializes PeerUp and PeerDown
-	connected    bool       // connected in any direction since the last PeerDown
-	reportedUp   bool       // the last notification was PeerUp
-	probe        time.Duration
+	mu           sync.Mutex      // also serializes PeerUp and PeerDown
+	lastLoss     uint64          // value of Transport.lastLink at the last PeerDown
+	lastLossAt   time.Duration   // time of the last PeerDown
+	reportedUp   bool            // the last notification was PeerUp
 	err          error           // of the last attempt to connect
 	loggedErrors map[string]bool // errors that were logged since the last link
 }
@@ -164,9 +164,9 @@ func (p *peer) connect(attempt int) (*outboundLink, error) {
 	if p.t.cluster.Load() == 0 {
 		return nil, errNoCluster
 	}
-	l := &outboundLink{p: p, closed: make(chan struct{})}
+	l := &outboundLink{p: p, opened: p.t.lastLink.Add(1), closed: make(chan struct{})}
 	h := p.t.hello(p.id)
-	h.link = p.t.lastLink.Add(1)
+	h.link = l.opened
 	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.HandshakeTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -243,41 +243,47 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
+// reportUp calls Handler.PeerUp if l works after the last loss. The link is known to work if it was
+// opened after the loss, or if the peer has responded to a later ping on the Control channel.
 func (p *peer) reportUp(l *outboundLink) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.link.Load() != l || p.reportedUp {
 		return // the link was lost again, or this was reported before
 	}
-	p.connected, p.reportedUp = true, true
-	p.t.cfg.Handler.PeerUp(p.id)
+	if l.opened > p.lastLoss || l.lastPonged[Control].Load() >= int64(p.lastLossAt) {
+		p.reportedUp = true
+		p.t.cfg.Handler.PeerUp(p.id)
+	}
 }
 
-// reportDown calls Handler.PeerDown once for a lost connection. The parameter incarnation
-// identifies the peer process of that connection. reportDown does nothing if the current outbound
-// connections lead to another process of the peer, for example after a restart.
-func (p *peer) reportDown(incarnation uint64) {
+// reportDown calls Handler.PeerDown for a lost link. The parameter incarnation identifies the peer
+// process of that link, and opened is the value of Transport.lastLink when the link was opened.
+//
+// One loss ends several links, and their goroutines can call reportDown much later and in any
+// order. Therefore reportDown does nothing in two cases: the last notification was a PeerDown
+// after the link was opened, or the current outbound link leads to another process of the peer.
+func (p *peer) reportDown(incarnation, opened uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := p.link.Load()
-	if !p.connected || p.ctx.Err() != nil || l != nil && l.incarnation != incarnation {
+	reported := !p.reportedUp && opened <= p.lastLoss
+	if reported || p.ctx.Err() != nil || l != nil && l.incarnation != incarnation {
 		return
 	}
-	p.connected, p.reportedUp = false, false
+	p.lastLoss, p.lastLossAt, p.reportedUp = p.t.lastLink.Load(), p.t.now(), false
 	p.t.cfg.Handler.PeerDown(p.id)
 	if l != nil { // only one direction was lost: send a ping to check the other one
-		p.probe = p.t.now()
 		l.ping()
 	}
 }
 
-func (p *peer) inboundUp(incarnation uint64) {
-	if l := p.link.Load(); l != nil && l.incarnation != incarnation {
+// inboundUp handles a new inbound link from the peer. If an older outbound link leads to another
+// process, the peer has restarted, and inboundUp closes that outbound link.
+func (p *peer) inboundUp(inbound *inboundLink) {
+	if l := p.link.Load(); l != nil && l.incarnation != inbound.incarnation && l.opened < inbound.opened {
 		l.fail(errRestarted)
 	}
-	p.mu.Lock()
-	p.connected = true
-	p.mu.Unlock()
 	p.retry()
 }
 
@@ -291,18 +297,14 @@ func (p *peer) handlePong(l *outboundLink, sent time.Duration) {
 	if report := p.t.cfg.RoundTrip; report != nil {
 		report(p.id, rtt)
 	}
-	p.mu.Lock()
-	reconnected := !p.reportedUp && sent >= p.probe
-	p.mu.Unlock()
-	if reconnected {
-		p.reportUp(l)
-	}
+	p.reportUp(l)
 }
 
 // outboundLink contains the three connections on which this member sends messages to a peer.
 type outboundLink struct {
 	p           *peer
 	incarnation uint64 // of the peer
+	opened      uint64 // value of Transport.lastLink before the handshake; a renewal keeps it
 	conns       [channels]net.Conn
 	queues      [channels]*sendQueue
 	replaced    atomic.Bool            // a new link is about to replace this one: do not report the loss
@@ -366,7 +368,7 @@ func (l *outboundLink) fail(err error) {
 		p := l.p
 		p.link.CompareAndSwap(l, nil)
 		if !l.replaced.Load() {
-			p.reportDown(l.incarnation)
+			p.reportDown(l.incarnation, l.opened)
 		}
 		for ch := range channels {
 			l.conns[ch].Close()

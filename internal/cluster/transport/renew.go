@@ -38,7 +38,7 @@ func (t *Transport) Renew() {
 func (p *peer) renewLink(l *outboundLink) *outboundLink {
 	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.HandshakeTimeout)
 	defer cancel()
-	next := &outboundLink{p: p, closed: make(chan struct{}), incarnation: l.incarnation}
+	next := &outboundLink{p: p, closed: make(chan struct{}), incarnation: l.incarnation, opened: l.opened}
 	addr, err := p.dialAll(ctx, next)
 	if err != nil {
 		if p.ctx.Err() == nil {

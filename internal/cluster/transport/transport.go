@@ -170,7 +170,7 @@ type Transport struct {
 	// Any goroutine may read these.
 	cluster  atomic.Uint64
 	peers    atomic.Pointer[map[uint64]*peer] // copied on write; mu is held for writes
-	lastLink atomic.Uint64                    // number of the last link that this member opened
+	lastLink atomic.Uint64                    // counts the links that this member has opened or accepted
 
 	handshakes, calls, streams semaphore
 

@@ -200,7 +200,7 @@ func TestRejectReasons(t *testing.T) {
 			a := start(t, tcpNetwork{}, 1, nil)
 			b := start(t, tcpNetwork{}, c.target.id, func(cfg *Config, _ *testHandler) { cfg.Cluster = c.target.cluster })
 			if c.removed {
-				b.SetPeer(1, a.addr)
+				b.SetPeer(1) // with an address, b could open a link, and a would report its loss
 				b.RemovePeer(1)
 			}
 			a.SetPeer(c.lookFor, b.addr)
