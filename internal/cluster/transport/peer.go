@@ -164,7 +164,7 @@ func (p *peer) connect(attempt int) (*outboundLink, error) {
 	if p.t.cluster.Load() == 0 {
 		return nil, errNoCluster
 	}
-	l := &outboundLink{p: p, opened: p.t.lastLink.Add(1), closed: make(chan struct{})}
+	l := newOutboundLink(p, p.t.lastLink.Add(1))
 	h := p.t.hello(p.id)
 	h.link = l.opened
 	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.HandshakeTimeout)
@@ -173,8 +173,6 @@ func (p *peer) connect(attempt int) (*outboundLink, error) {
 	var welcomes [channels]welcome
 	var errs [channels]error
 	for ch := range channels {
-		l.queues[ch] = newSendQueue(p.t.cfg.queueBytes(Channel(ch)))
-		l.queues[ch].sent = &p.sent
 		wg.Go(func() {
 			h := h
 			h.purpose = uint8(ch)
@@ -312,6 +310,15 @@ type outboundLink struct {
 
 	once   sync.Once
 	closed chan struct{} // closed by fail
+}
+
+// newOutboundLink returns a link that has send queues but no connections yet.
+func newOutboundLink(p *peer, opened uint64) *outboundLink {
+	l := &outboundLink{p: p, opened: opened, closed: make(chan struct{})}
+	for ch := range Channel(channels) {
+		l.queues[ch] = newSendQueue(p.t.cfg.queueBytes(ch), &p.sent)
+	}
+	return l
 }
 
 // serve sends messages until the connections of l are lost or replaced. It then waits until their

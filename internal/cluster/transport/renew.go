@@ -38,16 +38,14 @@ func (t *Transport) Renew() {
 func (p *peer) renewLink(l *outboundLink) *outboundLink {
 	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.HandshakeTimeout)
 	defer cancel()
-	next := &outboundLink{p: p, closed: make(chan struct{}), incarnation: l.incarnation, opened: l.opened}
+	next := newOutboundLink(p, l.opened)
+	next.incarnation = l.incarnation
 	addr, err := p.dialAll(ctx, next)
 	if err != nil {
 		if p.ctx.Err() == nil {
 			p.t.cfg.Logger.Warn("peer connection not renewed; the old one remains in use", "peer", fmt.Sprintf("%x", p.id), "error", err)
 		}
 		return nil
-	}
-	for ch := range channels {
-		next.queues[ch] = newSendQueue(p.t.cfg.queueBytes(Channel(ch)))
 	}
 	if !p.link.CompareAndSwap(l, next) { // lost in the meantime
 		next.close()

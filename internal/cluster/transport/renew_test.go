@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -142,4 +143,22 @@ func TestRenewWithStoppedPeer(t *testing.T) {
 		a.waitEvent(t, true, 2)
 		b.waitEvent(t, true, 1)
 	}
+}
+
+func TestRenewedLinkCountsSentBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := pair(t, newMemory(), nil)
+		old := (*a.peers.Load())[2].link.Load()
+		a.Renew()
+		<-old.closed
+		const size = 10_000
+		before := a.Peers()[0].Sent
+		if !a.Send(2, Append, make([]byte, size)) {
+			t.Fatal("the message was dropped")
+		}
+		synctest.Wait()
+		if counted := a.Peers()[0].Sent - before; counted < size {
+			t.Errorf("Sent increased by %d after a message of %d bytes", counted, size)
+		}
+	})
 }

@@ -30,8 +30,8 @@ type sendQueue struct {
 	appendable bool     // the last segment ends at the end of chunk
 }
 
-func newSendQueue(limit int) *sendQueue {
-	b := &sendQueue{limit: int64(limit), sent: new(atomic.Uint64)}
+func newSendQueue(limit int, sent *atomic.Uint64) *sendQueue {
+	b := &sendQueue{limit: int64(limit), sent: sent}
 	b.wake.L = &b.mu
 	return b
 }
