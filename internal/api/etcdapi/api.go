@@ -118,7 +118,10 @@ type API struct {
 	leader   leaderMonitor
 	// lastBatch caches encoded events, so that watches of the same key can share them.
 	lastBatch lastBatch
-	// responses maps each unsent response to the function that releases its reserved memory.
+	// responses maps each unsent response to the function that releases its reserved memory. These
+	// functions must not refer to a stream or to its context. If a connection is closed before the
+	// response was sent, gRPC can retain the function for an unlimited time. The function would then
+	// keep the connection and all its unsent responses in memory.
 	responses sync.Map
 }
 

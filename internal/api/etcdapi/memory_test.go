@@ -2,7 +2,9 @@ package etcdapi
 
 import (
 	"context"
+	"runtime"
 	"testing"
+	"weak"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -67,5 +69,38 @@ func TestReserveResult(t *testing.T) {
 		t.Error("there is no function to release the memory of the response")
 	} else if release(); limits.reserved != 0 {
 		t.Errorf("%d bytes are reserved after the response was sent, want 0", limits.reserved)
+	}
+}
+
+// unsentStream encodes responses like the codec of the server, but never sends them.
+type unsentStream struct {
+	pb.Watch_WatchServer
+	api     *API
+	release func()
+}
+
+func (s *unsentStream) Send(r *pb.WatchResponse) error {
+	s.release = s.api.ReleaseFunc(r)
+	return nil
+}
+
+// gRPC can retain the release function of a response after the connection was closed. This function
+// must not keep the stream in memory.
+func TestReleaseFuncDoesNotRetainWatchStream(t *testing.T) {
+	stream := &unsentStream{api: new(API)}
+	ws := &watchStream{api: stream.api, stream: stream}
+	ws.memory.init(noLimits{})
+	ws.sendLarge(new(pb.WatchResponse))
+	release, delivered, retained := stream.release, *ws.memory.delivered.Load(), weak.Make(stream)
+
+	runtime.GC()
+	if retained.Value() != nil {
+		t.Error("the release function keeps the stream in memory")
+	}
+	if delivered.Err() != nil {
+		t.Error("the response counts as delivered before the call of the release function")
+	}
+	if release(); delivered.Err() == nil {
+		t.Error("the response does not count as delivered after the call of the release function")
 	}
 }
