@@ -388,14 +388,10 @@ func (l *limits) AddWatch(ctx context.Context) (remove func(), err error) {
 		l.limitReached("watches", int64(l.cfg.Watches))
 		return nil, kv.ErrTooManyWatches
 	}
-	if c != nil {
-		c.usage.add(&c.usage.watches, 1)
-	}
+	l.open.addWatches(c, 1)
 	return func() {
 		l.watches.release(key)
-		if c != nil {
-			c.usage.add(&c.usage.watches, -1)
-		}
+		l.open.addWatches(c, -1)
 	}, nil
 }
 

@@ -312,7 +312,7 @@ func (s *Server) closeSlowTransfers() {
 // limitMemory sets budget as the number of bytes that all clients together may use. If they use
 // more, it closes connections.
 func (t *connTable) limitMemory(budget int64) (closed int) {
-	if !t.changed.Swap(false) && t.largest.Load() == 0 && t.used.Load() <= budget-budget/8 {
+	if !t.changed.Swap(false) && t.largest.Load() == 0 && !isScarce(t.used.Load(), budget) {
 		t.budget.Store(budget)
 		return 0
 	}
@@ -323,7 +323,7 @@ func (t *connTable) limitMemory(budget int64) (closed int) {
 	}
 	t.budget.Store(budget)
 	t.used.Store(total)
-	if t.largest.Store(0); total > budget-budget/8 {
+	if t.largest.Store(0); isScarce(total, budget) {
 		t.largest.Store(size)
 	}
 	if total <= budget {
@@ -381,8 +381,27 @@ func (t *connTable) makeRoom(c net.Conn) bool {
 // admit reports whether the client may open another stream or watch on c. While memory is scarce, it
 // returns false for the connections that use the most memory.
 func (t *connTable) admit(c *conn) bool {
-	largest := t.largest.Load()
-	return largest == 0 || c == nil || c.usage.bytes() < largest/2
+	if c == nil {
+		return true
+	}
+	if largest := t.largest.Load(); largest != 0 {
+		return c.usage.bytes() < largest/2
+	}
+	// A fast client can fill the budget before limitMemory has found the largest connection.
+	used := t.used.Load()
+	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
+}
+
+// isScarce reports whether clients use more than 7/8 of their budget. A budget of 0 means no limit.
+func isScarce(used, budget int64) bool { return budget > 0 && used > budget-budget/8 }
+
+// addWatches adds n watches to the memory use of the connection c, unless c is nil. n can be
+// negative.
+func (t *connTable) addWatches(c *conn, n int64) {
+	if c != nil {
+		c.usage.add(&c.usage.watches, n)
+		t.used.Add(n * watchMemory)
+	}
 }
 
 // addMemory adds bytes to the memory use of the connection c, and returns a function that subtracts

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/peer"
 )
 
 // newTestConns adds a connection to t for each address.
@@ -80,6 +82,41 @@ func TestClientMemory(t *testing.T) {
 	table.limitMemory(total / 2)
 	if got, want := abortedConns(conns), []int{1}; !slices.Equal(got, want) {
 		t.Errorf("the connections %v were closed, want %v", got, want)
+	}
+}
+
+// A client opens many watches between two checks of the memory. The server rejects further watches
+// of this client before the next check would close its connection.
+func TestManyWatchesBetweenMemoryChecks(t *testing.T) {
+	l := newLimits(Config{})
+	l.open = newConnTable()
+	conns := newTestConns(t, l.open, 1, 2)
+	addWatch := func(c *conn) (remove func(), err error) {
+		c.usage.calls.Store(1)
+		return l.AddWatch(peer.NewContext(t.Context(), &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: connAddr{c.LocalAddr(), c}}))
+	}
+	const budget = 10_000 * watchMemory
+	l.open.limitMemory(budget)
+	var removes []func()
+	for range 2 * budget / watchMemory {
+		if remove, err := addWatch(conns[0]); err == nil {
+			removes = append(removes, remove)
+		}
+	}
+	if n := len(removes); n < 8000 || n > 9000 {
+		t.Errorf("the server accepted %d watches, want 8000 to 9000", n)
+	}
+	if _, err := addWatch(conns[1]); err != nil {
+		t.Errorf("the server rejected the watch of another client: %v", err)
+	}
+	if closed := l.open.limitMemory(budget); closed != 0 {
+		t.Errorf("the next check closed %d connections, want 0", closed)
+	}
+	for _, remove := range removes {
+		remove()
+	}
+	if _, err := addWatch(conns[0]); err != nil {
+		t.Errorf("the server rejected a watch after the other watches had ended: %v", err)
 	}
 }
 

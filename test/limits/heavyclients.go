@@ -165,15 +165,15 @@ func (b *badClients) openManyWatches(ctx context.Context) error {
 			reason = err.Error()
 			break
 		}
-		switch {
-		case r.Canceled:
-			rejected++
-			reason = r.CancelReason
-		case r.Created:
+		if r.Created { // the member also sends this response for a watch that it rejects
 			created++
 		}
+		if r.Canceled {
+			rejected++
+			reason = r.CancelReason
+		}
 	}
-	fmt.Printf("  the member accepted %d of %d watches on one stream: %s\n", created, b.manyWatches, reason)
+	fmt.Printf("  the member accepted %d of %d watches on one stream: %s\n", created-rejected, b.manyWatches, reason)
 	return nil
 }
 
