@@ -395,8 +395,8 @@ func (t *connTable) admit(c *conn) bool {
 // isScarce reports whether clients use more than 7/8 of their budget. A budget of 0 means no limit.
 func isScarce(used, budget int64) bool { return budget > 0 && used > budget-budget/8 }
 
-// addWatches adds n watches to the memory use of the connection c, unless c is nil. n can be
-// negative.
+// addWatches counts the memory of n new watches for the connection c and for all clients together.
+// A negative n means that watches have ended. If c is nil, addWatches does nothing.
 func (t *connTable) addWatches(c *conn, n int64) {
 	if c != nil {
 		c.usage.add(&c.usage.watches, n)

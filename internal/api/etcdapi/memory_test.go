@@ -84,8 +84,8 @@ func (s *unsentStream) Send(r *pb.WatchResponse) error {
 	return nil
 }
 
-// gRPC can retain the release function of a response after the connection was closed. This function
-// must not keep the stream in memory.
+// Each large response has a callback that releases its reserved memory. gRPC can keep this callback
+// after the connection was closed. The garbage collector must still be able to free the stream.
 func TestReleaseFuncDoesNotRetainWatchStream(t *testing.T) {
 	stream := &unsentStream{api: new(API)}
 	ws := &watchStream{api: stream.api, stream: stream}

@@ -57,7 +57,7 @@ func (m *watchMemory) reserveEvents(ctx context.Context, bytes int64) (func(), e
 func (ws *watchStream) sendLarge(r *pb.WatchResponse) {
 	delivered, done := context.WithCancel(context.Background())
 	ws.memory.delivered.Store(&delivered)
-	limits := ws.memory.limits // the function must not refer to ws, see API.responses
+	limits := ws.memory.limits // the callback below must not capture ws; see API.responses
 	ws.api.responses.Store(r, func() { limits.AfterDelivery(done) })
 	ws.send(r)
 	if ws.api.ReleaseFunc(r) != nil { // gRPC has not encoded the response

@@ -256,7 +256,7 @@ type inboundLink struct {
 	t                   *Transport
 	from                uint64
 	incarnation, number uint64
-	opened              uint64          // value of Transport.lastLink when this member accepted the link
+	opened              uint64          // sequence number from Transport.lastLink
 	previous            uint64          // incarnation of the last link from another process with this ID; 0 if there was none
 	copied              bool            // two running processes have this ID
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none

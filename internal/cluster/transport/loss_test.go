@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// pausingListener pauses the goroutines of the first inbound link after their handshake, as a
-// busy machine does. They continue when the test closes the channel resume.
+// pausingListener simulates a busy machine. The first three accepted connections (one inbound link)
+// complete their handshake, but the member does not read from them until the channel resume is closed.
 type pausingListener struct {
 	net.Listener
 	accepted atomic.Int64
@@ -31,7 +31,8 @@ type pausingConn struct {
 	resume <-chan struct{}
 }
 
-// SetDeadline pauses when the transport removes the deadline of the handshake.
+// SetDeadline with a zero time is the last step of the handshake. This call blocks until the channel
+// resume is closed.
 func (c pausingConn) SetDeadline(deadline time.Time) error {
 	err := c.Conn.SetDeadline(deadline)
 	if deadline.IsZero() {
@@ -40,8 +41,8 @@ func (c pausingConn) SetDeadline(deadline time.Time) error {
 	return err
 }
 
-// pairWithPausedLink is like pair, but member a does not use its inbound link until the test
-// calls resume. The function resume returns when all goroutines are blocked again.
+// pairWithPausedLink starts two connected members, a and b. Member a does not read the connections
+// from b until the test calls resume. The function resume waits until both members are idle.
 func pairWithPausedLink(t *testing.T, on network) (a, b *node, resume func()) {
 	t.Helper()
 	listener := &pausingListener{resume: make(chan struct{})}
@@ -57,7 +58,8 @@ func pairWithPausedLink(t *testing.T, on network) (a, b *node, resume func()) {
 	}
 }
 
-// The peer stops before the member starts to read its inbound link. The member reports one loss.
+// Member b stops, and member a calls PeerDown. Member a then starts to read the closed connections
+// from b. It must not call PeerDown again.
 func TestLateInboundLinkIsNotASecondLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, resume := pairWithPausedLink(t, newMemory())
@@ -68,8 +70,8 @@ func TestLateInboundLinkIsNotASecondLoss(t *testing.T) {
 	})
 }
 
-// The member starts to read an inbound link after the peer has restarted. The outbound link to
-// the new process remains in use.
+// Member b restarts, and member a connects to the new process. Member a then starts to read the
+// connections from the old process. It must not close its connections to the new process.
 func TestLateInboundLinkKeepsNewOutboundLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newMemory()
@@ -83,8 +85,8 @@ func TestLateInboundLinkKeepsNewOutboundLink(t *testing.T) {
 	})
 }
 
-// The peer restarts while the member has two outbound links because of a renewal. The second
-// link fails after the new process has connected. The member reports one loss.
+// Member b restarts while member a replaces its connections to b. The new connections fail first,
+// and the old connections fail later. Member a must call PeerDown only once.
 func TestRestartDuringRenewalIsOneLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newMemory()
@@ -112,7 +114,8 @@ func TestRestartDuringRenewalIsOneLoss(t *testing.T) {
 	})
 }
 
-// logHook is a log handler that calls a function with each message.
+// logHook is a slog.Handler that passes the text of each log message to the function call. A test
+// can block in this function to pause the goroutine that logs.
 type logHook struct {
 	slog.Handler
 	call func(message string)
@@ -125,8 +128,8 @@ func (h logHook) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// The peer stops after the handshake of a renewal, and the member reports the loss before it uses
-// the new link. The member does not report the stopped peer as connected.
+// Member a has opened new connections to member b, but does not use them yet. Then b stops, and a
+// calls PeerDown. When a starts to use the new connections, it must not call PeerUp.
 func TestRenewalDoesNotReportStoppedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var paused atomic.Bool
@@ -149,8 +152,8 @@ func TestRenewalDoesNotReportStoppedPeer(t *testing.T) {
 	})
 }
 
-// The link from b to a is lost during a renewal. The new link to b works, so member a reports
-// that b is connected.
+// While member a replaces its connections to member b, the connections in the other direction fail.
+// Member a calls PeerDown. It must then call PeerUp, because b responds on the new connections.
 func TestLossInOneDirectionDuringRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		resume := make(chan struct{})
@@ -166,7 +169,8 @@ func TestLossInOneDirectionDuringRenewal(t *testing.T) {
 	})
 }
 
-// startBlockedRenewal starts a renewal that waits until member 2 has handled a message.
+// startBlockedRenewal sends a message to member 2 and calls Renew. The test must block the handler
+// of member 2, so that the renewal waits for the delivery of this message.
 func startBlockedRenewal(a *node) {
 	a.Send(2, Append, []byte("message"))
 	<-time.After(time.Millisecond) // the pings of the renewal need a later time than the first ping
@@ -174,7 +178,8 @@ func startBlockedRenewal(a *node) {
 	synctest.Wait()
 }
 
-// A member that cannot connect to a peer reports each loss of an inbound link from this peer.
+// Member a has no address of member b, so only b can open connections. Member a must call PeerDown
+// each time that b stops.
 func TestLossWithoutOutboundLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newMemory()

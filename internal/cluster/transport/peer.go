@@ -51,7 +51,7 @@ type peer struct {
 	sent, received atomic.Uint64
 
 	mu           sync.Mutex      // also serializes PeerUp and PeerDown
-	lastLoss     uint64          // value of Transport.lastLink at the last PeerDown
+	lastLoss     uint64          // sequence number of the newest link at the time of the last PeerDown
 	lastLossAt   time.Duration   // time of the last PeerDown
 	reportedUp   bool            // the last notification was PeerUp
 	err          error           // of the last attempt to connect
@@ -241,8 +241,9 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
-// reportUp calls Handler.PeerUp if l works after the last loss. The link is known to work if it was
-// opened after the loss, or if the peer has responded to a later ping on the Control channel.
+// reportUp tells the handler that the peer is reachable through the outbound link l. If l was opened
+// before the last PeerDown, l may be broken too. reportUp then does nothing until the peer has
+// responded to a ping that was sent after that PeerDown.
 func (p *peer) reportUp(l *outboundLink) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -255,12 +256,13 @@ func (p *peer) reportUp(l *outboundLink) {
 	}
 }
 
-// reportDown calls Handler.PeerDown for a lost link. The parameter incarnation identifies the peer
-// process of that link, and opened is the value of Transport.lastLink when the link was opened.
+// reportDown tells the handler that the connection to the peer was lost. The parameters describe
+// the failed link: incarnation identifies the peer process, and opened is the link's sequence number.
 //
-// One loss ends several links, and their goroutines can call reportDown much later and in any
-// order. Therefore reportDown does nothing in two cases: the last notification was a PeerDown
-// after the link was opened, or the current outbound link leads to another process of the peer.
+// When a peer stops, both the inbound and the outbound link fail, and each calls reportDown. On a
+// busy machine, the second call can come much later. reportDown therefore ignores a call if:
+//   - The peer is already reported as down, and the link was opened before that report.
+//   - The peer has restarted, and this member is already connected to the new process.
 func (p *peer) reportDown(incarnation, opened uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -276,8 +278,9 @@ func (p *peer) reportDown(incarnation, opened uint64) {
 	}
 }
 
-// inboundUp handles a new inbound link from the peer. If an older outbound link leads to another
-// process, the peer has restarted, and inboundUp closes that outbound link.
+// inboundUp is called when the peer has connected to this member. If the peer has restarted, the
+// outbound link may still be connected to the old process, and inboundUp closes it. An outbound link
+// that is newer than the inbound link stays open, because the inbound link may be the outdated one.
 func (p *peer) inboundUp(inbound *inboundLink) {
 	if l := p.link.Load(); l != nil && l.incarnation != inbound.incarnation && l.opened < inbound.opened {
 		l.fail(errRestarted)
@@ -302,7 +305,7 @@ func (p *peer) handlePong(l *outboundLink, sent time.Duration) {
 type outboundLink struct {
 	p           *peer
 	incarnation uint64 // of the peer
-	opened      uint64 // value of Transport.lastLink before the handshake; a renewal keeps it
+	opened      uint64 // sequence number from Transport.lastLink; a renewed link has that of the old link
 	conns       [channels]net.Conn
 	queues      [channels]*sendQueue
 	replaced    atomic.Bool            // a new link is about to replace this one: do not report the loss

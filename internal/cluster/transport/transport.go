@@ -170,7 +170,7 @@ type Transport struct {
 	// Any goroutine may read these.
 	cluster  atomic.Uint64
 	peers    atomic.Pointer[map[uint64]*peer] // copied on write; mu is held for writes
-	lastLink atomic.Uint64                    // counts the links that this member has opened or accepted
+	lastLink atomic.Uint64                    // sequence number of the newest link, inbound or outbound
 
 	handshakes, calls, streams semaphore
 

@@ -155,7 +155,8 @@ func TestCollect(t *testing.T) {
 	}
 }
 
-// After a burst of requests, pools contain many free buffers. These buffers must not cause the rejection of writes.
+// The monitor must not count unused buffers in a sync.Pool as used memory. Otherwise a member would
+// reject writes after a burst of requests has left many buffers in its pools.
 func TestFreeBuffersAreNotCounted(t *testing.T) {
 	const limit, buffers = 64 << 20, 64
 	var heap Heap
