@@ -144,6 +144,13 @@ func pair(t testing.TB, on network, change func(*Config, *testHandler)) (a, b *n
 	return a, b
 }
 
+// waitForFirstFrame waits until the member has received data from its only peer. Before that time,
+// the member does not report the loss of the inbound link.
+func (n *node) waitForFirstFrame(t *testing.T) {
+	t.Helper()
+	eventually(t, "the first frame", func() bool { return n.Peers()[0].Received > 0 })
+}
+
 // memoryNetwork consists of pipes, for tests with virtual time. After disconnect it drops
 // all data, and also does not report that the other end was closed.
 type memoryNetwork struct {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -183,7 +184,7 @@ func (t *Transport) releaseSlot(h hello, l *inboundLink) {
 	case purposeCall:
 		t.calls.release()
 	default:
-		l.connEnded(true)
+		l.connEnded()
 	}
 }
 
@@ -241,6 +242,9 @@ func (t *Transport) joinLink(conn net.Conn, h hello) (*inboundLink, RejectReason
 	if l != nil {
 		if next.previous = l.incarnation; l.incarnation == h.incarnation {
 			next.previous = l.previous
+			if !l.closed {
+				next.lastUsed.Store(l.lastUsed.Load())
+			}
 		}
 		next.copied = l.previous == h.incarnation && l.incarnation != h.incarnation
 		l.closeConns()
@@ -262,10 +266,14 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
+	// lastUsed is set to the value of the field opened when the first frame arrives. Until then it is 0,
+	// or the value from the working link that this link has replaced.
+	lastUsed atomic.Uint64
+
 	// Guarded by t.mu.
 	conns  [channels]net.Conn
 	active int  // number of open connections
-	closed bool // after a failure, or replaced by a newer link
+	closed bool // after a failure, after RemovePeer, or replaced by a newer link
 }
 
 // closeConns closes all connections. t.mu must be held.
@@ -292,23 +300,25 @@ func (l *inboundLink) serve(conn net.Conn, ch Channel) error {
 		}
 	}
 	err := l.receive(conn, ch)
-	l.connEnded(false)
+	l.connEnded()
 	return err
 }
 
 // connEnded is called when one connection in l has ended. It closes the other connections in l, and
-// reports once that the peer is lost. It reports nothing if the parameter quiet is true, which
-// means that the connection was never used. New connections from this peer are used only after all
+// reports once that the peer is lost. New connections from this peer are used only after all
 // connections in l have ended.
-func (l *inboundLink) connEnded(quiet bool) {
+//
+// A peer sends a ping as soon as it has connected. If no frame has arrived, the peer's attempt to
+// connect has failed. connEnded then reports nothing, unless l has replaced a working link.
+func (l *inboundLink) connEnded() {
 	t := l.t
 	t.mu.Lock()
-	lost := !l.closed
+	p, used := (*t.peers.Load())[l.from], l.lastUsed.Load()
+	lost := p != nil && used != 0 && !l.closed && t.runCtx.Err() == nil
 	l.closeConns()
-	stopping := t.runCtx.Err() != nil
 	t.mu.Unlock()
-	if p := (*t.peers.Load())[l.from]; lost && !quiet && !stopping && p != nil {
-		p.reportDown(l.incarnation, l.opened)
+	if lost {
+		p.reportDown(l.incarnation, used)
 	}
 	if l.previousDone != nil {
 		<-l.previousDone
@@ -328,10 +338,13 @@ func (l *inboundLink) receive(conn net.Conn, ch Channel) error {
 	if ch == Control { // Control receives regular pings
 		r.r = newTimeoutConn(conn, l.t.cfg.PeerTimeout)
 	}
-	for {
+	for first := true; ; first = false {
 		k, payload, err := r.next()
 		if err != nil {
 			return err
+		}
+		if first {
+			l.lastUsed.Store(l.opened)
 		}
 		if p := (*l.t.peers.Load())[l.from]; p != nil {
 			p.received.Add(uint64(frameHeader + len(payload)))

@@ -10,22 +10,36 @@ import (
 	"time"
 )
 
-// pausingListener simulates a busy machine. The first three accepted connections (one inbound link)
-// complete their handshake, but the member does not read from them until the channel resume is closed.
-type pausingListener struct {
+// wrappingListener calls wrap for the first three accepted connections, which are one inbound link.
+type wrappingListener struct {
 	net.Listener
 	accepted atomic.Int64
-	resume   chan struct{}
+	wrap     func(net.Conn) net.Conn
 }
 
-func (l *pausingListener) Accept() (net.Conn, error) {
+func (l *wrappingListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil || l.accepted.Add(1) > channels {
 		return conn, err
 	}
-	return pausingConn{conn, l.resume}, nil
+	return l.wrap(conn), nil
 }
 
+// pairWithWrappedLink starts two connected members, a and b. Member a reads the first link from b
+// through the connections that wrap returns.
+func pairWithWrappedLink(t *testing.T, on network, wrap func(net.Conn) net.Conn) (a, b *node) {
+	t.Helper()
+	a, b = pair(t, on, func(c *Config, _ *testHandler) {
+		if c.ID == 1 {
+			c.Listener = &wrappingListener{Listener: c.Listener, wrap: wrap}
+		}
+	})
+	synctest.Wait()
+	return a, b
+}
+
+// pausingConn simulates a busy machine. The connection completes its handshake, but the member does
+// not read from it until the channel resume is closed.
 type pausingConn struct {
 	net.Conn
 	resume <-chan struct{}
@@ -45,15 +59,10 @@ func (c pausingConn) SetDeadline(deadline time.Time) error {
 // from b until the test calls resume. The function resume waits until both members are idle.
 func pairWithPausedLink(t *testing.T, on network) (a, b *node, resume func()) {
 	t.Helper()
-	listener := &pausingListener{resume: make(chan struct{})}
-	a, b = pair(t, on, func(c *Config, _ *testHandler) {
-		if c.ID == 1 {
-			listener.Listener, c.Listener = c.Listener, listener
-		}
-	})
-	synctest.Wait()
+	resumed := make(chan struct{})
+	a, b = pairWithWrappedLink(t, on, func(conn net.Conn) net.Conn { return pausingConn{conn, resumed} })
 	return a, b, func() {
-		close(listener.resume)
+		close(resumed)
 		synctest.Wait()
 	}
 }
@@ -195,5 +204,86 @@ func TestLossWithoutOutboundLink(t *testing.T) {
 			synctest.Wait()
 			a.noEvent(t)
 		}
+	})
+}
+
+// abandonLink opens the given number of connections of a new link from b to a, and closes them
+// without sending a frame. A member does this if its attempt to connect fails.
+func abandonLink(t *testing.T, a, b *node, connections uint8) {
+	t.Helper()
+	h := b.hello(a.cfg.ID)
+	h.link = b.lastLink.Add(1)
+	var conns []net.Conn
+	for h.purpose = range connections {
+		conn, _, err := b.dial(t.Context(), a.addr, h)
+		if err != nil {
+			t.Fatal(err)
+		}
+		conns = append(conns, conn)
+	}
+	for _, conn := range conns {
+		conn.Close()
+	}
+	synctest.Wait()
+}
+
+// Member b tries to connect to member a and fails. No message was lost, so member a must not call PeerDown.
+func TestFailedAttemptOfPeerIsNotALoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := newMemory()
+		a, b := start(t, mem, 1, nil), start(t, mem, 2, nil)
+		a.SetPeer(2, b.addr)
+		a.waitEvent(t, true, 2)
+		for connections := range uint8(channels) {
+			abandonLink(t, a, b, connections+1)
+			a.noEvent(t)
+		}
+	})
+}
+
+// Member b has a working link to member a, and fails to open a second one. Member a closes the working
+// link when the second link begins, so member a must call PeerDown.
+func TestFailedReplacementOfLinkIsALoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := newMemory()
+		a, b := start(t, mem, 1, nil), start(t, mem, 2, nil)
+		a.SetPeer(2)
+		b.SetPeer(1, a.addr)
+		b.waitEvent(t, true, 1)
+		b.SetPeer(1) // prevents that b reconnects
+		synctest.Wait()
+		abandonLink(t, a, b, 1)
+		a.waitEvent(t, false, 2)
+		a.noEvent(t)
+	})
+}
+
+// lateErrorConn returns the error of a read only after the test has closed the channel resume.
+type lateErrorConn struct {
+	net.Conn
+	resume <-chan struct{}
+}
+
+func (c lateErrorConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if err != nil {
+		<-c.resume
+	}
+	return n, err
+}
+
+// Member a removes member b and adds it again. Only then do the reads on the old connections from b
+// fail. Member a has closed these connections itself, so it must not call PeerDown.
+func TestLinkOfRemovedPeerIsNotALoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		resume := make(chan struct{})
+		a, b := pairWithWrappedLink(t, newMemory(), func(conn net.Conn) net.Conn { return lateErrorConn{conn, resume} })
+		b.SetPeer(1) // prevents that b reconnects
+		a.RemovePeer(2)
+		a.SetPeer(2, b.addr)
+		a.waitEvent(t, true, 2)
+		close(resume)
+		synctest.Wait()
+		a.noEvent(t)
 	})
 }

@@ -66,6 +66,7 @@ type Handler interface {
 	//   - The transport has closed the connection itself, in RemovePeer or at the end of Run.
 	//   - The peer, without a restart, has replaced its link to this member before this member
 	//     detected the loss.
+	//   - The peer has closed a new link before this member received any data on it.
 	//
 	// PeerUp and PeerDown of one peer are called one at a time. They must not block, and must not
 	// call SetPeer or RemovePeer.
@@ -292,6 +293,9 @@ func (t *Transport) RemovePeer(id uint64) {
 		delete(next, id)
 		t.peers.Store(&next)
 		p.cancel()
+	}
+	if l := t.inbound[id]; l != nil {
+		l.closeConns()
 	}
 	for conn, from := range t.conns {
 		if from == id {

@@ -326,6 +326,7 @@ func TestNewLinkWaitsForOldMessages(t *testing.T) {
 // connected.
 func TestLossInOneDirection(t *testing.T) {
 	a, b := pair(t, tcpNetwork{}, nil)
+	a.waitForFirstFrame(t)
 	b.SetPeer(1) // prevents that b reconnects before a has detected the loss
 	p := (*b.peers.Load())[1]
 	p.link.Load().conns[Append].Close()
@@ -471,6 +472,7 @@ func TestMaxPeersIgnoresKnownPeers(t *testing.T) {
 
 func TestDamagedFrameClosesLink(t *testing.T) {
 	a, b := pair(t, tcpNetwork{}, nil)
+	a.waitForFirstFrame(t)
 	p := (*b.peers.Load())[1]
 	if _, err := p.link.Load().conns[Bulk].Write([]byte("\x03\x00\x00\x00\x01\x00\x00\x00abcdefg")); err != nil {
 		t.Fatal(err)
