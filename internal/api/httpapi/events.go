@@ -88,9 +88,9 @@ type Stream struct {
 
 	writing sync.Mutex // held during each write
 
-	mu    sync.Mutex // guards the fields below
-	conn  net.Conn   // nil until the stream has started
-	idle  *time.Timer
+	mu    sync.Mutex  // guards the fields below
+	conn  net.Conn    // nil until the stream has started
+	idle  *time.Timer // nil until the first write
 	ended bool
 }
 
@@ -197,7 +197,6 @@ func (s *Stream) Start(w http.ResponseWriter) error {
 	fmt.Fprintf(&out, "\r\nretry: %d\n\n", retryMillis)
 	s.mu.Lock()
 	s.conn = conn
-	s.idle = time.AfterFunc(s.streams.interval(), s.onIdle)
 	s.mu.Unlock()
 	if s.ctx.Err() != nil { // Close has not closed conn if it was called before conn was set
 		_ = conn.Close()
@@ -326,10 +325,16 @@ func (s *Stream) writeLocked(b []byte) error {
 	return nil
 }
 
+// resetIdle restarts the timer for the next keep-alive. The write of the HTTP header creates the
+// timer, so that the stream cannot send a keep-alive before the header.
 func (s *Stream) resetIdle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.ended {
+	switch {
+	case s.ended:
+	case s.idle == nil:
+		s.idle = time.AfterFunc(s.streams.interval(), s.onIdle)
+	default:
 		s.idle.Reset(s.streams.interval())
 	}
 }
