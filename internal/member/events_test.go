@@ -148,6 +148,7 @@ func TestStateEvents(t *testing.T) {
 		must[kv.LeaseResult](t)(n.KeepAlive(ctx, 7))
 		must[kv.Header](t)(n.Revoke(ctx, 7))
 		must[kv.PutResult](t)(n.Put(ctx, "k1", "v", kv.WithTTL(3*time.Second)))
+		synctest.Wait() // otherwise the watch can receive both keys in one batch
 		must[kv.PutResult](t)(n.Put(ctx, "k2", "v"))
 		must[kv.Header](t)(n.Compact(ctx, 2))
 		<-time.After(5 * observe.StatusInterval / 2)

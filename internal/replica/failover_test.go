@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -208,6 +209,7 @@ func TestSlowDiskSavesCommitIndexOnlyWhenIdle(t *testing.T) {
 		c := startCluster(t, 1, Options{})
 		defer c.stop()
 		n := c.leader()
+		synctest.Wait() // the new leader writes an empty entry, which must not be counted
 		var writes atomic.Int32
 		n.log.(*memLog).setBeforeAppend(func() error {
 			writes.Add(1)

@@ -12,6 +12,7 @@ func constant(n int64) func() int64 { return func() int64 { return n } }
 func TestHeapNeeded(t *testing.T) {
 	const size = 64 << 20
 	now := time.Now()
+	runtime.GC() // otherwise the memory of earlier tests is still counted
 	before := new(Heap).Needed(now, constant(0))
 	held := make([]byte, size)
 	runtime.GC()
