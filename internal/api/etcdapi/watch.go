@@ -441,6 +441,7 @@ func (ws *watchStream) remove(id int64) {
 	}
 	ws.drop(w)
 	ws.send(&pb.WatchResponse{Header: ws.header(ws.api.currentHeader().Revision, w.wanted), WatchId: id, Canceled: true})
+	ws.finishProgress()
 }
 
 // fail reports to the client that the watch w has ended with err. If the error is temporary, it
@@ -485,16 +486,19 @@ func (ws *watchStream) fail(w *watch, err error) {
 		extension.Set(r, &extension.WatchResponse{Status: status.Convert(toStatus(err)).Proto()})
 	}
 	ws.send(r)
+	ws.finishProgress()
 }
 
 // drop removes the watch w from the stream. The store stops a watch only when the callback of the
 // watch returns false. drop therefore requests a progress notification, which makes the store call
 // the callback. The caller holds mu.
+//
+// The caller must then send the cancellation, and call finishProgress only after it. A progress
+// response before the cancellation would tell the client that w has sent all its events.
 func (ws *watchStream) drop(w *watch) {
 	delete(ws.watches, w.id)
 	w.requestProgress()
 	ws.progress.wake.Broadcast() // w may be waiting in waitForProgress
-	ws.finishProgress()
 }
 
 // rejectCreate sends the error response to a create request. The caller holds mu.

@@ -11,19 +11,27 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// scriptedStore is a store whose watch delivers only the batches that the test sends.
+// scriptedStore is a store whose watch of the key "k" delivers only the batches that the test sends.
+// Watches of other keys work normally.
 type scriptedStore struct {
 	kv.Store
 	batches  chan kv.WatchBatch
 	requests chan struct{} // receives a value for each progress request
+	failures chan error    // an error on this channel ends the watch
 }
 
 func (s scriptedStore) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	if string(r.Key) != "k" {
+		return s.Store.Watch(ctx, r)
+	}
 	return func(yield func(kv.WatchBatch, error) bool) {
 		for more := yield(kv.WatchBatch{Revision: 1}, nil); more; {
 			select {
 			case b := <-s.batches:
 				more = yield(b, nil)
+			case err := <-s.failures:
+				yield(kv.WatchBatch{}, err)
+				return
 			case <-r.ProgressRequests:
 				s.requests <- struct{}{}
 			case <-ctx.Done():
@@ -36,7 +44,7 @@ func (s scriptedStore) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[k
 // pendingProgress returns a stream with one watch at revision 1. The store is at revision 2, and has
 // received a progress request for the watch.
 func pendingProgress(t *testing.T) (*watcher, scriptedStore) {
-	store := scriptedStore{model(), make(chan kv.WatchBatch), make(chan struct{}, 10)}
+	store := scriptedStore{model(), make(chan kv.WatchBatch), make(chan struct{}, 10), make(chan error)}
 	w := watch(t, serve(t, store, leaderID, etcdapi.Options{}))
 	w.created(&pb.WatchCreateRequest{Key: []byte("k")})
 	put(t, store, "other", "v")
@@ -76,4 +84,23 @@ func TestEventBetweenTwoProgressResponses(t *testing.T) {
 		t.Fatalf("got %v, want the event", r)
 	}
 	w.expectProgress(3)
+}
+
+// A watch ends while it delays a progress response. The client must receive the cancellation first.
+// Otherwise the client assumes that this watch has sent all events up to the reported revision.
+func TestCancellationPrecedesProgress(t *testing.T) {
+	for name, end := range map[string]func(*watcher, scriptedStore){
+		"client cancels": func(w *watcher, _ scriptedStore) { w.cancel(0) },
+		"compaction":     func(_ *watcher, s scriptedStore) { s.failures <- &kv.CompactedError{Compacted: 2} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, store := pendingProgress(t)
+			w.created(&pb.WatchCreateRequest{Key: []byte("unchanged")})
+			end(w, store)
+			if r := w.recv(); r.WatchId != 0 || !r.Canceled {
+				t.Fatalf("got %v, want the cancellation of watch 0", r)
+			}
+			w.expectProgress(2)
+		})
+	}
 }
