@@ -414,6 +414,7 @@ func (p *preparer) popReady() *segment {
 	}
 	seg := p.ready[0]
 	p.ready = p.ready[1:]
+	p.currentUsed = 0 // seg becomes the current segment, so the zeros for the next segment can wait
 	return seg
 }
 

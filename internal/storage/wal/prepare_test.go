@@ -65,3 +65,28 @@ func TestLargeWritesNeedNoZeros(t *testing.T) {
 		}
 	})
 }
+
+// The log has taken a new segment, but its first write to this segment is slow. The zeros for the
+// following segment must wait, because they would delay this write even more.
+func TestZerosWaitForFirstWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := mustOpen(t, new(vfs.Mem), Options{SegmentSize: 8 * zeroLead})
+		defer l.Close()
+		p := l.preparer.Load()
+		isReady := func() bool {
+			synctest.Wait()
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			return len(p.ready) > 0
+		}
+		for !isReady() {
+			must(t, l.Append(Batch{Entries: entries(l.LastIndex()+1, l.LastIndex()+2, 1, largeWrite/4)}))
+		}
+		seg, err := p.take(1)
+		must(t, err)
+		defer seg.file.Close()
+		if isReady() {
+			t.Error("the following segment was filled with zeros before the first write")
+		}
+	})
+}
