@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -80,8 +81,18 @@ func TestLogWriterDoesNotBlock(t *testing.T) {
 	if written < logBuffer/1024 || written > 2*logBuffer/1024 {
 		t.Errorf("%d lines were written, want %d to %d", written, logBuffer/1024, 2*logBuffer/1024)
 	}
-	if want := fmt.Sprintf("lines=%d\n", lines-written); !strings.HasSuffix(got, want) {
-		t.Errorf("output ends with %q, want %q", got[len(got)-200:], want)
+	reported := 0 // the number of warnings depends on the start time of the background goroutine
+	for text := range strings.Lines(got) {
+		if _, count, isWarning := strings.Cut(text, " lines="); isWarning {
+			n, err := strconv.Atoi(strings.TrimSpace(count))
+			if err != nil {
+				t.Fatal(err)
+			}
+			reported += n
+		}
+	}
+	if reported != lines-written {
+		t.Errorf("the warnings report %d lost lines, want %d", reported, lines-written)
 	}
 }
 

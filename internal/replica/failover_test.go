@@ -153,7 +153,8 @@ func TestQuorumIsLost(t *testing.T) {
 				n.restart(t)
 			}
 		}
-		c.leader()
+		c.waitFor("the old leader to know a leader", func() bool { return leader.Status().Leader != 0 })
+		synctest.Wait() // the member publishes its status before it accepts commands again
 		c.propose(leader, "after")
 		if n := leader.executions("rejected"); n != 0 {
 			t.Errorf("the rejected command was executed %d times, want 0", n)

@@ -27,12 +27,12 @@ func TestStreamMemory(t *testing.T) {
 		}
 		return conn
 	}
-	used := func() uint64 {
+	used := func() int64 {
 		var s runtime.MemStats
 		runtime.GC()
 		runtime.GC() // the first one only moves the objects of pools
 		runtime.ReadMemStats(&s)
-		return s.HeapAlloc + s.StackInuse
+		return int64(s.HeapAlloc + s.StackInuse)
 	}
 	defer open(0).Close() // allocates the memory that all streams share
 	before := used()
