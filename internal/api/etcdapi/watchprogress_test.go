@@ -86,7 +86,8 @@ func TestEventBetweenTwoProgressResponses(t *testing.T) {
 	w.expectProgress(3)
 }
 
-// A watch ends while it delays a progress response. The client must receive the cancellation first.
+// The server cannot answer a progress request, because one watch is behind the current revision.
+// This watch is then canceled. The client must receive the cancellation before the progress response.
 // Otherwise the client assumes that this watch has sent all events up to the reported revision.
 func TestCancellationPrecedesProgress(t *testing.T) {
 	for name, end := range map[string]func(*watcher, scriptedStore){

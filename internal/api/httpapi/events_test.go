@@ -35,8 +35,8 @@ func (c *slowContext) Err() error {
 	return c.Context.Err()
 }
 
-// The handler pauses while it starts the stream. The client must still receive the HTTP header
-// before the first keep-alive.
+// On a busy machine, Stream.Start can take longer than the keep-alive interval. The response must
+// still begin with the HTTP header, not with a keep-alive.
 func TestHeaderPrecedesKeepAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		streams := new(Streams)

@@ -266,8 +266,9 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed is set to the value of the field opened when the first frame arrives. Until then it is 0,
-	// or the value from the working link that this link has replaced.
+	// lastUsed is the sequence number of the link that connEnded reports as lost; 0 means no report.
+	// After the first message or ping, it is the number of this link. Before, it is the number of the
+	// working link that this link has replaced, if there was one.
 	lastUsed atomic.Uint64
 
 	// Guarded by t.mu.
@@ -308,8 +309,9 @@ func (l *inboundLink) serve(conn net.Conn, ch Channel) error {
 // reports once that the peer is lost. New connections from this peer are used only after all
 // connections in l have ended.
 //
-// A peer sends a ping as soon as it has connected. If no frame has arrived, the peer's attempt to
-// connect has failed. connEnded then reports nothing, unless l has replaced a working link.
+// If this member has received no message and no ping on l, the link was only a failed attempt to
+// connect. connEnded does not report such a link as lost. There is one exception: if this member has
+// closed a working link in order to accept l, connEnded reports the loss of that working link.
 func (l *inboundLink) connEnded() {
 	t := l.t
 	t.mu.Lock()

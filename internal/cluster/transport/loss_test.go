@@ -207,8 +207,8 @@ func TestLossWithoutOutboundLink(t *testing.T) {
 	})
 }
 
-// abandonLink opens the given number of connections of a new link from b to a, and closes them
-// without sending a frame. A member does this if its attempt to connect fails.
+// abandonLink simulates a failed attempt of member b to connect to member a. Member b opens the given
+// number of connections, completes their handshakes, and closes them without sending any message.
 func abandonLink(t *testing.T, a, b *node, connections uint8) {
 	t.Helper()
 	h := b.hello(a.cfg.ID)
