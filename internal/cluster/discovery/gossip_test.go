@@ -43,7 +43,8 @@ func (p *fakePeers) identify(_ context.Context, addr string) (Announcement, erro
 	return self(), nil
 }
 
-// withGossip sets a gossip key and seed addresses.
+// withGossip sets a gossip key and seed addresses. Each test needs its own key. Otherwise, a process
+// could join another test that reuses the port of a stopped process.
 func withGossip(p *fakePeers, key byte, seeds ...string) func(*Config) {
 	return func(c *Config) {
 		c.GossipKeys = [][]byte{append(make([]byte, 31), key)}
@@ -56,12 +57,12 @@ func withGossip(p *fakePeers, key byte, seeds ...string) func(*Config) {
 func TestGossipDistributesAnnouncements(t *testing.T) {
 	t.Parallel()
 	p := &fakePeers{}
-	hub := startProcess(t, 1, withGossip(p, 1))
+	hub := startProcess(t, 1, withGossip(p, 11))
 	eventually(t, "gossip", func() bool { return hub.GossipAddr() != "" })
 	p.add("10.0.0.1:2380", hub.Self)
 	var all []*testProcess
 	for id := range uint64(4) {
-		all = append(all, startProcess(t, id+2, withGossip(p, 1, "10.0.0.1")))
+		all = append(all, startProcess(t, id+2, withGossip(p, 11, "10.0.0.1")))
 	}
 	for _, l := range append(all, hub) {
 		eventually(t, "all other processes", func() bool { return len(l.Processes()) == 4 })
@@ -94,11 +95,11 @@ func TestGossipDistributesAnnouncements(t *testing.T) {
 func TestGossipWithAnotherKey(t *testing.T) {
 	t.Parallel()
 	p := &fakePeers{}
-	hub := startProcess(t, 1, withGossip(p, 1))
+	hub := startProcess(t, 1, withGossip(p, 12))
 	eventually(t, "gossip", func() bool { return hub.GossipAddr() != "" })
 	p.add("10.0.0.1:2380", hub.Self)
-	otherKey := startProcess(t, 9, withGossip(p, 2, "10.0.0.1")) // knows the address of hub, but not its key
-	sameKey := startProcess(t, 2, withGossip(p, 1, "10.0.0.1"))
+	otherKey := startProcess(t, 9, withGossip(p, 13, "10.0.0.1")) // knows the address of hub, but not its key
+	sameKey := startProcess(t, 2, withGossip(p, 12, "10.0.0.1"))
 	eventually(t, "a failed join", func() bool {
 		return slices.ContainsFunc(otherKey.Problems(), func(p Problem) bool { return p.Source == "gossip" && p.Target == hub.GossipAddr() })
 	})
@@ -113,13 +114,13 @@ func TestGossipWithAnotherKey(t *testing.T) {
 func TestGossipAfterARestart(t *testing.T) {
 	t.Parallel()
 	p := &fakePeers{}
-	hub := startProcess(t, 1, withGossip(p, 1))
+	hub := startProcess(t, 1, withGossip(p, 14))
 	eventually(t, "gossip", func() bool { return hub.GossipAddr() != "" })
 	p.add("10.0.0.1:2380", hub.Self)
 	addr := ""
-	for incarnation := range uint64(3) {
+	for incarnation, changes := uint64(0), 0; changes < 3; incarnation++ {
 		l := startProcess(t, 2, func(c *Config) {
-			withGossip(p, 1, "10.0.0.1")(c)
+			withGossip(p, 14, "10.0.0.1")(c)
 			self := c.Self
 			c.Self = func() Announcement {
 				a := self()
@@ -129,9 +130,12 @@ func TestGossipAfterARestart(t *testing.T) {
 		})
 		eventually(t, "the new address", func() bool {
 			known := hub.Processes()
-			return len(known) == 1 && known[0].GossipAddr != addr && known[0].GossipAddr == l.GossipAddr() && known[0].Incarnation == incarnation+1
+			return len(known) == 1 && known[0].GossipAddr != "" && known[0].GossipAddr == l.GossipAddr() && known[0].Incarnation == incarnation+1
 		})
-		addr = l.GossipAddr()
+		if l.GossipAddr() != addr { // the operating system can assign the same port again
+			addr = l.GossipAddr()
+			changes++
+		}
 		l.stop()
 	}
 }
