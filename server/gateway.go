@@ -23,8 +23,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/internal/api/extension"
-	"github.com/concord-kv/concord/internal/api/lockpb"
 )
 
 const (

@@ -11,10 +11,10 @@ import (
 
 	"github.com/concord-kv/concord/api"
 	"github.com/concord-kv/concord/internal/api/httpapi"
-	"github.com/concord-kv/concord/internal/api/keysapi"
-	"github.com/concord-kv/concord/internal/api/locksapi"
-	"github.com/concord-kv/concord/internal/api/restapi"
-	"github.com/concord-kv/concord/internal/api/servicesapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
 )
@@ -22,8 +22,8 @@ import (
 // addREST adds Concord's own API.
 func addREST(p *routes, m member, limits kv.Limits, more ...httpapi.Route) {
 	all := slices.Concat(
-		restapi.Routes(m.cluster, m.caps),
-		restapi.TokenRoutes(m.caps),
+		adminapi.Routes(m.cluster, m.caps),
+		adminapi.TokenRoutes(m.caps),
 		keysapi.Routes(keysapi.Config{
 			Store: m.store, Capabilities: m.caps, Limits: limits, RequireLeader: p.api.RequireLeader,
 		}),

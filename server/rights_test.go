@@ -29,7 +29,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
-	"github.com/concord-kv/concord/internal/api/lockpb"
+	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -26,8 +26,8 @@ import (
 	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
-	"github.com/concord-kv/concord/internal/api/lockpb"
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
 )
@@ -242,7 +242,7 @@ func (s *Server) newHTTPServer() *http.Server {
 		pages.public("/metrics", getOnly(s.metrics.ServeHTTP))
 		pages.requireRight("/debug/vars", kv.ReadTelemetry, getOnly(serveVars))
 	}
-	addREST(pages, s.member, s.cfg.Limits, restapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger)...)
+	addREST(pages, s.member, s.cfg.Limits, adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger)...)
 	if s.cfg.HTTP.Profiles {
 		addProfiles(pages)
 	}

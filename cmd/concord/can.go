@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -46,8 +46,8 @@ func runCan(ctx context.Context, g *globals, flags *keysFlags, args []string) er
 	if access == "all" {
 		access = kv.ReadWriteAccess.String()
 	}
-	request := restapi.AccessQuestion{Who: who, Access: access, Keys: restapi.KeysOf(key, end)}
-	result, err := callAPI[restapi.AccessResult](ctx, g, http.MethodPost, "/v1/auth/can", request)
+	request := adminapi.AccessQuestion{Who: who, Access: access, Keys: adminapi.KeysOf(key, end)}
+	result, err := callAPI[adminapi.AccessResult](ctx, g, http.MethodPost, "/v1/auth/can", request)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func runCan(ctx context.Context, g *globals, flags *keysFlags, args []string) er
 	return nil
 }
 
-func accessText(v *restapi.AccessResult) string {
+func accessText(v *adminapi.AccessResult) string {
 	var rules []string
 	for i := range v.Rules {
 		source := "the token"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 )
 
 func newClusterCommand(g *globals) *cobra.Command {
@@ -23,7 +23,7 @@ func newClusterMembersCommand(g *globals) *cobra.Command {
 		Use: "members", Short: "List the members and their addresses", Args: cobra.NoArgs,
 		Long: "List the members and their addresses, as a linearizable read. The format value prints\nonly the member IDs.",
 	}, tableFormats, func(ctx context.Context, _ []string) error {
-		all, err := callAPI[restapi.Members](ctx, g, http.MethodGet, "/v1/cluster/members", nil)
+		all, err := callAPI[adminapi.Members](ctx, g, http.MethodGet, "/v1/cluster/members", nil)
 		if err != nil {
 			return err
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -42,15 +42,15 @@ func newClusterAutopilotCommand(g *globals) *cobra.Command {
 	cmd.Flags().IntVar(&voters, "voters", 0, "number of voters, an odd number; 0 means 3, or 5 if at least 5 members formed the cluster")
 	cmd.Flags().DurationVar(&deadAfter, "dead-after", 0, "time without a response after which a member is replaced")
 	return g.clientCommand(cmd, tableFormats, func(ctx context.Context, _ []string) error {
-		change := restapi.AutopilotChange{
+		change := adminapi.AutopilotChange{
 			Enabled: valueIfSet(cmd, "enabled", enabled), Voters: valueIfSet(cmd, "voters", voters),
 			DeadAfterMillis: valueIfSet(cmd, "dead-after", milliseconds(deadAfter)),
 		}
 		method := http.MethodGet
-		if change != (restapi.AutopilotChange{}) {
+		if change != (adminapi.AutopilotChange{}) {
 			method = http.MethodPut
 		}
-		a, err := callAPI[restapi.Autopilot](ctx, g, method, "/v1/cluster/autopilot", change)
+		a, err := callAPI[adminapi.Autopilot](ctx, g, method, "/v1/cluster/autopilot", change)
 		if err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func valueIfSet[T any](cmd *cobra.Command, flag string, value T) *T {
 	return &value
 }
 
-func (g *globals) printAutopilot(a *restapi.Autopilot) error {
+func (g *globals) printAutopilot(a *adminapi.Autopilot) error {
 	state := "off"
 	if a.Enabled {
 		state = "on"

@@ -8,13 +8,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 )
 
 // changeMember sends a POST request to /v1/cluster/PATH. The parameter done is the format string of
 // the success message; its argument is the name of the member.
 func (g *globals) changeMember(ctx context.Context, path string, request any, done string) error {
-	c, err := callAPI[restapi.MemberChange](ctx, g, http.MethodPost, "/v1/cluster/"+path, request)
+	c, err := callAPI[adminapi.MemberChange](ctx, g, http.MethodPost, "/v1/cluster/"+path, request)
 	if err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func newClusterAddCommand(g *globals) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&name, "name", "", "name of the member, if it is known")
 	return g.clientCommand(cmd, resultFormats, func(ctx context.Context, args []string) error {
-		return g.changeMember(ctx, "add", restapi.NewMember{Name: name, PeerAddrs: args}, "%s added; start it at "+strings.ReplaceAll(strings.Join(args, ", "), "%", "%%"))
+		return g.changeMember(ctx, "add", adminapi.NewMember{Name: name, PeerAddrs: args}, "%s added; start it at "+strings.ReplaceAll(strings.Join(args, ", "), "%", "%%"))
 	})
 }
 
@@ -51,7 +51,7 @@ func newClusterPromoteCommand(g *globals) *cobra.Command {
 		Example: "  concord cluster promote n4",
 		Args:    cobra.ExactArgs(1),
 	}, resultFormats, func(ctx context.Context, args []string) error {
-		return g.changeMember(ctx, "promote", restapi.MemberRef{Member: args[0]}, "%s is a voter")
+		return g.changeMember(ctx, "promote", adminapi.MemberRef{Member: args[0]}, "%s is a voter")
 	})
 }
 
@@ -65,7 +65,7 @@ func newClusterRemoveCommand(g *globals) *cobra.Command {
 		Example: "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
 		Args:    cobra.ExactArgs(1),
 	}, resultFormats, func(ctx context.Context, args []string) error {
-		return g.changeMember(ctx, "remove", restapi.MemberRef{Member: args[0]}, "%s removed")
+		return g.changeMember(ctx, "remove", adminapi.MemberRef{Member: args[0]}, "%s removed")
 	})
 }
 
@@ -80,7 +80,7 @@ func newClusterMoveLeaderCommand(g *globals) *cobra.Command {
 		if err := checkNotEmpty("MEMBER", args); err != nil {
 			return err
 		}
-		return g.changeMember(ctx, "move-leader", restapi.MemberRef{Member: strings.Join(args, "")}, "%s is the leader")
+		return g.changeMember(ctx, "move-leader", adminapi.MemberRef{Member: strings.Join(args, "")}, "%s is the leader")
 	})
 }
 
@@ -102,6 +102,6 @@ func newClusterLeaveCommand(g *globals) *cobra.Command {
 		if err := checkNotEmpty("MEMBER", args); err != nil {
 			return err
 		}
-		return g.changeMember(ctx, "leave", restapi.MemberRef{Member: strings.Join(args, "")}, "%s has left the cluster")
+		return g.changeMember(ctx, "leave", adminapi.MemberRef{Member: strings.Join(args, "")}, "%s has left the cluster")
 	})
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -40,15 +40,15 @@ func newClusterReadsCommand(g *globals) *cobra.Command {
 	cmd.Flags().DurationVar(&history, "history", 0, "time for which the history is retained")
 	cmd.Flags().Var(&historyBytes, "history-bytes", "maximum size of the history, for example 256MiB; if the current keys are larger, their size is the limit")
 	return g.clientCommand(cmd, tableFormats, func(ctx context.Context, _ []string) error {
-		change := restapi.ReadsChange{
+		change := adminapi.ReadsChange{
 			LeaderReads:   valueIfSet(cmd, "leader-reads", leader),
 			HistoryMillis: valueIfSet(cmd, "history", milliseconds(history)), HistoryBytes: valueIfSet(cmd, "history-bytes", int64(historyBytes)),
 		}
 		method := http.MethodGet
-		if change != (restapi.ReadsChange{}) {
+		if change != (adminapi.ReadsChange{}) {
 			method = http.MethodPut
 		}
-		r, err := callAPI[restapi.Reads](ctx, g, method, "/v1/cluster/reads", change)
+		r, err := callAPI[adminapi.Reads](ctx, g, method, "/v1/cluster/reads", change)
 		if err != nil {
 			return err
 		}
@@ -56,7 +56,7 @@ func newClusterReadsCommand(g *globals) *cobra.Command {
 	})
 }
 
-func (g *globals) printReads(r *restapi.Reads) error {
+func (g *globals) printReads(r *adminapi.Reads) error {
 	retention := kv.FormatDuration(time.Duration(r.HistoryMillis) * time.Millisecond)
 	if g.output != "table" {
 		return g.printValue(r, retention)

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -31,7 +31,7 @@ func newClusterStatusCommand(g *globals) *cobra.Command {
 			"with the new program.\n\n" +
 			"The format value prints only the first line, and jsonl one line per member.",
 	}, tableFormats, func(ctx context.Context, _ []string) error {
-		s, err := callAPI[restapi.Status](ctx, g, http.MethodGet, "/v1/cluster/status", nil)
+		s, err := callAPI[adminapi.Status](ctx, g, http.MethodGet, "/v1/cluster/status", nil)
 		if err != nil {
 			return err
 		}
@@ -45,12 +45,12 @@ func newClusterStatusCommand(g *globals) *cobra.Command {
 	})
 }
 
-func (g *globals) printStatus(s *restapi.Status) error {
+func (g *globals) printStatus(s *adminapi.Status) error {
 	advice := adviseUpgrade(s, concord.FeatureLevel)
 	switch g.output {
 	case "json":
 		return printJSON(g.std.out, struct {
-			*restapi.Status
+			*adminapi.Status
 			Upgrade upgradeAdvice `json:"upgrade"`
 		}{s, advice})
 	case "jsonl":
@@ -77,7 +77,7 @@ func (g *globals) printStatus(s *restapi.Status) error {
 	return advice.print(g.std.out)
 }
 
-func statusRow(s *restapi.Status, m *restapi.MemberStatus) []string {
+func statusRow(s *adminapi.Status, m *adminapi.MemberStatus) []string {
 	name := m.Name
 	if name == "" {
 		name = m.ID

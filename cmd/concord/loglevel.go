@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 )
 
 type endpointLogLevel struct {
 	Endpoint string `json:"endpoint"`
-	restapi.LogLevel
+	adminapi.LogLevel
 }
 
 func newLogLevelCommand(g *globals) *cobra.Command {
@@ -30,7 +30,7 @@ func newLogLevelCommand(g *globals) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "use all members of --endpoints")
 	return g.clientCommand(cmd, resultFormats, func(ctx context.Context, args []string) error {
-		method, request := http.MethodGet, restapi.LogLevel{}
+		method, request := http.MethodGet, adminapi.LogLevel{}
 		if len(args) > 0 {
 			method, request.Level = http.MethodPut, args[0]
 			if new(slog.LevelVar).UnmarshalText([]byte(args[0])) != nil {
@@ -40,7 +40,7 @@ func newLogLevelCommand(g *globals) *cobra.Command {
 		if all {
 			return g.allLogLevels(ctx, method, request)
 		}
-		level, err := callAPI[restapi.LogLevel](ctx, g, method, "/v1/log-level", request)
+		level, err := callAPI[adminapi.LogLevel](ctx, g, method, "/v1/log-level", request)
 		if err != nil {
 			return err
 		}
@@ -49,12 +49,12 @@ func newLogLevelCommand(g *globals) *cobra.Command {
 }
 
 // allLogLevels sends the request to every endpoint, even if some fail, and prints the log levels.
-func (g *globals) allLogLevels(ctx context.Context, method string, request restapi.LogLevel) error {
+func (g *globals) allLogLevels(ctx context.Context, method string, request adminapi.LogLevel) error {
 	levels, errs := []endpointLogLevel{}, []error(nil)
 	for endpoint := range strings.SplitSeq(g.endpoints, ",") {
 		single := *g
 		single.endpoints = strings.TrimSpace(endpoint)
-		level, err := callAPI[restapi.LogLevel](ctx, &single, method, "/v1/log-level", request)
+		level, err := callAPI[adminapi.LogLevel](ctx, &single, method, "/v1/log-level", request)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", single.endpoints, err))
 			continue

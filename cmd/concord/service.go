@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/api/servicesapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )

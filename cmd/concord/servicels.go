@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/servicesapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )

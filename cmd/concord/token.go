@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,7 +61,7 @@ func newTokenCreateCommand(g *globals) *cobra.Command {
 
 // request returns the API request for the token that the flags describe. The caller
 // must set the hash of the secret.
-func (o *tokenOptions) request() (r restapi.NewToken, err error) {
+func (o *tokenOptions) request() (r adminapi.NewToken, err error) {
 	access := map[string]kv.Access{"read": kv.ReadAccess, "write": kv.WriteAccess, "all": kv.ReadWriteAccess, kv.ReadWriteAccess.String(): kv.ReadWriteAccess}
 	allowed, known := access[o.allow]
 	hasKeys := len(o.prefixes)+len(o.keys) > 0
@@ -77,7 +77,7 @@ func (o *tokenOptions) request() (r restapi.NewToken, err error) {
 	case !hasKeys && len(o.roles) == 0:
 		return r, usagef("the token would have no permissions: specify --role, or --prefix or --key with --allow")
 	}
-	r = restapi.NewToken{Name: o.name, Roles: o.roles, TTLMillis: time.Duration(o.ttl).Milliseconds()}
+	r = adminapi.NewToken{Name: o.name, Roles: o.roles, TTLMillis: time.Duration(o.ttl).Milliseconds()}
 	for _, key := range slices.Concat(o.prefixes, o.keys) {
 		if err := checkKey("key", key); err != nil {
 			return r, err
@@ -88,13 +88,13 @@ func (o *tokenOptions) request() (r restapi.NewToken, err error) {
 		if err != nil {
 			return r, err
 		}
-		r.Permissions = append(r.Permissions, restapi.Permission{Access: allowed.String(), Keys: restapi.KeysOf(key, end)})
+		r.Permissions = append(r.Permissions, adminapi.Permission{Access: allowed.String(), Keys: adminapi.KeysOf(key, end)})
 	}
 	for _, key := range o.keys {
 		if key == "" {
 			return r, usagef("invalid value for --key: it is empty; --prefix '' selects all keys")
 		}
-		r.Permissions = append(r.Permissions, restapi.Permission{Access: allowed.String(), Keys: restapi.KeysOf([]byte(key), nil)})
+		r.Permissions = append(r.Permissions, adminapi.Permission{Access: allowed.String(), Keys: adminapi.KeysOf([]byte(key), nil)})
 	}
 	return r, nil
 }
@@ -112,7 +112,7 @@ func runTokenCreate(ctx context.Context, g *globals, opts *tokenOptions) error {
 		}
 	}
 	if g.output != "json" {
-		fmt.Fprintf(g.std.err, "grant %s\n", strings.Join(tokenRights(&restapi.Token{Roles: request.Roles, Permissions: request.Permissions}), ", "))
+		fmt.Fprintf(g.std.err, "grant %s\n", strings.Join(tokenRights(&adminapi.Token{Roles: request.Roles, Permissions: request.Permissions}), ", "))
 	}
 	secret := kv.NewSecretToken()
 	id, err := kv.ParseSecretToken(secret)
@@ -120,7 +120,7 @@ func runTokenCreate(ctx context.Context, g *globals, opts *tokenOptions) error {
 		return fmt.Errorf("generate a secret: %w", err)
 	}
 	request.SHA256 = fmt.Sprintf("%x", id[:])
-	created, err := callAPI[restapi.CreatedToken](ctx, g, http.MethodPost, tokensPath, request)
+	created, err := callAPI[adminapi.CreatedToken](ctx, g, http.MethodPost, tokensPath, request)
 	if err != nil {
 		return err
 	}
@@ -133,14 +133,14 @@ func runTokenCreate(ctx context.Context, g *globals, opts *tokenOptions) error {
 	return err
 }
 
-func tokenLabel(t *restapi.Token) string {
+func tokenLabel(t *adminapi.Token) string {
 	if t.Name == "" {
 		return t.ID
 	}
 	return t.Name + " (" + t.ID + ")"
 }
 
-func tokenRights(t *restapi.Token) (all []string) {
+func tokenRights(t *adminapi.Token) (all []string) {
 	for _, role := range t.Roles {
 		all = append(all, "role "+role)
 	}
@@ -150,7 +150,7 @@ func tokenRights(t *restapi.Token) (all []string) {
 	return all
 }
 
-func permissionText(p *restapi.Permission) string {
+func permissionText(p *adminapi.Permission) string {
 	key, end, err := p.Bytes()
 	if err != nil { // from a member with a newer version
 		return p.Access + " ?"
@@ -158,7 +158,7 @@ func permissionText(p *restapi.Permission) string {
 	return p.Access + " " + keysText(key, end)
 }
 
-func tokenLifetime(t *restapi.Token) string {
+func tokenLifetime(t *adminapi.Token) string {
 	if t.LeftMillis == nil {
 		return "valid until it is revoked"
 	}
@@ -173,7 +173,7 @@ func newTokenListCommand(g *globals) *cobra.Command {
 			"an hour.",
 	}
 	return g.clientCommand(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error {
-		list, err := callAPI[restapi.Tokens](ctx, g, http.MethodGet, tokensPath, nil)
+		list, err := callAPI[adminapi.Tokens](ctx, g, http.MethodGet, tokensPath, nil)
 		if err != nil {
 			return err
 		}
@@ -188,7 +188,7 @@ func newTokenListCommand(g *globals) *cobra.Command {
 	})
 }
 
-func tokenRow(t *restapi.Token) []string {
+func tokenRow(t *adminapi.Token) []string {
 	seconds := func(ms int64) string { return (time.Duration(ms) * time.Millisecond).Round(time.Second).String() }
 	expires, used := "never", "-"
 	if t.LeftMillis != nil {
@@ -215,11 +215,11 @@ func newTokenRevokeCommand(g *globals) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		revoked, err := callAPI[restapi.RevokedToken](ctx, g, http.MethodDelete, tokensPath+"/"+url.PathEscape(token), nil)
+		revoked, err := callAPI[adminapi.RevokedToken](ctx, g, http.MethodDelete, tokensPath+"/"+url.PathEscape(token), nil)
 		if err != nil {
 			return err
 		}
-		return g.printValue(revoked, fmt.Sprintf("token %s revoked", tokenLabel(&restapi.Token{ID: revoked.ID, Name: revoked.Name})))
+		return g.printValue(revoked, fmt.Sprintf("token %s revoked", tokenLabel(&adminapi.Token{ID: revoked.ID, Name: revoked.Name})))
 	})
 }
 

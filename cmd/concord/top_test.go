@@ -8,38 +8,38 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/concord-kv/concord/internal/api/restapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 )
 
 // testSample returns the status of three members that were started some seconds ago: a
 // leader, a follower that lags, and a member that does not respond.
 func testSample(seconds int) statusSample {
 	count := uint64(seconds)
-	times := func(upTo float64, n uint64) restapi.Latencies {
-		return restapi.Latencies{Count: n, Cells: []restapi.Bucket{{UpTo: upTo, Count: n}}}
+	times := func(upTo float64, n uint64) adminapi.Latencies {
+		return adminapi.Latencies{Count: n, Cells: []adminapi.Bucket{{UpTo: upTo, Count: n}}}
 	}
-	said := func(role string, factor uint64) *restapi.Report {
-		return &restapi.Report{
+	said := func(role string, factor uint64) *adminapi.Report {
+		return &adminapi.Report{
 			Role: role, Term: 3, Revision: 40 + int64(seconds), Up: int64(seconds) * 1000,
-			Disk: restapi.Disk{FreeBytes: 5 << 30}, Memory: restapi.Memory{ResidentBytes: 64 << 20},
-			Load: restapi.Load{
+			Disk: adminapi.Disk{FreeBytes: 5 << 30}, Memory: adminapi.Memory{ResidentBytes: 64 << 20},
+			Load: adminapi.Load{
 				ProcessorMillis: int64(250 * seconds), LeaderChanges: 1, Keys: 7, Waiting: 2, Connections: 4,
-				Writes:    restapi.Calls{Failed: count, Latencies: times(0.001, 100*factor*count)},
-				Reads:     restapi.Calls{Latencies: times(0.0005, 3000*factor*count)},
+				Writes:    adminapi.Calls{Failed: count, Latencies: times(0.001, 100*factor*count)},
+				Reads:     adminapi.Calls{Latencies: times(0.0005, 3000*factor*count)},
 				LogWrites: times(0.004, 10*count),
 			},
 		}
 	}
-	s := restapi.Status{
+	s := adminapi.Status{
 		Cluster: "c", Leader: "a1", Term: 3,
-		Health: restapi.Health{Summary: "2 of 3 voters, survives 0 failures: n3 has not responded for 5s", Next: "start n3 again", Notes: []string{"evil \x1b[2Jname"}, Serving: true},
-		Members: []restapi.MemberStatus{
-			{Member: restapi.Member{ID: "a1", Name: "n1"}, Answered: true, Report: said("leader", 1)},
-			{Member: restapi.Member{ID: "a2", Name: "n2"}, Answered: true, LagEntries: 12345, LagMillis: 2000, Report: said("follower", 5)},
-			{Member: restapi.Member{ID: "a3", Name: "n3"}, SilentMillis: 5000},
+		Health: adminapi.Health{Summary: "2 of 3 voters, survives 0 failures: n3 has not responded for 5s", Next: "start n3 again", Notes: []string{"evil \x1b[2Jname"}, Serving: true},
+		Members: []adminapi.MemberStatus{
+			{Member: adminapi.Member{ID: "a1", Name: "n1"}, Answered: true, Report: said("leader", 1)},
+			{Member: adminapi.Member{ID: "a2", Name: "n2"}, Answered: true, LagEntries: 12345, LagMillis: 2000, Report: said("follower", 5)},
+			{Member: adminapi.Member{ID: "a3", Name: "n3"}, SilentMillis: 5000},
 		},
 	}
-	s.Members[1].Wrong = []restapi.Condition{{Name: "memory", Reason: "full", Minor: true}}
+	s.Members[1].Wrong = []adminapi.Condition{{Name: "memory", Reason: "full", Minor: true}}
 	return statusSample{s, time.Date(2026, 1, 2, 3, 4, seconds, 0, time.UTC)}
 }
 

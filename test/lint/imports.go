@@ -53,7 +53,7 @@ var mayImport = map[string]string{
 	// APIs. They use a member only through kv.
 	"api":                "",
 	"internal/filter":    "kv internal/spelling",
-	"internal/api":       "kv coord service internal/filter internal/api/extension internal/api/flat internal/api/handlers internal/api/httpapi internal/api/lockpb internal/migrate/etcdfile internal/spelling",
+	"internal/api":       "kv coord service internal/filter internal/api/extension internal/api/flat internal/api/handlers internal/api/httpapi internal/api/etcdapi/lockpb internal/migrate/etcdfile internal/spelling",
 	"internal/migrate":   "kv internal/migrate/etcdfile",
 	"internal/telemetry": "kv observe internal/api/handlers internal/descriptors",
 	"client":             "kv internal/filter internal/api/extension",
@@ -63,7 +63,7 @@ var mayImport = map[string]string{
 
 	// Programs.
 	"internal/certs": "internal/storage/vfs internal/textfile",
-	"cmd/concord":    ". kv observe client coord service server internal/align internal/api/dnsapi internal/api/restapi internal/api/servicesapi internal/backup internal/certs internal/childprocess internal/configfile internal/migrate internal/spelling internal/stack internal/telemetry/tracing internal/textfile",
+	"cmd/concord":    ". kv observe client coord service server internal/align internal/api/dnsapi internal/api/httpapi/adminapi internal/api/httpapi/servicesapi internal/backup internal/certs internal/childprocess internal/configfile internal/migrate internal/spelling internal/stack internal/telemetry/tracing internal/textfile",
 	"concordtest":    ". kv internal/storage/vfs internal/testhooks",
 }
 

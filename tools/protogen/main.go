@@ -50,7 +50,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	write("../internal/api/lockpb/descriptors.binpb", data)
+	write("../internal/api/etcdapi/lockpb/descriptors.binpb", data)
 }
 
 func write(name string, data []byte) {

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/concord-kv/concord/internal/api/lockpb"
+	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/kv"
 )
 

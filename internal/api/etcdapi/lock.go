@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/concord-kv/concord/internal/api/lockpb"
+	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/kv"
 )
 

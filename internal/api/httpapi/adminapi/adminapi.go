@@ -1,6 +1,6 @@
-// Package restapi implements the routes of Concord's HTTP API that manage a cluster and
+// Package adminapi implements the routes of Concord's HTTP API that manage a cluster and
 // its access tokens. They use JSON with names in snake_case and hexadecimal IDs.
-package restapi
+package adminapi
 
 import (
 	"context"

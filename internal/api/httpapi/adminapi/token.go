@@ -1,4 +1,4 @@
-package restapi
+package adminapi
 
 import (
 	"context"

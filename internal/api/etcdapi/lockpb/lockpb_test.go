@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/concord-kv/concord/internal/api/lockpb"
+	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 )
 
 // TestRoutes checks the gateway paths, which are options of the methods.
