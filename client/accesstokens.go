@@ -121,7 +121,6 @@ func (c *Client) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 	return token, made.header(), err
 }
 
-// AccessTokens implements [kv.AccessTokenStore].
 func (c *Client) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header, error) {
 	var list struct {
 		Tokens []jsonToken `json:"tokens"`
@@ -140,14 +139,12 @@ func (c *Client) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header,
 	return all, list.header(), nil
 }
 
-// RevokeAccessToken implements [kv.AccessTokenStore].
 func (c *Client) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
 	var gone jsonHeader
 	err := c.CallHTTP(ctx, http.MethodDelete, tokensPath+"/"+hexID(id), nil, &gone)
 	return gone.header(), err
 }
 
-// Can implements [kv.AccessTokenStore].
 func (c *Client) Can(ctx context.Context, q kv.AccessQuery) (kv.AccessDecision, error) {
 	if len(q.Key) == 0 {
 		return kv.AccessDecision{}, kv.ErrEmptyKey

@@ -74,44 +74,37 @@ func (c *Client) User(ctx context.Context, name string) (kv.User, kv.Header, err
 	return kv.User{Name: name, Roles: r.GetRoles()}, h, err
 }
 
-// Users implements [kv.UserStore].
 func (c *Client) Users(ctx context.Context) ([]string, kv.Header, error) {
 	r, h, err := authCall(ctx, c, alwaysRetry, new(pb.AuthUserListRequest), pb.AuthClient.UserList)
 	return r.GetUsers(), h, err
 }
 
-// DeleteUser implements [kv.UserStore].
 func (c *Client) DeleteUser(ctx context.Context, name string) (kv.Header, error) {
 	_, h, err := authCall(ctx, c, neverRetry, &pb.AuthUserDeleteRequest{Name: name}, pb.AuthClient.UserDelete)
 	return h, err
 }
 
-// SetPassword implements [kv.UserStore].
 func (c *Client) SetPassword(ctx context.Context, name, password string) (kv.Header, error) {
 	req := &pb.AuthUserChangePasswordRequest{Name: name, Password: password}
 	_, h, err := authCall(ctx, c, neverRetry, req, pb.AuthClient.UserChangePassword)
 	return h, err
 }
 
-// GrantRole implements [kv.UserStore].
 func (c *Client) GrantRole(ctx context.Context, user, role string) (kv.Header, error) {
 	_, h, err := authCall(ctx, c, alwaysRetry, &pb.AuthUserGrantRoleRequest{User: user, Role: role}, pb.AuthClient.UserGrantRole)
 	return h, err
 }
 
-// RevokeRole implements [kv.UserStore].
 func (c *Client) RevokeRole(ctx context.Context, user, role string) (kv.Header, error) {
 	_, h, err := authCall(ctx, c, neverRetry, &pb.AuthUserRevokeRoleRequest{Name: user, Role: role}, pb.AuthClient.UserRevokeRole)
 	return h, err
 }
 
-// AddRole implements [kv.RoleStore].
 func (c *Client) AddRole(ctx context.Context, name string) (kv.Header, error) {
 	_, h, err := authCall(ctx, c, neverRetry, &pb.AuthRoleAddRequest{Name: name}, pb.AuthClient.RoleAdd)
 	return h, err
 }
 
-// AuthRole implements [kv.RoleStore].
 func (c *Client) AuthRole(ctx context.Context, name string) (kv.AuthRole, kv.Header, error) {
 	r, h, err := authCall(ctx, c, alwaysRetry, &pb.AuthRoleGetRequest{Role: name}, pb.AuthClient.RoleGet)
 	role := kv.AuthRole{Name: name}
@@ -121,19 +114,16 @@ func (c *Client) AuthRole(ctx context.Context, name string) (kv.AuthRole, kv.Hea
 	return role, h, err
 }
 
-// AuthRoles implements [kv.RoleStore].
 func (c *Client) AuthRoles(ctx context.Context) ([]string, kv.Header, error) {
 	r, h, err := authCall(ctx, c, alwaysRetry, new(pb.AuthRoleListRequest), pb.AuthClient.RoleList)
 	return r.GetRoles(), h, err
 }
 
-// DeleteRole implements [kv.RoleStore].
 func (c *Client) DeleteRole(ctx context.Context, name string) (kv.Header, error) {
 	_, h, err := authCall(ctx, c, neverRetry, &pb.AuthRoleDeleteRequest{Role: name}, pb.AuthClient.RoleDelete)
 	return h, err
 }
 
-// GrantPermission implements [kv.RoleStore].
 func (c *Client) GrantPermission(ctx context.Context, role string, p kv.Permission) (kv.Header, error) {
 	req := &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{
 		PermType: authpb.Permission_Type(p.Access), Key: p.Key, RangeEnd: p.End,
@@ -142,7 +132,6 @@ func (c *Client) GrantPermission(ctx context.Context, role string, p kv.Permissi
 	return h, err
 }
 
-// RevokePermission implements [kv.RoleStore].
 func (c *Client) RevokePermission(ctx context.Context, role string, key, end []byte) (kv.Header, error) {
 	req := &pb.AuthRoleRevokePermissionRequest{Role: role, Key: key, RangeEnd: end}
 	_, h, err := authCall(ctx, c, neverRetry, req, pb.AuthClient.RoleRevokePermission)

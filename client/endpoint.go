@@ -144,12 +144,10 @@ type tlsCredentials struct {
 	load                             func() credentials.TransportCredentials
 }
 
-// ClientHandshake implements [credentials.TransportCredentials].
 func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return c.load().ClientHandshake(ctx, authority, conn)
 }
 
-// Clone implements [credentials.TransportCredentials].
 func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
 func (e *endpoint) notSent(err error) error {

@@ -14,7 +14,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Range implements [kv.KV].
 func (c *Client) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if err := c.cfg.Limits.CheckRange(&r); err != nil {
 		return kv.RangeResult{}, err
@@ -118,7 +117,6 @@ func hasTTL(t *kv.Txn) bool {
 	return false
 }
 
-// Compact implements [kv.KV].
 func (c *Client) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) {
 	req := &pb.CompactionRequest{Revision: int64(rev)}
 	extension.Set(req, &extension.Request{Wanted: true})

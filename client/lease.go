@@ -107,7 +107,6 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 	return res, nil
 }
 
-// Revoke implements [kv.Leaser].
 func (c *Client) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	req := &pb.LeaseRevokeRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})
@@ -120,7 +119,6 @@ func (c *Client) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	return c.header(resp.Header), nil
 }
 
-// TimeToLive implements [kv.Leaser].
 func (c *Client) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
 	req := &pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: keys}
 	extension.Set(req, &extension.Request{Wanted: true})
@@ -138,7 +136,6 @@ func (c *Client) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.L
 	return res, nil
 }
 
-// Leases implements [kv.Leaser].
 func (c *Client) Leases(ctx context.Context) (kv.LeasesResult, error) {
 	req := new(pb.LeaseLeasesRequest)
 	extension.Set(req, &extension.Request{Wanted: true})

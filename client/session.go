@@ -64,7 +64,6 @@ func (s *session) setToken(token string) {
 	s.metadata.Store(&shown)
 }
 
-// GetRequestMetadata implements [credentials.PerRPCCredentials].
 func (s *session) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
 	if shown := s.metadata.Load(); shown != nil {
 		return *shown, nil

@@ -68,7 +68,6 @@ func (d *deadline) set(at time.Time, wake func()) {
 	}
 }
 
-// Read implements net.Conn.
 func (e *conn) Read(b []byte) (int, error) {
 	l := e.link
 	l.mu.Lock()
@@ -95,7 +94,6 @@ func (e *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// Write implements net.Conn.
 func (e *conn) Write(b []byte) (sent int, err error) {
 	l := e.link
 	l.mu.Lock()
@@ -152,19 +150,14 @@ func (e *conn) wake() {
 	e.link.changed.Broadcast()
 }
 
-// LocalAddr implements net.Conn.
 func (e *conn) LocalAddr() net.Addr { return e.at }
 
-// RemoteAddr implements net.Conn.
 func (e *conn) RemoteAddr() net.Addr { return e.peer.at }
 
-// SetDeadline implements net.Conn.
 func (e *conn) SetDeadline(t time.Time) error { return e.setDeadlines(t, &e.read, &e.write) }
 
-// SetReadDeadline implements net.Conn.
 func (e *conn) SetReadDeadline(t time.Time) error { return e.setDeadlines(t, &e.read) }
 
-// SetWriteDeadline implements net.Conn.
 func (e *conn) SetWriteDeadline(t time.Time) error { return e.setDeadlines(t, &e.write) }
 
 func (e *conn) setDeadlines(t time.Time, which ...*deadline) error {

@@ -64,7 +64,6 @@ type logWriter struct {
 	stopped atomic.Bool
 }
 
-// Write implements io.Writer.
 func (j *logWriter) Write(b []byte) (int, error) {
 	if j.stopped.Load() {
 		return len(b), nil

@@ -18,7 +18,6 @@ type fenced struct {
 	held kv.Compare
 }
 
-// Txn implements [kv.KV].
 func (f fenced) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	if t.ReadOnly() {
 		return f.Store.Txn(ctx, t)

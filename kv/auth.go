@@ -47,7 +47,6 @@ type callerContext struct {
 	token  *TokenID // set by WithTokenID
 }
 
-// Value implements [context.Context].
 func (c *callerContext) Value(key any) any {
 	switch key {
 	case callerKey{}:

@@ -154,14 +154,10 @@ type alarmList struct {
 	cluster interface{ Alarms() []Alarm }
 }
 
-// Alarms implements [AlarmAdmin].
 func (l alarmList) Alarms() []Alarm { return l.cluster.Alarms() }
 
-// SetAlarm implements [AlarmAdmin].
 func (alarmList) SetAlarm(context.Context, Alarm, bool) (bool, error) { return false, ErrUnsupported }
 
-// Downgrade implements [AlarmAdmin].
 func (alarmList) Downgrade() string { return "" }
 
-// SetDowngrade implements [AlarmAdmin].
 func (alarmList) SetDowngrade(context.Context, string) error { return ErrUnsupported }

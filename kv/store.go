@@ -71,7 +71,6 @@ type WatchHandler interface {
 // WatchHandlerFunc is a function that implements [WatchHandler].
 type WatchHandlerFunc func(b WatchBatch, err error) (more bool)
 
-// Take implements [WatchHandler].
 func (f WatchHandlerFunc) Take(b WatchBatch, err error) (more bool) { return f(b, err) }
 
 // CallbackWatch is a watch of a [CallbackWatcher]. Its methods are safe for concurrent

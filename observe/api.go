@@ -83,7 +83,6 @@ type API struct {
 	Trace Trace
 }
 
-// Name implements [Event].
 func (e API) Name() string { return nameOf(apiNames[:], e.Op) }
 
 // Phases contains the time from the start of a write until the end of each phase. A field is 0

@@ -32,7 +32,6 @@ type Apply struct {
 	Replayed bool
 }
 
-// Name implements [Event].
 func (e Apply) Name() string { return nameOf(applyNames[:], e.Kind) }
 
 const proposalName = "operation.replicated"
@@ -52,7 +51,6 @@ type Proposal struct {
 	Phases Phases
 }
 
-// Name implements [Event].
 func (e Proposal) Name() string { return proposalName }
 
 const stateName = "state.change"
@@ -71,7 +69,6 @@ type State struct {
 	Leaderless, Stalled bool
 }
 
-// Name implements [Event].
 func (e State) Name() string { return stateName }
 
 // SnapshotKind is the type of a [Snapshot] event.
@@ -102,7 +99,6 @@ type Snapshot struct {
 	Err error
 }
 
-// Name implements [Event].
 func (e Snapshot) Name() string { return nameOf(snapshotNames[:], e.Kind) }
 
 // StatusInterval is the time between two [Status] events.
@@ -127,7 +123,6 @@ type Status struct {
 	Watches  int
 }
 
-// Name implements [Event].
 func (e Status) Name() string { return statusName }
 
 // DiskKind is the type of a [Disk] event.
@@ -157,7 +152,6 @@ type Disk struct {
 	Duration, Sync time.Duration
 }
 
-// Name implements [Event].
 func (e Disk) Name() string { return nameOf(diskNames[:], e.Kind) }
 
 // TransportKind is the type of a [Transport] event.
@@ -188,7 +182,6 @@ type Transport struct {
 	Drops  uint64
 }
 
-// Name implements [Event].
 func (e Transport) Name() string { return nameOf(transportNames[:], e.Kind) }
 
 // MembershipKind is the type of a [Membership] event.
@@ -213,5 +206,4 @@ type Membership struct {
 	Learner bool
 }
 
-// Name implements [Event].
 func (e Membership) Name() string { return nameOf(membershipNames[:], e.Kind) }

@@ -30,7 +30,6 @@ type Watch struct {
 	Lag int64
 }
 
-// Name implements [Event].
 func (e Watch) Name() string { return nameOf(watchNames[:], e.Kind) }
 
 // LeaseKind is the type of a [Lease] event.
@@ -57,7 +56,6 @@ type Lease struct {
 	Active int
 }
 
-// Name implements [Event].
 func (e Lease) Name() string { return nameOf(leaseNames[:], e.Kind) }
 
 const expiryName = "ttl.cleanup"
@@ -72,7 +70,6 @@ type Expiry struct {
 	Duration time.Duration
 }
 
-// Name implements [Event].
 func (e Expiry) Name() string { return expiryName }
 
 const compactionName = "compaction.applied"
@@ -86,7 +83,6 @@ type Compaction struct {
 	Revisions int64
 }
 
-// Name implements [Event].
 func (e Compaction) Name() string { return compactionName }
 
 // AuthKind is the type of an [Auth] event.
@@ -114,7 +110,6 @@ type Auth struct {
 	Op Op
 }
 
-// Name implements [Event].
 func (e Auth) Name() string { return nameOf(authNames[:], e.Kind) }
 
 // LimitKind is the type of a [Limit] event.
@@ -145,7 +140,6 @@ type Limit struct {
 	Value, Max int64
 }
 
-// Name implements [Event].
 func (e Limit) Name() string { return nameOf(limitNames[:], e.Kind) }
 
 const backupName = "backup.created"
@@ -160,5 +154,4 @@ type Backup struct {
 	Err error
 }
 
-// Name implements [Event].
 func (e Backup) Name() string { return backupName }

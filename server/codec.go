@@ -47,7 +47,6 @@ func newBoundedCodec(ops int) *boundedCodec {
 	return &boundedCodec{encoding.GetCodecV2("proto"), ops, semaphore.NewWeighted(int64(maxElements(ops))), func(any) func() { return nil }}
 }
 
-// Marshal implements [encoding.CodecV2].
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
 	// Memory can be reserved even for a small encoded response, because the result in memory can be
@@ -77,7 +76,6 @@ type releasePool func()
 // Get implements [mem.BufferPool]. It is never called.
 func (releasePool) Get(n int) *[]byte { return new(make([]byte, n)) }
 
-// Put implements [mem.BufferPool].
 func (release releasePool) Put(*[]byte) { release() }
 
 // encodedMessage is a received message that is decoded later. The receiver must call free.
@@ -88,7 +86,6 @@ func (m *encodedMessage) free() {
 	m.data = nil
 }
 
-// Unmarshal implements [encoding.CodecV2].
 func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	if m, ok := v.(*encodedMessage); ok {
 		data.Ref()

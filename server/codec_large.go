@@ -28,7 +28,6 @@ type largeCodec struct {
 
 func isPooledSize(n int) bool { return n > 1<<minPooledBits && n <= 1<<maxPooledBits }
 
-// Marshal implements [encoding.CodecV2].
 func (c *largeCodec) Marshal(v any) (mem.BufferSlice, error) {
 	if r, ok := v.(*pb.RangeResponse); ok && hasLargeValues(r) {
 		return marshalSharingValues(r)
@@ -86,7 +85,6 @@ func marshalSharingValues(r *pb.RangeResponse) (data mem.BufferSlice, err error)
 	return data, err
 }
 
-// Unmarshal implements [encoding.CodecV2].
 func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	if len(data) == 1 || !isPooledSize(data.Len()) {
 		return c.CodecV2.Unmarshal(data, v)
@@ -100,7 +98,6 @@ func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {
 // must overwrite all bytes.
 type messagePool [maxPooledBits - minPooledBits]sync.Pool
 
-// Get implements [mem.BufferPool].
 func (p *messagePool) Get(n int) *[]byte {
 	exponent := bits.Len(uint(n - 1))
 	if b, ok := p[exponent-minPooledBits-1].Get().(*[]byte); ok {
@@ -110,5 +107,4 @@ func (p *messagePool) Get(n int) *[]byte {
 	return new(make([]byte, n, 1<<exponent))
 }
 
-// Put implements [mem.BufferPool].
 func (p *messagePool) Put(b *[]byte) { p[bits.Len(uint(cap(*b)-1))-minPooledBits-1].Put(b) }

@@ -145,7 +145,6 @@ type boundedReader struct {
 
 var errTooManyElements = errors.New("the JSON request contains too many elements; split it into several requests")
 
-// Read implements [io.Reader].
 func (r *boundedReader) Read(p []byte) (int, error) {
 	if r.left <= 0 {
 		return 0, &http.MaxBytesError{}

@@ -80,7 +80,6 @@ func (h *healthService) refresh(ctx context.Context) error {
 	}
 }
 
-// Check implements [healthpb.HealthServer].
 func (h *healthService) Check(ctx context.Context, in *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
 	if h.services[in.Service] {
 		if err := h.refresh(ctx); err != nil {
@@ -90,7 +89,6 @@ func (h *healthService) Check(ctx context.Context, in *healthpb.HealthCheckReque
 	return h.Server.Check(ctx, in)
 }
 
-// List implements [healthpb.HealthServer].
 func (h *healthService) List(ctx context.Context, in *healthpb.HealthListRequest) (*healthpb.HealthListResponse, error) {
 	if err := h.refresh(ctx); err != nil {
 		return nil, err

@@ -39,7 +39,6 @@ func (s *Server) withKVStream(g grpc.ServiceRegistrar, codec encoding.CodecV2) g
 	return &kvStreams{g, codec, s.limits, s.api.Stopping()}
 }
 
-// RegisterService implements [grpc.ServiceRegistrar].
 func (k *kvStreams) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	k.next.RegisterService(desc, impl)
 	streams := grpc.ServiceDesc{ServiceName: extension.KVStream, HandlerType: desc.HandlerType, Metadata: "kvstream.proto"}

@@ -371,7 +371,6 @@ func (l *limits) connectionClosed(n uint64) {
 	}
 }
 
-// StartLogin implements [etcdapi.Callers].
 func (l *limits) StartLogin(ctx context.Context, user string) (done func(right bool), err error) {
 	done, err = l.logins.attempt(ctx, user, callAddress(ctx))
 	if err != nil {
@@ -380,7 +379,6 @@ func (l *limits) StartLogin(ctx context.Context, user string) (done func(right b
 	return done, err
 }
 
-// AddWatch implements [etcdapi.Callers].
 func (l *limits) AddWatch(ctx context.Context) (remove func(), err error) {
 	key := l.callerKey(ctx)
 	c := l.open.connOf(ctx)
@@ -431,8 +429,6 @@ func httpCallContext(r *http.Request) context.Context {
 
 type remoteAddr string
 
-// Network implements [net.Addr].
 func (remoteAddr) Network() string { return "tcp" }
 
-// String implements [net.Addr].
 func (r remoteAddr) String() string { return string(r) }

@@ -42,7 +42,6 @@ func (b *minRateBody) extendDeadline() {
 	_ = b.control.SetReadDeadline(b.started.Add(grace + time.Duration(b.read)*time.Second/minBodyRate))
 }
 
-// Read implements [io.Reader].
 func (b *minRateBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)

@@ -28,7 +28,6 @@ func (d *slowBody) SetReadDeadline(at time.Time) error {
 	return nil
 }
 
-// Read implements [io.Reader].
 func (d *slowBody) Read(p []byte) (int, error) {
 	if d.left > 0 {
 		n := copy(p, bytes.Repeat([]byte("x"), min(d.left, len(p))))
@@ -48,7 +47,6 @@ func (d *slowBody) Read(p []byte) (int, error) {
 	return d.Read(p)
 }
 
-// Close implements [io.Closer].
 func (d *slowBody) Close() error { return nil }
 
 // TestMinRateBody checks that a body below the minimum rate is rejected at the

@@ -41,7 +41,6 @@ type gatewayStream struct {
 	window *gatewayWindow
 }
 
-// openGatewayStream implements [grpc.StreamClientInterceptor].
 func openGatewayStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	c := httpConn(ctx)
 	if c == nil {
@@ -56,7 +55,6 @@ func openGatewayStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.Clie
 	return gatewayStream{s, c, w}, nil
 }
 
-// SendMsg implements [grpc.ClientStream].
 func (s gatewayStream) SendMsg(m any) error {
 	if !enter(s.Context(), s.window.requests) {
 		return io.EOF // RecvMsg returns the status
@@ -76,7 +74,6 @@ type gatewayHandlerStream struct {
 	window *gatewayWindow
 }
 
-// SendMsg implements [grpc.ServerStream].
 func (s gatewayHandlerStream) SendMsg(m any) error {
 	if !enter(s.Context(), s.window.responses) {
 		return status.FromContextError(s.Context().Err()).Err()
@@ -84,7 +81,6 @@ func (s gatewayHandlerStream) SendMsg(m any) error {
 	return s.ServerStream.SendMsg(m)
 }
 
-// RecvMsg implements [grpc.ServerStream].
 func (s gatewayHandlerStream) RecvMsg(m any) error {
 	defer leave(s.window.requests)
 	return s.ServerStream.RecvMsg(m)

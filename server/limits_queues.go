@@ -131,7 +131,6 @@ func streamID(ctx context.Context) uint32 {
 	return 0
 }
 
-// RecvMsg implements [grpc.ServerStream].
 func (s *queuedStream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
 	if err == nil && s.receivedFirst {
@@ -141,7 +140,6 @@ func (s *queuedStream) RecvMsg(m any) error {
 	return err
 }
 
-// SendMsg implements [grpc.ServerStream].
 func (s *queuedStream) SendMsg(m any) error {
 	if batch, ok := m.(*flat.Batch); ok {
 		size := int64(batch.Size())

@@ -205,7 +205,6 @@ func (l *limits) limitBodies(next http.Handler) http.Handler {
 	})
 }
 
-// Read implements [io.Reader].
 func (b *largeBody) Read(p []byte) (int, error) {
 	if b.read >= streamWindow && b.memory == nil && b.isLarge() {
 		if err := b.wait(); err != nil {

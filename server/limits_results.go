@@ -34,10 +34,8 @@ func (l *limits) memoryOf(ctx context.Context) clientMemory {
 	return clientMemory{l, l.open.connOf(ctx), from != nil && from.Addr.Network() == pipeNetwork}
 }
 
-// StreamMemory implements [etcdapi.CallerLimits].
 func (l *limits) StreamMemory(ctx context.Context) etcdapi.StreamMemory { return l.memoryOf(ctx) }
 
-// ReserveResult implements [etcdapi.CallerLimits].
 func (l *limits) ReserveResult(ctx context.Context, bytes int64, wait bool) (release func(), err error) {
 	if l.results.max == 0 {
 		return func() {}, nil
@@ -52,7 +50,6 @@ func (l *limits) ReserveResult(ctx context.Context, bytes int64, wait bool) (rel
 	return release, err
 }
 
-// ReserveEvents implements [etcdapi.StreamMemory].
 func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release func(), err error) {
 	if m.limits.results.max == 0 {
 		return func() {}, nil
@@ -85,7 +82,6 @@ func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next 
 	return func() { p.release(r) }, nil
 }
 
-// Add implements [etcdapi.StreamMemory].
 func (m clientMemory) Add(bytes int64) (remove func(), err error) {
 	if remove = m.limits.open.addMemory(m.conn, bytes); remove == nil {
 		m.limits.limitReached("memory", m.limits.open.budget.Load())

@@ -137,7 +137,6 @@ type limitedStream struct {
 // Context returns the context of the stream, which also ends if the client does not read the responses.
 func (s *limitedStream) Context() context.Context { return s.ctx }
 
-// SendMsg implements [grpc.ServerStream].
 func (s *limitedStream) SendMsg(m any) error {
 	s.limits.slowReaders.begin(&s.pendingWrite)
 	err := s.ServerStream.SendMsg(m)

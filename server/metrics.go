@@ -91,7 +91,6 @@ func (s countedStream) SendMsg(m any) (err error) {
 	return err
 }
 
-// RecvMsg implements [grpc.ServerStream].
 func (s countedStream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
 	if err == nil {

@@ -65,7 +65,6 @@ var oldGatewayPrefixes = []string{"/v3alpha/", "/v3beta/"}
 
 const gatewayPrefix = "/v3/"
 
-// ServeHTTP implements [http.Handler].
 func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for _, name := range oldGatewayPrefixes {
 		if rest, ok := strings.CutPrefix(r.URL.Path, name); ok {

@@ -58,7 +58,6 @@ func (m restRoutes) serveOtherMethod(w http.ResponseWriter, r *http.Request) {
 	httpapi.WriteMethodNotAllowed(w, r, allowed)
 }
 
-// ServeHTTP implements [http.Handler].
 func (p *routes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for prefix, methods := range p.rest { // no prefix contains another one
 		if !strings.HasPrefix(r.URL.Path, prefix) {

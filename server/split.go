@@ -330,7 +330,6 @@ func (q *connQueue) put(ctx context.Context, c *conn) error {
 	}
 }
 
-// Accept implements [net.Listener].
 func (q *connQueue) Accept() (net.Conn, error) {
 	select {
 	case c := <-q.conns:

@@ -97,7 +97,6 @@ func contextWithServing(ctx context.Context, c net.Conn) context.Context {
 // 404 for all pages except health and metrics.
 type healthOnlyFilter struct{ next http.Handler }
 
-// ServeHTTP implements [http.Handler].
 func (l healthOnlyFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if only, _ := r.Context().Value(healthOnlyKey{}).(bool); only {
 		page, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")

@@ -111,13 +111,11 @@ type lineWriter struct {
 // Header implements [http.ResponseWriter]. Websocket messages have no header, so it is not sent.
 func (w *lineWriter) Header() http.Header { return w.header }
 
-// WriteHeader implements [http.ResponseWriter].
 func (w *lineWriter) WriteHeader(int) {}
 
 // Flush implements [http.Flusher]. It does nothing, because Write sends complete lines.
 func (w *lineWriter) Flush() {}
 
-// Write implements [http.ResponseWriter].
 func (w *lineWriter) Write(b []byte) (int, error) {
 	w.pending = append(w.pending, b...)
 	for {

@@ -24,7 +24,6 @@ var timeLayouts = []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:0
 // pastTime is the value of --at. It is zero without the flag.
 type pastTime struct{ time.Time }
 
-// Set implements [pflag.Value].
 func (p *pastTime) Set(text string) error {
 	var ago ttl
 	if ago.Set(text) == nil {
@@ -43,7 +42,6 @@ func (p *pastTime) Set(text string) error {
 	return errPastTime
 }
 
-// String implements [pflag.Value].
 func (p pastTime) String() string {
 	if p.IsZero() {
 		return ""
@@ -51,7 +49,6 @@ func (p pastTime) String() string {
 	return p.Format(time.RFC3339)
 }
 
-// Type implements [pflag.Value].
 func (p pastTime) Type() string { return "time" }
 
 // addStateFlags adds the flags --rev and --at, which select the state that a command reads. The command must

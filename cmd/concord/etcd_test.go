@@ -195,7 +195,6 @@ type traceCollector struct {
 	spans map[string]int
 }
 
-// Export implements [otlp.TraceServiceServer].
 func (c *traceCollector) Export(_ context.Context, in *otlp.ExportTraceServiceRequest) (*otlp.ExportTraceServiceResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -224,13 +224,11 @@ type etcdValue struct {
 	isSet bool
 }
 
-// String implements flag.Value.
 func (v *etcdValue) String() string { return v.value }
 
 // IsBoolFlag implements an optional interface of package flag: the flag needs no value.
 func (v *etcdValue) IsBoolFlag() bool { return v.etcdFlag != nil && v.kind == boolFlag }
 
-// Set implements flag.Value.
 func (v *etcdValue) Set(s string) error {
 	if err := v.check(s); err != nil {
 		return err

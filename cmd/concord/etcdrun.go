@@ -292,7 +292,6 @@ func (m *mergedListener) accept(l net.Listener) {
 	}
 }
 
-// Accept implements net.Listener.
 func (m *mergedListener) Accept() (net.Conn, error) {
 	select {
 	case a := <-m.conns:
@@ -302,7 +301,6 @@ func (m *mergedListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener.
 func (m *mergedListener) Close() error {
 	var errs []error
 	m.once.Do(func() {

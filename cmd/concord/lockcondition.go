@@ -33,7 +33,6 @@ func (c *lockCondition) add(flags *pflag.FlagSet) {
 		"has started (uses CONCORD_LOCK and CONCORD_FENCE)")
 }
 
-// Set implements [pflag.Value].
 func (c *lockCondition) Set(name string) error {
 	if name == "" {
 		return errors.New("the name of the lock is empty")
@@ -42,10 +41,8 @@ func (c *lockCondition) Set(name string) error {
 	return nil
 }
 
-// String implements [pflag.Value].
 func (c *lockCondition) String() string { return c.name }
 
-// Type implements [pflag.Value].
 func (c *lockCondition) Type() string { return "NAME" }
 
 // store returns s if --with-lock is not set. Otherwise it returns a wrapper of s whose transactions
@@ -84,7 +81,6 @@ type lockedStore struct {
 	held kv.Compare
 }
 
-// Txn implements [kv.KV].
 func (s lockedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	res, err := s.Store.Txn(ctx, kv.Txn{Compare: []kv.Compare{s.held}, Success: []kv.Op{{Kind: kv.OpTxn, Txn: &t}}})
 	if err != nil {

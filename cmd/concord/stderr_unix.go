@@ -36,7 +36,6 @@ func crashSafeStderr() io.Writer {
 	return &stderrGuard{os.NewFile(uintptr(out), os.Stderr.Name()), out, discard}
 }
 
-// Write implements io.Writer.
 func (g *stderrGuard) Write(b []byte) (int, error) {
 	redirected := make(chan struct{})
 	timer := time.AfterFunc(blockedOutput, func() {

@@ -57,7 +57,6 @@ type contextWriter struct {
 	wroteAny bool
 }
 
-// Write implements io.Writer.
 func (w *contextWriter) Write(b []byte) (int, error) {
 	if err := w.ctx.Err(); err != nil {
 		return 0, context.Cause(w.ctx)
@@ -169,7 +168,6 @@ type appender struct {
 	off  int64
 }
 
-// Write implements io.Writer.
 func (a *appender) Write(b []byte) (int, error) {
 	n, err := a.file.WriteAt(b, a.off)
 	a.off += int64(n)

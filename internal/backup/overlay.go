@@ -39,7 +39,6 @@ func (o *overlay) close() (err error) {
 	return err
 }
 
-// OpenFile implements vfs.FS.
 func (o *overlay) OpenFile(name string, flag int) (vfs.File, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -87,7 +86,6 @@ func (o *overlay) MkdirAll(dir string) error {
 	return err
 }
 
-// ReadDir implements vfs.FS.
 func (o *overlay) ReadDir(dir string) ([]string, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -108,7 +106,6 @@ func (o *overlay) ReadDir(dir string) ([]string, error) {
 	return slices.Sorted(maps.Keys(exists)), nil
 }
 
-// Rename implements vfs.FS.
 func (o *overlay) Rename(oldpath, newpath string) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -142,10 +139,8 @@ func (o *overlay) unlink(name string) {
 	o.files[name] = nil
 }
 
-// SyncDir implements vfs.FS.
 func (o *overlay) SyncDir(string) error { return nil }
 
-// Lock implements vfs.FS.
 func (o *overlay) Lock(name string) (io.Closer, error) { return o.base.Lock(name) }
 
 // pageBytes is the size of the pages of a file that an overlay stores in memory.
@@ -161,7 +156,6 @@ type overlayFile struct {
 	pages    map[int64][]byte // changed pages, by page number
 }
 
-// ReadAt implements vfs.File.
 func (n *overlayFile) ReadAt(b []byte, off int64) (int, error) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -197,7 +191,6 @@ func (n *overlayFile) readBase(b []byte, off int64) error {
 	return nil
 }
 
-// WriteAt implements vfs.File.
 func (n *overlayFile) WriteAt(b []byte, off int64) (int, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -217,7 +210,6 @@ func (n *overlayFile) WriteAt(b []byte, off int64) (int, error) {
 	return len(b), nil
 }
 
-// Truncate implements vfs.File.
 func (n *overlayFile) Truncate(size int64) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -233,7 +225,6 @@ func (n *overlayFile) Truncate(size int64) error {
 	return nil
 }
 
-// Allocate implements vfs.File.
 func (n *overlayFile) Allocate(off, length int64) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -241,14 +232,12 @@ func (n *overlayFile) Allocate(off, length int64) error {
 	return nil
 }
 
-// Size implements vfs.File.
 func (n *overlayFile) Size() (int64, error) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	return n.size, nil
 }
 
-// Sync implements vfs.File.
 func (n *overlayFile) Sync() error { return nil }
 
 // Close does nothing, because overlay.close closes the base file.

@@ -42,7 +42,6 @@ func (n *Node) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
 	return c
 }
 
-// CreateToken implements [kv.AccessTokenStore].
 func (n *Node) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.AccessToken, kv.Header, error) {
 	switch {
 	case t.TTL < 0:
@@ -60,7 +59,6 @@ func (n *Node) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.AccessT
 	return kv.AccessToken{}, h, kv.ErrTokenNotFound // it was revoked immediately
 }
 
-// AccessTokens implements [kv.AccessTokenStore].
 func (n *Node) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header, error) {
 	var own *kv.AccessToken
 	t, h, err := n.readAuth(ctx, func(s auth.Subject) (err error) {
@@ -76,12 +74,10 @@ func (n *Node) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header, e
 	return t.AccessTokens(), h, nil
 }
 
-// RevokeAccessToken implements [kv.AccessTokenStore].
 func (n *Node) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
 	return n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
 }
 
-// Can implements [kv.AccessTokenStore].
 func (n *Node) Can(ctx context.Context, q kv.AccessQuery) (kv.AccessDecision, error) {
 	switch {
 	case q.Access > kv.ReadWriteAccess:

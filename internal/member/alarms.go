@@ -9,10 +9,8 @@ import (
 
 var _ kv.AlarmAdmin = (*Node)(nil)
 
-// Alarms implements [kv.AlarmAdmin].
 func (n *Node) Alarms() []kv.Alarm { return n.machine.Alarms() }
 
-// SetAlarm implements [kv.AlarmAdmin].
 func (n *Node) SetAlarm(ctx context.Context, a kv.Alarm, raised bool) (changed bool, err error) {
 	result, err := n.propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeAlarm(dst, a, raised) })
 	if err != nil {
@@ -28,10 +26,8 @@ func alarmResult(result any) (changed bool, err error) {
 	return false, unexpectedResult(result)
 }
 
-// Downgrade implements [kv.AlarmAdmin].
 func (n *Node) Downgrade() string { return n.machine.Downgrade() }
 
-// SetDowngrade implements [kv.AlarmAdmin].
 func (n *Node) SetDowngrade(ctx context.Context, version string) error {
 	_, err := n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeDowngrade(dst, version) })
 	return err

@@ -15,13 +15,11 @@ import (
 
 var _ kv.AuthStore = (*Node)(nil)
 
-// Auth implements [kv.Authorizer].
 func (n *Node) Auth() kv.AuthStatus {
 	t := n.machine.AuthTables()
 	return kv.AuthStatus{Enabled: t.Enabled(), Revision: t.Revision()}
 }
 
-// AuthStatus implements [kv.Authorizer].
 func (n *Node) AuthStatus(ctx context.Context) (kv.AuthStatus, error) {
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return kv.AuthStatus{}, err
@@ -37,12 +35,10 @@ func (n *Node) header() kv.Header {
 	return view.Header()
 }
 
-// EnableAuth implements [kv.Authorizer].
 func (n *Node) EnableAuth(ctx context.Context) (kv.Header, error) {
 	return n.changeAuth(ctx, auth.Change{Op: auth.Enable})
 }
 
-// DisableAuth implements [kv.Authorizer].
 func (n *Node) DisableAuth(ctx context.Context) (kv.Header, error) {
 	return n.changeAuth(ctx, auth.Change{Op: auth.Disable})
 }
@@ -81,7 +77,6 @@ func (n *Node) authorize(ctx context.Context, r kv.Right) error {
 	return s.CheckRight(r)
 }
 
-// CheckPassword implements [kv.Authorizer].
 func (n *Node) CheckPassword(ctx context.Context, user, password string) (authRevision uint64, err error) {
 	c := n.events.Begin(ctx, new(events.Call), observe.OpAuthenticate)
 	authRevision, err = n.checkPassword(ctx, user, password)
@@ -115,7 +110,6 @@ func (n *Node) checkPassword(ctx context.Context, user, password string) (authRe
 	return t.Revision(), nil
 }
 
-// AddUser implements [kv.UserStore].
 func (n *Node) AddUser(ctx context.Context, u kv.NewUser) (kv.Header, error) {
 	c := auth.Change{Op: auth.AddUser, Name: u.Name, Hash: u.Hash, NoPassword: u.NoPassword}
 	// Check the caller's permission first: hashing a password needs much CPU time, and callers
@@ -137,7 +131,6 @@ func (n *Node) AddUser(ctx context.Context, u kv.NewUser) (kv.Header, error) {
 	return n.changeAuth(ctx, c)
 }
 
-// SetPassword implements [kv.UserStore].
 func (n *Node) SetPassword(ctx context.Context, name, newPassword string) (kv.Header, error) {
 	if err := n.Authorize(ctx, kv.ManageAuth); err != nil {
 		return kv.Header{}, err
@@ -164,7 +157,6 @@ func (n *Node) readAuth(ctx context.Context, check func(auth.Subject) error) (*a
 	return t, n.header(), check(n.machine.Subject(n.caller(ctx)))
 }
 
-// User implements [kv.UserStore].
 func (n *Node) User(ctx context.Context, name string) (kv.User, kv.Header, error) {
 	t, h, err := n.readAuth(ctx, func(s auth.Subject) error { return s.CheckReadUser(name) })
 	if err != nil {
@@ -174,7 +166,6 @@ func (n *Node) User(ctx context.Context, name string) (kv.User, kv.Header, error
 	return u, h, err
 }
 
-// Users implements [kv.UserStore].
 func (n *Node) Users(ctx context.Context) ([]string, kv.Header, error) {
 	t, h, err := n.readAuth(ctx, func(s auth.Subject) error { return s.CheckRight(kv.ManageAuth) })
 	if err != nil {
@@ -183,27 +174,22 @@ func (n *Node) Users(ctx context.Context) ([]string, kv.Header, error) {
 	return t.Users(), h, nil
 }
 
-// DeleteUser implements [kv.UserStore].
 func (n *Node) DeleteUser(ctx context.Context, name string) (kv.Header, error) {
 	return n.changeAuth(ctx, auth.Change{Op: auth.DeleteUser, Name: name})
 }
 
-// GrantRole implements [kv.UserStore].
 func (n *Node) GrantRole(ctx context.Context, user, role string) (kv.Header, error) {
 	return n.changeAuth(ctx, auth.Change{Op: auth.GrantRole, Name: user, Role: role})
 }
 
-// RevokeRole implements [kv.UserStore].
 func (n *Node) RevokeRole(ctx context.Context, user, role string) (kv.Header, error) {
 	return n.changeAuth(ctx, auth.Change{Op: auth.RevokeRole, Name: user, Role: role})
 }
 
-// AddRole implements [kv.RoleStore].
 func (n *Node) AddRole(ctx context.Context, name string) (kv.Header, error) {
 	return n.changeAuth(ctx, auth.Change{Op: auth.AddRole, Role: name})
 }
 
-// AuthRole implements [kv.RoleStore].
 func (n *Node) AuthRole(ctx context.Context, name string) (kv.AuthRole, kv.Header, error) {
 	t, h, err := n.readAuth(ctx, func(s auth.Subject) error { return s.CheckReadRole(name) })
 	if err != nil {
@@ -213,7 +199,6 @@ func (n *Node) AuthRole(ctx context.Context, name string) (kv.AuthRole, kv.Heade
 	return r, h, err
 }
 
-// AuthRoles implements [kv.RoleStore].
 func (n *Node) AuthRoles(ctx context.Context) ([]string, kv.Header, error) {
 	t, h, err := n.readAuth(ctx, func(s auth.Subject) error { return s.CheckRight(kv.ManageAuth) })
 	if err != nil {
@@ -222,22 +207,18 @@ func (n *Node) AuthRoles(ctx context.Context) ([]string, kv.Header, error) {
 	return t.Roles(), h, nil
 }
 
-// DeleteRole implements [kv.RoleStore].
 func (n *Node) DeleteRole(ctx context.Context, name string) (kv.Header, error) {
 	return n.changeAuth(ctx, auth.Change{Op: auth.DeleteRole, Role: name})
 }
 
-// GrantPermission implements [kv.RoleStore].
 func (n *Node) GrantPermission(ctx context.Context, role string, p kv.Permission) (kv.Header, error) {
 	return n.changeAuth(ctx, auth.Change{Op: auth.GrantPermission, Role: role, Permission: p})
 }
 
-// RevokePermission implements [kv.RoleStore].
 func (n *Node) RevokePermission(ctx context.Context, role string, key, end []byte) (kv.Header, error) {
 	return n.changeAuth(ctx, auth.Change{Op: auth.RevokePermission, Role: role, Permission: kv.Permission{Key: key, End: end}})
 }
 
-// AddToken implements [kv.LoginTokenStore].
 func (n *Node) AddToken(ctx context.Context, t kv.LoginToken) (kv.Header, error) {
 	if t.TTL <= 0 {
 		return kv.Header{}, kv.ErrInvalidTTL
@@ -248,7 +229,6 @@ func (n *Node) AddToken(ctx context.Context, t kv.LoginToken) (kv.Header, error)
 	return n.proposeHeader(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeAddLoginToken(dst, &t) })
 }
 
-// TokenCaller implements [kv.LoginTokenStore].
 func (n *Node) TokenCaller(ctx context.Context, id kv.TokenID) (kv.Caller, error) {
 	hour := auth.Hour(time.Now())
 	c, renew, ok := n.machine.TokenCaller(id, hour)
@@ -282,7 +262,6 @@ func (n *Node) renewToken(ctx context.Context, id kv.TokenID) {
 	}
 }
 
-// RevokeToken implements [kv.LoginTokenStore].
 func (n *Node) RevokeToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
 	return n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeLoginToken(dst, id) })
 }

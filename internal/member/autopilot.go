@@ -12,7 +12,6 @@ import (
 // managedCluster implements [autopilot.Cluster], through which the autopilot manages the members.
 type managedCluster struct{ *Node }
 
-// View implements [autopilot.Cluster].
 func (c managedCluster) View(ctx context.Context) (v autopilot.View, leads bool) {
 	peers, err := c.replica.Peers(ctx)
 	if err != nil || peers.Term == 0 {
@@ -39,7 +38,6 @@ func (c managedCluster) View(ctx context.Context) (v autopilot.View, leads bool)
 	return v, true
 }
 
-// Change implements [autopilot.Cluster].
 func (c managedCluster) Change(ctx context.Context, term kv.Term, a autopilot.Action) error {
 	var changes []machine.MemberChange
 	for _, id := range a.Promote {
@@ -53,7 +51,6 @@ func (c managedCluster) Change(ctx context.Context, term kv.Term, a autopilot.Ac
 
 var _ kv.AutopilotAdmin = (*Node)(nil)
 
-// Autopilot implements [kv.AutopilotAdmin].
 func (n *Node) Autopilot(ctx context.Context) (kv.AutopilotStatus, error) {
 	if err := n.Authorize(ctx, kv.AnyUser); err != nil {
 		return kv.AutopilotStatus{}, err
@@ -88,7 +85,6 @@ func (n *Node) autopilotReport(ctx context.Context) (kv.MemberID, autopilot.Repo
 	return leader, *response.Report
 }
 
-// SetAutopilot implements [kv.AutopilotAdmin].
 func (n *Node) SetAutopilot(ctx context.Context, a kv.Autopilot) error {
 	if n.cfg.OperatorManaged {
 		return kv.Errorf(kv.FailedPrecondition, "this cluster has no autopilot: its members are added and removed manually, as in etcd")

@@ -33,7 +33,6 @@ type countingWriter struct {
 	n int64
 }
 
-// Write implements [io.Writer].
 func (c *countingWriter) Write(b []byte) (int, error) {
 	n, err := c.w.Write(b)
 	c.n += int64(n)
@@ -55,12 +54,10 @@ func (n *Node) backup(ctx context.Context, w io.Writer) error {
 
 type backupSource struct{ node *Node }
 
-// Snapshot implements [backup.Source].
 func (s backupSource) Snapshot(ctx context.Context) (snapshot.Meta, error) {
 	return s.node.replica.Snapshot(ctx)
 }
 
-// SendTo implements [backup.Source].
 func (s backupSource) SendTo(index uint64, w io.Writer) error {
 	return s.node.snapshots.SendTo(index, w)
 }

@@ -149,7 +149,6 @@ type bootstrapStore struct {
 	file memberfile.File
 }
 
-// SaveRecord implements [bootstrap.Store].
 func (s *bootstrapStore) SaveRecord(r bootstrap.Record) (err error) {
 	if s.file.Bootstrap, err = json.Marshal(r); err != nil {
 		return fmt.Errorf("encode the bootstrap record: %w", err)

@@ -45,12 +45,10 @@ type configuredHistory struct {
 	retain Compaction
 }
 
-// Retention implements [compaction.History].
 func (h configuredHistory) Retention() (age time.Duration, bytes int64) {
 	return h.retain.Age, math.MaxInt64
 }
 
-// RevisionAt implements [compaction.History].
 func (h configuredHistory) RevisionAt(t kv.Time) kv.Revision {
 	if h.retain.Revisions > 0 {
 		return max(0, h.Status().Revision-kv.Revision(h.retain.Revisions))
@@ -65,7 +63,6 @@ type limitedHistory struct {
 	memory *memlimit.Monitor
 }
 
-// Retention implements [compaction.History].
 func (h limitedHistory) Retention() (age time.Duration, bytes int64) {
 	age, bytes = h.Machine.Retention()
 	return age, h.memory.MaxHistory(bytes, h.Status().HistoryBytes)

@@ -94,7 +94,6 @@ func (n *Node) identify(ctx context.Context, addr string) (a discovery.Announcem
 	return a, nil
 }
 
-// ProcessFound implements [discovery.Handler].
 func (d *peerDiscovery) ProcessFound(p discovery.Process) {
 	d.found(addrsOf(p)...)
 	d.mu.Lock()
@@ -103,7 +102,6 @@ func (d *peerDiscovery) ProcessFound(p discovery.Process) {
 	d.changed = make(chan struct{})
 }
 
-// ConflictFound implements [discovery.Handler].
 func (d *peerDiscovery) ConflictFound(c discovery.Conflict) {
 	switch {
 	case c.Kind == discovery.DuplicateID:
@@ -114,7 +112,6 @@ func (d *peerDiscovery) ConflictFound(c discovery.Conflict) {
 	}
 }
 
-// ForeignFound implements [discovery.Handler].
 func (d *peerDiscovery) ForeignFound(p discovery.ForeignProcess) {
 	level := slog.LevelInfo
 	if p.Reason == discovery.OtherSecret {

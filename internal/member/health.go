@@ -13,7 +13,6 @@ import (
 
 var _ kv.HealthReporter = (*Node)(nil)
 
-// Conditions implements [kv.HealthReporter].
 func (n *Node) Conditions() []kv.Condition {
 	now, s := time.Now(), n.replica.Status()
 	diskWrites := kv.Condition{Name: "disk_writes", Next: "check the disk of the data directory, or move the member to another disk"}

@@ -24,19 +24,16 @@ type hooks struct{ *Node }
 
 var _ testhooks.MemberHooks = hooks{}
 
-// Kill implements [testhooks.MemberHooks].
 func (h hooks) Kill() error {
 	h.closing.killed.Store(true)
 	return h.Close()
 }
 
-// ClusterTime implements [testhooks.MemberHooks].
 func (h hooks) ClusterTime() (ms int64, leads bool) {
 	l := h.replica.Leadership()
 	return l.Time, l.Term != 0
 }
 
-// Settled implements [testhooks.MemberHooks].
 func (h hooks) Settled(ctx context.Context) bool {
 	p, err := h.replica.Peers(ctx)
 	return err == nil && p.Term != 0 && !p.ChangePending

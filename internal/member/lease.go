@@ -14,7 +14,6 @@ import (
 // leaseBytes is the approximate memory use of a lease.
 const leaseBytes = 256
 
-// Grant implements [kv.Leaser].
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	if err := n.cfg.Limits.CheckGrant(&g); err != nil {
 		return kv.LeaseResult{}, err
@@ -44,7 +43,6 @@ const (
 	minLeftForDelay = 5 * time.Second
 )
 
-// KeepAlive implements [kv.Leaser].
 func (n *Node) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	var delay time.Duration
 	if kv.DelayAllowed(ctx) && n.machine.LeaseLeft(id) >= minLeftForDelay {
@@ -99,12 +97,10 @@ func (n *Node) leaseCall(ctx context.Context, op observe.Op, delay time.Duration
 	return res, err
 }
 
-// Revoke implements [kv.Leaser].
 func (n *Node) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	return n.headerCall(ctx, observe.OpLeaseRevoke, func(dst []byte) []byte { return machine.EncodeRevoke(dst, id) })
 }
 
-// TimeToLive implements [kv.Leaser].
 func (n *Node) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (res kv.LeaseResult, err error) {
 	c := n.events.Begin(ctx, new(events.Call), observe.OpLeaseTTL)
 	view, err := n.linearizableView(ctx)
@@ -119,7 +115,6 @@ func (n *Node) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (res kv
 	return res, err
 }
 
-// Leases implements [kv.Leaser].
 func (n *Node) Leases(ctx context.Context) (res kv.LeasesResult, err error) {
 	c := n.events.Begin(ctx, new(events.Call), observe.OpLeases)
 	view, err := n.linearizableView(ctx)

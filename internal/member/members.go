@@ -15,7 +15,6 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Status implements [kv.Cluster].
 func (n *Node) Status() kv.Status {
 	s := n.machine.Status()
 	r := n.replica.Status()
@@ -40,7 +39,6 @@ func (n *Node) Identity() (kv.ClusterID, kv.MemberID, kv.Term) {
 	return n.machine.Cluster(), n.id, kv.Term(n.replica.Term())
 }
 
-// Members implements [kv.Cluster].
 func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 	// Apply all committed entries before the permission check, because one of them may enable
 	// authentication.
@@ -53,7 +51,6 @@ func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 	return n.machine.Members(), nil
 }
 
-// AddMember implements [kv.Cluster].
 func (n *Node) AddMember(ctx context.Context, m kv.Member) (kv.Member, error) {
 	if m.ID == 0 {
 		m.ID = kv.MemberID(randomID())
@@ -75,7 +72,6 @@ func (n *Node) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	return n.changeMembers(ctx, append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: id}})...)
 }
 
-// RemoveMember implements [kv.Cluster].
 func (n *Node) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	change := machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: id}}
 	if id != n.id {
@@ -90,13 +86,11 @@ func (n *Node) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	return n.changeOnLeader(ctx, []machine.MemberChange{change}, func() bool { return n.replica.Status().Role == replica.Leader })
 }
 
-// UpdateMember implements [kv.Cluster].
 func (n *Node) UpdateMember(ctx context.Context, m kv.Member) error {
 	_, err := n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, m) })
 	return err
 }
 
-// MoveLeader implements [kv.Cluster].
 func (n *Node) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	if err := n.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err

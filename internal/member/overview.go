@@ -48,7 +48,6 @@ type statusResult struct {
 	err    error
 }
 
-// Overview implements [kv.ClusterAdmin].
 func (n *Node) Overview(ctx context.Context) (kv.Overview, error) {
 	if err := n.Authorize(ctx, kv.AnyUser); err != nil {
 		return kv.Overview{}, err

@@ -38,7 +38,6 @@ var (
 	errStarting  = errors.New("this member is starting")
 )
 
-// Receive implements [transport.Handler].
 func (h *peerHandler) Receive(from uint64, ch transport.Channel, payload []byte) {
 	if n := h.node.Load(); n != nil {
 		n.replica.Receive(from, ch, payload)
@@ -57,7 +56,6 @@ func (h *peerHandler) ReceiveStream(from uint64, header []byte, body io.Reader) 
 	}
 }
 
-// ReceiveCall implements [transport.Handler].
 func (h *peerHandler) ReceiveCall(_ string, payload []byte) ([]byte, error) {
 	if len(payload) == 0 {
 		return nil, errEmptyCall
@@ -73,7 +71,6 @@ func (h *peerHandler) ReceiveCall(_ string, payload []byte) ([]byte, error) {
 	return nil, errStarting
 }
 
-// PeerUp implements [transport.Handler].
 func (h *peerHandler) PeerUp(id uint64) {
 	if n := h.node.Load(); n != nil {
 		n.replica.PeerUp(id)
@@ -81,7 +78,6 @@ func (h *peerHandler) PeerUp(id uint64) {
 	}
 }
 
-// PeerDown implements [transport.Handler].
 func (h *peerHandler) PeerDown(id uint64) {
 	if n := h.node.Load(); n != nil {
 		n.replica.PeerDown(id)

@@ -17,13 +17,10 @@ type comparedCluster struct{ *Node }
 
 var _ consistency.Cluster = comparedCluster{}
 
-// IsLeader implements [consistency.Cluster].
 func (c comparedCluster) IsLeader() bool { return c.replica.Leadership().Term != 0 }
 
-// Members implements [consistency.Cluster].
 func (c comparedCluster) Members() []kv.Member { return c.machine.Members() }
 
-// Hashes implements [consistency.Cluster].
 func (c comparedCluster) Hashes(ctx context.Context, m kv.Member, at []kv.Index) (consistency.Hashes, error) {
 	if m.ID == c.id {
 		return *c.stateHashes(at), nil

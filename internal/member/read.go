@@ -23,7 +23,6 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	return mapError(n.replica.ReadIndex(ctx))
 }
 
-// Range implements [kv.KV].
 func (n *Node) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	c := n.events.Begin(ctx, new(events.Call), observe.OpRange)
 	res, err := n.readRange(ctx, &r)

@@ -53,7 +53,6 @@ func (n *Node) changeSettings(ctx context.Context, c machine.SettingsChange) err
 
 var _ kv.ReadSettings = (*Node)(nil)
 
-// ReadRules implements [kv.ReadSettings].
 func (n *Node) ReadRules(ctx context.Context) (kv.ReadRules, error) {
 	if err := n.Authorize(ctx, kv.AnyUser); err != nil {
 		return kv.ReadRules{}, err
@@ -66,7 +65,6 @@ func (n *Node) ReadRules(ctx context.Context) (kv.ReadRules, error) {
 	return r, nil
 }
 
-// ChangeReadRules implements [kv.ReadSettings].
 func (n *Node) ChangeReadRules(ctx context.Context, c kv.ReadChange) error {
 	if n.cfg.Compaction != nil && (c.History != nil || c.HistoryBytes != nil) {
 		return kv.Errorf(kv.FailedPrecondition, "the history retention of this cluster is set on the command line of each member: change it there, on all members")

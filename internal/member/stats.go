@@ -37,7 +37,6 @@ func (n *Node) Listen(o observe.Observer, count func(observe.API)) (stop func())
 // TellLimit reports to observers that a limit of the server was reached, or is no longer reached.
 func (n *Node) TellLimit(l observe.Limit) { n.events.Limit(l) }
 
-// TellServed implements [kv.ServerStatsSink].
 func (n *Node) TellServed(source func() kv.ServerStats) { n.serverStats.Store(&source) }
 
 // loadServerStats returns the statistics of the API server that uses this member, if there is one.
@@ -71,7 +70,6 @@ func (n *Node) sampleStats(ctx context.Context) error {
 	}
 }
 
-// Figures implements [kv.StatsReporter].
 func (n *Node) Figures() kv.Stats {
 	c, s := n.counters, n.replica.Status()
 	waiting, waitingBytes := n.replica.Pending()
@@ -101,7 +99,6 @@ func (n *Node) Figures() kv.Stats {
 	return out
 }
 
-// MemoryUsage implements [kv.MemoryReporter].
 func (n *Node) MemoryUsage() (m kv.MemoryStats) {
 	m.Limit, m.Used, m.Full = n.memory.Usage()
 	return m

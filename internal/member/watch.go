@@ -12,7 +12,6 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Watch implements [kv.Watcher].
 func (n *Node) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	if !r.RequireLeader {
 		return n.watches.Events(ctx, r)
@@ -57,7 +56,6 @@ type watchHost struct{ node *Node }
 
 var _ watch.Member = watchHost{}
 
-// AdmitWatch implements [watch.Member].
 func (h watchHost) AdmitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, error) {
 	n := h.node
 	c := n.events.Begin(ctx, new(events.Call), observe.OpWatch)

@@ -86,7 +86,6 @@ func unexpectedResult(result any) error {
 	return kv.Errorf(kv.Internal, "command returned an unexpected result type %T", result)
 }
 
-// Txn implements [kv.KV].
 func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	c := n.events.Begin(ctx, new(events.Call), observe.OpTxn)
 	size, err := n.cfg.Limits.CheckTxn(&t)
@@ -176,7 +175,6 @@ func (n *Node) authorizeTxn(ctx context.Context, t *kv.Txn) error {
 	return view.AuthorizeTxn(t)
 }
 
-// Compact implements [kv.KV].
 func (n *Node) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) {
 	if rev < 0 {
 		return kv.Header{}, &kv.CompactedError{Compacted: n.machine.CompactRevision()}

@@ -92,7 +92,6 @@ func (c *Core) updateLease() {
 // starts at that time.
 type leaseAcks struct{ c *Core }
 
-// AckedIndex implements quorum.AckedIndexer.
 func (a leaseAcks) AckedIndex(id uint64) (quorum.Index, bool) {
 	if id == a.c.id {
 		return quorum.Index(a.c.now), true

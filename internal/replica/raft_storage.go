@@ -77,15 +77,12 @@ func (s *raftStorage) InitialState() (*raftpb.HardState, *raftpb.ConfState, erro
 	return &raftpb.HardState{Term: new(term), Vote: new(st.Vote), Commit: new(commit)}, s.conf, nil
 }
 
-// FirstIndex implements raft.Storage.
 func (s *raftStorage) FirstIndex() (uint64, error) { return s.first, nil }
 
-// LastIndex implements raft.Storage.
 func (s *raftStorage) LastIndex() (uint64, error) { return s.last, nil }
 
 func (s *raftStorage) cacheFirst() uint64 { return s.last + 1 - uint64(len(s.cache)-s.head) }
 
-// Term implements raft.Storage.
 func (s *raftStorage) Term(i uint64) (uint64, error) {
 	switch first := s.cacheFirst(); {
 	case i+1 == s.first:
@@ -100,7 +97,6 @@ func (s *raftStorage) Term(i uint64) (uint64, error) {
 	return s.log.Term(i)
 }
 
-// Entries implements raft.Storage.
 func (s *raftStorage) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) {
 	switch {
 	case lo < s.first:
@@ -132,7 +128,6 @@ func (s *raftStorage) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) 
 	return ents, nil
 }
 
-// Snapshot implements raft.Storage.
 func (s *raftStorage) Snapshot() (*raftpb.Snapshot, error) {
 	if s.snapshot.Index == 0 || s.lacksMember(s.snapshot.ConfState) {
 		s.snapshotRequested = true

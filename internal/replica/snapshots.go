@@ -204,7 +204,6 @@ type stoppableWriter struct {
 	ctx context.Context
 }
 
-// Write implements io.Writer.
 func (s stoppableWriter) Write(p []byte) (int, error) {
 	if err := s.ctx.Err(); err != nil {
 		return 0, err

@@ -101,7 +101,6 @@ func (m *Model) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	return m.rangeIn(m.keys, m.revision, &r), nil
 }
 
-// Compact implements [kv.KV].
 func (m *Model) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) {
 	if err := ctx.Err(); err != nil {
 		return kv.Header{}, err

@@ -31,7 +31,6 @@ func (m *Model) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	return m.describe(g.ID), nil
 }
 
-// KeepAlive implements [kv.Leaser].
 func (m *Model) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
 	if err := ctx.Err(); err != nil {
 		return kv.LeaseResult{}, err
@@ -47,7 +46,6 @@ func (m *Model) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, e
 	return m.describe(id), nil
 }
 
-// Revoke implements [kv.Leaser].
 func (m *Model) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	if err := ctx.Err(); err != nil {
 		return kv.Header{}, err
@@ -61,7 +59,6 @@ func (m *Model) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	return m.header(), nil
 }
 
-// TimeToLive implements [kv.Leaser].
 func (m *Model) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
 	if err := ctx.Err(); err != nil {
 		return kv.LeaseResult{}, err
@@ -80,7 +77,6 @@ func (m *Model) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.Le
 	return res, nil
 }
 
-// Leases implements [kv.Leaser].
 func (m *Model) Leases(ctx context.Context) (kv.LeasesResult, error) {
 	if err := ctx.Err(); err != nil {
 		return kv.LeasesResult{}, err

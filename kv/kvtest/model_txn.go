@@ -9,7 +9,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Txn implements [kv.KV].
 func (m *Model) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	if err := ctx.Err(); err != nil {
 		return kv.TxnResult{}, err

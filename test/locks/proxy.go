@@ -100,7 +100,6 @@ type gate struct {
 	conn  net.Conn
 }
 
-// Write implements [io.Writer].
 func (g gate) Write(b []byte) (int, error) {
 	if !g.proxy.wait(nil) {
 		return 0, net.ErrClosed

@@ -24,7 +24,6 @@ func (m *member) newCheckedMachine(p *process) replica.Machine {
 	return &checkedMachine{wrapped, m}
 }
 
-// Apply implements replica.Machine.
 func (s *checkedMachine) Apply(at replica.Position, commands [][]byte, results []any) {
 	if results == nil { // no client waits on this member, but the checks need the results
 		results = make([]any, len(commands))
@@ -48,7 +47,6 @@ func (s *checkedMachine) Apply(at replica.Position, commands [][]byte, results [
 	}
 }
 
-// ApplyMembers implements replica.Machine.
 func (s *checkedMachine) ApplyMembers(at replica.Position, change []byte) any {
 	res := s.Machine.ApplyMembers(at, change)
 	s.member.sim.raft.recordTime(s.member.id, at.Index, at.Now)
@@ -60,7 +58,6 @@ func (s *checkedMachine) ApplyMembers(at replica.Position, change []byte) any {
 	return res
 }
 
-// Restore implements replica.Machine.
 func (s *checkedMachine) Restore(r io.Reader) error {
 	if err := s.Machine.Restore(r); err != nil {
 		return err

@@ -39,19 +39,14 @@ func (noLimits) StartLogin(context.Context, string) (func(bool), error) { return
 
 func (noLimits) AddWatch(context.Context) (func(), error) { return func() {}, nil }
 
-// ReserveResult implements [CallerLimits].
 func (noLimits) ReserveResult(context.Context, int64, bool) (func(), error) { return func() {}, nil }
 
-// StreamMemory implements [CallerLimits].
 func (noLimits) StreamMemory(context.Context) StreamMemory { return noLimits{} }
 
-// Add implements [StreamMemory].
 func (noLimits) Add(int64) (func(), error) { return func() {}, nil }
 
-// ReserveEvents implements [StreamMemory].
 func (noLimits) ReserveEvents(context.Context, int64) (func(), error) { return func() {}, nil }
 
-// AfterDelivery implements [StreamMemory].
 func (noLimits) AfterDelivery(f func()) { f() }
 
 // Credentials returns the unverified token of a call, and the name in its verified

@@ -37,7 +37,6 @@ func (a *API) withFilter(w *watch, r *kv.WatchRequest, x *extension.WatchCreateR
 	return f, nil
 }
 
-// Take implements [kv.WatchHandler].
 func (f *filteredWatch) Take(b kv.WatchBatch, err error) (more bool) {
 	if err != nil || len(b.Events) == 0 {
 		return f.to.Take(b, err)

@@ -92,10 +92,8 @@ func (t *boundedTransport) track(raw net.Conn, inbound bool) *boundedConn {
 	return s
 }
 
-// StreamCh implements [memberlist.Transport].
 func (t *boundedTransport) StreamCh() <-chan net.Conn { return t.streams }
 
-// DialTimeout implements [memberlist.Transport].
 func (t *boundedTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: timeout}
 	raw, err := dialer.DialContext(t.ctx, "tcp", addr)
@@ -108,7 +106,6 @@ func (t *boundedTransport) DialTimeout(addr string, timeout time.Duration) (net.
 	return nil, net.ErrClosed
 }
 
-// DialAddressTimeout implements [memberlist.NodeAwareTransport].
 func (t *boundedTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	return t.DialTimeout(a.Addr, timeout)
 }
@@ -124,7 +121,6 @@ func (t *boundedTransport) interrupt() {
 	}
 }
 
-// Shutdown implements [memberlist.Transport].
 func (t *boundedTransport) Shutdown() error {
 	t.interrupt()
 	t.wg.Wait()
@@ -158,7 +154,6 @@ type boundedConn struct {
 
 var errConnLimit = errors.New("gossip connection exceeds the limit of 1 MiB")
 
-// Read implements [net.Conn].
 func (s *boundedConn) Read(b []byte) (int, error) {
 	if s.left == 0 {
 		return 0, errConnLimit
@@ -168,7 +163,6 @@ func (s *boundedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close implements [net.Conn].
 func (s *boundedConn) Close() error {
 	s.once.Do(func() {
 		s.transport.mu.Lock()

@@ -100,7 +100,6 @@ func (c *conn) Read(b []byte) (int, error) {
 // HandshakeError is a failed TLS handshake whose cause is known. Its text tells the operator what to do.
 type HandshakeError struct{ Reason string }
 
-// Error implements error.
 func (e *HandshakeError) Error() string { return e.Reason }
 
 // Permanent returns true: the handshake fails again until the settings of a member change.
@@ -122,7 +121,6 @@ func (t *TLS) explain(err error) error {
 	return err
 }
 
-// Close implements [net.Conn].
 func (c *conn) Close() error {
 	c.tls.mu.Lock()
 	if i := slices.Index(c.tls.open, c); i >= 0 {

@@ -195,14 +195,12 @@ type ringAEAD struct{ ring *Ring }
 func (ringAEAD) NonceSize() int { return xaesNonce }
 func (ringAEAD) Overhead() int  { return xaesOverhead }
 
-// Seal implements [cipher.AEAD].
 func (b ringAEAD) Seal(dst, nonce, plaintext, additional []byte) []byte {
 	return b.ring.current.Load().keys[0].beacon.Seal(dst, nonce, plaintext, additional)
 }
 
 var errUnknownSecret = errors.New("message was not encrypted with a known secret")
 
-// Open implements [cipher.AEAD].
 func (b ringAEAD) Open(dst, nonce, ciphertext, additional []byte) ([]byte, error) {
 	for _, k := range b.ring.current.Load().keys {
 		// If the method Open fails, it may overwrite the unused capacity of dst. Pass dst without

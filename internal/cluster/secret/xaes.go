@@ -70,7 +70,6 @@ func (x *xaes) derive(nonce []byte) cipher.AEAD {
 	return aead
 }
 
-// Seal implements [cipher.AEAD].
 func (x *xaes) Seal(dst, nonce, plaintext, additional []byte) []byte {
 	if len(nonce) != xaesNonce {
 		panic("XAES-256-GCM requires a nonce of 24 bytes")
@@ -78,7 +77,6 @@ func (x *xaes) Seal(dst, nonce, plaintext, additional []byte) []byte {
 	return x.derive(nonce).Seal(dst, nonce[12:], plaintext, additional)
 }
 
-// Open implements [cipher.AEAD].
 func (x *xaes) Open(dst, nonce, ciphertext, additional []byte) ([]byte, error) {
 	if len(nonce) != xaesNonce {
 		panic("XAES-256-GCM requires a nonce of 24 bytes")

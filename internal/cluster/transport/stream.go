@@ -238,7 +238,6 @@ type streamReader struct {
 	err    error // io.EOF after the end of the stream
 }
 
-// Read implements io.Reader.
 func (r *streamReader) Read(b []byte) (int, error) {
 	for len(r.unread) == 0 && len(b) > 0 {
 		if r.err != nil {

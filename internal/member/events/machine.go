@@ -37,7 +37,6 @@ func (e *Events) WrapMachine(member kv.MemberID, m replica.Machine, state *machi
 	return &observedMachine{Machine: m, state: state, events: e, replayUntil: replayUntil, replayed: replayed}
 }
 
-// Apply implements [replica.Machine].
 func (m *observedMachine) Apply(at replica.Position, commands [][]byte, results []any) {
 	o := m.events.Hub.Load()
 	if details := needsDetails(o, commands); details || o.Apply != nil {
@@ -98,7 +97,6 @@ func (e *Events) proposal(at replica.Position) observe.Proposal {
 	return ev
 }
 
-// ApplyMembers implements [replica.Machine].
 func (m *observedMachine) ApplyMembers(at replica.Position, change []byte) any {
 	result := m.Machine.ApplyMembers(at, change)
 	m.entryApplied(at.Index)

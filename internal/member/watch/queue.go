@@ -45,7 +45,6 @@ func (q *queue) add(w *Watch) {
 	q.startWorker()
 }
 
-// addDeferred implements [Watch.Defer].
 func (q *queue) addDeferred(call func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -124,7 +124,6 @@ type readLimit struct {
 	rev          kv.Revision // revision of the last event
 }
 
-// admit implements [mvcc.ChangeLimit].
 func (l *readLimit) admit(rev kv.Revision, bytes int) (skip, more bool) {
 	if rev != l.rev && (l.events >= maxReadEvents || l.size >= maxReadBytes) {
 		l.last, l.ended = rev-1, true

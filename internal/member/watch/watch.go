@@ -105,7 +105,6 @@ func (w *Watch) Wake() {
 	}
 }
 
-// AskProgress implements [kv.CallbackWatch].
 func (w *Watch) AskProgress() (first bool) {
 	first = !w.progressRequested.Swap(true)
 	w.Wake()

@@ -33,15 +33,12 @@ func newTestMember(t *testing.T) *testMember {
 	return m
 }
 
-// AdmitWatch implements [Member].
 func (m *testMember) AdmitWatch(context.Context, *kv.WatchRequest) (*kv.Caller, error) {
 	return nil, nil
 }
 
-// Stopped implements [Member].
 func (m *testMember) Stopped() <-chan struct{} { return nil }
 
-// StopReason implements [Member].
 func (m *testMember) StopReason() error { return kv.ErrClosed }
 
 // put writes keys in one log entry, each at its own revision. It returns the last revision.
@@ -102,7 +99,6 @@ func (m *testMember) watch(ctx context.Context, r kv.WatchRequest, batch func(kv
 	return h
 }
 
-// Take implements [kv.WatchHandler].
 func (h *testHandler) Take(b kv.WatchBatch, err error) bool {
 	if h.running.Swap(true) {
 		h.t.Errorf("the handler is called while an earlier call is running: %v, %v", b, err)
@@ -283,7 +279,6 @@ type sharedHandler struct {
 	events chan []*kv.SharedEvent
 }
 
-// TakeEvents implements [kv.SharedWatchHandler].
 func (h sharedHandler) TakeEvents(events []*kv.SharedEvent) bool {
 	h.events <- slices.Clone(events)
 	return true

@@ -25,7 +25,6 @@ var kindLevels = [256]uint8{
 // LevelError reports that a program does not support the cluster level.
 type LevelError struct{ Cluster, Program uint32 }
 
-// Error implements [error].
 func (e *LevelError) Error() string {
 	return fmt.Sprintf("the cluster has feature level %d, but this program supports at most level %d; use the concord version of the other members", e.Cluster, e.Program)
 }

@@ -66,7 +66,6 @@ type FormatError struct {
 	Format int
 }
 
-// Error implements error.
 func (e *FormatError) Error() string {
 	return fmt.Sprintf("%s has data format %d, but this release supports only formats up to %d; start the release that wrote it, or a newer one", e.File, e.Format, Format)
 }
@@ -74,7 +73,6 @@ func (e *FormatError) Error() string {
 // CorruptError means that the file is damaged.
 type CorruptError struct{ File, Reason string }
 
-// Error implements error.
 func (e *CorruptError) Error() string {
 	return fmt.Sprintf("%s is damaged: %s; restore this member from a backup, or start it with --rejoin to add it to its cluster as a new member", e.File, e.Reason)
 }

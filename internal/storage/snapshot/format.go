@@ -167,7 +167,6 @@ func newEncoder(w io.Writer, m Meta, chunk int) (*encoder, error) {
 	return &encoder{w: w, headerCRC: key, buf: make([]byte, chunkHeaderSize+chunk)}, nil
 }
 
-// Write implements io.Writer.
 func (e *encoder) Write(p []byte) (int, error) {
 	done := 0
 	for len(p) > 0 && e.err == nil {

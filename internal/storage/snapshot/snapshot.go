@@ -42,7 +42,6 @@ type CorruptError struct {
 	Reason string
 }
 
-// Error implements error.
 func (e *CorruptError) Error() string {
 	name := e.File
 	if name == "" {

@@ -225,7 +225,6 @@ type fileWriter struct {
 	dirty  int64
 }
 
-// Write implements io.Writer.
 func (w *fileWriter) Write(p []byte) (int, error) {
 	n, err := w.file.WriteAt(p, w.offset)
 	w.offset += int64(n)

@@ -53,7 +53,6 @@ type ShortWrite struct {
 	Err error
 }
 
-// Error implements error.
 func (e *ShortWrite) Error() string { return fmt.Sprintf("short write of %d bytes: %v", e.N, e.Err) }
 
 // Unwrap returns the cause.
@@ -194,7 +193,6 @@ func (m *Mem) MkdirAll(dir string) error {
 	return nil
 }
 
-// ReadDir implements FS.
 func (m *Mem) ReadDir(dir string) ([]string, error) {
 	if err := m.hook(Op{Kind: OpReadDir, Name: dir}); err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
@@ -263,7 +261,6 @@ func (m *Mem) Remove(name string) error {
 	return nil
 }
 
-// SyncDir implements FS.
 func (m *Mem) SyncDir(dir string) error {
 	if err := m.hook(Op{Kind: OpSyncDir, Name: dir}); err != nil {
 		return &fs.PathError{Op: "sync", Path: dir, Err: err}

@@ -258,7 +258,6 @@ func (f *memFile) lock(op Op) error {
 	return nil
 }
 
-// ReadAt implements File.
 func (f *memFile) ReadAt(b []byte, off int64) (int, error) {
 	err := f.lock(Op{Kind: OpRead, Off: off, Len: int64(len(b))})
 	defer f.fs.mu.Unlock()
@@ -278,7 +277,6 @@ func (f *memFile) ReadAt(b []byte, off int64) (int, error) {
 	return int(n), nil
 }
 
-// WriteAt implements File.
 func (f *memFile) WriteAt(b []byte, off int64) (int, error) {
 	err := f.lock(Op{Kind: OpWrite, Off: off, Len: int64(len(b))})
 	defer f.fs.mu.Unlock()
@@ -314,7 +312,6 @@ func (m *Mem) allocate(n *inode, pages int64) bool {
 	return true
 }
 
-// Close implements File.
 func (f *memFile) Close() error {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
@@ -325,7 +322,6 @@ func (f *memFile) Close() error {
 	return nil
 }
 
-// Size implements File.
 func (f *memFile) Size() (int64, error) {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
@@ -335,7 +331,6 @@ func (f *memFile) Size() (int64, error) {
 	return f.node.size, nil
 }
 
-// Sync implements File.
 func (f *memFile) Sync() error {
 	err := f.lock(Op{Kind: OpSync})
 	defer f.fs.mu.Unlock()
@@ -349,7 +344,6 @@ func (f *memFile) Sync() error {
 	return nil
 }
 
-// Truncate implements File.
 func (f *memFile) Truncate(size int64) error {
 	err := f.lock(Op{Kind: OpTruncate, Off: size})
 	defer f.fs.mu.Unlock()
@@ -360,7 +354,6 @@ func (f *memFile) Truncate(size int64) error {
 	return nil
 }
 
-// Allocate implements File.
 func (f *memFile) Allocate(off, k int64) error {
 	err := f.lock(Op{Kind: OpAllocate, Off: off, Len: k})
 	defer f.fs.mu.Unlock()

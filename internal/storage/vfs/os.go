@@ -26,7 +26,6 @@ type osFS struct{}
 
 type osFile struct{ *os.File }
 
-// OpenFile implements FS.
 func (osFS) OpenFile(name string, flag int) (File, error) {
 	f, err := os.OpenFile(name, flag, fileMode)
 	if err != nil {
@@ -70,7 +69,6 @@ func (o osFS) MkdirAll(dir string) error {
 	return o.SyncDir(parent)
 }
 
-// ReadDir implements FS.
 func (osFS) ReadDir(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -83,7 +81,6 @@ func (osFS) ReadDir(dir string) ([]string, error) {
 	return names, nil
 }
 
-// Rename implements FS.
 func (osFS) Rename(oldpath, newpath string) error { return os.Rename(oldpath, newpath) }
 
 // Exchange implements the function [Exchange].
@@ -94,10 +91,8 @@ func (osFS) Exchange(a, b string) error {
 	return nil
 }
 
-// Remove implements FS.
 func (osFS) Remove(name string) error { return os.Remove(name) }
 
-// SyncDir implements FS.
 func (osFS) SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil // Windows has no function for this
@@ -174,7 +169,6 @@ func readPID(f *os.File) int {
 	return pid
 }
 
-// Size implements File.
 func (f osFile) Size() (int64, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -183,7 +177,6 @@ func (f osFile) Size() (int64, error) {
 	return info.Size(), nil
 }
 
-// Sync implements File.
 func (f osFile) Sync() error {
 	for {
 		err := datasync(f.File)

@@ -89,7 +89,6 @@ type LockedError struct {
 	PID int
 }
 
-// Error implements error.
 func (e *LockedError) Error() string {
 	if e.PID == 0 {
 		return fmt.Sprintf("%s is %v", e.Name, ErrLocked)

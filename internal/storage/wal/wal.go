@@ -77,7 +77,6 @@ type CorruptError struct {
 	Reason string
 }
 
-// Error implements error.
 func (e *CorruptError) Error() string {
 	return fmt.Sprintf("wal: %s is damaged at byte %d: %s", e.File, e.Offset, e.Reason)
 }

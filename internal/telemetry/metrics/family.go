@@ -84,7 +84,6 @@ type histogram struct {
 	labels []*dto.LabelPair
 }
 
-// Desc implements [prometheus.Metric].
 func (h *histogram) Desc() *prometheus.Desc { return h.desc }
 
 // The bucket bounds of classic histograms are powers of two, from 2^firstBoundExponent ms (62.5 µs)
@@ -92,7 +91,6 @@ func (h *histogram) Desc() *prometheus.Desc { return h.desc }
 // histograms.
 const firstBoundExponent, lastBoundExponent = -4, 13
 
-// Write implements [prometheus.Metric].
 func (h *histogram) Write(out *dto.Metric) error {
 	out.Label = h.labels
 	sum := h.d.Sum.Seconds()

@@ -81,17 +81,14 @@ func (m *Metrics) Events() *Events { return m.events }
 // OpenMetrics or protocol buffers. Only protocol buffers contain native histograms.
 func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) { m.handler.ServeHTTP(w, r) }
 
-// Gather implements [prometheus.Gatherer].
 func (m *Metrics) Gather() ([]*dto.MetricFamily, error) { return m.registry.Gather() }
 
-// Describe implements [prometheus.Collector].
 func (m *Metrics) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range m.descs {
 		to <- d
 	}
 }
 
-// Collect implements [prometheus.Collector].
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 	s := &sample{now: time.Now(), events: m.events}
 	s.methods, s.routes = m.counts()

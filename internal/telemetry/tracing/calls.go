@@ -26,7 +26,6 @@ const traceParent, traceState = "traceparent", "tracestate"
 // headerCarrier reads the headers of a gRPC call.
 type headerCarrier struct{ ctx context.Context }
 
-// Get implements [propagation.TextMapCarrier].
 func (c headerCarrier) Get(key string) string {
 	if values := metadata.ValueFromIncomingContext(c.ctx, key); len(values) > 0 {
 		return values[0]
@@ -34,10 +33,8 @@ func (c headerCarrier) Get(key string) string {
 	return ""
 }
 
-// Set implements [propagation.TextMapCarrier].
 func (headerCarrier) Set(string, string) {}
 
-// Keys implements [propagation.TextMapCarrier].
 func (headerCarrier) Keys() []string { return []string{traceParent, traceState} }
 
 // grpcParent returns the parent span that the client of a gRPC call has sent, or an invalid
@@ -134,7 +131,6 @@ type tracedStream struct {
 	ctx context.Context
 }
 
-// Context implements [grpc.ServerStream].
 func (s *tracedStream) Context() context.Context { return s.ctx }
 
 // endCall ends a span with the status code of the response. It does not record the error
@@ -223,7 +219,6 @@ type statusWriter struct {
 	status int
 }
 
-// WriteHeader implements [http.ResponseWriter].
 func (w *statusWriter) WriteHeader(status int) {
 	w.status = status
 	w.ResponseWriter.WriteHeader(status)

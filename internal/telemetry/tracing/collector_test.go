@@ -80,7 +80,6 @@ func (c *traceCollector) start(t *testing.T, protocol string) (endpoint string) 
 	})
 }
 
-// Export implements [traceservice.TraceServiceServer].
 func (c *traceCollector) Export(_ context.Context, request *traceservice.ExportTraceServiceRequest) (*traceservice.ExportTraceServiceResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -176,7 +175,6 @@ func (c *metricCollector) start(t *testing.T, protocol string) (endpoint string)
 	})
 }
 
-// Export implements [metricsservice.MetricsServiceServer].
 func (c *metricCollector) Export(_ context.Context, request *metricsservice.ExportMetricsServiceRequest) (*metricsservice.ExportMetricsServiceResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -108,7 +108,6 @@ type gathererProducer struct {
 	start time.Time
 }
 
-// Produce implements [metric.Producer].
 func (p *gathererProducer) Produce(context.Context) ([]metricdata.ScopeMetrics, error) {
 	list, err := p.source.Gather()
 	scope := metricdata.ScopeMetrics{Scope: instrumentation.Scope{Name: scopeName, Version: p.version}}

@@ -275,7 +275,6 @@ func TestEnabled(t *testing.T) {
 // registrar stores the last registered service.
 type registrar struct{ service *grpc.ServiceDesc }
 
-// RegisterService implements [grpc.ServiceRegistrar].
 func (r *registrar) RegisterService(service *grpc.ServiceDesc, _ any) { r.service = service }
 
 // TestUnsampledCallAllocations checks that tracing allocates no memory for an unsampled call.

@@ -116,7 +116,6 @@ func (f *mapFSM) put(l *raft.Log) {
 	f.m[string(l.Data[2:2+n])] = l.Data[2+n:]
 }
 
-// Apply implements raft.FSM.
 func (f *mapFSM) Apply(l *raft.Log) any {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -124,7 +123,6 @@ func (f *mapFSM) Apply(l *raft.Log) any {
 	return nil
 }
 
-// ApplyBatch implements raft.BatchingFSM.
 func (f *mapFSM) ApplyBatch(logs []*raft.Log) []any {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -141,5 +139,4 @@ func (f *mapFSM) Snapshot() (raft.FSMSnapshot, error) {
 	return nil, errors.New("the hashicorp/raft benchmark does not support snapshots")
 }
 
-// Restore implements raft.FSM.
 func (f *mapFSM) Restore(r io.ReadCloser) error { return r.Close() }

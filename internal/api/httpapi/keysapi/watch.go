@@ -212,7 +212,6 @@ func (ws *watch) openSources(r *httpapi.Request, ranges []keyRange, start kv.Rev
 	return nil
 }
 
-// Take implements [kv.WatchHandler].
 func (s *source) Take(b kv.WatchBatch, err error) (more bool) {
 	ws := s.watch
 	if s.opened != nil {

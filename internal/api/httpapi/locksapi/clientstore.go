@@ -34,7 +34,6 @@ func describeClient(r *httpapi.Request, owner string) map[string]any {
 	return map[string]any{"address": address, "process": owner, "host": "", "pid": 0}
 }
 
-// Txn implements [kv.KV].
 func (s *clientStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	t.Success = slices.Clone(t.Success)
 	for i := range t.Success {
@@ -51,7 +50,6 @@ func (s *clientStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(ctx, t)
 }
 
-// Revoke implements [kv.Leaser].
 func (s *clientStore) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	if s.retain.Load() {
 		return kv.Header{}, nil
