@@ -37,7 +37,7 @@ func testAccessTokenExpiry(t *testing.T) {
 	entries := func(period time.Duration) int {
 		synctest.Wait() // a caller gets its response before the entry is counted as applied
 		before := n.Status().Applied
-		<-time.After(period)
+		time.Sleep(period)
 		return int(n.Status().Applied - before)
 	}
 	idle := entries(3 * time.Hour)

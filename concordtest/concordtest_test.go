@@ -404,7 +404,7 @@ func TestVirtualTime(t *testing.T) {
 		}
 		c.Heal()
 		c.WaitReady()
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		eventually(t, "the key to expire", func() bool {
 			_, err := c.Node(0).Get(t.Context(), "key", kv.Strong)
 			return errors.Is(err, kv.ErrKeyNotFound)

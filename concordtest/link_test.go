@@ -161,7 +161,7 @@ func TestLinkDeadlines(t *testing.T) {
 		}
 		go func() {
 			_ = a.SetReadDeadline(time.Now().Add(time.Hour))
-			<-time.After(30 * time.Minute)
+			time.Sleep(30 * time.Minute)
 			_ = b.SetDeadline(time.Time{})
 			_, _ = b.Write([]byte("y"))
 		}()

@@ -59,7 +59,7 @@ func TestCompaction(t *testing.T) {
 		s := c.Node(0)
 		first := mustAcquire(t, s, "deploy")
 		next := startWaiter(t.Context(), s, "deploy")
-		<-time.After(time.Second) // the holder watches its key now
+		time.Sleep(time.Second) // the holder watches its key now
 		for range 3 {
 			res, err := s.Put(t.Context(), "k", "v")
 			if err != nil {

@@ -53,7 +53,7 @@ func TestDoubleBarrier(t *testing.T) {
 			group.Go(func() {
 				b := NewDoubleBarrier(c.Node(0), "batch", size)
 				for round := range rounds {
-					<-time.After(time.Duration(i*i) * time.Millisecond)
+					time.Sleep(time.Duration(i*i) * time.Millisecond)
 					entered[round].Add(1)
 					if _, err := b.Enter(t.Context()); err != nil {
 						t.Errorf("enter round %d: %v", round, err)
@@ -61,7 +61,7 @@ func TestDoubleBarrier(t *testing.T) {
 					if n := entered[round].Load(); n != size {
 						t.Errorf("round %d started with %d of %d participants", round, n, size)
 					}
-					<-time.After(time.Duration(i) * time.Second)
+					time.Sleep(time.Duration(i) * time.Second)
 					left[round].Add(1)
 					if err := b.Leave(t.Context()); err != nil {
 						t.Errorf("leave round %d: %v", round, err)

@@ -117,7 +117,7 @@ func TestCampaignAfterBreak(t *testing.T) {
 			}
 			<-l.Context().Done()
 		}
-		<-time.After(3 * DefaultTTL)
+		time.Sleep(3 * DefaultTTL)
 		if all, err := s.Leases(t.Context()); err != nil || len(all.IDs) > 1 {
 			t.Errorf("%d leases remain, error %v; want at most 1", len(all.IDs), err)
 		}

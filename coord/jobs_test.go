@@ -22,7 +22,7 @@ func TestQueueOrder(t *testing.T) {
 			if _, err := q.Add(t.Context(), []byte(fmt.Sprint(i))); err != nil {
 				t.Fatal(err)
 			}
-			<-time.After(time.Microsecond)
+			time.Sleep(time.Microsecond)
 		}
 		var jobs []*Job
 		for i := range 100 {
@@ -136,7 +136,7 @@ func TestQueueWork(t *testing.T) {
 			if n == 0 {
 				break
 			}
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 		}
 		cancel()
 		group.Wait()

@@ -78,7 +78,7 @@ func TestRegister(t *testing.T) {
 		if _, err := s.Revoke(ctx, k.Lease); err != nil {
 			t.Fatal(err)
 		}
-		<-time.After(DefaultTTL)
+		time.Sleep(DefaultTTL)
 		if again, err := s.Get(ctx, "services/web", kv.Strong); err != nil || string(again.Value) != "10.0.0.1" || again.Lease == k.Lease {
 			t.Errorf("key after the loss of its lease: %+v, error %v", again, err)
 		}
@@ -151,7 +151,7 @@ func TestRegisterWithExpiredLease(t *testing.T) {
 		defer cancel()
 		done := make(chan error, 1)
 		go func() { done <- Register(ctx, s, "services/web", "10.0.0.1", quiet) }()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		if _, err := c.Node(0).Get(ctx, "services/web", kv.Strong); err != nil {
 			t.Errorf("the key was not created again: %v", err)
 		}

@@ -88,15 +88,15 @@ func TestLeasesAreRenewedTogether(t *testing.T) {
 		var locks []*Lock
 		for i := range 50 {
 			locks = append(locks, mustAcquire(t, f, fmt.Sprint("l", i)))
-			<-time.After(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 		}
 		for range 9 {
 			locks = append(locks, mustAcquire(t, f, "shared", Shared()))
-			<-time.After(100 * time.Millisecond)
+			time.Sleep(100 * time.Millisecond)
 		}
-		<-time.After(DefaultTTL)
+		time.Sleep(DefaultTTL)
 		f.with(func() { clear(f.renewals) })
-		<-time.After(3 * DefaultTTL)
+		time.Sleep(3 * DefaultTTL)
 		f.with(func() {
 			if f.grants != 9 {
 				t.Errorf("%d leases for 50 locks with different names and 9 with the same name, want 9", f.grants)
@@ -113,7 +113,7 @@ func TestLeasesAreRenewedTogether(t *testing.T) {
 		for _, l := range locks {
 			mustRelease(t, l)
 		}
-		<-time.After(DefaultTTL)
+		time.Sleep(DefaultTTL)
 		keepers.mu.Lock()
 		defer keepers.mu.Unlock()
 		if k := keepers.byStore[f]; k != nil {
@@ -151,7 +151,7 @@ func TestLostResponses(t *testing.T) {
 func TestHandOver(t *testing.T) {
 	onFaultyStore(t, func(t *testing.T, f *faultyStore) {
 		crashed := mustAcquire(t, f, "deploy")
-		<-time.After(DefaultTTL / 2)
+		time.Sleep(DefaultTTL / 2)
 		next, last := startWaiter(t.Context(), f.Store, "deploy"), startWaiter(t.Context(), f.Store, "deploy")
 		f.with(func() { f.dead = true })
 		start := time.Now()
@@ -181,7 +181,7 @@ func TestLease(t *testing.T) {
 		if _, err := kv.Put(t.Context(), s, "k", "v", kv.WithLease(l.ID())); err != nil {
 			t.Fatal(err)
 		}
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		if left := time.Until(l.Deadline()); l.Context().Err() != nil || left <= 0 || !l.Deadline().Before(l.Expires()) {
 			t.Errorf("after a minute: %v before the deadline, cause %v", left, context.Cause(l.Context()))
 		}

@@ -148,7 +148,7 @@ func TestLockSurvivesLeader(t *testing.T) {
 		s := c.Node((leader + 1) % 3)
 		l := mustAcquire(t, s, "deploy")
 		c.Kill(leader)
-		<-time.After(3 * DefaultTTL)
+		time.Sleep(3 * DefaultTTL)
 		if err := l.Context().Err(); err != nil {
 			t.Fatalf("the lock is lost: %v", context.Cause(l.Context()))
 		}
@@ -230,7 +230,7 @@ func TestBreakOnlyHolders(t *testing.T) {
 			t.Error(err)
 		}
 		l := next.get(t)
-		<-time.After(time.Second) // the holder watches its key now
+		time.Sleep(time.Second) // the holder watches its key now
 		if err := context.Cause(l.Context()); err != nil {
 			t.Errorf("the next client lost the lock: %v", err)
 		}

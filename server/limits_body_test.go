@@ -38,10 +38,10 @@ func (d *slowBody) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	if left := time.Until(d.deadline); !d.deadline.IsZero() && left < d.pause {
-		<-time.After(max(0, left))
+		time.Sleep(max(0, left))
 		return 0, os.ErrDeadlineExceeded
 	}
-	<-time.After(d.pause)
+	time.Sleep(d.pause)
 	d.pieces--
 	d.left = d.piece
 	return d.Read(p)

@@ -32,17 +32,17 @@ func TestRateLimiter(t *testing.T) {
 		if wait := r.take(bob); wait > 0 {
 			t.Errorf("first request of another caller: wait %v, want 0", wait)
 		}
-		<-time.After(100*time.Millisecond - 1)
+		time.Sleep(100*time.Millisecond - 1)
 		if wait := r.take(alice); wait != 1 {
 			t.Errorf("request 1 ns too early: wait %v, want 1ns", wait)
 		}
-		<-time.After(1)
+		time.Sleep(1)
 		if wait := r.take(alice); wait > 0 {
 			t.Errorf("request at the right time: wait %v, want 0", wait)
 		}
 		admitted := 0
 		for range 1000 {
-			<-time.After(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 			if r.take(alice) == 0 {
 				admitted++
 			}
@@ -50,7 +50,7 @@ func TestRateLimiter(t *testing.T) {
 		if admitted < 99 || admitted > 101 {
 			t.Errorf("admitted %d requests in 10 s at 10 per second, want 100", admitted)
 		}
-		<-time.After(time.Hour)
+		time.Sleep(time.Hour)
 		for i := range 6 {
 			if wait := r.take(alice); wait > 0 != (i == 5) {
 				t.Errorf("request %d after an hour: wait %v", i+1, wait)
@@ -99,11 +99,11 @@ func TestLoginLimiter(t *testing.T) {
 					t.Fatalf("rejection %d: error %v, want ErrTooManyLogins with a next step", i, err)
 				}
 			}
-			<-time.After(wait - time.Nanosecond)
+			time.Sleep(wait - time.Nanosecond)
 			if _, err := try("root", there, false); !errors.Is(err, kv.ErrTooManyLogins) {
 				t.Fatalf("rejection %d ended before %v: error %v", i, wait, err)
 			}
-			<-time.After(time.Nanosecond)
+			time.Sleep(time.Nanosecond)
 			if _, err := try("other", there, false); err != nil {
 				t.Fatalf("rejection %d did not end after %v: error %v", i, wait, err)
 			}
@@ -126,7 +126,7 @@ func TestLoginLimiter(t *testing.T) {
 		if held, err := try("alice", elsewhere, true); err != nil || held != 0 {
 			t.Errorf("another user: error %v after %v, want no delay", err, held)
 		}
-		<-time.After(loginFailureExpiry + time.Second)
+		time.Sleep(loginFailureExpiry + time.Second)
 		if held, err := try("root", there, true); err != nil || held != 0 {
 			t.Errorf("after the expiry of the failures: error %v after %v, want no delay", err, held)
 		}

@@ -186,13 +186,13 @@ func TestCloseLargest(t *testing.T) {
 			a := &incompleteSource{limit: all, closeSource: func() { cut = append(cut, name) }}
 			all.add(a)
 			a.set(holds)
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 			return a
 		}
 		add("old and small", 10)
 		add("large", 60)
 		growing := add("growing", 1)
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		add("new", 20)
 		growing.set(20) // 110 in total
 		if fmt.Sprint(cut) != "[large]" || all.total.Load() != 50 {

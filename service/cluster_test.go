@@ -29,7 +29,7 @@ func onCluster(t *testing.T, n int, test func(t *testing.T, c *concordtest.Clust
 
 // after waits in virtual time.
 func after(d time.Duration) {
-	<-time.After(d)
+	time.Sleep(d)
 	synctest.Wait()
 }
 

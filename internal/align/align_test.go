@@ -9,9 +9,9 @@ import (
 func TestTasksWakeUpTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		second := time.Now().Truncate(time.Second).Add(time.Second)
-		<-time.After(30 * time.Millisecond)
+		time.Sleep(30 * time.Millisecond)
 		slow := After(time.Second)
-		<-time.After(100 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond)
 		var fast time.Time
 		for range 4 {
 			fast = <-After(time.Second / 4)

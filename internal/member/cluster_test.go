@@ -137,6 +137,6 @@ func (c *testCluster) waitFor(check func() error) {
 		if time.Now().After(deadline) {
 			c.t.Fatal(err)
 		}
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 	}
 }

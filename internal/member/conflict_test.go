@@ -55,7 +55,7 @@ func (f *discoveryCluster) waitPut(i int, accepted bool) {
 		if time.Now().After(deadline) {
 			f.t.Fatalf("put on member %d: %v, want it to be accepted: %v", i+1, err, accepted)
 		}
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestConflictWithSeveralVoters(t *testing.T) {
 	f.waitPut(0, true)
 	deadline := time.Now().Add(time.Minute)
 	for f.conflictCondition(0).Reason == "" && time.Now().Before(deadline) {
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 	}
 	if c := f.conflictCondition(0); c.Reason == "" || !c.Minor {
 		t.Errorf("condition of a member with two other voters: %+v, want a minor condition with a reason", c)
@@ -185,7 +185,7 @@ func TestNoConflictWithMinority(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatal("a member without a majority still has a leader")
 		}
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 	}
 	f.size, f.addrs = 1, all
 	f.openMember(3)

@@ -109,7 +109,7 @@ func (f *discoveryCluster) waitMembers(at int, check func([]kv.Member) error) {
 		if time.Now().After(deadline) {
 			f.t.Fatalf("%v: %+v", err, members)
 		}
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 	}
 }
 
@@ -441,7 +441,7 @@ func TestDifferentSecretsAreReported(t *testing.T) {
 			if time.Now().After(deadline) {
 				t.Fatalf("the log of member %d does not contain %q:\n%s", i+1, cause, logs[i])
 			}
-			<-time.After(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 		}
 	}
 }

@@ -115,7 +115,7 @@ func (d *slowDisk) sync(op vfs.Op) error {
 	case d.blocked.Load():
 		<-d.unblock
 	case d.delay.Load() > 0:
-		<-time.After(time.Duration(d.delay.Load()))
+		time.Sleep(time.Duration(d.delay.Load()))
 	}
 	return nil
 }

@@ -151,7 +151,7 @@ func TestStateEvents(t *testing.T) {
 		synctest.Wait() // otherwise the watch can receive both keys in one batch
 		must[kv.PutResult](t)(n.Put(ctx, "k2", "v"))
 		must[kv.Header](t)(n.Compact(ctx, 2))
-		<-time.After(5 * observe.StatusInterval / 2)
+		time.Sleep(5 * observe.StatusInterval / 2)
 		cancel()
 		watching.Wait()
 
@@ -288,7 +288,7 @@ func TestDiskEvents(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		<-time.After(3 * time.Second)
+		time.Sleep(3 * time.Second)
 		files.blocked.Store(false)
 		close(files.unblock)
 		writing.Wait()

@@ -25,7 +25,7 @@ func TestRenewalDelay(t *testing.T) {
 			{kv.AllowDelay(t.Context()), 28 * time.Second, 0},
 		} {
 			lease := must[kv.LeaseResult](t)(n.Grant(t.Context(), kv.Grant{TTL: ttl}))
-			<-time.After(test.age)
+			time.Sleep(test.age)
 			start := time.Now()
 			renewed := must[kv.LeaseResult](t)(n.KeepAlive(test.ctx, lease.ID))
 			if took := time.Since(start); took != test.want || renewed.Left != ttl {

@@ -60,7 +60,7 @@ func waitReleased(t *testing.T, before resources) resources {
 		if u.goroutines <= before.goroutines && u.descriptors <= before.descriptors || time.Now().After(deadline) {
 			return u
 		}
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 	}
 }
 

@@ -22,7 +22,7 @@ func eventually(t *testing.T, condition string, ok func() bool) {
 		if time.Now().After(end) {
 			t.Fatalf("condition not met within one minute: %s", condition)
 		}
-		<-time.After(5 * time.Millisecond)
+		time.Sleep(5 * time.Millisecond)
 	}
 }
 

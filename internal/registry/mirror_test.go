@@ -56,7 +56,7 @@ func TestDeregistrationsAreForgotten(t *testing.T) {
 			h.expiry = h.revision + 1
 			h.set(crashed.InstanceKey(), "")
 			h.set(stopped.InstanceKey(), "")
-			<-time.After(failureWindow / 3) // at most four recent failures, which are not a mass failure
+			time.Sleep(failureWindow / 3) // at most four recent failures, which are not a mass failure
 		}
 		if got := len(h.mirror.services["web"].failures.deregistered); got > 10 {
 			t.Errorf("the mirror contains %d deregistered instances, want at most 10", got)

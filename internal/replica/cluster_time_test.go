@@ -25,7 +25,7 @@ func TestAdvanceTime(t *testing.T) {
 		if got, limit := leader.Leadership().Time, hour+time.Minute.Milliseconds(); got > limit {
 			t.Errorf("cluster time is %d, want at most %d", got, limit)
 		}
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		if s := leader.Status(); s.Role != Leader || s.Term != term {
 			t.Errorf("the member is %v in term %d, want leader in term %d", s.Role, s.Term, term)
 		}

@@ -30,7 +30,7 @@ func TestDelayedProposals(t *testing.T) {
 				defer c.stop()
 				leader := c.leader()
 				c.propose(leader, "before")
-				<-time.After(time.Second)
+				time.Sleep(time.Second)
 				before, start := leader.Status().Commit, time.Now()
 				var all sync.WaitGroup
 				for i, p := range test.proposals {
@@ -39,7 +39,7 @@ func TestDelayedProposals(t *testing.T) {
 						n = c.nodes[leader.id%3+1]
 					}
 					all.Go(func() {
-						<-time.After(p.at)
+						time.Sleep(p.at)
 						_, _, err := n.ProposeTimed(t.Context(), []byte("x"), p.delay)
 						if took := time.Since(start); err != nil || took < test.applied || took > test.applied+10*ms {
 							t.Errorf("proposal %d returned %v after %v, want success after %v", i, err, took, test.applied)
@@ -47,7 +47,7 @@ func TestDelayedProposals(t *testing.T) {
 					})
 				}
 				all.Wait()
-				<-time.After(time.Second)
+				time.Sleep(time.Second)
 				if entries := leader.Status().Commit - before; entries != 1 {
 					t.Errorf("the proposals needed %d log entries, want 1", entries)
 				}

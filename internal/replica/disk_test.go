@@ -116,7 +116,7 @@ func TestDiskStalls(t *testing.T) {
 func slowWhileLeading(n *testNode, d time.Duration) func() error {
 	return func() error {
 		if n.Status().Role == Leader {
-			<-time.After(d)
+			time.Sleep(d)
 		}
 		return nil
 	}
@@ -127,7 +127,7 @@ func everyThird(d time.Duration) func() error {
 	i := 0
 	return func() error {
 		if i++; i%3 == 0 {
-			<-time.After(d)
+			time.Sleep(d)
 		}
 		return nil
 	}
@@ -159,14 +159,14 @@ func TestSlowDisk(t *testing.T) {
 				defer c.stop()
 				leader := c.leader()
 				c.propose(leader, "before")
-				<-time.After(15 * time.Second) // longer than slowDiskHold
+				time.Sleep(15 * time.Second) // longer than slowDiskHold
 				for i, n := 0, leader; i < 3; i, n = i+1, c.after(n) {
 					test.setDisk(i, n)
 				}
 				stop := c.startLoad(2)
 				moves, last := 0, leader.id
 				for range 60 * 100 {
-					<-time.After(10 * time.Millisecond)
+					time.Sleep(10 * time.Millisecond)
 					c.net.each(0, func(n *testNode) {
 						if n.Status().Role == Leader && n.id != last {
 							moves, last = moves+1, n.id

@@ -27,7 +27,7 @@ func (c *testCluster) startLoad(callers int) (stop func() (outage time.Duration,
 			for k := 0; ctx.Err() == nil; k++ {
 				n := c.net.target(0, uint64((i+k)%len(c.nodes)+1))
 				if n == nil {
-					<-time.After(time.Millisecond)
+					time.Sleep(time.Millisecond)
 					continue
 				}
 				cmd := fmt.Sprintf("load %d-%d-%d", load, i, k)
@@ -40,7 +40,7 @@ func (c *testCluster) startLoad(callers int) (stop func() (outage time.Duration,
 					acknowledged = append(acknowledged, cmd)
 					mu.Unlock()
 				}
-				<-time.After(5 * time.Millisecond)
+				time.Sleep(5 * time.Millisecond)
 			}
 		})
 	}
@@ -76,11 +76,11 @@ func TestLeaderIsKilled(t *testing.T) {
 		for range 15 {
 			leader := c.leader()
 			stop := c.startLoad(2)
-			<-time.After(300 * time.Millisecond)
+			time.Sleep(300 * time.Millisecond)
 			if err := leader.stop(); err != nil {
 				t.Fatal(err)
 			}
-			<-time.After(1500 * time.Millisecond)
+			time.Sleep(1500 * time.Millisecond)
 			outage, acknowledged := stop()
 			outages = append(outages, outage)
 			commands = append(commands, acknowledged...)
@@ -169,7 +169,7 @@ func TestRestartWithoutQuorum(t *testing.T) {
 		defer c.stop()
 		n := c.after(c.leader())
 		c.propose(n, "before")
-		<-time.After(time.Second) // the log is idle
+		time.Sleep(time.Second) // the log is idle
 		for _, n := range c.nodes {
 			if err := n.stop(); err != nil {
 				t.Fatal(err)
@@ -197,7 +197,7 @@ func TestLearnerSavesCommitIndex(t *testing.T) {
 		// The learner writes the entry before the leader commits it.
 		leader.log.(*memLog).setBeforeAppend(func() error { <-time.After(10 * time.Millisecond); return nil })
 		c.propose(leader, "last")
-		<-time.After(time.Second) // the log is idle
+		time.Sleep(time.Second) // the log is idle
 		if saved, applied := learner.log.State().Commit, leader.Status().Applied; saved != applied {
 			t.Errorf("commit index on the learner's disk is %d, want %d", saved, applied)
 		}
@@ -214,13 +214,13 @@ func TestSlowDiskSavesCommitIndexOnlyWhenIdle(t *testing.T) {
 		var writes atomic.Int32
 		n.log.(*memLog).setBeforeAppend(func() error {
 			writes.Add(1)
-			<-time.After(150 * time.Millisecond) // longer than a heartbeat interval
+			time.Sleep(150 * time.Millisecond) // longer than a heartbeat interval
 			return nil
 		})
 		const commands = 5
 		for i := range commands {
 			c.propose(n, fmt.Sprint(i))
-			<-time.After(50 * time.Millisecond)
+			time.Sleep(50 * time.Millisecond)
 		}
 		if w := writes.Load(); w != commands {
 			t.Errorf("%d commands caused %d log writes, want %d", commands, w, commands)
@@ -236,7 +236,7 @@ func TestRemovedMemberSavesNoCommitIndex(t *testing.T) {
 		defer c.stop()
 		n := c.leader()
 		c.change(n, "remove the leader", MemberChange{RemoveMember, n.id})
-		<-time.After(time.Second) // the log is idle
+		time.Sleep(time.Second) // the log is idle
 		if saved, applied := n.log.State().Commit, n.Status().Applied; saved >= applied {
 			t.Errorf("commit index on disk is %d, want less than the index %d of the removal", saved, applied)
 		}

@@ -19,7 +19,7 @@ func (c *testCluster) change(n *testNode, context_ string, members ...MemberChan
 		result, err := n.ProposeConfChange(ctx, ConfChange{Members: members, Context: []byte(context_)})
 		switch {
 		case errors.Is(err, ErrChangePending), errors.Is(err, ErrLearnerNotReady):
-			<-time.After(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 			continue
 		case err != nil:
 			c.t.Fatalf("change %q on member %d: %v", context_, n.id, err)

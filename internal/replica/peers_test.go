@@ -53,13 +53,13 @@ func TestPeers(t *testing.T) {
 		if p, err := stopped.Peers(context.Background()); err != nil || p.Term != 0 || len(p.List) != 0 {
 			t.Errorf("Peers of a follower: %+v, %v, want the zero value", p, err)
 		}
-		<-time.After(30 * time.Second)
+		time.Sleep(30 * time.Second)
 		c.checkSilence(leader, stopped.id, 0, 200*time.Millisecond)
 
 		if err := stopped.stop(); err != nil {
 			t.Fatal(err)
 		}
-		<-time.After(20 * time.Second)
+		time.Sleep(20 * time.Second)
 		c.checkSilence(leader, stopped.id, 20*time.Second, 21*time.Second)
 		c.checkSilence(leader, running.id, 0, 200*time.Millisecond)
 		c.propose(leader, "2")
@@ -72,7 +72,7 @@ func TestPeers(t *testing.T) {
 
 		// A pause of all processes does not count as silence.
 		paused.Add(int64(10 * time.Minute))
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		leader = c.leader()
 		c.propose(leader, "3")
 		c.checkSilence(leader, stopped.id, time.Second, 25*time.Second)
@@ -82,7 +82,7 @@ func TestPeers(t *testing.T) {
 		c.checkSilence(leader, 4, time.Second, 2*time.Second)
 
 		// A new leader does not know the silence before its term.
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		if err := leader.TransferLeader(context.Background(), 0); err != nil {
 			t.Fatal(err)
 		}

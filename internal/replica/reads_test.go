@@ -24,7 +24,7 @@ func TestReadIndexIsLinearizable(t *testing.T) {
 		for i := range 4 {
 			wg.Go(func() {
 				for k := 0; ctx.Err() == nil; k++ {
-					<-time.After(2 * time.Millisecond)
+					time.Sleep(2 * time.Millisecond)
 					writer, reader := c.nodes[uint64((i+k)%3+1)], c.nodes[uint64((i+k/3)%3+1)]
 					cmd := fmt.Sprint(i, "-", k)
 					if _, err := writer.Propose(ctx, []byte(cmd)); err != nil {
@@ -43,9 +43,9 @@ func TestReadIndexIsLinearizable(t *testing.T) {
 		for range 5 {
 			leader := c.leader()
 			c.setIsolated(leader, true)
-			<-time.After(2500 * time.Millisecond)
+			time.Sleep(2500 * time.Millisecond)
 			c.setIsolated(leader, false)
-			<-time.After(300 * time.Millisecond)
+			time.Sleep(300 * time.Millisecond)
 		}
 		cancel()
 		wg.Wait()
@@ -58,7 +58,7 @@ func TestReadIndexIsLinearizable(t *testing.T) {
 // waitForOtherLeader waits until n follows a leader that is not old.
 func waitForOtherLeader(n, old *testNode) {
 	for l := n.Status().Leader; l == old.id || l == 0; l = n.Status().Leader {
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 }
 
@@ -125,7 +125,7 @@ func TestReadLeaseIsOffByDefault(t *testing.T) {
 		defer c.stop()
 		leader := c.leader()
 		c.propose(leader, "x")
-		<-time.After(3 * time.Second)
+		time.Sleep(3 * time.Second)
 		if leader.LeaderRead() {
 			t.Error("LeaderRead is true, want false")
 		}

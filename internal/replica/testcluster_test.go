@@ -291,7 +291,7 @@ func (c *testCluster) waitFor(what string, condition func() bool) {
 		if time.Now().After(deadline) {
 			c.t.Fatalf("timeout: waited 2m for %s", what)
 		}
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 }
 

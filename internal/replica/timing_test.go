@@ -10,7 +10,7 @@ import (
 type slowMachine struct{ *testMachine }
 
 func (m slowMachine) Apply(at Position, commands [][]byte, results []any) {
-	<-time.After(5 * time.Millisecond)
+	time.Sleep(5 * time.Millisecond)
 	m.testMachine.Apply(at, commands, results)
 }
 
@@ -28,7 +28,7 @@ func TestProposeTimed(t *testing.T) {
 		n.SetTiming(true)
 		n.setDiskDelay(20 * time.Millisecond)
 		start := time.Now()
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		_, timing, err := n.ProposeTimed(context.Background(), []byte("x"), 0)
 		if err != nil {
 			t.Fatal(err)

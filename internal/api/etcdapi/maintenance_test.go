@@ -183,7 +183,7 @@ func TestQuota(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatal("history was not freed")
 		}
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 	off := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: alarms.Alarms[0].MemberID, Alarm: pb.AlarmType_NOSPACE}
 	if r, err := m.Alarm(ctx, off); err != nil || len(r.Alarms) != 1 {

@@ -30,7 +30,7 @@ type slowContext struct {
 
 func (c *slowContext) Err() error {
 	if c.stream.conn != nil && !c.paused.Swap(true) {
-		<-time.After(2 * KeepAlive)
+		time.Sleep(2 * KeepAlive)
 	}
 	return c.Context.Err()
 }

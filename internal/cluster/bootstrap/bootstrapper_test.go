@@ -65,7 +65,7 @@ func TestStartAtDifferentTimes(t *testing.T) {
 		drawers := map[string]*fakeStore{"a": {rec: Record{ID: 30}}, "b": {rec: Record{ID: 20}}, "c": {rec: Record{ID: 10}}}
 		results := make(chan *Proposal, 3)
 		for _, name := range []string{"a", "b", "c"} {
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 			f := s.startWithList(t, name, peers, drawers[name])
 			go func() {
 				p, err := f.Run(t.Context())

@@ -39,7 +39,7 @@ func TestBootstrapWithoutList(t *testing.T) {
 		}
 		results := make(chan result, 5)
 		for i := range 5 {
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 			set := Settings{ClusterName: "g", Name: fmt.Sprint("n", i), Expect: 3, Addrs: []string{fmt.Sprint("addr", i)}}
 			f := s.startWithoutList(t, set, &fakeStore{rec: Record{ID: uint64(50 - i)}}, nil)
 			f.AddAddrs("nobody", fmt.Sprint("addr", i))
@@ -380,7 +380,7 @@ func TestAlternatingProblemsAreNotLoggedRepeatedly(t *testing.T) {
 		var log bytes.Buffer
 		f := &Bootstrapper{cfg: Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, logged: map[string]loggedProblem{}}
 		for i := range 200 {
-			<-time.After(100 * time.Millisecond)
+			time.Sleep(100 * time.Millisecond)
 			f.logProblem("n2", fmt.Errorf("reason %d", i%2), slog.LevelInfo)
 		}
 		f.logProblem("n2", errors.New("another list"), slog.LevelWarn)

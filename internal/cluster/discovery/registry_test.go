@@ -19,7 +19,7 @@ import (
 
 // advance lets d pass in a synctest bubble and waits until all goroutines are idle.
 func advance(d time.Duration) {
-	<-time.After(d)
+	time.Sleep(d)
 	synctest.Wait()
 }
 

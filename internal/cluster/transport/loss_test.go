@@ -152,7 +152,7 @@ func TestRenewalDoesNotReportStoppedPeer(t *testing.T) {
 		})
 		paused.Store(true)
 		a.Renew()
-		<-time.After(drainTimeout)
+		time.Sleep(drainTimeout)
 		b.stop()
 		a.waitEvent(t, false, 2)
 		close(resume)
@@ -182,7 +182,7 @@ func TestLossInOneDirectionDuringRenewal(t *testing.T) {
 // of member 2, so that the renewal waits for the delivery of this message.
 func startBlockedRenewal(a *node) {
 	a.Send(2, Append, []byte("message"))
-	<-time.After(time.Millisecond) // the pings of the renewal need a later time than the first ping
+	time.Sleep(time.Millisecond) // the pings of the renewal need a later time than the first ping
 	a.Renew()
 	synctest.Wait()
 }

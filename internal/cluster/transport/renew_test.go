@@ -65,11 +65,11 @@ func TestRenew(t *testing.T) {
 				me, to := from.cfg.ID, 3-from.cfg.ID
 				for n := uint64(1); ctx.Err() == nil; n++ {
 					for !from.Send(to, ch, binary.LittleEndian.AppendUint64(make([]byte, 0, 1000), n)[:1000]) {
-						<-time.After(time.Millisecond) // the queue is full
+						time.Sleep(time.Millisecond) // the queue is full
 					}
 					sent[me][ch] = n
 					if n%64 == 0 {
-						<-time.After(time.Millisecond)
+						time.Sleep(time.Millisecond)
 					}
 				}
 			})

@@ -170,7 +170,7 @@ func TestStreamTimeout(t *testing.T) {
 
 		// The sender sends no data for a minute.
 		err := a.SendStream(t.Context(), 2, nil, func(w io.Writer) error {
-			<-time.After(time.Minute)
+			time.Sleep(time.Minute)
 			_, err := w.Write(make([]byte, maxStreamFrame))
 			return err
 		})
@@ -184,7 +184,7 @@ func TestStreamTimeout(t *testing.T) {
 		// The receiver needs an hour for its response and sends keep-alives.
 		b.testHandler.stream = func(_ uint64, _ []byte, in io.Reader) error {
 			io.Copy(io.Discard, in)
-			<-time.After(time.Hour)
+			time.Sleep(time.Hour)
 			return nil
 		}
 		if err := a.SendStream(t.Context(), 2, nil, func(io.Writer) error { return nil }); err != nil {

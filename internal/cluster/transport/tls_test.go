@@ -57,7 +57,7 @@ func TestTLS(t *testing.T) {
 	c := start(t, tcpNetwork{}, 3, nil)
 	c.SetPeer(1, a.addr)
 	for c.Peers()[0].Err == nil {
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 	b.stop()
 	a.waitEvent(t, false, 2)

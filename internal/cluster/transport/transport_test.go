@@ -39,7 +39,7 @@ func TestMessagesArriveInOrder(t *testing.T) {
 			binary.LittleEndian.PutUint64(p, uint64(i))
 			p[size-1] ^= byte(i)
 			for !a.Send(2, ch, p) {
-				<-time.After(time.Millisecond) // the queue is full
+				time.Sleep(time.Millisecond) // the queue is full
 			}
 		}
 	}
@@ -133,20 +133,20 @@ func TestQueueLimit(t *testing.T) {
 		if q := a.Peers()[0].Queued[Append]; q > 1<<20 {
 			t.Fatalf("%d bytes are queued, limit 1 MiB", q)
 		}
-		<-time.After(100 * time.Microsecond)
+		time.Sleep(100 * time.Microsecond)
 	}
 	if !a.Send(2, Control, []byte("heartbeat")) {
 		t.Error("a full Append queue blocks Control")
 	}
 	for received.Load() == 0 { // Control messages do not wait for Append
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 	close(hold)
 	for received.Load() != sent+1 {
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 	for a.Peers()[0].Queued[Append] != 0 { // received messages may not be counted as written yet
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 	if !a.Send(2, Append, make([]byte, 2<<20)) {
 		t.Error("an empty queue must accept a message that exceeds QueueBytes")
@@ -160,7 +160,7 @@ func TestPeerDownIsReportedOnce(t *testing.T) {
 		b.stop() // closes the connections like the end of the process
 		a.waitEvent(t, false, 2)
 		for len(*a.peers.Load()) != 1 || a.inbounds() != 0 {
-			<-time.After(time.Millisecond)
+			time.Sleep(time.Millisecond)
 		}
 		a.noEvent(t)
 		b = start(t, tcpNetwork{}, 2, patient)
@@ -206,7 +206,7 @@ func TestRejectReasons(t *testing.T) {
 			a.SetPeer(c.lookFor, b.addr)
 			var refused *RejectedError
 			for !errors.As(a.Peers()[0].Err, &refused) {
-				<-time.After(time.Millisecond)
+				time.Sleep(time.Millisecond)
 			}
 			if refused.Reason != c.reason || !strings.Contains(refused.Error(), c.text) || !strings.Contains(refused.Error(), b.addr) {
 				t.Errorf("got %v: %v", refused.Reason, refused)
@@ -271,7 +271,7 @@ func TestRemovePeerDoesNotReportLoss(t *testing.T) {
 	a.RemovePeer(2)
 	b.waitEvent(t, false, 1)
 	for a.inbounds() != 0 {
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 	a.noEvent(t)
 	if a.Send(2, Control, nil) || len(a.Peers()) != 0 {
@@ -368,7 +368,7 @@ func TestPeerTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newMemory()
 		a, b := pair(t, mem, nil)
-		<-time.After(time.Hour) // an idle link is not lost
+		time.Sleep(time.Hour) // an idle link is not lost
 		a.noEvent(t)
 		b.noEvent(t)
 		if d := a.Peers()[0].RoundTrip; d < 0 || d > time.Millisecond {
@@ -386,7 +386,7 @@ func TestPeerTimeout(t *testing.T) {
 				t.Errorf("loss reported after %v", d)
 			}
 		}
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		if d := time.Since(cut) - a.Peers()[0].Silent; d < -time.Second || d > 0 {
 			t.Errorf("Silent differs from the time since the loss by %v", d)
 		}
@@ -406,7 +406,7 @@ func TestRetryIntervals(t *testing.T) {
 		mem := newMemory()
 		a := start(t, mem, 1, nil)
 		a.SetPeer(2, "nobody")
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		synctest.Wait()
 		mem.mu.Lock()
 		dials := mem.dials
@@ -461,7 +461,7 @@ func TestMaxPeersIgnoresKnownPeers(t *testing.T) {
 	c.SetPeer(1, a.addr)
 	var refused *RejectedError
 	for !errors.As(c.Peers()[0].Err, &refused) {
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 	if refused.Reason != Busy {
 		t.Errorf("got rejection %v, want Busy", refused)

@@ -165,7 +165,7 @@ func TestChecker(t *testing.T) {
 			c.mu.Lock()
 			step.change()
 			c.mu.Unlock()
-			<-time.After(time.Duration(step.checks)*time.Second + time.Millisecond)
+			time.Sleep(time.Duration(step.checks)*time.Second + time.Millisecond)
 			synctest.Wait()
 			if got := c.Alarms(); !slices.Equal(got, step.want) {
 				t.Errorf("%s: alarms are %v, want %v", step.name, got, step.want)

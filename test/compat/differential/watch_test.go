@@ -118,7 +118,7 @@ const syncTime = 500 * time.Millisecond
 func (r *runner) sync() {
 	r.settle()
 	if wait := time.Until(r.lastOldWatch.Add(syncTime)); wait > 0 {
-		<-time.After(wait)
+		time.Sleep(wait)
 	}
 }
 

@@ -220,7 +220,7 @@ func (i *importing) watch(t *testing.T) {
 	until := func(key string) {
 		i.put(i.from, key, "1")
 		for !i.has(ctx, key) {
-			<-time.After(20 * time.Millisecond)
+			time.Sleep(20 * time.Millisecond)
 		}
 	}
 	until("watch/written")

@@ -195,7 +195,7 @@ func (m *member) awaitClients(n int) {
 		if time.Now().After(end) {
 			m.t.Fatalf("got the clients %+v, want %d clients", all, n)
 		}
-		<-time.After(5 * time.Millisecond)
+		time.Sleep(5 * time.Millisecond)
 	}
 }
 
