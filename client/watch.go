@@ -92,7 +92,8 @@ func (f *watch) run(ctx context.Context) error {
 		}
 		if !resumable(err) {
 			again, failed := c.session.retryAfterLogin(ctx, c.endpoints[i], shown, err)
-			if logins++; again && logins <= maxLogins {
+			logins++
+			if again && logins <= maxLogins {
 				continue
 			}
 			if failed == nil || !resumable(failed) {

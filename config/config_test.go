@@ -201,7 +201,8 @@ type compactingStore struct {
 }
 
 func (s *compactingStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
-	if s.watches++; s.watches > 1 {
+	s.watches++
+	if s.watches > 1 {
 		return s.Model.Watch(ctx, w)
 	}
 	return func(yield func(kv.WatchBatch, error) bool) {

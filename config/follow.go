@@ -191,7 +191,8 @@ func (f *follower) apply(ctx context.Context, w kv.WatchRequest) error {
 		}
 		f.view.Revision = max(f.view.Revision, batch.Revision)
 		if len(batch.Events) > 0 {
-			if f.show(); f.stopped {
+			f.show()
+			if f.stopped {
 				return nil
 			}
 		}

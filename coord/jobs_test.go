@@ -96,7 +96,8 @@ func TestQueueWork(t *testing.T) {
 		work := func(ctx context.Context, j *Job) error {
 			mu.Lock()
 			defer mu.Unlock()
-			if running[j.ID]++; running[j.ID] > 1 {
+			running[j.ID]++
+			if running[j.ID] > 1 {
 				t.Errorf("%d workers have job %s", running[j.ID], j.ID)
 			}
 			fail, takes := r.IntN(4) == 0, time.Duration(r.IntN(1000))*time.Millisecond
@@ -186,7 +187,8 @@ func TestJobIsReturnedBetweenPages(t *testing.T) {
 			if len(x.Compare) > 0 || len(x.Success) != 2 {
 				return
 			}
-			if reads++; reads == 4 { // the second page while the worker has the lock of the waiting workers
+			reads++
+			if reads == 4 { // the second page while the worker has the lock of the waiting workers
 				mustRelease(t, jobs[0].lock)
 			}
 		}}

@@ -71,7 +71,8 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 		if l.shared && !l.retired && l.requested == ttl && l.ctx.Err() == nil && time.Now().Before(l.deadline) && l.reserve(keyOf(l.id)) {
 			return l
 		}
-		if tried++; tried == maxTried {
+		tried++
+		if tried == maxTried {
 			return nil
 		}
 	}

@@ -151,7 +151,8 @@ func (r *boundedReader) Read(p []byte) (int, error) {
 	}
 	n, err := r.reader.Read(p[:min(int64(len(p)), r.left)])
 	r.left -= int64(n)
-	if r.elements -= bytes.Count(p[:n], []byte{'{'}) + bytes.Count(p[:n], []byte{','}); r.elements < 0 {
+	r.elements -= bytes.Count(p[:n], []byte{'{'}) + bytes.Count(p[:n], []byte{','})
+	if r.elements < 0 {
 		return 0, errTooManyElements
 	}
 	return n, err

@@ -153,7 +153,8 @@ func (t *keyedCounter) release(key uint64) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.counts[key]--; t.counts[key] == 0 {
+	t.counts[key]--
+	if t.counts[key] == 0 {
 		delete(t.counts, key)
 	}
 }

@@ -24,7 +24,8 @@ type minRateBody struct {
 
 func newMinRateBody(r *http.Request, c *http.ResponseController) io.ReadCloser {
 	b := &minRateBody{ReadCloser: r.Body, control: c, started: time.Now()}
-	if b.extendDeadline(); r.ContentLength == 0 {
+	b.extendDeadline()
+	if r.ContentLength == 0 {
 		b.clearDeadline()
 	}
 	return b

@@ -60,7 +60,8 @@ func (e *elementCounter) add(text []byte) {
 		case e.inString:
 			e.escaped = c == '\\'
 		case c == '{' || c == '[':
-			if e.depth++; e.nested {
+			e.depth++
+			if e.nested {
 				e.count++
 			}
 		case c == '}' || c == ']':

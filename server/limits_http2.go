@@ -67,7 +67,8 @@ func (f *frameReader) next(b []byte) (piece, rest []byte, header bool) {
 		return b[:n], b[n:], false
 	}
 	n := copy(f.header[f.headerRead:], b)
-	if f.headerRead += n; f.headerRead < frameHeader {
+	f.headerRead += n
+	if f.headerRead < frameHeader {
 		return nil, b[n:], false
 	}
 	f.headerRead, f.payloadLeft = 0, f.length()

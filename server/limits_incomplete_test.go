@@ -266,7 +266,8 @@ func TestIncompleteMemoryMatchesHeap(t *testing.T) {
 			var want int64
 			for id := uint32(1); want < 8<<20; id += 2 {
 				must(t, a.openStream(id))
-				if want += pendingCallMemory; size == 0 {
+				want += pendingCallMemory
+				if size == 0 {
 					continue
 				}
 				must(t, a.WriteData(id, false, lengthPrefix(streamWindow)))

@@ -118,7 +118,8 @@ type connUsage struct {
 
 // setCalls sets the number of calls in progress. started is true if a call has just started.
 func (u *connUsage) setCalls(n int, started bool) {
-	if u.calls.Store(int64(n)); started {
+	u.calls.Store(int64(n))
+	if started {
 		u.lastCall.Store(u.table.clock.Load())
 	}
 	u.table.markChanged()
@@ -323,7 +324,8 @@ func (t *connTable) limitMemory(budget int64) (closed int) {
 	}
 	t.budget.Store(budget)
 	t.used.Store(total)
-	if t.largest.Store(0); isScarce(total, budget) {
+	t.largest.Store(0)
+	if isScarce(total, budget) {
 		t.largest.Store(size)
 	}
 	if total <= budget {

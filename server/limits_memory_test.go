@@ -178,7 +178,8 @@ func TestAddMemory(t *testing.T) {
 	if remove == nil || c.usage.bytes() != connMemory+600 || table.addMemory(c, 600) != nil {
 		t.Fatalf("the connection uses %d bytes, want the first 600 of 1200 bytes", c.usage.bytes()-connMemory)
 	}
-	if remove(); table.addMemory(c, 1000) == nil {
+	remove()
+	if table.addMemory(c, 1000) == nil {
 		t.Error("the memory is not free after remove")
 	}
 }
@@ -190,7 +191,8 @@ func TestLimitMemoryWithoutChanges(t *testing.T) {
 	const budget = 100 * connMemory
 	wantUsed := func(when string, want int64) {
 		t.Helper()
-		if table.limitMemory(budget); table.used.Load() != want {
+		table.limitMemory(budget)
+		if table.used.Load() != want {
 			t.Errorf("%s: the clients use %d bytes, want %d", when, table.used.Load(), want)
 		}
 	}

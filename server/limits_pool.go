@@ -112,7 +112,8 @@ func (p *memoryPool) joinQueue(address uint64) (first *semaphore.Weighted, leave
 	return t.first, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if t.calls--; t.calls == 0 {
+		t.calls--
+		if t.calls == 0 {
 			delete(p.turns, address)
 		}
 	}

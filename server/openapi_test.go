@@ -75,7 +75,8 @@ func TestOpenAPI(t *testing.T) {
 	for _, r := range served {
 		name := r.Method + " " + strings.ReplaceAll(r.Path, "...}", "}")
 		query, ok := described[name]
-		if delete(described, name); !ok {
+		delete(described, name)
+		if !ok {
 			t.Errorf("%s is not described", name)
 		}
 		if params := slices.Sorted(slices.Values(r.Params)); !slices.Equal(params, query) {

@@ -34,7 +34,8 @@ func (f *rightsCluster) openWatch(p *memberServer, secret string) (ended func() 
 		Key: []byte("in/"), RangeEnd: []byte("in0"),
 	}}}))
 	r, err := stream.Recv()
-	if f.must(r, err); !r.Created || r.Canceled {
+	f.must(r, err)
+	if !r.Created || r.Canceled {
 		f.t.Fatalf("instead of a watch: %v", r)
 	}
 	end := make(chan string, 1)

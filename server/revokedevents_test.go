@@ -20,7 +20,8 @@ func TestEventsOfInvalidToken(t *testing.T) {
 			f.must(nil, err)
 			r.Header.Set("Cookie", "token="+secret)
 			resp, err := p.web.Do(r)
-			if f.must(nil, err); resp.StatusCode != http.StatusOK {
+			f.must(nil, err)
+			if resp.StatusCode != http.StatusOK {
 				text, _ := io.ReadAll(resp.Body)
 				t.Fatalf("%s %s", resp.Status, text)
 			}

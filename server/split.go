@@ -283,7 +283,8 @@ func (c *conn) send(p []byte) (n int, err error) {
 		wrote, err = c.Conn.Write(part[:min(len(part), maxWrite)])
 		c.pendingWrite.end()
 		c.writes.Add(1)
-		if n += wrote; len(p) == 0 {
+		n += wrote
+		if len(p) == 0 {
 			break
 		}
 	}

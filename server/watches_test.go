@@ -104,12 +104,14 @@ func TestManyWatchesOfOneKey(t *testing.T) {
 		case !open:
 			t.Fatalf("watch %d received a response after its cancellation", r.WatchId)
 		case r.Canceled:
-			if delete(received, r.WatchId); rev < last {
+			delete(received, r.WatchId)
+			if rev < last {
 				unfinished--
 			}
 		default:
 			for _, e := range r.Events {
-				if rev++; e.Kv.ModRevision != rev {
+				rev++
+				if e.Kv.ModRevision != rev {
 					t.Fatalf("watch %d received revision %d, want %d", r.WatchId, e.Kv.ModRevision, rev)
 				}
 			}

@@ -103,8 +103,10 @@ func (c *Catalog) set(key string, k *kv.KeyValue) {
 	if e == nil {
 		e = new(entry)
 	}
-	if e.set(kind, r, k); *e == (entry{}) {
-		if delete(c.services[r.Service], r.ID); len(c.services[r.Service]) == 0 {
+	e.set(kind, r, k)
+	if *e == (entry{}) {
+		delete(c.services[r.Service], r.ID)
+		if len(c.services[r.Service]) == 0 {
 			delete(c.services, r.Service)
 		}
 		return

@@ -75,7 +75,8 @@ func describe(s service.Service) string {
 func expect(t *testing.T, s kv.Store, when, want string) {
 	t.Helper()
 	got, err := service.Lookup(t.Context(), s, "WEB")
-	if must(t, err); describe(got) != want || got.MassFailure != strings.Contains(want, "!") {
+	must(t, err)
+	if describe(got) != want || got.MassFailure != strings.Contains(want, "!") {
 		t.Fatalf("%s: got the instances %q and MassFailure %t, want %q", when, describe(got), got.MassFailure, want)
 	}
 }
@@ -215,7 +216,8 @@ func TestLongKey(t *testing.T) {
 		must(t, err)
 		after(time.Second)
 		got, err := service.Lookup(t.Context(), s, "web")
-		if must(t, err); len(got.Instances) != 1 || got.Instances[0].State != service.Unknown {
+		must(t, err)
+		if len(got.Instances) != 1 || got.Instances[0].State != service.Unknown {
 			t.Errorf("got the instances %+v, want one instance with the state unknown", got.Instances)
 		}
 	})
@@ -361,7 +363,8 @@ func TestLargeService(t *testing.T) {
 		must(t, err)
 		after(time.Second)
 		all, err := service.List(t.Context(), s)
-		if must(t, err); len(all) != 1 || len(all[0].Healthy()) != size || !all[0].MassFailure {
+		must(t, err)
+		if len(all) != 1 || len(all[0].Healthy()) != size || !all[0].MassFailure {
 			t.Errorf("got %d services, want one service with %d instances and a mass failure", len(all), size)
 		}
 	})

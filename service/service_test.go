@@ -83,7 +83,8 @@ func TestValuesOfOtherClients(t *testing.T) {
 		if c.reason != "" && (len(s.Instances) != 0 || len(s.Invalid) != 1 || !strings.Contains(s.Invalid[0].Reason, c.reason)) {
 			t.Errorf("%s = %.60q: got %+v, want the reason %q", c.key, c.value, s, c.reason)
 		}
-		if catalog.Delete(Prefix + c.key); len(catalog.Names()) != 0 {
+		catalog.Delete(Prefix + c.key)
+		if len(catalog.Names()) != 0 {
 			t.Errorf("%s: got the services %v after the deletion, want none", c.key, catalog.Names())
 		}
 	}

@@ -132,7 +132,8 @@ func watchElection(ctx context.Context, g *globals, e *coord.Election, name stri
 		if err := g.printLeader(name, &leader); err != nil {
 			return err
 		}
-		if limit--; limit == 0 {
+		limit--
+		if limit == 0 {
 			if leader.Key == "" {
 				return &exitCodeError{exitNotFound}
 			}

@@ -29,7 +29,8 @@ func releaseIdleMemory(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if metrics.Read(samples); idle.loadEnded(samples[0].Value.Uint64(), samples[1].Value.Uint64()) {
+		metrics.Read(samples)
+		if idle.loadEnded(samples[0].Value.Uint64(), samples[1].Value.Uint64()) {
 			runtime.GC() // a sync.Pool frees its objects in the second collection
 			debug.FreeOSMemory()
 		}

@@ -106,7 +106,8 @@ func newRoleGrantCommand(g *globals) *cobra.Command {
 	return g.clientCommand(cmd, resultFormats, func(ctx context.Context, args []string) error {
 		p := kv.Permission{}
 		for p.Access.String() != args[1] {
-			if p.Access++; p.Access > kv.ReadWriteAccess {
+			p.Access++
+			if p.Access > kv.ReadWriteAccess {
 				return usagef("invalid access %q: must be read, write or readwrite", args[1])
 			}
 		}

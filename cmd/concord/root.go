@@ -85,7 +85,8 @@ func addCommands(root *cobra.Command, g *globals, args []string) {
 		for _, newCommand := range group.commands {
 			cmd := newCommand(g)
 			cmd.GroupID = group.title
-			if root.AddCommand(cmd); len(args) > 0 && args[0] == cmd.Name() {
+			root.AddCommand(cmd)
+			if len(args) > 0 && args[0] == cmd.Name() {
 				return
 			}
 		}

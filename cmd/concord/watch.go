@@ -110,7 +110,8 @@ func runWatch(ctx context.Context, g *globals, opts *watchOptions, args []string
 			if err := g.handleEvent(ctx, opts.exec, batch.Revision, &batch.Events[i]); err != nil {
 				return err
 			}
-			if remaining--; remaining == 0 {
+			remaining--
+			if remaining == 0 {
 				return nil
 			}
 		}

@@ -353,7 +353,8 @@ func TestRestoreWithDiskErrors(t *testing.T) {
 	for at := 1; ; at++ {
 		n := 0
 		fsys := failingFS{FS: vfs.OS(), fail: func() error {
-			if n++; n == at {
+			n++
+			if n == at {
 				return errors.New("no space left")
 			}
 			return nil
@@ -416,7 +417,8 @@ type replacedSource struct {
 }
 
 func (f *replacedSource) SendTo(i uint64, w io.Writer) error {
-	if f.times--; f.times >= 0 {
+	f.times--
+	if f.times >= 0 {
 		return fmt.Errorf("%w: index %d", snapshot.ErrNotFound, i)
 	}
 	return f.member.SendTo(i, w)

@@ -74,7 +74,8 @@ func (r *directoryReader) read(path string, parents []string) error {
 }
 
 func (r *directoryReader) readFile(name string, info fs.FileInfo) error {
-	if r.left -= info.Size(); r.left < 0 {
+	r.left -= info.Size()
+	if r.left < 0 {
 		return fmt.Errorf("the files in %s have more than %d bytes", r.root, int64(MaxBytes))
 	}
 	path := filepath.Join(r.root, name)

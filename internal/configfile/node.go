@@ -68,7 +68,8 @@ func (n *node) flattenMap(prefix string, out *collector, budget *int) error {
 // flatten adds one entry to out for each leaf of n. A list counts as a single leaf, and its value
 // is the list encoded as JSON.
 func (n *node) flatten(path string, out *collector, budget *int) error {
-	if *budget--; *budget < 0 {
+	*budget--
+	if *budget < 0 {
 		return errTooManyNodes
 	}
 	source := fmt.Sprintf("line %d", n.line)
@@ -86,7 +87,8 @@ func (n *node) flatten(path string, out *collector, budget *int) error {
 }
 
 func (n *node) writeJSON(b *strings.Builder, budget *int) error {
-	if *budget--; *budget < 0 {
+	*budget--
+	if *budget < 0 {
 		return errTooManyNodes
 	}
 	switch {

@@ -63,7 +63,8 @@ func yamlError(text string, err error) error {
 }
 
 func convertYAML(n *yaml.Node, budget *int) (*node, error) {
-	if *budget--; *budget < 0 {
+	*budget--
+	if *budget < 0 {
 		return nil, errTooManyNodes
 	}
 	switch n.Kind {

@@ -49,7 +49,8 @@ func Find(ctx context.Context, s kv.KV, r kv.Range, f *Filter) (Result, error) {
 			if !match {
 				continue
 			}
-			if out.Count++; ordered && limit > 0 && out.Count > limit {
+			out.Count++
+			if ordered && limit > 0 && out.Count > limit {
 				out.More = true
 				return false, nil
 			}
@@ -184,7 +185,8 @@ func (s *seenFields) add(fields []string, object map[string]json.RawMessage) {
 			_, s.used[i] = object[name]
 		}
 	}
-	if s.objects++; s.objects <= 100 {
+	s.objects++
+	if s.objects <= 100 {
 		for name := range object { // the order does not matter: hint sorts the names
 			if len(s.names) < maxSeenNames && len(name) <= maxSeenName {
 				s.names[name] = true

@@ -50,7 +50,8 @@ func TestLargeValuesWait(t *testing.T) {
 				matched <- match
 			}()
 		}
-		if synctest.Wait(); len(matched) != 1 {
+		synctest.Wait()
+		if len(matched) != 1 {
 			t.Errorf("%d evaluations have ended, want only that of the small value", len(matched))
 		}
 		s.decoding.Release(maxJSON)

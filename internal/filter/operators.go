@@ -149,7 +149,8 @@ func (c *compiler) matches(n *ast.BinaryNode) (term, error) {
 	for i := range program.Inst {
 		c.filter.bytes += 12 * int64(len(program.Inst[i].Rune)) // a class such as \pL has hundreds of ranges, and is copied
 	}
-	if c.instructions += instructions; c.instructions > maxInstructions || c.filter.bytes > maxBytes {
+	c.instructions += instructions
+	if c.instructions > maxInstructions || c.filter.bytes > maxBytes {
 		return term{}, nodeError{n.Right, "the regular expressions are too large together; use fewer of them, or fewer repetitions"}
 	}
 	re, err := regexp.Compile(pattern.Value)

@@ -99,7 +99,8 @@ func TestConflictEndsWithRejoin(t *testing.T) {
 			}
 		})
 	}
-	if group.Wait(); t.Failed() {
+	group.Wait()
+	if t.Failed() {
 		t.FailNow()
 	}
 	for i := range f.nodes {

@@ -25,7 +25,8 @@ func TestFullDisk(t *testing.T) {
 	puts := 0
 	var err error
 	for err == nil {
-		if puts++; puts > 200 {
+		puts++
+		if puts > 200 {
 			t.Fatal("the disk is not full after 200 puts")
 		}
 		_, err = kv.Put(ctx, n, fmt.Sprint(puts), value)

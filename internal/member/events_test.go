@@ -456,7 +456,8 @@ func TestLaggingWatchEvent(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if received += len(batch.Events); batch.Revision == last {
+			received += len(batch.Events)
+			if batch.Revision == last {
 				break
 			}
 		}

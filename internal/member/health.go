@@ -60,7 +60,8 @@ func (n *Node) leaderCondition(now time.Time) kv.Condition {
 		}
 	}
 	c.Reason += fmt.Sprintf("; %d of %d other members are connected", len(connected), others)
-	if slices.Sort(missing); len(missing) > 0 {
+	slices.Sort(missing)
+	if len(missing) > 0 {
 		c.Reason += "; missing: " + strings.Join(missing, ", ")
 	}
 	return c

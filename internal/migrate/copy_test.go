@@ -158,7 +158,8 @@ type failingStore struct {
 }
 
 func (f *failingStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
-	if f.left--; f.left < 0 {
+	f.left--
+	if f.left < 0 {
 		return kv.TxnResult{}, kv.ErrNoLeader
 	}
 	return f.Store.Txn(ctx, t)
@@ -213,7 +214,8 @@ func TestFollow(t *testing.T) {
 	defer cancel()
 	told := 0
 	err = c.Follow(ctx, func() {
-		if told++; c.Summary().Revision >= source.Revision()+4 {
+		told++
+		if c.Summary().Revision >= source.Revision()+4 {
 			cancel()
 		}
 	})

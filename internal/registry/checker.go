@@ -58,7 +58,8 @@ func (c *checker) run(ctx context.Context) {
 		idle := c.mirror.checkCount == 0
 		c.mirror.mu.RUnlock()
 		if !idle {
-			if c.runWithLease(ctx); !pause(ctx, retryPause) {
+			c.runWithLease(ctx)
+			if !pause(ctx, retryPause) {
 				return
 			}
 			continue
@@ -121,7 +122,8 @@ func (c *checker) keepAlive(ctx context.Context, lease kv.LeaseID) {
 	for wait := checkerTTL / 3; pause(ctx, wait); {
 		ctx, cancel := context.WithTimeout(ctx, checkerTTL/3)
 		_, err := c.member.KeepAlive(ctx, lease)
-		if cancel(); errors.Is(err, kv.ErrLeaseNotFound) {
+		cancel()
+		if errors.Is(err, kv.ErrLeaseNotFound) {
 			return
 		}
 		if wait = checkerTTL / 3; err != nil {

@@ -98,7 +98,8 @@ func (s *serviceState) isMassFailure() bool {
 // forgetOld removes the failures of a service that are older than failureWindow. The caller holds m.mu.
 func (m *mirror) forgetOld(s *serviceState) {
 	now := time.Now()
-	if s.failures.forget(func(f *failure) bool { return now.Sub(f.at) > failureWindow }); !s.isMassFailure() {
+	s.failures.forget(func(f *failure) bool { return now.Sub(f.at) > failureWindow })
+	if !s.isMassFailure() {
 		return
 	}
 	// A restarted member replays its log, so old instance failures get a recent local time.
@@ -134,7 +135,8 @@ func (m *mirror) planRetention(name string) (r retention) {
 		}
 		return r
 	}
-	if m.forgetOld(s); !s.isMassFailure() {
+	m.forgetOld(s)
+	if !s.isMassFailure() {
 		return r
 	}
 	r.starts, r.failed, r.total = true, len(f.byID), len(f.byID)+s.up
@@ -161,7 +163,8 @@ func (m *mirror) lastHealthy(name string) (all []service.Instance) {
 // instances, failures or retained copies left. m.mu must be held.
 func (m *mirror) forgetFailures() {
 	for name, s := range m.services { // the order has no effect
-		if m.forgetOld(s); len(s.created) == 0 && !s.failures.active() {
+		m.forgetOld(s)
+		if len(s.created) == 0 && !s.failures.active() {
 			delete(m.services, name)
 		} else if len(s.failures.retained) == 0 && !s.isMassFailure() {
 			s.failures.deregistered = nil // no retained copy exists or will be written

@@ -136,7 +136,8 @@ func (m *mirror) setServiceKey(kind layout.Kind, ref layout.Ref, key string, k k
 		s.created[ref.ID] = k.CreateRevision
 		delete(s.failures.deregistered, ref.ID)
 	default:
-		if delete(s.created, ref.ID); s.failures.active() && !m.member.IsExpiry(m.revision) {
+		delete(s.created, ref.ID)
+		if s.failures.active() && !m.member.IsExpiry(m.revision) {
 			s.failures.setDeregistered(ref.ID)
 		}
 	}
@@ -206,7 +207,8 @@ func (m *mirror) instanceChanged(ref layout.Ref, before service.Instance) {
 	case wasUp && (exists && after.State == service.Down || !exists && m.member.IsExpiry(m.revision)):
 		s.failures.add(&failure{before, time.Now(), m.revision, s.up})
 	}
-	if m.forgetOld(s); s.failures.active() {
+	m.forgetOld(s)
+	if s.failures.active() {
 		mark(m.changedServices, ref.Service)
 	}
 }
@@ -221,7 +223,8 @@ func (m *mirror) countAddress(in service.Instance, n int) {
 		names = map[string]int{}
 		m.byAddress[addr] = names
 	}
-	if names[in.Service] += n; names[in.Service] == 0 {
+	names[in.Service] += n
+	if names[in.Service] == 0 {
 		delete(names, in.Service)
 	}
 	if len(names) == 0 {

@@ -75,7 +75,8 @@ func (c *Core) heartbeatTicks() int {
 // tickRaft advances the timers of raft, which are used only while this member is the leader.
 func (c *Core) tickRaft() {
 	c.node.Tick()
-	if c.ticksSinceHeartbeat++; c.ticksSinceHeartbeat == c.heartbeatTicks() {
+	c.ticksSinceHeartbeat++
+	if c.ticksSinceHeartbeat == c.heartbeatTicks() {
 		c.ticksSinceHeartbeat = 0
 	}
 }

@@ -206,7 +206,8 @@ const (
 
 // cacheEntries passes durable log entries to raft's storage.
 func (c *Core) cacheEntries(entries []*raftpb.Entry) {
-	if c.storage.append(entries); len(entries) > 0 && c.storage.bytes >= minIdleCache {
+	c.storage.append(entries)
+	if len(entries) > 0 && c.storage.bytes >= minIdleCache {
 		c.emptyCacheAt = c.now + int64(idleCacheTime)
 	}
 }

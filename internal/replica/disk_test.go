@@ -126,7 +126,8 @@ func slowWhileLeading(n *testNode, d time.Duration) func() error {
 func everyThird(d time.Duration) func() error {
 	i := 0
 	return func() error {
-		if i++; i%3 == 0 {
+		i++
+		if i%3 == 0 {
 			time.Sleep(d)
 		}
 		return nil

@@ -54,7 +54,8 @@ func (l *memLog) Entries(lo, hi uint64, maxBytes int64) (out []Entry, err error)
 		return nil, fmt.Errorf("read entries %d to %d: the log has entries %d to %d", lo, hi-1, l.first, l.last())
 	}
 	for _, e := range l.entries[lo-l.first : hi-l.first] {
-		if maxBytes -= int64(len(e.Data)); maxBytes < 0 && len(out) > 0 {
+		maxBytes -= int64(len(e.Data))
+		if maxBytes < 0 && len(out) > 0 {
 			break
 		}
 		out = append(out, e)

@@ -109,7 +109,8 @@ func (s *raftStorage) Entries(lo, hi, maxBytes uint64) ([]*raftpb.Entry, error) 
 		ents := s.cache[s.head+int(lo-first) : s.head+int(hi-first)]
 		size := uint64(0)
 		for i, e := range ents {
-			if size += entryBytes(e); size > maxBytes && i > 0 {
+			size += entryBytes(e)
+			if size > maxBytes && i > 0 {
 				ents = ents[:i]
 				break
 			}

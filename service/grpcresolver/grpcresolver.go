@@ -38,7 +38,8 @@ func (b builder) Build(t resolver.Target, cc resolver.ClientConn, opts resolver.
 	}
 	query := t.URL.Query()
 	tags := query["tag"]
-	if query.Del("tag"); len(query) > 0 {
+	query.Del("tag")
+	if len(query) > 0 {
 		return nil, fmt.Errorf("invalid target %s: the only parameter is \"tag\"", t.URL.String())
 	}
 	ctx, cancel := context.WithCancel(context.Background())

@@ -52,7 +52,8 @@ func (c *testCluster) checkDashboard(ctx context.Context) error {
 			if err != nil {
 				return fmt.Errorf("panel %q: %w", panel.Title, err)
 			}
-			if queries++; busy {
+			queries++
+			if busy {
 				histograms++
 			}
 		}

@@ -216,7 +216,8 @@ func (r *result) print(h *history) {
 }
 
 func printTimes(name string, times []time.Duration) {
-	if slices.Sort(times); len(times) == 0 {
+	slices.Sort(times)
+	if len(times) == 0 {
 		fmt.Printf("%-62s %5d\n", name, 0)
 	} else {
 		fmt.Printf("%-62s %5d %9v %9v\n", name, len(times), times[len(times)/2].Round(time.Millisecond), times[len(times)-1].Round(time.Millisecond))

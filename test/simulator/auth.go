@@ -40,7 +40,8 @@ func (a *authAdmin) changeAuth() {
 }
 
 func (a *authAdmin) drawAuthChange() auth.Change {
-	if a.changes++; a.changes <= len(initialAuthChanges) {
+	a.changes++
+	if a.changes <= len(initialAuthChanges) {
 		return initialAuthChanges[a.changes-1]
 	}
 	r := a.sim.clientRand

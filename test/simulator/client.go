@@ -73,7 +73,8 @@ func (c *client) chooseAction() action {
 	}
 	n := c.sim.clientRand.IntN(total)
 	for a, weight := range c.sim.settings.workload.weights {
-		if n -= weight; n < 0 {
+		n -= weight
+		if n < 0 {
 			return action(a)
 		}
 	}

@@ -64,7 +64,8 @@ func (d *disk) beforeOperation(op vfs.Op) error {
 	}
 	d.member.sim.trace.add(uint64(op.Kind), uint64(op.Off), uint64(op.Len))
 	if d.powerFailsIn > 0 {
-		if d.powerFailsIn--; d.powerFailsIn == 0 {
+		d.powerFailsIn--
+		if d.powerFailsIn == 0 {
 			d.powerLost = true
 			if op.Kind == vfs.OpWrite {
 				return &vfs.ShortWrite{N: d.member.sim.faultRand.IntN(int(op.Len) + 1), Err: errPower}
@@ -73,7 +74,8 @@ func (d *disk) beforeOperation(op vfs.Op) error {
 		}
 	}
 	if d.errorIn > 0 {
-		if d.errorIn--; d.errorIn == 0 {
+		d.errorIn--
+		if d.errorIn == 0 {
 			d.returnedError = true
 			return d.nextError
 		}

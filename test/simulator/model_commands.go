@@ -13,7 +13,8 @@ func (m *model) applyCommand(s *simulation, term uint64, bytes []byte, got any) 
 	if c == nil {
 		violate("unknown command of %d bytes was applied", len(bytes))
 	}
-	if c.applied++; c.applied > c.proposed {
+	c.applied++
+	if c.applied > c.proposed {
 		violate("command was proposed %d times, but applied %d times: %s", c.proposed, c.applied, describeCommand(c))
 	}
 	before := m.revision

@@ -40,7 +40,8 @@ func (m *member) propose(cmd *command, answer callback) {
 	cmd.proposed++
 	done := func(res any, err error) {
 		if isNotExecuted(err) {
-			if cmd.proposed--; cmd.applied > cmd.proposed {
+			cmd.proposed--
+			if cmd.applied > cmd.proposed {
 				violate("%s reported that a command was not executed (%v), but it was applied: %s", m, err, describeCommand(cmd))
 			}
 		}

@@ -52,7 +52,8 @@ func TestReserveResult(t *testing.T) {
 	}
 	reads := 0
 	res, err := readResult(&memory, func() (kv.RangeResult, error) {
-		if reads++; reads > 2 {
+		reads++
+		if reads > 2 {
 			store.size = 200_000
 		}
 		return store.Range(t.Context(), kv.Range{Key: []byte("a"), Reserve: memory.reserve})
@@ -100,7 +101,8 @@ func TestReleaseFuncDoesNotRetainWatchStream(t *testing.T) {
 	if delivered.Err() != nil {
 		t.Error("the response counts as delivered before the call of the release function")
 	}
-	if release(); delivered.Err() == nil {
+	release()
+	if delivered.Err() == nil {
 		t.Error("the response does not count as delivered after the call of the release function")
 	}
 }

@@ -197,7 +197,8 @@ const recheckEvery = 256
 
 // SendMsg sends m unless the caller has lost its right.
 func (s *authorizedStream) SendMsg(m any) error {
-	if s.sent++; s.sent%recheckEvery == 0 {
+	s.sent++
+	if s.sent%recheckEvery == 0 {
 		if err := s.recheck(); err != nil {
 			return err
 		}

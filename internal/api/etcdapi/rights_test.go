@@ -81,7 +81,8 @@ type countedStream struct {
 func (s *countedStream) Context() context.Context { return s.ctx }
 
 func (s *countedStream) SendMsg(any) error {
-	if s.taken++; s.taken == recheckEvery+10 {
+	s.taken++
+	if s.taken == recheckEvery+10 {
 		clear(s.door.tokens)
 	}
 	return nil

@@ -249,7 +249,8 @@ func TestWatchManyOnOneStream(t *testing.T) {
 		if string(e.Key) != fmt.Sprint("k", r.WatchId) {
 			t.Fatalf("watch %d got %s", r.WatchId, e.Key)
 		}
-		if versions[r.WatchId]++; e.Version != versions[r.WatchId] {
+		versions[r.WatchId]++
+		if e.Version != versions[r.WatchId] {
 			t.Fatalf("watch %d got version %d, want %d", r.WatchId, e.Version, versions[r.WatchId])
 		}
 	}

@@ -40,7 +40,8 @@ func (ws *watchStream) combine(w *watch, events []*kv.SharedEvent, how eventEnco
 	}
 	size := 0
 	for _, e := range events {
-		if size += len(e.Encoded(how.id, how.encode)); size > maxCombinedBytes {
+		size += len(e.Encoded(how.id, how.encode))
+		if size > maxCombinedBytes {
 			return false
 		}
 	}

@@ -167,7 +167,8 @@ func TestStream(t *testing.T) {
 	lines := bufio.NewScanner(resp.Body)
 	var text string
 	for lines.Scan() {
-		if text += lines.Text() + "\n"; strings.HasSuffix(text, "\n:\n\n") {
+		text += lines.Text() + "\n"
+		if strings.HasSuffix(text, "\n:\n\n") {
 			afterKeepAlive()
 		}
 	}
@@ -233,7 +234,8 @@ func TestStreamError(t *testing.T) {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
 		r.Header.Set("Accept", c.accept)
-		if WriteStreamError(w, r, c.err); w.Code != c.status || !strings.HasPrefix(w.Body.String(), c.want) {
+		WriteStreamError(w, r, c.err)
+		if w.Code != c.status || !strings.HasPrefix(w.Body.String(), c.want) {
 			t.Errorf("%s, %v: got %d %q, want %d %q", c.accept, c.err, w.Code, w.Body, c.status, c.want)
 		}
 	}

@@ -136,7 +136,8 @@ func (b *Bootstrapper) HandleQuery(query []byte) ([]byte, error) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.step(Input{Received: s}); b.storeErr != nil {
+	b.step(Input{Received: s})
+	if b.storeErr != nil {
 		return nil, b.storeErr
 	}
 	if s.ClusterName == b.cfg.ClusterName && !b.finished {

@@ -196,7 +196,8 @@ func TestAddressLimits(t *testing.T) {
 		t.Errorf("got %d targets and %d peers", len(f.targets), len(f.machine.peers))
 	}
 	list := s.startWithList(t, "a", map[string][]string{"a": {"1"}, "b": {"2"}}, &fakeStore{rec: Record{ID: 1}})
-	if list.AddAddrs("elsewhere"); len(list.targets) != 1 {
+	list.AddAddrs("elsewhere")
+	if len(list.targets) != 1 {
 		t.Error("an address was added although there is a member list")
 	}
 }
@@ -269,7 +270,8 @@ func TestLostMemberIsReplaced(t *testing.T) {
 	if a.rec.Phase != Proposed || a.rec.Proposal.includes(3) || !a.rec.Proposal.includes(4) || a.rec.Proposal.equal(first.Save.Proposal) {
 		t.Fatalf("got proposal %+v, want one with d instead of c", a.rec.Proposal)
 	}
-	if exchange(a, late+time.Second, b, d); a.rec.Phase != Formed {
+	exchange(a, late+time.Second, b, d)
+	if a.rec.Phase != Formed {
 		t.Errorf("got record %+v, want phase Formed; problems %v", a.rec, a.Problems())
 	}
 	if out := exchange(c, late+time.Second, a); out.Err == nil {
@@ -334,10 +336,12 @@ func TestProposalOfLostProposerIsAbandoned(t *testing.T) {
 	founded := newMachineWithoutList(t, 3, "a", Record{ID: 1, Seq: 2, Phase: Formed, Proposal: p}).Status()
 	b, c := promise(2, "b"), promise(3, "c")
 	soon, late := b.settings.Lost-time.Second, b.settings.Lost+time.Second
-	if exchange(b, soon, again); len(b.rec.Abandoned) > 0 {
+	exchange(b, soon, again)
+	if len(b.rec.Abandoned) > 0 {
 		t.Fatal("the proposal was abandoned too early")
 	}
-	if exchange(b, late, again); !b.rec.hasAbandoned(p) || b.rec.Phase != Promised || b.Problems()["a"] == nil {
+	exchange(b, late, again)
+	if !b.rec.hasAbandoned(p) || b.rec.Phase != Promised || b.Problems()["a"] == nil {
 		t.Fatalf("got record %+v, want an abandoned proposal and a promise; problems %v", b.rec, b.Problems())
 	}
 	if out := b.Step(Input{Now: late, Received: founded}); out.Save != nil || out.Err != nil {
@@ -358,7 +362,8 @@ func TestProposalOfLostProposerIsAbandoned(t *testing.T) {
 
 	c = promise(3, "c") // c first receives that the cluster was formed
 	c.Step(Input{Received: founded})
-	if c.Step(Input{Received: &heard}); c.rec.Phase != Formed || c.rec.hasAbandoned(p) {
+	c.Step(Input{Received: &heard})
+	if c.rec.Phase != Formed || c.rec.hasAbandoned(p) {
 		t.Fatalf("%+v", c.rec)
 	}
 	b, err := NewMachine(b.settings, heard.Record, nil)

@@ -70,7 +70,8 @@ func TestInterfaceChanges(t *testing.T) {
 	var listErr error
 	trouble := map[string]error{}
 	s := &interfaceConn{multicastSocket: l, v4: true, list: func() ([]iface, error) { return list, listErr }, note: func(target string, err error) {
-		if delete(trouble, target); err != nil {
+		delete(trouble, target)
+		if err != nil {
 			trouble[target] = err
 		}
 	}}

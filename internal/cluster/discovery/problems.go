@@ -52,7 +52,8 @@ func (p *problems) report(source, target string, err error) {
 		args = args[:2]
 	}
 	if err == nil {
-		if delete(p.current, key); old != nil && old.logged {
+		delete(p.current, key)
+		if old != nil && old.logged {
 			p.logger.Info("discovery: a source of member addresses works again", args...)
 		}
 		return

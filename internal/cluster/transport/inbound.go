@@ -327,7 +327,8 @@ func (l *inboundLink) connEnded() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if l.active--; l.active == 0 {
+	l.active--
+	if l.active == 0 {
 		close(l.done)
 		if t.inbound[l.from] == l {
 			delete(t.inbound, l.from)

@@ -36,7 +36,8 @@ func TestReserve(t *testing.T) {
 		if got, want := reserved.Load() > maxReadEvents*eventOverhead, next < last; got != want {
 			t.Fatalf("revision %d: %d bytes are reserved, want a reservation: %t", next, reserved.Load(), want)
 		}
-		if next++; next > last {
+		next++
+		if next > last {
 			break
 		}
 	}

@@ -102,7 +102,8 @@ func (p prober) connect(ctx context.Context, host string, port uint16) (conn net
 	for i, addr := range addrs { // each address receives an equal share of the remaining time
 		ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/time.Duration(len(addrs)-i))
 		conn, err = p.dial(ctx, "tcp", netip.AddrPortFrom(addr.Unmap(), port).String())
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			break
 		}
 	}

@@ -49,7 +49,8 @@ func TestHTTP(t *testing.T) {
 	expect(t, service.Check{URL: plain.URL + "/ok"}, "")
 	expect(t, service.Check{URL: plain.URL + "/missing"}, "HTTP status 404")
 	expect(t, service.Check{URL: plain.URL + "/slow", Timeout: 20 * time.Millisecond}, "no response within 20ms")
-	if expect(t, service.Check{URL: plain.URL + "/redirect"}, "do not follow redirects"); redirected.Load() {
+	expect(t, service.Check{URL: plain.URL + "/redirect"}, "do not follow redirects")
+	if redirected.Load() {
 		t.Error("the check followed a redirect")
 	}
 	expect(t, service.Check{URL: secure.URL + "/ok"}, "certificate")
@@ -67,7 +68,8 @@ func TestGRPC(t *testing.T) {
 			t.Fatal(err)
 		}
 		server, states := grpc.NewServer(opts...), health.NewServer()
-		if states.SetServingStatus("stopped", healthpb.HealthCheckResponse_NOT_SERVING); withHealth {
+		states.SetServingStatus("stopped", healthpb.HealthCheckResponse_NOT_SERVING)
+		if withHealth {
 			healthpb.RegisterHealthServer(server, states)
 		}
 		go func() { _ = server.Serve(l) }()

@@ -153,7 +153,8 @@ func (t *LoginTokens) delete(mark uint64) {
 	}
 	t.byDeadline.Delete(token)
 	t.byUser.Delete(token)
-	if t.countByUser[token.User]--; t.countByUser[token.User] == 0 {
+	t.countByUser[token.User]--
+	if t.countByUser[token.User] == 0 {
 		delete(t.countByUser, token.User)
 	}
 }

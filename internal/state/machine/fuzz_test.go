@@ -31,7 +31,8 @@ func FuzzCommand(f *testing.F) {
 		}
 		if len(command) > 18 && command[0] == byte(kindUploadPiece) {
 			d := decoder{data: command[18:]}
-			if d.uint(); d.uint() > 1<<20 {
+			d.uint()
+			if d.uint() > 1<<20 {
 				return // would allocate the memory of a large upload
 			}
 		}

@@ -195,7 +195,8 @@ func (x *requestTest) restart() {
 	data := x.r.encode(x.t)
 	s := sectionReader{r: bufio.NewReader(bytes.NewReader(data))}
 	x.r = x.newResults()
-	if x.r.read(&s); s.err != nil {
+	x.r.read(&s)
+	if s.err != nil {
 		x.t.Fatal(s.err)
 	}
 	if got := x.r.encode(x.t); !bytes.Equal(got, data) {

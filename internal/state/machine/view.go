@@ -127,7 +127,8 @@ func (r *viewReader) Range(q *kv.Range) (kv.RangeResult, error) {
 // add adds the size of a result to r.total. It calls r.reserve only if the total has grown by more
 // than an eighth since the last call. Many small results therefore need only a few calls.
 func (r *viewReader) add(bytes int64) error {
-	if r.total += bytes; r.total > r.reserved+max(minReserve, r.reserved/8) {
+	r.total += bytes
+	if r.total > r.reserved+max(minReserve, r.reserved/8) {
 		r.err = r.reserve(r.total)
 		r.reserved = r.total
 	}

@@ -151,7 +151,8 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 		if c.next&offMask == 0 {
 			s.index.dropBelow(s, c.next)
 		}
-		if *budget--; *budget <= 0 {
+		*budget--
+		if *budget <= 0 {
 			return true
 		}
 	}
@@ -326,7 +327,8 @@ func (s *Store) moveKey(r ref, k keyRecord) bool {
 	}
 	steps := 0
 	for v := k.newest(); v != 0; v = s.version(v).prev() {
-		if steps++; steps > maxChainWalk {
+		steps++
+		if steps > maxChainWalk {
 			return false
 		}
 	}

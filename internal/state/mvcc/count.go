@@ -186,7 +186,8 @@ func (s *Store) createdAfter(from, to kv.Revision, key, end []byte) (n int64) {
 			if was == is || !kv.InRange(s.key(v.key()).bytes(), key, end) {
 				continue
 			}
-			if n++; was {
+			n++
+			if was {
 				n -= 2
 			}
 		}

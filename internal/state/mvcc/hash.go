@@ -77,7 +77,8 @@ func (t table) firstSlot(hash uint32) uint64 {
 }
 
 func (t table) nextSlot(i uint64) uint64 {
-	if i++; i == t.slots {
+	i++
+	if i == t.slots {
 		return 0
 	}
 	return i

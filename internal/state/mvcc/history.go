@@ -71,7 +71,8 @@ func (v View) baseVersions(yield func(sub int64, ev kv.Event) bool) bool {
 	var sub int64
 	for _, r := range refs {
 		c := s.version(r)
-		if sub++; c.mod() != last {
+		sub++
+		if c.mod() != last {
 			last, sub = c.mod(), 0
 		}
 		if !yield(sub, sharedEvent(s.key(c.key()), c)) {

@@ -221,7 +221,8 @@ func BenchmarkWatchedPut(b *testing.B) {
 				tx := s.Begin()
 				tx.Put(fmt.Appendf(nil, "key/%d", i%1000), nil, 0, 0)
 				tx.Commit()
-				if i++; i%100_000 == 0 {
+				i++
+				if i%100_000 == 0 {
 					s.SetCompacted(s.Revision())
 				}
 				s.CompactStep(4)

@@ -130,7 +130,8 @@ func (s *Store) resultSize(all []keyVersion, keysOnly bool) int64 {
 	size := int64(len(all)) * keyValueSize
 	for i := range all {
 		rec := newRecord(s.key(all[i].key), s.version(all[i].version))
-		if size += int64(len(rec.Key)); !keysOnly {
+		size += int64(len(rec.Key))
+		if !keysOnly {
 			size += int64(len(rec.Value))
 		}
 	}

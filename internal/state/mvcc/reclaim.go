@@ -45,7 +45,8 @@ func (s *Store) retire(r retired) {
 func (s *Store) reclaim(n int) (more bool) {
 	l := &s.retired
 	for l.first < len(l.items) {
-		if n--; n < 0 {
+		n--
+		if n < 0 {
 			return true
 		}
 		r := &l.items[l.first]

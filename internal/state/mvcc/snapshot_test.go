@@ -146,7 +146,8 @@ type brokenWriter struct{ left int }
 var errBroken = errors.New("broken")
 
 func (w *brokenWriter) Write(b []byte) (int, error) {
-	if w.left -= len(b); w.left < 0 {
+	w.left -= len(b)
+	if w.left < 0 {
 		return 0, errBroken
 	}
 	return len(b), nil

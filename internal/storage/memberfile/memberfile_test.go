@@ -144,7 +144,8 @@ func TestCrashDuringSave(t *testing.T) {
 		}
 		n := 0
 		mem.Hook = func(vfs.Op) error {
-			if n++; n > at {
+			n++
+			if n > at {
 				return power
 			}
 			return nil

@@ -272,7 +272,8 @@ func TestErrorAtEachOperation(t *testing.T) {
 			n, hit := 0, false
 			fs := &vfs.Mem{}
 			fs.Hook = func(op vfs.Op) error {
-				if n++; n == at {
+				n++
+				if n == at {
 					hit = true
 					return fault
 				}
@@ -321,7 +322,8 @@ func TestCrashAtRandomOperation(t *testing.T) {
 		stop := errors.New("power")
 		n, at := 0, 1+rng.IntN(60)
 		fs := &vfs.Mem{Hook: func(vfs.Op) error {
-			if n++; n >= at {
+			n++
+			if n >= at {
 				return stop
 			}
 			return nil

@@ -126,7 +126,8 @@ func runCrashes(seed uint64) error {
 	left := -1
 	fs := &vfs.Mem{}
 	fs.Hook = func(op vfs.Op) error {
-		if left--; left < 0 {
+		left--
+		if left < 0 {
 			if op.Kind == vfs.OpWrite && rng.IntN(2) == 0 {
 				return &vfs.ShortWrite{N: int(rng.Int64N(op.Len + 1)), Err: power}
 			}
@@ -197,7 +198,8 @@ func failOperation(at int, fault error) (hit bool, err error) {
 	fs := &vfs.Mem{}
 	var kind vfs.OpKind
 	fs.Hook = func(op vfs.Op) error {
-		if n++; n == at {
+		n++
+		if n == at {
 			hit, kind = true, op.Kind
 			return fault
 		}

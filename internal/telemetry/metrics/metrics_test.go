@@ -121,7 +121,8 @@ func checkNative(t *testing.T, h *dto.Histogram, durations []time.Duration) {
 		t.Errorf("durations in the zero bucket: got %d, want %d", total, want)
 	}
 	for i, span := range h.GetPositiveSpan() {
-		if bucket += span.GetOffset(); i > 0 && span.GetOffset() < 1 {
+		bucket += span.GetOffset()
+		if i > 0 && span.GetOffset() < 1 {
 			t.Errorf("offset of span %d: got %d, want at least 1", i, span.GetOffset())
 		}
 		for range span.GetLength() {

@@ -278,7 +278,8 @@ func (w *writers) verify(ctx context.Context) error {
 			if stamp == 0 {
 				continue
 			}
-			if checked++; checked > 20_000 {
+			checked++
+			if checked > 20_000 {
 				return nil
 			}
 			key := w.mine[i].keys[slot]

@@ -181,7 +181,8 @@ func (l *leases) measureIdle(ctx context.Context) error {
 // to the next member.
 func (l *leases) renew(ctx context.Context, place int, own *share) {
 	for ; ctx.Err() == nil; place++ {
-		if l.renewOnStream(ctx, l.c.conns[place%len(l.c.conns)], own); ctx.Err() == nil {
+		l.renewOnStream(ctx, l.c.conns[place%len(l.c.conns)], own)
+		if ctx.Err() == nil {
 			l.broken.Add(1)
 			time.Sleep(50 * time.Millisecond)
 		}

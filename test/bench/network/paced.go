@@ -134,7 +134,8 @@ func (l pacedLoad) run(ctx context.Context, do pacedCall, first, calls int) (m m
 		for try := range failures {
 			ctx, cancel := context.WithTimeout(ctx, pacedTimeout)
 			err := do(ctx, (first+i)%l.clients)
-			if cancel(); err == nil {
+			cancel()
+			if err == nil {
 				break
 			}
 			failures[try].Add(1)

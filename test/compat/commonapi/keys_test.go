@@ -308,7 +308,8 @@ func doWatch(t *testing.T, ctx context.Context, w *world) {
 				got = append(got, fmt.Sprintf("%s=%s", e.Kv.Key, e.Kv.Value))
 			}
 		}
-		if cancel(); !slices.Equal(got, c.want) {
+		cancel()
+		if !slices.Equal(got, c.want) {
 			t.Errorf("watch of %s: %q, want %q", c.key, got, c.want)
 		}
 	}

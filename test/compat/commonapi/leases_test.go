@@ -51,7 +51,8 @@ func doListLeases(t *testing.T, ctx context.Context, w *world) {
 			for _, l := range r.Leases {
 				listed = append(listed, l.ID)
 			}
-			if slices.Sort(listed); !slices.Equal(listed, granted) {
+			slices.Sort(listed)
+			if !slices.Equal(listed, granted) {
 				return fmt.Errorf("%x, want %x", listed, granted)
 			}
 			return nil

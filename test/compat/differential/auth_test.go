@@ -86,7 +86,8 @@ func testAuth(t *testing.T, members int, kind string) {
 	}
 	started := time.Now()
 	for i := range *steps {
-		if r.step(); r.differ >= *differences {
+		r.step()
+		if r.differ >= *differences {
 			t.Fatalf("different responses to operation %d of seed %d; previous operations:\n%s", i, from, strings.Join(r.last, "\n"))
 		}
 	}

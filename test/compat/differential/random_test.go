@@ -51,7 +51,8 @@ func testRandom(t *testing.T, members int) {
 	}
 	started := time.Now()
 	for i := range *operations {
-		if r.step(); r.differ >= *differences {
+		r.step()
+		if r.differ >= *differences {
 			t.Fatalf("different responses to operation %d of seed %d; previous operations:\n%s", i, from, strings.Join(r.last, "\n"))
 		}
 	}

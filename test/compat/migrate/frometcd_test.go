@@ -76,7 +76,8 @@ func (i *importing) same(prefix string) {
 	wrong := 0
 	for k, v := range from {
 		if to[k] != v {
-			if wrong++; wrong < 5 {
+			wrong++
+			if wrong < 5 {
 				i.Errorf("value of %s is %.80q, want %.80q", k, to[k], v)
 			}
 		}
@@ -305,7 +306,8 @@ func (i *importing) auth(t *testing.T) {
 		t.Errorf("%v", role)
 	}
 	user, err := i.to.UserGet(ctx, "alice")
-	if step(err); fmt.Sprint(user.Roles) != "[readers]" {
+	step(err)
+	if fmt.Sprint(user.Roles) != "[readers]" {
 		t.Errorf("%v", user)
 	}
 }

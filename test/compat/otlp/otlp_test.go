@@ -141,7 +141,8 @@ func allMetricsReceived(ctx context.Context, t *testing.T, c *collector, m *memb
 	for lines := bufio.NewScanner(page.Body); lines.Scan(); {
 		if name, ok := strings.CutPrefix(lines.Text(), "# TYPE "); ok {
 			name, _, _ = strings.Cut(name, " ")
-			if shown++; !got[name] {
+			shown++
+			if !got[name] {
 				missing = append(missing, name)
 			}
 		}

@@ -149,7 +149,8 @@ func (o *listWriter) isFull() bool {
 
 // begin starts the next item.
 func (o *listWriter) begin() {
-	if o.items++; o.items == 1 {
+	o.items++
+	if o.items == 1 {
 		o.buf = append(o.buf, `{"keys":[`...)
 	} else {
 		o.buf = append(o.buf, ',')

@@ -92,7 +92,8 @@ func (l *syncedLog) run(file *logFile) {
 func (l *syncedLog) readAcks(follower net.Conn) {
 	for buf, synced := make([]byte, 64), 0; ; l.acks <- synced {
 		n, err := follower.Read(buf)
-		if synced += n; err != nil {
+		synced += n
+		if err != nil {
 			return
 		}
 	}

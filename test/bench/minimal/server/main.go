@@ -192,7 +192,8 @@ func respondInBatches(ctx context.Context, waiting <-chan renewal) {
 	for r := range waiting {
 		for more := len(waiting); ; more-- {
 			<-r.synced
-			if batch.Add(flat.Response{Header: h, ID: uint64(r.id), TTL: 3600}); more == 0 {
+			batch.Add(flat.Response{Header: h, ID: uint64(r.id), TTL: 3600})
+			if more == 0 {
 				break
 			}
 			r = <-waiting

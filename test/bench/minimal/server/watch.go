@@ -29,7 +29,8 @@ type watchStream struct {
 func (w *watchStreams) publish(r *pb.PutRequest) int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.revision++; len(w.open) == 0 {
+	w.revision++
+	if len(w.open) == 0 {
 		return w.revision
 	}
 	event := &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: r.Key, Value: r.Value, CreateRevision: 1, ModRevision: w.revision, Version: 1}}
@@ -104,7 +105,8 @@ func sendEvents(stream pb.Watch_WatchServer, h *pb.ResponseHeader, watches int64
 			err = stream.Send(response)
 			continue
 		}
-		if batch.Add(flat.Response{Header: h, ID: uint64(id), Encoded: events}); batch.IsFull() || id == watches-1 {
+		batch.Add(flat.Response{Header: h, ID: uint64(id), Encoded: events})
+		if batch.IsFull() || id == watches-1 {
 			err = batch.Send(stream.Context())
 			batch.Reset()
 		}
