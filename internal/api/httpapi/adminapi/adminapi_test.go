@@ -254,7 +254,7 @@ func TestRights(t *testing.T) {
 
 // TestDescription checks that api/openapi.yaml describes the fields of responses.
 func TestDescription(t *testing.T) {
-	data, err := os.ReadFile("../../../api/openapi.yaml")
+	data, err := os.ReadFile("../../../../api/openapi.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
