@@ -1,10 +1,10 @@
 // Command apicheck compares the exported API of Concord's public packages with
-// the API of a released commit, which baseline.zip contains as export data. It
-// prints each incompatible change and exits with status 1 if there is one.
+// the API of each released commit, which the directory released contains as export
+// data. It prints each incompatible change and exits with status 1 if there is one.
 //
 // Usage, in the root of the repository:
 //
-//	apicheck                 compare with tools/apicheck/baseline.zip
+//	apicheck                 compare with tools/apicheck/released/*.zip
 //	apicheck -write FILE     write the API of this directory to FILE
 //
 // A type that was renamed or moved, and whose earlier name is an alias of it, is
@@ -18,9 +18,11 @@ import (
 	"fmt"
 	"go/token"
 	"go/types"
-	"io"
+	"maps"
 	"os"
+	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"unsafe"
 
@@ -31,19 +33,16 @@ import (
 
 const module = "github.com/concord-kv/concord"
 
-// public lists the packages with a public API, relative to the module.
-var public = []string{"", "/client", "/concordtest", "/kv", "/kv/kvtest", "/kv/kvtest/lincheck", "/observe", "/server"}
-
 func main() {
 	write := flag.String("write", "", "write the API to this file instead of comparing it")
-	baseline := flag.String("baseline", "tools/apicheck/baseline.zip", "file to compare with")
+	released := flag.String("released", "tools/apicheck/released", "directory with the files to compare with")
 	flag.Parse()
 	fset := token.NewFileSet()
 	current, err := load(fset)
 	if err == nil && *write != "" {
 		err = save(*write, fset, current)
 	} else if err == nil {
-		err = compare(*baseline, fset, current)
+		err = compareAll(*released, fset, current)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "apicheck:", err)
@@ -51,14 +50,26 @@ func main() {
 	}
 }
 
+// publicPaths returns the import paths of the packages in the current directory that programs may import.
+func publicPaths() (paths []string, err error) {
+	all, err := packages.Load(&packages.Config{Mode: packages.NeedName}, "./...")
+	for _, p := range all {
+		if p.Name != "main" && !strings.Contains(p.PkgPath, "/internal/") && !strings.HasPrefix(p.PkgPath, module+"/test/") {
+			paths = append(paths, p.PkgPath)
+		}
+	}
+	return paths, err
+}
+
 // load returns the public packages of the current directory by import path.
 func load(fset *token.FileSet) (map[string]*types.Package, error) {
-	paths := make([]string, len(public))
-	for i, path := range public {
-		paths[i] = module + path
+	paths, err := publicPaths()
+	if err != nil {
+		return nil, err
 	}
 	// Load all dependencies from source, so that go/types represents each type by only one object.
-	const mode = packages.NeedName | packages.NeedTypes | packages.NeedSyntax | packages.NeedTypesInfo | packages.NeedImports | packages.NeedDeps
+	const mode = packages.NeedName | packages.NeedTypes | packages.NeedSyntax | packages.NeedTypesInfo |
+		packages.NeedImports | packages.NeedDeps
 	loaded, err := packages.Load(&packages.Config{Mode: mode, Fset: fset}, paths...)
 	if err != nil {
 		return nil, err
@@ -124,22 +135,46 @@ func save(file string, fset *token.FileSet, api map[string]*types.Package) error
 		return err
 	}
 	z := zip.NewWriter(f)
-	for _, path := range public {
-		w, err := z.Create(module + path)
+	for _, path := range slices.Sorted(maps.Keys(api)) {
+		w, err := z.Create(path)
 		if err != nil {
 			return err
 		}
-		if err := gcexportdata.Write(w, fset, api[module+path]); err != nil {
+		if err := gcexportdata.Write(w, fset, api[path]); err != nil {
 			return err
 		}
 	}
 	return errors.Join(z.Close(), f.Close())
 }
 
-func compare(file string, fset *token.FileSet, current map[string]*types.Package) error {
+// compareAll prints the incompatible changes since each release in dir.
+func compareAll(dir string, fset *token.FileSet, current map[string]*types.Package) error {
+	files, _ := filepath.Glob(filepath.Join(dir, "*.zip")) // the pattern is valid
+	if len(files) == 0 {
+		return fmt.Errorf("%s contains no released API", dir)
+	}
+	count := 0
+	for _, file := range files {
+		released, err := read(file, fset)
+		if err != nil {
+			return err
+		}
+		for _, change := range incompatible(released, current) {
+			fmt.Printf("since %s: %s\n", strings.TrimSuffix(filepath.Base(file), ".zip"), change)
+			count++
+		}
+	}
+	if count > 0 {
+		return fmt.Errorf("%d incompatible API changes; keep the old names as aliases in deprecated.go", count)
+	}
+	return nil
+}
+
+// read returns the packages in a file that save wrote.
+func read(file string, fset *token.FileSet) (map[string]*types.Package, error) {
 	z, err := zip.OpenReader(file)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer z.Close()
 	released := map[string]*types.Package{}
@@ -147,34 +182,41 @@ func compare(file string, fset *token.FileSet, current map[string]*types.Package
 	for _, entry := range z.File {
 		r, err := entry.Open()
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if released[entry.Name], err = gcexportdata.Read(io.Reader(r), fset, imports, entry.Name); err != nil {
-			return fmt.Errorf("read the API of %s: %w", entry.Name, err)
+		if released[entry.Name], err = gcexportdata.Read(r, fset, imports, entry.Name); err != nil {
+			return nil, fmt.Errorf("read the API of %s: %w", entry.Name, err)
 		}
 	}
-	for path, old := range released {
-		restoreNames(old, current[path])
+	return released, nil
+}
+
+// incompatible describes the changes that can break a program that uses the released packages.
+func incompatible(released, current map[string]*types.Package) (changes []string) {
+	var kept []string
+	for _, path := range slices.Sorted(maps.Keys(released)) {
+		if current[path] == nil {
+			changes = append(changes, path+": removed")
+			continue
+		}
+		kept = append(kept, path)
+		defer restoreNames(released[path], current[path])()
 	}
-	changes := 0
-	for _, path := range public {
-		for _, c := range apidiff.Changes(released[module+path], current[module+path]).Changes {
+	for _, path := range kept {
+		for _, c := range apidiff.Changes(released[path], current[path]).Changes {
 			if !c.Compatible {
-				fmt.Printf("%s: %s\n", module+path, c.Message)
-				changes++
+				changes = append(changes, path+": "+c.Message)
 			}
 		}
 	}
-	if changes > 0 {
-		return fmt.Errorf("%d incompatible API changes since the last release; keep the old names as aliases in deprecated.go", changes)
-	}
-	return nil
+	return changes
 }
 
 // restoreNames handles types that were renamed or moved, and whose old name is now an alias. It
-// gives each such type its old name and package again. Otherwise, apidiff would report every
-// parameter and result of this type as changed, because it compares types by package and name.
-func restoreNames(old, current *types.Package) {
+// gives each such type its old name and package again, until undo is called. Otherwise, apidiff would
+// report every parameter and result of this type as changed, because it compares types by package and name.
+func restoreNames(old, current *types.Package) (undo func()) {
+	originals := map[*types.TypeName]types.TypeName{}
 	for _, name := range old.Scope().Names() {
 		before, ok := old.Scope().Lookup(name).(*types.TypeName)
 		if !ok || before.IsAlias() {
@@ -184,9 +226,19 @@ func restoreNames(old, current *types.Package) {
 		if !ok || !alias.IsAlias() {
 			continue
 		}
-		if named, ok := types.Unalias(alias.Type()).(*types.Named); ok && strings.HasPrefix(named.Obj().Pkg().Path(), module) {
-			set(named.Obj(), "name", name)
-			set(named.Obj(), "pkg", current)
+		named, ok := types.Unalias(alias.Type()).(*types.Named)
+		if !ok || !strings.HasPrefix(named.Obj().Pkg().Path(), module) {
+			continue
+		}
+		if _, renamed := originals[named.Obj()]; !renamed {
+			originals[named.Obj()] = *named.Obj()
+		}
+		set(named.Obj(), "name", name)
+		set(named.Obj(), "pkg", current)
+	}
+	return func() {
+		for object, original := range originals {
+			*object = original
 		}
 	}
 }
