@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -51,7 +52,7 @@ func (c *Client) watchState(ctx context.Context, w FilteredWatch, f *eventFilter
 			return
 		case errors.Is(err, kv.ErrCompacted):
 		case s.started && kv.CodeOf(err) == kv.Unavailable && c.ctx.Err() == nil: // a watch waits for the cluster
-			sleep(ctx, c.cfg.MaxBackoff)
+			retry.Sleep(ctx, c.cfg.MaxBackoff)
 		default:
 			yield(kv.WatchBatch{}, err)
 			return

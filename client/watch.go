@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"iter"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -79,7 +79,7 @@ var errStopped = errors.New("the watch cannot be used any more: the loop over it
 
 func (f *watch) run(ctx context.Context) error {
 	c := f.client
-	pause, logins := c.cfg.Backoff, 0
+	pause, logins := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, 0
 	for tries := 1; ctx.Err() == nil; tries++ {
 		i := c.current.Load()
 		before, shown := f.next, c.session.current()
@@ -88,7 +88,8 @@ func (f *watch) run(ctx context.Context) error {
 			return nil
 		}
 		if f.next != before {
-			tries, pause, logins = 0, c.cfg.Backoff, 0 // the stream has made progress
+			tries, logins = 0, 0 // the stream has made progress
+			pause.Reset()
 		}
 		if !resumable(err) {
 			again, failed := c.session.retryAfterLogin(ctx, c.endpoints[i], shown, err)
@@ -102,8 +103,7 @@ func (f *watch) run(ctx context.Context) error {
 		}
 		c.current.CompareAndSwap(i, (i+1)%int64(len(c.endpoints)))
 		if tries%len(c.endpoints) == 0 {
-			sleep(ctx, pause/2+rand.N(pause/2+1))
-			pause = min(2*pause, c.cfg.MaxBackoff)
+			pause.Wait(ctx)
 		}
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -55,7 +56,7 @@ func follow(ctx context.Context, s kv.Store, prefix string, single bool) iter.Se
 			case f.stopped || ctx.Err() != nil:
 				return
 			case errors.Is(err, kv.ErrCompacted):
-			case !temporary(err):
+			case !retry.Temporary(err):
 				yield(nil, err)
 				return
 			default:
@@ -63,12 +64,6 @@ func follow(ctx context.Context, s kv.Store, prefix string, single bool) iter.Se
 			}
 		}
 	}
-}
-
-// temporary reports whether a request that failed with err can succeed later.
-func temporary(err error) bool {
-	code := kv.CodeOf(err)
-	return code == kv.Unavailable && !errors.Is(err, kv.ErrClosed) || code == kv.ResourceExhausted
 }
 
 // follower is one call of [Follow].
@@ -165,7 +160,7 @@ func (f *follower) watch(ctx context.Context) error {
 	for {
 		w.Start = f.view.Revision + 1
 		err := f.apply(ctx, w)
-		if f.stopped || ctx.Err() != nil || !temporary(err) {
+		if f.stopped || ctx.Err() != nil || !retry.Temporary(err) {
 			return err
 		}
 		f.wait(ctx)

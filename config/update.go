@@ -5,10 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"math/rand/v2"
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -20,7 +20,8 @@ import (
 // change returns an error, Update writes nothing and returns this error. Update also writes nothing if
 // change does not modify the value. It returns the revision of the key.
 func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) error) (kv.Revision, error) {
-	for pause := time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+	pause := retry.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
+	for {
 		res, err := s.Range(ctx, kv.Range{Key: []byte(key)})
 		if err != nil {
 			return 0, err
@@ -44,9 +45,7 @@ func Update[T any](ctx context.Context, s kv.KV, key string, change func(*T) err
 		if err != nil || done.Succeeded {
 			return done.Revision, err
 		}
-		select { // another client has changed the key
-		case <-time.After(rand.N(pause)):
-		case <-ctx.Done():
+		if !pause.Wait(ctx) { // another client has changed the key
 			return 0, context.Cause(ctx)
 		}
 	}

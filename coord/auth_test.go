@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -35,7 +36,7 @@ func TestPermissions(t *testing.T) {
 		ann := kv.WithCaller(ctx, kv.Caller{User: "ann", AuthRevision: s.Auth().Revision})
 		other := mustAcquire(t, s, "locks/other") // of the program itself, whose lease ann cannot use
 		err := Do(ann, s, "locks/deploy", func(ctx context.Context) error {
-			pause(ctx, 3*DefaultTTL)
+			retry.Sleep(ctx, 3*DefaultTTL)
 			return ctx.Err()
 		})
 		if err != nil {

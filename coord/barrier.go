@@ -4,6 +4,7 @@ import (
 	"context"
 	"strconv"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,7 +33,7 @@ func (b *Barrier) Release(ctx context.Context) error {
 
 // Wait returns when the barrier is open.
 func (b *Barrier) Wait(ctx context.Context) error {
-	return retry(ctx, func() error {
+	return retry.Do(ctx, backoff(), func() error {
 		for {
 			res, err := b.store.Range(ctx, kv.Range{Key: []byte(b.key), KeysOnly: true})
 			if err != nil || len(res.KVs) == 0 {
@@ -175,7 +176,7 @@ func (b *DoubleBarrier) Leave(ctx context.Context) error {
 	if err := l.Release(ctx); err != nil {
 		return err
 	}
-	return retry(ctx, func() error {
+	return retry.Do(ctx, backoff(), func() error {
 		for {
 			res, err := b.store.Range(ctx, b.participants())
 			if err != nil {

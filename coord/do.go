@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,7 +62,7 @@ func Lead(ctx context.Context, s kv.Store, name string, work func(context.Contex
 		l, err := Acquire(ctx, s, name, opts...)
 		if err == nil {
 			err = l.run(ctx, work)
-		} else if !temporary(err) && !errors.Is(err, ErrLost) && !errors.Is(err, ErrHeld) {
+		} else if !retry.Temporary(err) && !errors.Is(err, ErrLost) && !errors.Is(err, ErrHeld) {
 			return err
 		}
 		if ended := context.Cause(ctx); err == nil || errors.Is(err, ended) {
@@ -73,7 +74,7 @@ func Lead(ctx context.Context, s kv.Store, name string, work func(context.Contex
 			return err // a lost lease cannot be used again
 		}
 		o.log.WarnContext(ctx, "failed to run as the leader; requesting the lock again", "lock", name, "err", err)
-		if !pause(ctx, leadPause) {
+		if !retry.Sleep(ctx, leadPause) {
 			return context.Cause(ctx)
 		}
 	}
@@ -95,11 +96,11 @@ func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option
 		if ctx.Err() != nil {
 			return nil
 		}
-		if !temporary(err) && !errors.Is(err, ErrLost) {
+		if !retry.Temporary(err) && !errors.Is(err, ErrLost) {
 			return err
 		}
 		o.log.WarnContext(ctx, "failed to keep the key registered; registering it again", "key", key, "err", err)
-		if !pause(ctx, retryPause) {
+		if !retry.Sleep(ctx, retryPause) {
 			return nil
 		}
 	}

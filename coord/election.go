@@ -6,6 +6,7 @@ import (
 	"iter"
 	"sync"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -128,11 +129,11 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 			}
 			switch {
 			case err == nil:
-			case ctx.Err() != nil || !yield(Leader{}, err) || !temporary(err):
+			case ctx.Err() != nil || !yield(Leader{}, err) || !retry.Temporary(err):
 				return
 			default:
 				first = true
-				pause(ctx, retryPause)
+				retry.Sleep(ctx, retryPause)
 			}
 		}
 	}

@@ -2,9 +2,9 @@ package coord
 
 import (
 	"context"
-	"errors"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -20,44 +20,12 @@ var (
 
 const retryPause = 100 * time.Millisecond
 
+// backoff returns the pauses between attempts. They stay short, because a holder that has lost its
+// lock must learn this soon after an election.
+func backoff() retry.Backoff { return retry.Backoff{Max: 2 * retryPause} }
+
 // cleanupTimeout limits the release of a lock after the caller's context has ended.
 const cleanupTimeout = 5 * time.Second
-
-// temporary reports whether a request that failed with err can succeed later.
-func temporary(err error) bool {
-	if errors.Is(err, kv.ErrClosed) {
-		return false
-	}
-	return kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrOverloaded) || errors.Is(err, kv.ErrRateLimited)
-}
-
-// pause waits for d. It returns false if ctx ends earlier.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// retry calls f until it succeeds, fails permanently or ctx ends.
-func retry(ctx context.Context, f func() error) error {
-	for {
-		err := f()
-		switch {
-		case err == nil:
-			return nil
-		case ctx.Err() != nil:
-			return context.Cause(ctx)
-		case !temporary(err):
-			return err
-		}
-		pause(ctx, retryPause)
-	}
-}
 
 // joined returns a child context of ctx that also ends when the second context ends.
 func joined(ctx, other context.Context) (context.Context, context.CancelFunc) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -87,7 +88,7 @@ func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) 
 		j, err := q.Next(ctx)
 		if err == nil {
 			err = j.run(ctx, do)
-		} else if !temporary(err) && !errors.Is(err, ErrLost) {
+		} else if !retry.Temporary(err) && !errors.Is(err, ErrLost) {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -95,7 +96,7 @@ func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) 
 		}
 		if err != nil {
 			q.opts.log.WarnContext(ctx, "cannot receive or finish a job; the job stays in the queue", "queue", q.name, "err", err)
-			pause(ctx, retryPause)
+			retry.Sleep(ctx, retryPause)
 		}
 	}
 }
@@ -129,7 +130,7 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 	defer func() { _ = l.Release(ctx) }() // if this fails, the lease expires
 	ctx, cancel := joined(ctx, l.ctx)
 	defer cancel()
-	err = retry(ctx, func() error {
+	err = retry.Do(ctx, backoff(), func() error {
 		for {
 			var at kv.Revision
 			var err error

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -102,7 +103,7 @@ func TestQueueWork(t *testing.T) {
 			}
 			fail, takes := r.IntN(4) == 0, time.Duration(r.IntN(1000))*time.Millisecond
 			mu.Unlock()
-			pause(ctx, takes)
+			retry.Sleep(ctx, takes)
 			mu.Lock()
 			running[j.ID]--
 			if fail {
@@ -124,7 +125,7 @@ func TestQueueWork(t *testing.T) {
 			for {
 				if _, err := q.Add(t.Context(), []byte(fmt.Sprint(i))); err == nil {
 					break
-				} else if !temporary(err) {
+				} else if !retry.Temporary(err) {
 					t.Fatal(err)
 				}
 			}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -33,7 +34,7 @@ func TestLeadAfterFailure(t *testing.T) {
 				}
 				last := len(order) == 4
 				mu.Unlock()
-				pause(ctx, time.Minute)
+				retry.Sleep(ctx, time.Minute)
 				mu.Lock()
 				defer mu.Unlock()
 				running--

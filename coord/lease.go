@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -171,7 +172,7 @@ func grant(ctx context.Context, s kv.Leaser, ttl time.Duration) (sent time.Time,
 			res, err = s.KeepAlive(ctx, id)
 		}
 		mine = mine || err != nil
-		if err == nil || !temporary(err) || time.Since(started) >= ttl || !pause(ctx, retryPause) {
+		if err == nil || !retry.Temporary(err) || time.Since(started) >= ttl || !retry.Sleep(ctx, retryPause) {
 			res.ID = id
 			return sent, res, err
 		}
@@ -236,9 +237,9 @@ func (l *Lease) renew(sent time.Time) {
 	if err == nil {
 		l.extend(sent, res.TTL)
 		l.deleteAbandoned()
-	} else if retry := time.Now().Add(min(retryPause, l.ttl/20)); l.ctx.Err() == nil && retry.Before(l.nextRenewal) {
-		l.nextRenewal = retry
-		l.keeper.wakeAt(retry)
+	} else if soon := time.Now().Add(min(retryPause, l.ttl/20)); l.ctx.Err() == nil && soon.Before(l.nextRenewal) {
+		l.nextRenewal = soon
+		l.keeper.wakeAt(soon)
 	}
 }
 
@@ -280,7 +281,7 @@ func (l *Lease) revoke(ctx context.Context) error {
 		if err == nil || errors.Is(err, kv.ErrLeaseNotFound) {
 			return nil
 		}
-		if !temporary(err) || time.Now().After(l.Expires()) || !pause(ctx, retryPause) {
+		if !retry.Temporary(err) || time.Now().After(l.Expires()) || !retry.Sleep(ctx, retryPause) {
 			return err
 		}
 	}

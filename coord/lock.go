@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -110,7 +111,7 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 func (l *Lock) create(ctx context.Context, put func() error) error {
 	return l.retry(ctx, func() error {
 		err := put()
-		l.unknown = l.unknown || err != nil && (temporary(err) || ctx.Err() != nil)
+		l.unknown = l.unknown || err != nil && (retry.Temporary(err) || ctx.Err() != nil)
 		if errors.Is(err, kv.ErrLeaseNotFound) {
 			l.lease.setRevoked() // so that no other lock uses it
 		}
@@ -152,7 +153,7 @@ func (l *Lock) queue(ctx context.Context, value []byte, try bool) error {
 
 // retry calls f until it succeeds, fails permanently or ctx ends.
 func (l *Lock) retry(ctx context.Context, f func() error) error {
-	err := retry(ctx, f)
+	err := retry.Do(ctx, backoff(), f)
 	if errors.Is(err, kv.ErrLeaseNotFound) {
 		return errRevoked
 	}

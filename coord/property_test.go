@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -89,15 +90,15 @@ func neverTwoHolders(t *testing.T, c *concordtest.Cluster, seed uint64) {
 	}
 	r := rand.New(rand.NewPCG(seed, clients))
 	for ctx.Err() == nil {
-		pause(ctx, time.Duration(r.IntN(8))*time.Second)
+		retry.Sleep(ctx, time.Duration(r.IntN(8))*time.Second)
 		switch i := r.IntN(3); r.IntN(3) {
 		case 0:
 			c.Partition([]int{i})
-			pause(ctx, time.Duration(r.IntN(16))*time.Second)
+			retry.Sleep(ctx, time.Duration(r.IntN(16))*time.Second)
 			c.Heal()
 		case 1:
 			c.Kill(i)
-			pause(ctx, time.Duration(r.IntN(4))*time.Second)
+			retry.Sleep(ctx, time.Duration(r.IntN(4))*time.Second)
 			c.Restart(i)
 		}
 		c.WaitReady()
@@ -122,13 +123,13 @@ func (h *holders) client(ctx context.Context, s *concord.Node, r *rand.Rand) {
 	defer cancel()
 	l, err := Acquire(wait, s, "l", opts...)
 	if err != nil {
-		if wait.Err() == nil && !errors.Is(err, ErrHeld) && !errors.Is(err, ErrLost) && !temporary(err) && !errors.Is(err, kv.ErrClosed) {
+		if wait.Err() == nil && !errors.Is(err, ErrHeld) && !errors.Is(err, ErrLost) && !retry.Temporary(err) && !errors.Is(err, kv.ErrClosed) {
 			h.t.Errorf("seed %d: acquire: %v", h.seed, err)
 		}
-		pause(ctx, 100*time.Millisecond)
+		retry.Sleep(ctx, 100*time.Millisecond)
 		return
 	}
 	h.enter(l, slots)
-	pause(l.Context(), time.Duration(r.IntN(r.IntN(20_000)+1))*time.Millisecond)
+	retry.Sleep(l.Context(), time.Duration(r.IntN(r.IntN(20_000)+1))*time.Millisecond)
 	_ = l.Release(ctx) // fails if the member is partitioned
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/config"
 	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -104,7 +105,7 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 		var last Service
 		for range w.changed {
 			next := w.service()
-			if halved(last, next) && pause(ctx, massFailureDelay) {
+			if halved(last, next) && retry.Sleep(ctx, massFailureDelay) {
 				next = w.service()
 			}
 			if reflect.DeepEqual(last, next) {
@@ -113,7 +114,7 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 			if last = next; ctx.Err() != nil || !yield(last.clone(), nil) {
 				return
 			}
-			pause(ctx, time.Duration(len(last.Instances))*pausePerInstance)
+			retry.Sleep(ctx, time.Duration(len(last.Instances))*pausePerInstance)
 		}
 		if w.err != nil {
 			yield(Service{}, w.err)
@@ -169,16 +170,5 @@ func (w *watcher) follow(ctx context.Context, s kv.Store) {
 		case w.changed <- struct{}{}:
 		default:
 		}
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

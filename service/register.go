@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -230,7 +231,8 @@ func (r *Registration) keepAlive(ctx context.Context) {
 			case err == nil && failing:
 				r.log.Info("renewed the lease of the service instances after earlier failures")
 			}
-			if failing = err != nil; kv.CodeOf(err) == kv.Unavailable && !errors.Is(err, kv.ErrClosed) {
+			failing = err != nil
+			if retry.Temporary(err) {
 				timer.Reset(min(retryPause, interval()))
 			}
 		}

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -136,16 +137,12 @@ func (l *leases) keepAliveDuring(ctx context.Context, work func(context.Context)
 		return work(ctx)
 	})
 	group.Go(func() error {
-		for {
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-time.After(l.pause()):
-			}
+		for retry.Sleep(ctx, l.pause()) {
 			if err := l.renew(ctx, source); err != nil && ctx.Err() == nil {
 				return err
 			}
 		}
+		return nil
 	})
 	return group.Wait()
 }

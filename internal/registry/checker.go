@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/registry/probe"
 	"github.com/concord-kv/concord/internal/registry/target"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -59,7 +60,7 @@ func (c *checker) run(ctx context.Context) {
 		c.mirror.mu.RUnlock()
 		if !idle {
 			c.runWithLease(ctx)
-			if !pause(ctx, retryPause) {
+			if !retry.Sleep(ctx, retryPause) {
 				return
 			}
 			continue
@@ -119,7 +120,7 @@ func (c *checker) runWithLease(ctx context.Context) {
 }
 
 func (c *checker) keepAlive(ctx context.Context, lease kv.LeaseID) {
-	for wait := checkerTTL / 3; pause(ctx, wait); {
+	for wait := checkerTTL / 3; retry.Sleep(ctx, wait); {
 		ctx, cancel := context.WithTimeout(ctx, checkerTTL/3)
 		_, err := c.member.KeepAlive(ctx, lease)
 		cancel()
@@ -185,7 +186,7 @@ func (c *checker) runCheck(ctx context.Context, ref layout.Ref, k kv.KeyValue, l
 	}
 	t := thresholds{check: check}
 	// A random first delay prevents many health checks from running at the same moment.
-	for wait := rand.N(min(check.Interval, time.Second)); pause(ctx, wait); {
+	for wait := rand.N(min(check.Interval, time.Second)); retry.Sleep(ctx, wait); {
 		began, err := time.Now(), invalid
 		if err == nil {
 			err = c.test(ctx, check, t.failures > 0)

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/config"
 	"github.com/concord-kv/concord/internal/api/dnsapi"
 	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -131,7 +132,7 @@ func (r *Registry) startDNS(ctx context.Context) {
 	exists, _, _ := r.member.HasRegistryKeys()
 	r.mirror.loaded.Store(!exists)
 	r.running.Go(func() {
-		for end := time.Now().Add(catchUpTime); !r.mirror.loaded.Load() && time.Now().Before(end) && pause(ctx, time.Millisecond); {
+		for end := time.Now().Add(catchUpTime); !r.mirror.loaded.Load() && time.Now().Before(end) && retry.Sleep(ctx, time.Millisecond); {
 		}
 		if err := r.dns.Run(ctx); err != nil && ctx.Err() == nil {
 			r.log.Error("the DNS server has failed; restart the member to start a new DNS server", "error", err)
@@ -196,21 +197,9 @@ func (r *Registry) follow(ctx context.Context) {
 				r.log.Error("cannot read the service registry; retrying", "error", err)
 			}
 		}
-		if !pause(ctx, time.Second) {
+		if !retry.Sleep(ctx, time.Second) {
 			return
 		}
-	}
-}
-
-// pause waits for a duration. It returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

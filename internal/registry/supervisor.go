@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -57,7 +58,7 @@ func (s *supervisor) run(ctx context.Context) {
 		if err != nil && !failing && ctx.Err() == nil && kv.CodeOf(err) != kv.Unavailable {
 			s.log.Warn("cannot update the state of service instances; retrying", "error", err)
 		}
-		if failing = err != nil; failing && pause(ctx, retryPause) {
+		if failing = err != nil; failing && retry.Sleep(ctx, retryPause) {
 			s.mirror.mu.Lock()
 			s.mirror.markAll()
 			s.mirror.mu.Unlock()
@@ -117,7 +118,7 @@ func (s *supervisor) retain(ctx context.Context, retentions map[string]retention
 	// end the mass failure too early, or write these instances again.
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	for len(puts) > 0 && s.mirror.currentRevision() < rev && pause(ctx, time.Millisecond) {
+	for len(puts) > 0 && s.mirror.currentRevision() < rev && retry.Sleep(ctx, time.Millisecond) {
 	}
 	return nil
 }

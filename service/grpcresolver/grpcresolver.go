@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc/resolver"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -73,10 +74,8 @@ func (w *watcher) run(ctx context.Context) {
 			}
 			w.update(s.Healthy(w.tags...))
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, retryPause) {
 			return
-		case <-time.After(retryPause):
 		}
 	}
 }

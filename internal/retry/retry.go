@@ -1,0 +1,94 @@
+// Package retry is the policy of all long-running clients of a store: which errors are temporary, and how
+// long a client pauses before its next attempt.
+//
+// The package does not decide whether a request is safe to repeat. After an error that matches
+// [kv.ErrUnavailable], a write may have been applied.
+package retry
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// passingLimits are the limits that end without an operator, when other requests finish or time passes.
+var passingLimits = []error{
+	kv.ErrOverloaded, kv.ErrRateLimited, kv.ErrTooManyLogins, kv.ErrTooManyClients, kv.ErrTooManyUploads,
+	kv.ErrTooManyStreams, kv.ErrTooManyWatches, // a member also counts those of a broken connection, until it notices the failure
+}
+
+// Temporary reports whether the same request can succeed later, without an action of an operator. The
+// caller must also check its context: a deadline that has passed counts as temporary.
+func Temporary(err error) bool {
+	if errors.Is(err, kv.ErrClosed) {
+		return false // a closed member or client never opens again
+	}
+	switch kv.CodeOf(err) {
+	case kv.Unavailable:
+		return true
+	case kv.ResourceExhausted:
+		// A full store and a result that is too large stay so. A retry would hide the error from the
+		// only person who can correct it.
+		return slices.ContainsFunc(passingLimits, func(limit error) bool { return errors.Is(err, limit) })
+	case kv.Canceled:
+		// A member that shuts down cancels its requests, and another member can serve them. A
+		// cancellation in this process is final.
+		return !errors.Is(err, context.Canceled)
+	}
+	return false
+}
+
+// Sleep waits for d. It returns false if ctx ends earlier.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Backoff is a pause that doubles after each failure. The zero value is ready for use.
+type Backoff struct {
+	// First is the limit of the first pause; 0 means 50ms.
+	First time.Duration
+	// Max is the limit of all pauses; 0 means 2s.
+	Max time.Duration
+
+	limit time.Duration // of the previous pause
+}
+
+// Wait pauses for a random time between half of the current limit and the limit, so that clients that
+// failed together do not retry together. It returns false if ctx ends earlier.
+func (b *Backoff) Wait(ctx context.Context) bool {
+	b.limit = min(cmp.Or(2*b.limit, b.First, 50*time.Millisecond), cmp.Or(b.Max, 2*time.Second))
+	return Sleep(ctx, b.limit/2+rand.N(b.limit/2+1))
+}
+
+// Reset makes the next pause the shortest one. Call it after a success.
+func (b *Backoff) Reset() { b.limit = 0 }
+
+// Do calls f until it succeeds or returns an error that is not temporary. If ctx ends first, Do returns
+// the cause of ctx.
+func Do(ctx context.Context, pause Backoff, f func() error) error {
+	for {
+		err := f()
+		switch {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case !Temporary(err):
+			return err
+		case !pause.Wait(ctx):
+			return context.Cause(ctx)
+		}
+	}
+}
