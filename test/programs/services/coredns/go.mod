@@ -1,4 +1,4 @@
-module github.com/concord-kv/concord/test/services/coredns
+module github.com/concord-kv/concord/test/programs/services/coredns
 
 go 1.26.8
 
