@@ -26,6 +26,7 @@ build: ## build the program as ./bin/concord
 
 test: ## run all tests
 	go test ./...
+	go -C test/programs test ./...
 
 race: ## run all tests except the simulator with the race detector
 	.ci/run race commandrace
@@ -69,17 +70,17 @@ rotation: ## change the cluster secret of three members twice while clients writ
 
 .PHONY: upgrade
 upgrade: ## upgrade a cluster from the released version member by member while clients write
-	go run ./test/upgrade
+	go -C test/programs run ./upgrade
 
 .PHONY: limits
 limits: ## test a member with clients that use many connections, watches and large results (needs ulimit -n 11000)
-	go run ./test/limits -only '^(idle|watches that|slow|incomplete|end)'
-	go run ./test/limits -memory-limit 256MiB -only 'large|leases|one stream|unread'
-	go run ./test/limits -nofile 1024 -idle 3000 -only '^idle'
+	go -C test/programs run ./limits -only '^(idle|watches that|slow|incomplete|end)'
+	go -C test/programs run ./limits -memory-limit 256MiB -only 'large|leases|one stream|unread'
+	go -C test/programs run ./limits -nofile 1024 -idle 3000 -only '^idle'
 
 .PHONY: disks
 disks: ## fill the disk of a member, restart it and free space, on ext3, ext4, xfs, btrfs and tmpfs (needs root; skips what this machine lacks)
-	go run ./test/disks
+	go -C test/programs run ./disks
 
 security: ## run govulncheck and gosec (downloads both); .ci/gosec.txt lists the reviewed findings
 	.ci/security
@@ -99,29 +100,29 @@ sim-long: ## simulate clusters for HOURS (8) hours
 	$(SIM) -sim.seeds=0 -sim.time=$(HOURS)h
 
 kills: ## kill processes KILLS (1000) times under load, with seed SEED (1)
-	go run ./test/faults -kinds leader,member,all -faults $(KILLS) -seed $(SEED)
+	go -C test/programs run ./faults -kinds leader,member,all -faults $(KILLS) -seed $(SEED)
 
 powercut: ## cut the power of disks CUTS (100) times under load, with seed SEED (1); needs root
-	go run ./test/faults -kinds power -faults $(CUTS) -seed $(SEED)
+	go -C test/programs run ./faults -kinds power -faults $(CUTS) -seed $(SEED)
 
 rolls: ## run ROLLS (50) rolling restarts and ROLLS leadership transfers with 1,000 requests per second, with seed SEED (1)
-	go run ./test/faults -kinds roll -clients 20 -rate 50 -faults $(ROLLS) -seed $(SEED)
-	go run ./test/faults -kinds move -clients 20 -rate 50 -faults $(ROLLS) -seed $(SEED)
+	go -C test/programs run ./faults -kinds roll -clients 20 -rate 50 -faults $(ROLLS) -seed $(SEED)
+	go -C test/programs run ./faults -kinds move -clients 20 -rate 50 -faults $(ROLLS) -seed $(SEED)
 
 .PHONY: services
 services: ## test service discovery with faults, real DNS clients and proxies, and measure it, with seed SEED (1); needs root, iproute2 and Debian
-	go run ./test/services -seed $(SEED)
+	go -C test/programs run ./services -seed $(SEED)
 
 .PHONY: locks
 locks: ## kill, suspend and disconnect processes that use locks for LOCKS_TIME (2m), with seed SEED (1); no two may hold a lock at the same time
-	go run ./test/locks -duration $(LOCKS_TIME) -seed $(SEED)
+	go -C test/programs run ./locks -duration $(LOCKS_TIME) -seed $(SEED)
 
 formations: ## form FORMATIONS (20) clusters of processes in network namespaces, lose a disk and change all addresses, with seed SEED (1); needs root and iproute2
-	go run ./test/bootstrap -rounds $(FORMATIONS) -seed $(SEED)
-	go run ./test/bootstrap -rounds $(FORMATIONS) -seed $(SEED) -processes 3 -expect 1
+	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED)
+	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED) -processes 3 -expect 1
 
 silences: ## pause or disconnect the leader SILENCES (200) times under load, with seed SEED (1), and print the outages in election timeouts
-	go run ./test/faults -kinds pause,cut -round 25 -faults $(SILENCES) -seed $(SEED)
+	go -C test/programs run ./faults -kinds pause,cut -round 25 -faults $(SILENCES) -seed $(SEED)
 
 .PHONY: discovery-netns
 discovery-netns: ## test discovery between processes in network namespaces; needs root and iproute2
@@ -129,7 +130,7 @@ discovery-netns: ## test discovery between processes in network namespaces; need
 
 .PHONY: browser
 browser: ## test event streams with Chromium while the leader is killed (as root, it installs Chromium)
-	go run ./test/browser
+	go -C test/programs run ./browser
 
 chaos-short: ## kill, pause and disconnect members 12 times, as .ci/run does
 	.ci/run chaos
@@ -268,8 +269,8 @@ telemetry: ## check and test the alert rules (installs Debian's prometheus, whic
 .PHONY: telemetry-faults
 telemetry-faults: ## test whether alerts, /readyz, cluster status and top report the faults of real processes (needs root and Debian's prometheus)
 	command -v prometheus >/dev/null || apt-get install -y --no-install-recommends prometheus
-	go run ./test/alerts
-	go run ./test/alerts -native -faults slow
+	go -C test/programs run ./alerts
+	go -C test/programs run ./alerts -native -faults slow
 
 .PHONY: compat-collector
 compat-collector: ## send traces and metrics of three members to OpenTelemetry's Collector (the first build takes long)

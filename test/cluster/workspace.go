@@ -1,5 +1,5 @@
-// Package cluster builds Concord and runs its processes, for tests and for the test
-// programs in this directory.
+// Package cluster builds Concord and runs its processes, for tests, benchmarks and the test
+// programs.
 //
 // A [Member] is a 'concord serve' process that can be stopped and started again. Members
 // can run in the network namespaces of a [Network] and write to a [Disk]; both need root
@@ -30,8 +30,16 @@ func (w *Workspace) AddFlags() {
 	flag.BoolVar(&w.Keep, "keep", false, "keep data and logs after a successful run")
 }
 
-// Prepare creates the directory and builds the program from the current directory.
-func (w *Workspace) Prepare(ctx context.Context) (err error) {
+// Prepare makes the root of the repository the working directory, so that all relative paths
+// start there. Then it creates the directory and builds the program.
+func (w *Workspace) Prepare(ctx context.Context) error {
+	root, err := Root()
+	if err != nil {
+		return err
+	}
+	if err := os.Chdir(root); err != nil {
+		return err
+	}
 	if w.Dir == "" {
 		w.Dir, err = os.MkdirTemp("", "concord-test-")
 	} else {
@@ -50,6 +58,23 @@ func (w *Workspace) Remove() error {
 		return nil
 	}
 	return os.RemoveAll(w.Dir)
+}
+
+// Root returns the root directory of the repository that contains the working directory.
+func Root() (string, error) {
+	start, err := os.Getwd()
+	if err != nil {
+		return "", err
+	}
+	for dir := start; ; dir = filepath.Dir(dir) {
+		text, err := os.ReadFile(filepath.Join(dir, "go.mod"))
+		if err == nil && strings.HasPrefix(string(text), "module github.com/concord-kv/concord\n") {
+			return dir, nil
+		}
+		if dir == filepath.Dir(dir) {
+			return "", fmt.Errorf("the working directory %s is not in Concord's repository", start)
+		}
+	}
 }
 
 // Build compiles the main package pkg and writes the program to file. module is the directory of

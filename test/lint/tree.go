@@ -15,8 +15,11 @@ import (
 // module is the path of this module.
 const module = "github.com/concord-kv/concord"
 
+// programsModule is the only nested module to which all rules apply.
+const programsModule = "test/programs"
+
 // tree contains the text files of a checkout, and the syntax trees of the Go files in the
-// main module.
+// main module and in programsModule.
 type tree struct {
 	fsys  fs.FS
 	fset  *token.FileSet
@@ -24,7 +27,7 @@ type tree struct {
 	texts []text
 }
 
-// file is a Go file of the main module.
+// file is a parsed Go file.
 type file struct {
 	path      string
 	dir       string // "." for the root directory
@@ -57,7 +60,7 @@ func (t *tree) at(f *file, n ast.Node, format string, args ...any) finding {
 const largestText = 1 << 20
 
 // load reads the files of a repository. It does not parse the Go files of nested modules, which are
-// subdirectories with their own go.mod file.
+// subdirectories with their own go.mod file, except those of programsModule.
 func load(fsys fs.FS) (*tree, error) {
 	t := &tree{fsys: fsys, fset: token.NewFileSet()}
 	var nested []string
@@ -67,7 +70,7 @@ func load(fsys fs.FS) (*tree, error) {
 			return err
 		case d.IsDir() && (name == ".git" || name == "bin" || name == "data"):
 			return fs.SkipDir
-		case d.IsDir() && name != "." && exists(fsys, name+"/go.mod"):
+		case d.IsDir() && name != "." && name != programsModule && exists(fsys, name+"/go.mod"):
 			nested = append(nested, name+"/")
 			return nil
 		case !d.Type().IsRegular():

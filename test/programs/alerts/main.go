@@ -6,9 +6,9 @@
 // top' must report the reason. After the fault, all alerts must end and all members must be
 // ready. Before the first fault, the program runs all queries of the Grafana dashboard.
 //
-//	go run ./test/alerts
-//	go run ./test/alerts -native -faults slow
-//	go run ./test/alerts -faults kill,memory -keep
+//	go -C test/programs run ./alerts
+//	go -C test/programs run ./alerts -native -faults slow
+//	go -C test/programs run ./alerts -faults kill,memory -keep
 //
 // The program needs root, iproute2, util-linux, e2fsprogs and Debian's prometheus. Each
 // member runs in its own network namespace. The data of the third member is on an ext4 file

@@ -6,13 +6,13 @@
 // to one cluster. Then one member loses its disk, and finally all members stop and start
 // again with new addresses. The program prints how long each step takes.
 //
-//	sudo go run ./test/bootstrap -rounds 20 -seed 1
+//	sudo go -C test/programs run ./bootstrap -rounds 20 -seed 1
 //
 // With -expect 1, the first process forms a cluster alone. The program writes to it, and
 // starts the other processes up to some seconds later; they must join. The network is not
 // divided, because each part would correctly form its own cluster.
 //
-//	sudo go run ./test/bootstrap -rounds 20 -processes 3 -expect 1
+//	sudo go -C test/programs run ./bootstrap -rounds 20 -processes 3 -expect 1
 //
 // The program needs root and the command ip of iproute2.
 package main

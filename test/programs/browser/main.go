@@ -4,7 +4,7 @@
 // with an EventSource for each member. While a client writes, the program kills the leader and
 // starts it again. Each stream must receive each change once and in order.
 //
-//	go run ./test/browser
+//	go -C test/programs run ./browser
 //
 // The program needs Chromium. If Chromium is missing, the program installs Debian's package,
 // which requires root.

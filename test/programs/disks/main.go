@@ -9,8 +9,8 @@
 // member must accept writes again each time, use no more disk space than documented, and
 // lose no acknowledged write.
 //
-//	go run ./test/disks
-//	go run ./test/disks -file-systems tmpfs
+//	go -C test/programs run ./disks
+//	go -C test/programs run ./disks -file-systems tmpfs
 package main
 
 import (

@@ -7,9 +7,9 @@
 // times without an acknowledged write. After a pause or a cut it also prints them as a
 // multiple of the election timeout.
 //
-//	go run ./test/faults -faults 100 -kinds leader,member,all -seed 1
-//	go run ./test/faults -faults 100 -kinds pause,cut -round 25 -seed 1
-//	go run ./test/faults -faults 50 -kinds roll -clients 20 -rate 50
+//	go -C test/programs run ./faults -faults 100 -kinds leader,member,all -seed 1
+//	go -C test/programs run ./faults -faults 100 -kinds pause,cut -round 25 -seed 1
+//	go -C test/programs run ./faults -faults 50 -kinds roll -clients 20 -rate 50
 //
 // The fault cut disconnects the leader from the other members, but not from clients. The
 // connections stay open and transfer no data, so the leader must detect the cut.

@@ -16,9 +16,9 @@
 // member must close the slow connections with the documented errors. When all these clients
 // have ended, the process must have as many sockets and goroutines as before.
 //
-//	go run ./test/limits
-//	go run ./test/limits -memory-limit 256MiB -only 'large|watches on one'
-//	go run ./test/limits -nofile 1024 -only idle
+//	go -C test/programs run ./limits
+//	go -C test/programs run ./limits -memory-limit 256MiB -only 'large|watches on one'
+//	go -C test/programs run ./limits -nofile 1024 -only idle
 //
 // Each connection needs a file descriptor in both processes: see ulimit -n.
 package main

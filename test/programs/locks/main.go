@@ -5,7 +5,7 @@
 // cluster. At the end, it reports overlaps: two workers that held the same lock at the same time. It
 // also reports fenced writes of a worker that had lost its lock but were accepted. Both are errors.
 //
-//	go run ./test/locks -duration 2m -workers 8 -seed 1
+//	go -C test/programs run ./locks -duration 2m -workers 8 -seed 1
 //
 // A suspended worker can continue after another worker has acquired its lock, until it notices the end
 // of its context. The command therefore ignores overlaps with workers that were suspended while they

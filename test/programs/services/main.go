@@ -3,9 +3,9 @@
 // Command services tests service discovery with real processes: three members, instances of
 // services, and real DNS clients and proxies. The command needs root, iproute2 and Debian.
 //
-//	go run ./test/services                    all parts except retention
-//	go run ./test/services -quick             the guarantees, in about 40 seconds
-//	go run ./test/services -parts faults -duration 10m -seed 2
+//	go -C test/programs run ./services                    all parts except retention
+//	go -C test/programs run ./services -quick             the guarantees, in about 40 seconds
+//	go -C test/programs run ./services -parts faults -duration 10m -seed 2
 //
 // All processes run in private network, mount and PID namespaces. Therefore, the test can use the
 // addresses, ports and files that the manual names, and the test does not change the machine.

@@ -7,7 +7,7 @@
 // No write may fail, and each member must return every write. A second test forms a new cluster from
 // members of both versions.
 //
-//	go run ./test/upgrade
+//	go -C test/programs run ./upgrade
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Command coredns is CoreDNS with only the plugins that test/services uses. It is a separate
+// Command coredns is CoreDNS with only the plugins that the service test uses. It is a separate
 // module, because CoreDNS requires another version of the etcd client.
 package main
 
