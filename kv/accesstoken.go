@@ -79,9 +79,18 @@ func ParseSecretToken(secret string) (TokenID, error) {
 
 // Errors of ParseSecretToken.
 var (
-	errSecretPrefix   = &Error{Code: Unauthenticated, Message: "invalid auth token: an access token begins with " + TokenPrefix, Err: ErrInvalidAuthToken}
-	errSecretLength   = &Error{Code: Unauthenticated, Message: "invalid auth token: an access token has 60 characters; this one is incomplete or too long", Err: ErrInvalidAuthToken}
-	errSecretChecksum = &Error{Code: Unauthenticated, Message: "invalid auth token: its checksum is wrong; check for a typing error", Err: ErrInvalidAuthToken}
+	errSecretPrefix = &Error{
+		Code: Unauthenticated, Err: ErrInvalidAuthToken,
+		Message: "invalid auth token: an access token begins with " + TokenPrefix,
+	}
+	errSecretLength = &Error{
+		Code: Unauthenticated, Err: ErrInvalidAuthToken,
+		Message: "invalid auth token: an access token has 60 characters; this one is incomplete or too long",
+	}
+	errSecretChecksum = &Error{
+		Code: Unauthenticated, Err: ErrInvalidAuthToken,
+		Message: "invalid auth token: its checksum is wrong; check for a typing error",
+	}
 )
 
 // String returns the first 16 hexadecimal digits of the ID, which lists and logs show.
@@ -243,8 +252,11 @@ var (
 	ErrTokenExists   = &Error{Code: Exists, Message: "an access token of that name or secret exists already"}
 	ErrTokenNotFound = &Error{Code: NotFound, Message: "access token not found"}
 	ErrTooManyTokens = &Error{Code: ResourceExhausted, Message: "there are 10000 access tokens already; revoke some that are not used"}
-	ErrLastRoot      = &Error{Code: FailedPrecondition, Message: "nobody else has the role root for good; make another access token with it first, or a user root"}
-	ErrAuthSetUp     = &Error{Code: FailedPrecondition, Message: "authentication has been set up already"}
+	ErrLastRoot      = &Error{
+		Code:    FailedPrecondition,
+		Message: "nobody else has the role root for good; make another access token with it first, or a user root",
+	}
+	ErrAuthSetUp = &Error{Code: FailedPrecondition, Message: "authentication has been set up already"}
 )
 
 // WithTokenID returns a context for calls that a login token or an access token

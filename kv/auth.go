@@ -310,12 +310,15 @@ type LoginTokenStore interface {
 
 // Errors of authentication and authorization. The messages are the same as in etcd.
 var (
-	ErrPermissionDenied      = &Error{Code: PermissionDenied, Message: "permission denied"}
-	ErrUserEmpty             = &Error{Code: Unauthenticated, Message: "user name is empty"}
-	ErrInvalidAuthToken      = &Error{Code: Unauthenticated, Message: "invalid auth token"}
-	ErrAuthOldRevision       = &Error{Code: Unauthenticated, Message: "revision of auth store is old"}
-	ErrAuthFailed            = &Error{Code: Unauthenticated, Message: "authentication failed, invalid user ID or password"}
-	ErrNoPasswordUser        = &Error{Code: Unauthenticated, Message: "authentication failed, password was given for no password user", Err: ErrAuthFailed}
+	ErrPermissionDenied = &Error{Code: PermissionDenied, Message: "permission denied"}
+	ErrUserEmpty        = &Error{Code: Unauthenticated, Message: "user name is empty"}
+	ErrInvalidAuthToken = &Error{Code: Unauthenticated, Message: "invalid auth token"}
+	ErrAuthOldRevision  = &Error{Code: Unauthenticated, Message: "revision of auth store is old"}
+	ErrAuthFailed       = &Error{Code: Unauthenticated, Message: "authentication failed, invalid user ID or password"}
+	ErrNoPasswordUser   = &Error{
+		Code: Unauthenticated, Err: ErrAuthFailed,
+		Message: "authentication failed, password was given for no password user",
+	}
 	ErrAuthNotEnabled        = &Error{Code: FailedPrecondition, Message: "authentication is not enabled"}
 	ErrRootUserNotFound      = &Error{Code: FailedPrecondition, Message: "root user does not exist"}
 	ErrRootRoleNotGranted    = &Error{Code: FailedPrecondition, Message: "root user does not have root role"}

@@ -72,7 +72,8 @@ type Capabilities struct {
 // CapabilitiesOf returns the capabilities of the member that a server uses through
 // store and cluster. It calls the method Capabilities of both. If a type does not have
 // this method, it supports a capability if it implements the interface of the
-// capability, or has a method with the name of the field.
+// capability, or has a method with the name of the field. This applies only to the fields
+// up to Image. To support a later field, a type needs its own method Capabilities.
 //
 // Both arguments may be wrappers that hide the other methods of the member. Therefore,
 // if store does not support Auth or AccessTokens, those of cluster are used.
@@ -103,6 +104,8 @@ func capabilitiesOf(v any) Capabilities {
 	return c
 }
 
+// implementedBy finds capabilities by their methods. Its list is final: a new capability is only a field of
+// [Capabilities], so that the member does not need a public method for it.
 func implementedBy(v any) (c Capabilities) {
 	c.Auth, _ = v.(AuthStore)
 	c.AccessTokens, _ = v.(AccessTokenStore)

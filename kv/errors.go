@@ -100,11 +100,17 @@ var (
 	// may not have been made. All errors with this meaning match ErrUnavailable.
 	ErrUnavailable = &Error{Code: Unavailable, Message: "the outcome is unknown: the change may or may not have happened"}
 	// ErrLeaderChanged: the leader changed during the request; the outcome is unknown.
-	ErrLeaderChanged = &Error{Code: Unavailable, Message: "the leader changed while the request was under way; it may or may not have happened", Err: ErrUnavailable}
+	ErrLeaderChanged = &Error{
+		Code: Unavailable, Err: ErrUnavailable,
+		Message: "the leader changed while the request was under way; it may or may not have happened",
+	}
 	// ErrTimeout: the request timed out; the outcome is unknown.
 	ErrTimeout = &Error{Code: Unavailable, Message: "no answer in time; the change may or may not have happened", Err: ErrUnavailable}
 	// ErrNoLeader: the cluster has no leader.
-	ErrNoLeader = &Error{Code: Unavailable, Message: "no leader: a majority of the members must be up and connected; nothing was done, try again"}
+	ErrNoLeader = &Error{
+		Code:    Unavailable,
+		Message: "no leader: a majority of the members must be up and connected; nothing was done, try again",
+	}
 	// ErrClosed: this member was closed or has failed.
 	ErrClosed = &Error{Code: Unavailable, Message: "this member is closed; nothing was done"}
 	// ErrNotMoved: the leadership transfer timed out. The leader did not change.
@@ -112,16 +118,25 @@ var (
 	// ErrOverloaded: a request queue is full.
 	ErrOverloaded = &Error{Code: ResourceExhausted, Message: "too many requests are waiting; nothing was done, try again later"}
 	// ErrNoSpace: the memory limit or the disk quota is reached, or the disk is full.
-	ErrNoSpace = &Error{Code: ResourceExhausted, Message: "no space left for writes; delete keys, compact or raise the limit; nothing was done"}
+	ErrNoSpace = &Error{
+		Code:    ResourceExhausted,
+		Message: "no space left for writes; delete keys, compact or raise the limit; nothing was done",
+	}
 	// ErrNoMemory: the memory limit of a member is reached. The cluster rejects
 	// writes that add data until memory is free again. Reads, deletes, compactions
 	// and the expiry of leases continue.
-	ErrNoMemory = &Error{Code: ResourceExhausted, Message: "memory limit reached: writes that add data are rejected; delete keys or raise the memory limit", Err: ErrNoSpace}
+	ErrNoMemory = &Error{
+		Code: ResourceExhausted, Err: ErrNoSpace,
+		Message: "memory limit reached: writes that add data are rejected; delete keys or raise the memory limit",
+	}
 	// ErrCorrupt: the data of this member is corrupt.
 	ErrCorrupt = &Error{Code: DataLoss, Message: "stored data is corrupt"}
 	// ErrQuarantined: the data of this member differs from the data of a majority. The
 	// member does not serve requests; the other members do.
-	ErrQuarantined = &Error{Code: Unavailable, Message: "this member is quarantined because its data differs from the other members; send the request to another member"}
+	ErrQuarantined = &Error{
+		Code:    Unavailable,
+		Message: "this member is quarantined because its data differs from the other members; send the request to another member",
+	}
 	// ErrDataMismatch: the data of members differs.
 	ErrDataMismatch = &Error{Code: DataLoss, Message: "the data of the members differs; writes are rejected"}
 )
@@ -136,7 +151,10 @@ var (
 	ErrTooManyWatches = &Error{Code: ResourceExhausted, Message: "too many watches of this caller; cancel some of them"}
 	// ErrTooManyLogins: too many logins from the address of the caller have failed.
 	// The password was not checked.
-	ErrTooManyLogins = &Error{Code: ResourceExhausted, Message: "too many failed logins from this address; the password was not checked, retry later"}
+	ErrTooManyLogins = &Error{
+		Code:    ResourceExhausted,
+		Message: "too many failed logins from this address; the password was not checked, retry later",
+	}
 	// ErrSlowReader: the server closed a stream because the client did not read its
 	// data. A new watch can start after the last received revision.
 	ErrSlowReader = &Error{Code: Unavailable, Message: "stream closed: the client did not read its data; open a new stream"}
@@ -144,22 +162,25 @@ var (
 
 // Errors about requests.
 var (
-	ErrEmptyKey         = &Error{Code: InvalidArgument, Message: "key is empty; give at least one byte"}
-	ErrKeyTooLarge      = &Error{Code: InvalidArgument, Message: "key is too large"}
-	ErrRequestTooLarge  = &Error{Code: InvalidArgument, Message: "request is too large"}
-	ErrTooManyOps       = &Error{Code: InvalidArgument, Message: "too many operations in the transaction"}
-	ErrDuplicateKey     = &Error{Code: InvalidArgument, Message: "the transaction changes a key twice"}
-	ErrKeyNotFound      = &Error{Code: NotFound, Message: "key not found"}
-	ErrValueProvided    = &Error{Code: InvalidArgument, Message: "IgnoreValue is set together with a value"}
-	ErrLeaseProvided    = &Error{Code: InvalidArgument, Message: "IgnoreLease is set together with a lease"}
-	ErrInvalidSort      = &Error{Code: InvalidArgument, Message: "invalid sort option"}
-	ErrInvalidTTL       = &Error{Code: InvalidArgument, Message: "TTL is not positive"}
-	ErrTTLTooLarge      = &Error{Code: OutOfRange, Message: "TTL is too large"}
-	ErrCompacted        = &Error{Code: OutOfRange, Message: "the revision has been compacted"}
-	ErrFutureRevision   = &Error{Code: OutOfRange, Message: "the revision is in the future"}
-	ErrLeaseNotFound    = &Error{Code: NotFound, Message: "lease not found"}
-	ErrLeaseExists      = &Error{Code: Exists, Message: "lease already exists"}
-	ErrRequestTooOld    = &Error{Code: FailedPrecondition, Message: "the request ID is older than the retained results of this client; the outcome of the request is unknown", Err: ErrUnavailable}
+	ErrEmptyKey        = &Error{Code: InvalidArgument, Message: "key is empty; give at least one byte"}
+	ErrKeyTooLarge     = &Error{Code: InvalidArgument, Message: "key is too large"}
+	ErrRequestTooLarge = &Error{Code: InvalidArgument, Message: "request is too large"}
+	ErrTooManyOps      = &Error{Code: InvalidArgument, Message: "too many operations in the transaction"}
+	ErrDuplicateKey    = &Error{Code: InvalidArgument, Message: "the transaction changes a key twice"}
+	ErrKeyNotFound     = &Error{Code: NotFound, Message: "key not found"}
+	ErrValueProvided   = &Error{Code: InvalidArgument, Message: "IgnoreValue is set together with a value"}
+	ErrLeaseProvided   = &Error{Code: InvalidArgument, Message: "IgnoreLease is set together with a lease"}
+	ErrInvalidSort     = &Error{Code: InvalidArgument, Message: "invalid sort option"}
+	ErrInvalidTTL      = &Error{Code: InvalidArgument, Message: "TTL is not positive"}
+	ErrTTLTooLarge     = &Error{Code: OutOfRange, Message: "TTL is too large"}
+	ErrCompacted       = &Error{Code: OutOfRange, Message: "the revision has been compacted"}
+	ErrFutureRevision  = &Error{Code: OutOfRange, Message: "the revision is in the future"}
+	ErrLeaseNotFound   = &Error{Code: NotFound, Message: "lease not found"}
+	ErrLeaseExists     = &Error{Code: Exists, Message: "lease already exists"}
+	ErrRequestTooOld   = &Error{
+		Code: FailedPrecondition, Err: ErrUnavailable,
+		Message: "the request ID is older than the retained results of this client; the outcome of the request is unknown",
+	}
 	ErrTooManyClients   = &Error{Code: ResourceExhausted, Message: "too many clients use request IDs; the request was not executed"}
 	ErrTooManyUploads   = &Error{Code: ResourceExhausted, Message: "too many large values are being written; retry later"}
 	ErrMemberNotFound   = &Error{Code: NotFound, Message: "member not found"}

@@ -52,7 +52,8 @@ func (o *Overview) Health() Health {
 	case h.Up < need:
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d are needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, absence(silent))
-		h.Next = "start " + join(names(silent), "or") + " again; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
+		h.Next = "start " + join(names(silent), "or") +
+			" again; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
 	case o.Leader == 0:
 		h.Summary = fmt.Sprintf("no leader: %d of %d voters %s, and an election is under way", h.Up, h.Voters, verb(h.Up, "responds", "respond"))
 		h.Next = "retry in a few seconds; if there is still no leader, check the connections between the peer addresses of the members"
@@ -61,7 +62,8 @@ func (o *Overview) Health() Health {
 		h.Summary = fmt.Sprintf("%d of %d voters, survives %d %s", h.Up, h.Voters, h.Survives, verb(h.Survives, "failure", "failures"))
 		if len(silent) > 0 {
 			h.Summary += ": " + absence(silent)
-			h.Next = fmt.Sprintf("start %s again, or remove it from the cluster with 'concord cluster remove %s'", join(names(silent), "and"), silent[0].Label())
+			h.Next = fmt.Sprintf("start %s again, or remove it from the cluster with 'concord cluster remove %s'",
+				join(names(silent), "and"), silent[0].Label())
 		} else if h.Voters < 3 {
 			h.Next = fmt.Sprintf("with %d more %s the cluster survives a failure", 3-h.Voters, verb(3-h.Voters, "voter", "voters"))
 		}
@@ -84,7 +86,8 @@ func (o *Overview) notes() (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	for _, a := range o.Alarms {
 		if a.Type == AlarmDataMismatch {
-			add("%s is quarantined because its data differs from that of a majority; stop it and start it with 'concord serve --rejoin'", o.label(a.Member))
+			add("%s is quarantined because its data differs from that of a majority; stop it and start it with 'concord serve --rejoin'",
+				o.label(a.Member))
 			continue
 		}
 		add("alarm %v was raised for %s; remove the cause, then clear the alarm with 'concord alarm clear'", a.Type, o.label(a.Member))
@@ -123,7 +126,8 @@ func (o *Overview) notes() (notes []string) {
 		}
 	}
 	if a, b := o.differing(); a != nil {
-		add("the data of %s and %s differs after entry %d; stop the member with the wrong data and start it with 'concord serve --rejoin'", a.Label(), b.Label(), a.Report.Applied)
+		add("the data of %s and %s differs after entry %d; stop the member with the wrong data and start it with 'concord serve --rejoin'",
+			a.Label(), b.Label(), a.Report.Applied)
 	}
 	if len(versions) > 1 {
 		add("the members run versions %s; upgrade the older ones", join(versions, "and"))
@@ -177,14 +181,16 @@ func (o *Overview) MayRemove(id MemberID) error {
 	}
 	switch {
 	case removed == nil:
-		return WithNextStep(Errorf(NotFound, "no member has the ID %v: %w", id, ErrMemberNotFound), "list the members with 'concord cluster members'")
+		return WithNextStep(Errorf(NotFound, "no member has the ID %v: %w", id, ErrMemberNotFound),
+			"list the members with 'concord cluster members'")
 	case removed.Learner:
 		return nil
 	case voters == 0:
 		return WithNextStep(Errorf(FailedPrecondition, "%s is the only voter and cannot be removed; nothing was done", removed.Label()),
 			"promote another member first; to delete the cluster, stop the member and delete its data directory")
 	case up < voters/2+1:
-		return WithNextStep(Errorf(FailedPrecondition, "after the removal of %s, only %d of the remaining %d voters would respond, but a majority needs %d: %s; nothing was done",
+		return WithNextStep(Errorf(FailedPrecondition,
+			"after the removal of %s, only %d of the remaining %d voters would respond, but a majority needs %d: %s; nothing was done",
 			removed.Label(), up, voters, voters/2+1, absence(silent)),
 			fmt.Sprintf("start %s again, or remove %s first", join(names(silent), "and"), silent[0].Label()))
 	}

@@ -68,7 +68,8 @@ func (l Limits) CheckTxn(t *Txn) (size int64, err error) {
 		return size, err
 	}
 	if size > l.RequestBytes {
-		return size, Errorf(InvalidArgument, "request of %d bytes is too large; the limit is %d (max-request-bytes): %w", size, l.RequestBytes, ErrRequestTooLarge)
+		return size, Errorf(InvalidArgument, "request of %d bytes is too large; the limit is %d (max-request-bytes): %w",
+			size, l.RequestBytes, ErrRequestTooLarge)
 	}
 	if len(t.Success)+len(t.Failure) > 1 || len(t.Success)+len(t.Failure) == 1 && hasTxn(t) {
 		return size, checkDuplicates(t)
@@ -86,7 +87,8 @@ func (l Limits) checkTxn(t *Txn, depth int) (size int64, err error) {
 		return 0, Errorf(InvalidArgument, "nested transactions are deeper than the limit of %d", l.Depth)
 	}
 	if most := max(len(t.Compare), len(t.Success), len(t.Failure)); most > l.Ops {
-		return 0, Errorf(InvalidArgument, "transaction with %d comparisons or operations is too large; the limit is %d (max-txn-ops): %w", most, l.Ops, ErrTooManyOps)
+		return 0, Errorf(InvalidArgument, "transaction with %d comparisons or operations is too large; the limit is %d (max-txn-ops): %w",
+			most, l.Ops, ErrTooManyOps)
 	}
 	for i := range t.Compare {
 		c := &t.Compare[i]

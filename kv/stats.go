@@ -179,9 +179,10 @@ type ServerStatsSink interface {
 
 // ServerStats contains the counters of a server since its start, and its current connections.
 type ServerStats struct {
-	// Connections is the number of open client connections. The field Under is the number of calls
-	// and streams in progress.
-	Connections, Under int64
+	// Connections is the number of open client connections.
+	Connections int64
+	// Under is the number of calls and streams in progress.
+	Under int64
 	// ReservedBytes is the memory that is reserved for requests and responses in progress. This
 	// memory does not count when the member decides whether to reject writes.
 	ReservedBytes int64
