@@ -26,10 +26,6 @@ var ErrRemoved = member.ErrRemoved
 // open the members of the other clusters with [Rejoin].
 var ErrClusterConflict = member.ErrClusterConflict
 
-// memberNode is an unexported alias that [Node] embeds. With an exported name, the documentation of
-// Node would repeat all methods of [Admin].
-type memberNode = member.Node
-
 // Node is a member that runs in this process. It implements [kv.Store]. All methods
 // are safe for concurrent use. After Close, or after the member has failed, methods
 // return [kv.ErrClosed].
@@ -37,7 +33,8 @@ type memberNode = member.Node
 // A Node also has the methods of [Admin] and implements [kv.Cluster], so that it can
 // be passed to server.New.
 type Node struct {
-	*memberNode
+	serverMethods
+	member   *member.Node
 	registry *registry.Registry
 }
 
@@ -63,28 +60,28 @@ func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
-	return &Node{n, r}, nil
+	return &Node{serverMethods: n, member: n, registry: r}, nil
 }
 
 // Ready waits until the member can serve linearizable reads: the cluster has a leader, and the member has
 // applied all entries that were committed before the call. It returns [kv.ErrQuarantined] if the member
 // does not serve requests because its data differs from the data of the other members.
-func (n *Node) Ready(ctx context.Context) error { return n.memberNode.Ready(ctx) }
+func (n *Node) Ready(ctx context.Context) error { return n.member.Ready(ctx) }
 
 // Done returns a channel that is closed when the member has ended: after Close, or
 // after an error from which it cannot recover. [Node.Err] returns that error.
-func (n *Node) Done() <-chan struct{} { return n.memberNode.Done() }
+func (n *Node) Done() <-chan struct{} { return n.member.Done() }
 
 // Err returns the error that ended the member, such as a failed disk. It returns nil
 // while the member runs, and after Close.
-func (n *Node) Err() error { return n.memberNode.Err() }
+func (n *Node) Err() error { return n.member.Err() }
 
 // Close ends the member and releases its directory and ports. A leader hands over
 // leadership first. All acknowledged writes are already durable. Calls in progress
 // return an error. Further calls of Close return the result of the first.
 func (n *Node) Close() error {
 	n.registry.Close()
-	return n.memberNode.Close()
+	return n.member.Close()
 }
 
 // DNSAddr returns the address of the member's DNS server. It returns "" without the option [DNS], and if the
@@ -94,90 +91,90 @@ func (n *Node) DNSAddr() string { return n.registry.DNSAddr() }
 // Get returns the value of a key. It returns [kv.ErrKeyNotFound] if the key does not
 // exist.
 func (n *Node) Get(ctx context.Context, key string, level kv.ReadLevel) (kv.KeyValue, error) {
-	return n.memberNode.Get(ctx, key, level)
+	return n.member.Get(ctx, key, level)
 }
 
 // Put sets the value of a key. See [kv.WithTTL], [kv.WithLease] and [kv.WithPrev].
 func (n *Node) Put(ctx context.Context, key, value string, opts ...kv.PutOption) (kv.PutResult, error) {
-	return n.memberNode.Put(ctx, key, value, opts...)
+	return n.member.Put(ctx, key, value, opts...)
 }
 
 // Delete deletes a key. Deleting a key that does not exist is not an error.
 func (n *Node) Delete(ctx context.Context, key string) (kv.DeleteResult, error) {
-	return n.memberNode.Delete(ctx, key)
+	return n.member.Delete(ctx, key)
 }
 
 // Range returns the keys in a range, at the latest or at an earlier revision. See [kv.KV].
 func (n *Node) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
-	return n.memberNode.Range(ctx, r)
+	return n.member.Range(ctx, r)
 }
 
 // Txn compares keys and then reads or changes several keys at one revision. See [kv.KV].
 func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
-	return n.memberNode.Txn(ctx, t)
+	return n.member.Txn(ctx, t)
 }
 
 // Watch returns the changes of a range in the order of their revisions, until ctx ends. See [kv.Watcher].
 func (n *Node) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
-	return n.memberNode.Watch(ctx, w)
+	return n.member.Watch(ctx, w)
 }
 
 // Compact deletes the history before a revision. See [kv.KV].
 func (n *Node) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) {
-	return n.memberNode.Compact(ctx, rev)
+	return n.member.Compact(ctx, rev)
 }
 
 // Grant creates a lease. Its keys are deleted when the lease expires or is revoked. See [kv.Leaser].
 func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
-	return n.memberNode.Grant(ctx, g)
+	return n.member.Grant(ctx, g)
 }
 
 // KeepAlive renews a lease for its full TTL.
 func (n *Node) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
-	return n.memberNode.KeepAlive(ctx, id)
+	return n.member.KeepAlive(ctx, id)
 }
 
 // Revoke ends a lease and deletes its keys.
 func (n *Node) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
-	return n.memberNode.Revoke(ctx, id)
+	return n.member.Revoke(ctx, id)
 }
 
 // TimeToLive returns the remaining time of a lease, and its keys if keys is true.
 func (n *Node) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
-	return n.memberNode.TimeToLive(ctx, id, keys)
+	return n.member.TimeToLive(ctx, id, keys)
 }
 
 // Leases returns the IDs of all leases.
-func (n *Node) Leases(ctx context.Context) (kv.LeasesResult, error) { return n.memberNode.Leases(ctx) }
+func (n *Node) Leases(ctx context.Context) (kv.LeasesResult, error) { return n.member.Leases(ctx) }
 
 // Status returns the state of this member: its role, the leader, and the revision that it has applied.
-func (n *Node) Status() kv.Status { return n.memberNode.Status() }
+func (n *Node) Status() kv.Status { return n.member.Status() }
 
 // Settings returns the cluster settings that this member has applied.
-func (n *Node) Settings() Settings { return Settings(n.memberNode.Settings()) }
+func (n *Node) Settings() Settings { return Settings(n.member.Settings()) }
 
 // SetSettings replaces the cluster settings.
 func (n *Node) SetSettings(ctx context.Context, s Settings) error {
-	return n.memberNode.SetSettings(ctx, member.Settings(s))
+	return n.member.SetSettings(ctx, member.Settings(s))
 }
 
 // Subscribe returns a subscription to the member's events with these names, or to all
 // events if there are no names. The subscription ends when ctx ends. [observe.Names]
 // lists the names. An unknown name is an error.
 func (n *Node) Subscribe(ctx context.Context, names ...string) (*observe.Subscription, error) {
-	return n.memberNode.Subscribe(ctx, names...)
+	return n.member.Subscribe(ctx, names...)
 }
 
 // Capabilities returns the interfaces that the member supports in addition to [kv.Store]
 // and [kv.Cluster]. server.New calls it.
 func (n *Node) Capabilities() kv.Capabilities {
-	c := n.memberNode.Capabilities()
+	c := n.member.Capabilities()
 	c.Owner = n
 	return c
 }
 
 // Admin returns the methods that manage the cluster and this member.
-func (n *Node) Admin() Admin { return n.memberNode }
+func (n *Node) Admin() Admin { return n.member }
 
 // Admin contains the methods that manage a cluster: its members, users, access tokens, autopilot, alarms
 // and backups. [Node] implements it.
