@@ -1,7 +1,7 @@
 openapi: 3.1.0
 info:
   title: Concord
-  version: 0.1.0
+  version: 0.2.0
   description: |
     Concord's own API for keys, locks, services and the cluster. Every member serves it on its
     client port, together with etcd's gRPC API and JSON gateway. Members forward changes
