@@ -733,6 +733,7 @@ components:
         code: {type: string, enum: [internal, invalid_argument, not_found, exists, failed_precondition, out_of_range, resource_exhausted, unavailable, permission_denied, unauthenticated, data_loss, canceled, unsupported]}
         message: {type: string}
         next: {type: string, description: The next step; may be empty.}
+        reason: {type: string, description: Identifies the error for programs.}
     Key:
       type: object
       description: A key. Keys and values that are not valid UTF-8 use the fields with _base64.

@@ -18,6 +18,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -196,59 +197,11 @@ func dialReason(err error) error {
 }
 
 func decodeHTTPError(address string, text []byte, status int) error {
-	var e struct{ Code, Message, Next string }
+	var e wire.Error
 	if err := json.Unmarshal(text, &e); err != nil || e.Code == "" {
 		return notConcord(address, status)
 	}
-	err := &kv.Error{Message: e.Message}
-	for code := kv.Internal; code <= kv.Unsupported; code++ {
-		if strings.ReplaceAll(code.String(), " ", "_") == e.Code {
-			err.Code = code
-		}
-	}
-	if known := knownError(err); known != nil {
-		err.Err = known
-	}
-	return kv.WithNextStep(err, e.Next)
-}
-
-// releasedMessages maps the error messages of earlier Concord releases to errors of package kv.
-var releasedMessages = map[string]*kv.Error{
-	"no memory left for what makes the state larger; delete keys or raise the memory limit; nothing was done":  kv.ErrNoMemory,
-	"the change would endanger the majority; nothing was done":                                                 kv.ErrUnhealthyCluster,
-	"more requests than this caller may make; nothing was done, try again more slowly":                         kv.ErrRateLimited,
-	"too many wrong passwords came from this address; this one was not looked at, try again later":             kv.ErrTooManyLogins,
-	"this member's state differs from the others' and it does not serve; nothing was done, ask another member": kv.ErrQuarantined,
-}
-
-// tokenErrors are the errors about access tokens. Only the HTTP API returns them.
-var tokenErrors = []*kv.Error{kv.ErrTokenExists, kv.ErrTokenNotFound, kv.ErrTooManyTokens, kv.ErrLastRoot}
-
-// knownError returns the error of package kv that has the same message as err, or nil if there is
-// none. The message of err may continue after a colon.
-func knownError(err *kv.Error) *kv.Error {
-	says := func(known *kv.Error) bool {
-		return known.Code == err.Code && (err.Message == known.Message || strings.HasPrefix(err.Message, known.Message+": "))
-	}
-	if known := releasedMessages[err.Message]; known != nil {
-		return known
-	}
-	for _, known := range tokenErrors {
-		if says(known) {
-			return known
-		}
-	}
-	for _, known := range byMessage {
-		if says(known) {
-			return known
-		}
-	}
-	for _, known := range byReason {
-		if says(known) {
-			return known
-		}
-	}
-	return nil
+	return e.Err()
 }
 
 func notConcord(address string, status int) error {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -289,7 +290,7 @@ func canceled(r *pb.WatchResponse) error {
 	if _, text, ok := strings.Cut(reason, " desc = "); ok {
 		reason = text
 	}
-	switch known := byMessage[reason]; {
+	switch known := wire.EtcdError(reason); {
 	case known == kv.ErrCompacted:
 		return &kv.CompactedError{}
 	case known != nil:

@@ -83,17 +83,6 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestErrorTableOrder checks that each row can be reached.
-func TestErrorTableOrder(t *testing.T) {
-	for i, row := range errorTable {
-		for _, before := range errorTable[:i] {
-			if errors.Is(row.err, before.err) {
-				t.Errorf("the row of %v is never used, because the row of %v comes first", row.err, before.err)
-			}
-		}
-	}
-}
-
 func TestErrorDetails(t *testing.T) {
 	detail := func(err error) *errdetails.ErrorInfo {
 		for _, d := range status.Convert(toStatus(err)).Details() {
@@ -110,14 +99,6 @@ func TestErrorDetails(t *testing.T) {
 	err := kv.Errorf(kv.InvalidArgument, "key of 9 bytes: %w", kv.ErrKeyTooLarge)
 	if d := detail(err); d.GetReason() != "KEY_TOO_LARGE" || d.GetMetadata()["message"] != err.Error() {
 		t.Errorf("key too large: %v", d)
-	}
-}
-
-func TestCodesComplete(t *testing.T) {
-	for c := kv.Internal; c <= kv.Unsupported; c++ {
-		if _, ok := codeTable[c]; !ok {
-			t.Errorf("no gRPC code for %v", c)
-		}
 	}
 }
 

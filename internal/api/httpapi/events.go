@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -254,7 +255,7 @@ func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 func AcceptsEvents(r *http.Request) bool { return strings.Contains(r.Header.Get("Accept"), eventType) }
 
 func failedEvent(err error) Event {
-	body, _ := ErrorOf(err)
+	body, _ := wire.ErrorOf(err)
 	data, _ := EncodeJSON(body) // possible for all errors
 	return Event{Type: "failed", Data: data}
 }

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"bufio"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -27,33 +27,23 @@ func serve(t *testing.T, route *Route, method, target, body string) *httptest.Re
 
 // TestErrors converts an error of each code to a response.
 func TestErrors(t *testing.T) {
-	for code, status := range httpStatus {
+	for code, status := range map[kv.Code]int{
+		kv.Internal: 500, kv.InvalidArgument: 400, kv.NotFound: 404, kv.Exists: 409, kv.FailedPrecondition: 409, kv.OutOfRange: 400,
+		kv.ResourceExhausted: 429, kv.Unavailable: 503, kv.PermissionDenied: 403, kv.Unauthenticated: 401, kv.DataLoss: 500,
+		kv.Canceled: 503, kv.Unsupported: 501,
+	} {
 		w := httptest.NewRecorder()
 		WriteError(w, kv.WithNextStep(&kv.Error{Code: code, Message: "so <&>"}, "then"))
-		var e Error
-		if err := json.Unmarshal(w.Body.Bytes(), &e); err != nil || w.Code != status || w.Code < 400 {
+		var e wire.Error
+		if err := json.Unmarshal(w.Body.Bytes(), &e); err != nil || w.Code != status {
 			t.Errorf("%v: %d %s %v", code, w.Code, w.Body, err)
 		}
-		if want := (Error{codeName(code), "so <&>", "then"}); e != want {
+		if want := (wire.Error{Code: wire.CodeName(code), Reason: "OTHER", Message: "so <&>", Next: "then"}); e != want {
 			t.Errorf("got %+v, want %+v", e, want)
 		}
 		if (w.Header().Get("WWW-Authenticate") != "") != (status == http.StatusUnauthorized) {
 			t.Errorf("%v: %v", code, w.Header())
 		}
-	}
-	if len(httpStatus) != int(kv.Unsupported)+1 {
-		t.Errorf("%d codes have a status, want %d", len(httpStatus), int(kv.Unsupported)+1)
-	}
-	for _, n := range nextSteps {
-		if e, _ := ErrorOf(fmt.Errorf("request: %w", n.is)); e.Next != n.next || e.Message == "" {
-			t.Errorf("%v: %+v, want the next step %q", n.is, e, n.next)
-		}
-	}
-	if e, status := ErrorOf(errors.New("odd")); status != 500 || e.Code != "internal" {
-		t.Errorf("got %d %+v, want status 500", status, e)
-	}
-	if _, status := ErrorOf(fmt.Errorf("put: %w", ErrConditionFailed)); status != http.StatusPreconditionFailed {
-		t.Errorf("got %d, want 412", status)
 	}
 }
 

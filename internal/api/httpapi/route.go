@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/spelling"
 	"github.com/concord-kv/concord/kv"
 )
@@ -144,7 +145,7 @@ func (route *Route) WriteError(w http.ResponseWriter, r *http.Request, err error
 	} else {
 		WriteError(w, err)
 	}
-	_, status = ErrorOf(err)
+	_, status = wire.ErrorOf(err)
 	return status
 }
 
@@ -205,5 +206,7 @@ func NoRoute(routes []Route) http.HandlerFunc {
 // WriteMethodNotAllowed rejects a request whose path has only routes with other methods.
 func WriteMethodNotAllowed(w http.ResponseWriter, r *http.Request, allowed []string) {
 	w.Header().Set("Allow", strings.Join(allowed, ", "))
-	WriteJSON(w, http.StatusMethodNotAllowed, Error{codeName(kv.Unsupported), r.Method + " is not for " + r.URL.Path, "use " + strings.Join(allowed, " or ")})
+	err := kv.Errorf(kv.Unsupported, "%s is not for %s", r.Method, r.URL.Path)
+	body, _ := wire.ErrorOf(kv.WithNextStep(err, "use "+strings.Join(allowed, " or ")))
+	WriteJSON(w, http.StatusMethodNotAllowed, body)
 }

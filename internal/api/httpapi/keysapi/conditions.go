@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -123,7 +124,7 @@ func (c *conditions) compares(key []byte) (out []kv.Compare, single bool) {
 }
 
 // write executes op, a change of one key, if the conditions are true. Otherwise it returns
-// [httpapi.ErrConditionFailed].
+// [wire.ErrConditionFailed].
 func (c *conditions) write(w http.ResponseWriter, r *httpapi.Request, op kv.Op) (kv.TxnResult, error) {
 	t := kv.Txn{Success: []kv.Op{op}}
 	if !c.ifMatch.set && !c.ifNoneMatch.set {
@@ -174,8 +175,8 @@ func firstKey(res *kv.RangeResult) *kv.KeyValue {
 // also sets the current ETag.
 func conditionFailed(w http.ResponseWriter, key []byte, k *kv.KeyValue) error {
 	if k == nil {
-		return kv.WithNextStep(fmt.Errorf("%w, because the key %s does not exist; nothing was done", httpapi.ErrConditionFailed, shown(key)), "remove the header If-Match to create the key")
+		return kv.WithNextStep(fmt.Errorf("%w, because the key %s does not exist; nothing was done", wire.ErrConditionFailed, shown(key)), "remove the header If-Match to create the key")
 	}
 	w.Header()["Etag"] = []string{etag(k.ModRevision)}
-	return kv.WithNextStep(fmt.Errorf("%w, because the key %s exists at revision %d; nothing was done", httpapi.ErrConditionFailed, shown(key), k.ModRevision), "read the key again, and send its ETag in the header If-Match")
+	return kv.WithNextStep(fmt.Errorf("%w, because the key %s exists at revision %d; nothing was done", wire.ErrConditionFailed, shown(key), k.ModRevision), "read the key again, and send its ETag in the header If-Match")
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -148,9 +149,9 @@ func (t *transaction) failure(w http.ResponseWriter, res *kv.TxnResult) error {
 		if k != nil {
 			state = fmt.Sprintf("exists at revision %d", k.ModRevision)
 		}
-		return kv.WithNextStep(fmt.Errorf("%w: the key %[3]s of condition %[2]d %[4]s; nothing was done", httpapi.ErrConditionFailed, i+1, shown(key), state), "read the keys again, or add operations in the field else")
+		return kv.WithNextStep(fmt.Errorf("%w: the key %[3]s of condition %[2]d %[4]s; nothing was done", wire.ErrConditionFailed, i+1, shown(key), state), "read the keys again, or add operations in the field else")
 	}
-	return httpapi.ErrConditionFailed
+	return wire.ErrConditionFailed
 }
 
 func (c *condition) key() ([]byte, error) {

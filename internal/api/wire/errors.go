@@ -1,0 +1,96 @@
+package wire
+
+import (
+	"cmp"
+	"errors"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// reasonOther is the reason of errors without a row.
+const reasonOther = "OTHER"
+
+// errorRow describes how one error is sent, and what a user can do about it.
+type errorRow struct {
+	err *kv.Error
+	// reason identifies the error in the details of a gRPC status, and in JSON.
+	reason string
+	grpc   grpcStatus
+	// sendMessage adds the message of err to the gRPC status, for clients that do not know the reason.
+	sendMessage bool
+	// http is the HTTP status; 0 means that of the error's code.
+	http int
+	// advice is the next step for all users. httpAdvice and commandAdvice replace it for callers of the HTTP API
+	// and for the command line.
+	advice, httpAdvice, commandAdvice string
+	// oldMessage is the message with which servers of commit 97e1580 report the error.
+	oldMessage string
+}
+
+// findRow returns the first row that satisfies match, or nil.
+func findRow(match func(*errorRow) bool) *errorRow {
+	for i := range errorTable {
+		if match(&errorTable[i]) {
+			return &errorTable[i]
+		}
+	}
+	return nil
+}
+
+func rowOf(err error) *errorRow {
+	return findRow(func(r *errorRow) bool { return errors.Is(err, r.err) })
+}
+
+// recognize returns the error with a reason, or nil. Released servers send no reason over HTTP, and the
+// reason OTHER for some errors over gRPC, so recognize then compares the code and the message. The message
+// may continue after a colon.
+func recognize(reason string, code kv.Code, message string) *kv.Error {
+	row := findRow(func(r *errorRow) bool { return r.reason == reason })
+	if row == nil {
+		row = findRow(func(r *errorRow) bool {
+			rest, ok := strings.CutPrefix(message, r.err.Message)
+			return ok && r.err.Code == code && (rest == "" || strings.HasPrefix(rest, ": ")) || message != "" && message == r.oldMessage
+		})
+	}
+	if row == nil {
+		return nil
+	}
+	return row.err
+}
+
+// withCause returns an error that wraps cause, unless cause is nil.
+func withCause(code kv.Code, message string, cause *kv.Error) *kv.Error {
+	err := &kv.Error{Code: code, Message: message}
+	if cause != nil {
+		err.Err = cause
+	}
+	return err
+}
+
+// knownCode returns the code of err. A store can return a code that this version does not define.
+func knownCode(err error) kv.Code {
+	if code := kv.CodeOf(err); int(code) < len(codeTable) {
+		return code
+	}
+	return kv.Internal
+}
+
+// CommandAdvice returns the next step for a user of the command line, and the error variable of package kv
+// to which it applies. It returns "" and nil if the table has no advice for err.
+func CommandAdvice(err error) (advice string, cause error) {
+	row := findRow(func(r *errorRow) bool { return cmp.Or(r.commandAdvice, r.advice) != "" && errors.Is(err, r.err) })
+	if row == nil {
+		return "", nil
+	}
+	return cmp.Or(row.commandAdvice, row.advice), row.err
+}
+
+// Reasons returns the reasons of all errors.
+func Reasons() []string {
+	all := make([]string, 0, len(errorTable)+1)
+	for i := range errorTable {
+		all = append(all, errorTable[i].reason)
+	}
+	return append(all, reasonOther)
+}

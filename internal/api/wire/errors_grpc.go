@@ -1,0 +1,164 @@
+package wire
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	errorDomain = "concord"
+	etcdPrefix  = "etcdserver: "
+	// reasonStarting is the reason of a server whose member is not open yet. It has not executed the request.
+	reasonStarting = "STARTING"
+)
+
+// grpcStatus is the gRPC status of an error. With the zero value, the status consists of the code
+// and the message of the error.
+type grpcStatus struct {
+	status error
+	// messages contains etcd's messages that mean this error. etcd's own clients also distinguish
+	// errors by their message.
+	messages []string
+}
+
+// etcd returns a status that identifies an error without a reason. etcd also reports the error with the
+// statuses in alternatives.
+func etcd(sent error, alternatives ...error) grpcStatus {
+	s := grpcStatus{status: sent}
+	for _, err := range append(alternatives, sent) {
+		s.messages = append(s.messages, status.Convert(err).Message())
+	}
+	return s
+}
+
+// like returns a status that needs a reason, because it also stands for another error or etcd does not have it.
+func like(sent error) grpcStatus { return grpcStatus{status: sent} }
+
+// ownStatus returns a fixed status in the style of etcd.
+func ownStatus(err *kv.Error) error {
+	return status.Error(codeTable[err.Code].grpc, etcdPrefix+err.Message)
+}
+
+// ToStatus converts err to the gRPC status that etcd would return. The details of the status contain
+// whatever else the Go client needs to restore the error.
+func ToStatus(err error) error {
+	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return err // gRPC converts errors of a context itself
+	}
+	if _, ok := status.FromError(err); ok {
+		return err
+	}
+	reason := reasonOther
+	if row := rowOf(err); row != nil && row.grpc.status != nil {
+		return row.toStatus(err)
+	} else if row != nil {
+		reason = row.reason
+	}
+	if !errors.As(err, new(*kv.Error)) {
+		return status.Error(codes.Unknown, err.Error())
+	}
+	return withDetail(status.New(codeTable[knownCode(err)].grpc, etcdPrefix+err.Error()), reason, map[string]string{"message": err.Error()})
+}
+
+func (r *errorRow) toStatus(err error) error {
+	var metadata map[string]string
+	if compacted, ok := errors.AsType[*kv.CompactedError](err); ok {
+		metadata = map[string]string{"compacted": strconv.FormatInt(int64(compacted.Compacted), 10)}
+	} else if message := err.Error(); message != r.err.Message || r.sendMessage {
+		metadata = map[string]string{"message": message}
+	}
+	if metadata == nil && r.grpc.messages != nil {
+		return r.grpc.status
+	}
+	return withDetail(status.Convert(r.grpc.status), r.reason, metadata)
+}
+
+// StartingStatus returns the gRPC status of a server whose member is not open yet. The Go client retries
+// such a call.
+func StartingStatus(message string) error {
+	return withDetail(status.New(codes.Unavailable, message), reasonStarting, map[string]string{"message": message})
+}
+
+func withDetail(st *status.Status, reason string, metadata map[string]string) error {
+	detailed, err := st.WithDetails(&errdetails.ErrorInfo{Domain: errorDomain, Reason: reason, Metadata: metadata})
+	if err != nil { // the metadata is not valid UTF-8
+		return st.Err()
+	}
+	return detailed.Err()
+}
+
+// EtcdError returns the error that a message of etcd means, or nil.
+func EtcdError(message string) *kv.Error {
+	if row := findRow(func(r *errorRow) bool { return slices.Contains(r.grpc.messages, message) }); row != nil {
+		return row.err
+	}
+	return nil
+}
+
+// FromStatus converts the status of a Concord or etcd server back to an error. It returns nil for a
+// status that neither has details of Concord nor a known message of etcd.
+func FromStatus(st *status.Status) error {
+	info := detailOf(st)
+	message := info.GetMetadata()["message"]
+	known := EtcdError(st.Message())
+	switch row := findRow(func(r *errorRow) bool { return r.reason == info.GetReason() }); {
+	case row != nil && row.grpc.status != nil:
+		known = row.err
+	case info.GetReason() == reasonStarting:
+		known = kv.ErrNoLeader
+	case known == nil && info == nil:
+		return nil
+	case known == nil:
+		return fromOwnStatus(st, info.Reason)
+	}
+	if rev, ok := info.GetMetadata()["compacted"]; ok && known == kv.ErrCompacted {
+		if rev, err := strconv.ParseInt(rev, 10, 64); err == nil {
+			return &kv.CompactedError{Compacted: kv.Revision(rev)}
+		}
+	}
+	if message == "" {
+		return known
+	}
+	return withCause(known.Code, message, known)
+}
+
+// fromOwnStatus converts a status that consists of the code and the message of an error.
+func fromOwnStatus(st *status.Status, reason string) error {
+	code, message := CodeOfStatus(st.Code()), strings.TrimPrefix(st.Message(), etcdPrefix)
+	known := recognize(reason, code, message)
+	if known != nil && codeTable[known.Code].grpc == st.Code() {
+		code = known.Code // two codes share FailedPrecondition
+	}
+	return withCause(code, message, known)
+}
+
+// CodeOfStatus converts a gRPC code. Codes without a counterpart become [kv.Internal].
+func CodeOfStatus(code codes.Code) kv.Code {
+	if code == codes.AlreadyExists {
+		return kv.Exists
+	}
+	for c := range kv.Code(len(codeTable)) {
+		if codeTable[c].grpc == code && c != kv.Exists {
+			return c
+		}
+	}
+	return kv.Internal
+}
+
+func detailOf(st *status.Status) *errdetails.ErrorInfo {
+	for _, d := range st.Details() {
+		if info, ok := d.(*errdetails.ErrorInfo); ok && info.Domain == errorDomain {
+			return info
+		}
+	}
+	return nil
+}

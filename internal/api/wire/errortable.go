@@ -1,0 +1,246 @@
+package wire
+
+import (
+	"net/http"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// ErrConditionFailed is the error of an HTTP request whose conditions do not match the current state.
+var ErrConditionFailed = &kv.Error{Code: kv.FailedPrecondition, Message: "the condition is false"}
+
+// errorTable has one row for each error variable of package kv. It is searched from the top with
+// errors.Is, so the row of an error must be above the rows of the errors that it wraps. Clients depend
+// on the reasons and statuses: never change them.
+var errorTable = []errorRow{
+	// Outcome and availability.
+	{err: kv.ErrLeaderChanged, reason: "LEADER_CHANGED", grpc: etcd(rpctypes.ErrGRPCLeaderChanged)},
+	{
+		err: kv.ErrTimeout, reason: "TIMEOUT",
+		grpc: etcd(rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCTimeoutDueToLeaderFail, rpctypes.ErrGRPCTimeoutWaitAppliedIndex),
+	},
+	{err: kv.ErrRequestTooOld, reason: "REQUEST_TOO_OLD", grpc: like(ownStatus(kv.ErrRequestTooOld))},
+	{err: kv.ErrUnavailable, reason: "OUTCOME_UNKNOWN", grpc: etcd(rpctypes.ErrGRPCTimeoutDueToConnectionLost)},
+	{
+		err: kv.ErrNoLeader, reason: "NO_LEADER", grpc: etcd(rpctypes.ErrGRPCNoLeader),
+		advice: "'concord cluster status' shows the members that do not respond; start them again",
+	},
+	{err: kv.ErrClosed, reason: "CLOSED", grpc: etcd(rpctypes.ErrGRPCStopped)},
+	{
+		err: kv.ErrNotMoved, reason: "NOT_MOVED", grpc: like(rpctypes.ErrGRPCTimeout),
+		advice: "'concord cluster status' shows the health of the members",
+	},
+
+	// Limits and damaged data.
+	{err: kv.ErrTooManyClients, reason: "TOO_MANY_CLIENTS", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests)},
+	{err: kv.ErrTooManyUploads, reason: "TOO_MANY_UPLOADS", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests)},
+	{err: kv.ErrOverloaded, reason: "OVERLOADED", grpc: etcd(rpctypes.ErrGRPCRequestTooManyRequests)},
+	{
+		err: kv.ErrNoMemory, reason: "NO_MEMORY", grpc: like(rpctypes.ErrGRPCNoSpace),
+		oldMessage: "no memory left for what makes the state larger; delete keys or raise the memory limit; nothing was done",
+	},
+	{err: kv.ErrNoSpace, reason: "NO_SPACE", grpc: etcd(rpctypes.ErrGRPCNoSpace)},
+	{
+		err: kv.ErrRateLimited, reason: "RATE_LIMITED", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests),
+		oldMessage: "more requests than this caller may make; nothing was done, try again more slowly",
+	},
+	{err: kv.ErrTooManyStreams, reason: "TOO_MANY_STREAMS", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests)},
+	{err: kv.ErrTooManyWatches, reason: "TOO_MANY_WATCHES", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests)},
+	{
+		err: kv.ErrTooManyLogins, reason: "TOO_MANY_LOGINS", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests),
+		oldMessage: "too many wrong passwords came from this address; this one was not looked at, try again later",
+	},
+	{err: kv.ErrSlowReader, reason: "SLOW_READER", grpc: like(ownStatus(kv.ErrSlowReader))},
+	{err: kv.ErrDataMismatch, reason: "DIVERGENT", grpc: like(rpctypes.ErrGRPCCorrupt)},
+	{err: kv.ErrCorrupt, reason: "CORRUPT", grpc: etcd(rpctypes.ErrGRPCCorrupt)},
+
+	// Keys and leases.
+	{
+		err: kv.ErrEmptyKey, reason: "EMPTY_KEY", grpc: etcd(rpctypes.ErrGRPCEmptyKey),
+		httpAdvice: "write the key after /v1/keys/, or in the parameter key",
+	},
+	{
+		err: kv.ErrKeyTooLarge, reason: "KEY_TOO_LARGE", grpc: like(rpctypes.ErrGRPCRequestTooLarge),
+		httpAdvice:    "use a shorter key",
+		commandAdvice: "use a shorter key, or start the members with a larger --max-key-bytes",
+	},
+	{
+		err: kv.ErrRequestTooLarge, reason: "REQUEST_TOO_LARGE",
+		grpc: etcd(rpctypes.ErrGRPCRequestTooLarge), http: http.StatusRequestEntityTooLarge,
+		httpAdvice:    "send less data in one request; the setting max-request-bytes of the members limits values and transactions",
+		commandAdvice: "split the request, or start the members with a larger --max-request-bytes",
+	},
+	{
+		err: kv.ErrTooManyOps, reason: "TOO_MANY_OPS", grpc: etcd(rpctypes.ErrGRPCTooManyOps),
+		advice: "split the transaction, or start the members with a larger --max-txn-ops",
+	},
+	{
+		err: kv.ErrDuplicateKey, reason: "DUPLICATE_KEY", grpc: etcd(rpctypes.ErrGRPCDuplicateKey),
+		advice: "a transaction can change each key only once",
+	},
+	{
+		err: kv.ErrKeyNotFound, reason: "KEY_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCKeyNotFound),
+		httpAdvice: "check the key; GET /v1/keys?prefix=P lists the keys that start with P",
+	},
+	{err: kv.ErrValueProvided, reason: "VALUE_PROVIDED", grpc: etcd(rpctypes.ErrGRPCValueProvided)},
+	{err: kv.ErrLeaseProvided, reason: "LEASE_PROVIDED", grpc: etcd(rpctypes.ErrGRPCLeaseProvided)},
+	{err: kv.ErrInvalidSort, reason: "INVALID_SORT", grpc: etcd(rpctypes.ErrGRPCInvalidSortOption)},
+	{
+		err: kv.ErrInvalidTTL, reason: "INVALID_TTL", grpc: like(ownStatus(kv.ErrInvalidTTL)),
+		advice: "use a TTL of at least 1ms, for example 30s or 5m",
+	},
+	{
+		err: kv.ErrTTLTooLarge, reason: "TTL_TOO_LARGE", grpc: etcd(rpctypes.ErrGRPCLeaseTTLTooLarge),
+		advice: "use a TTL of at most 9223372036s",
+	},
+	{
+		err: kv.ErrCompacted, reason: "COMPACTED", grpc: etcd(rpctypes.ErrGRPCCompacted),
+		httpAdvice:    "read the current state, and continue from the revision in the response",
+		commandAdvice: "use a later revision. 'concord cluster reads' prints how long the history is retained",
+	},
+	{
+		err: kv.ErrFutureRevision, reason: "FUTURE_REVISION", grpc: etcd(rpctypes.ErrGRPCFutureRev),
+		httpAdvice:    "use a revision from a response of this cluster",
+		commandAdvice: "the output of 'concord get KEY -o json' contains the latest revision",
+	},
+	{
+		err: kv.ErrLeaseNotFound, reason: "LEASE_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCLeaseNotFound),
+		httpAdvice:    "create a lease, or set the parameter ttl",
+		commandAdvice: "the lease has expired or was revoked. 'concord lease ls' lists the existing leases",
+	},
+	{
+		err: kv.ErrLeaseExists, reason: "LEASE_EXISTS", grpc: etcd(rpctypes.ErrGRPCLeaseExist),
+		commandAdvice: "omit --id, or use another ID",
+	},
+
+	// Members.
+	{
+		err: kv.ErrMemberNotFound, reason: "MEMBER_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCMemberNotFound, rpctypes.ErrGRPCBadLeaderTransferee),
+		advice: "'concord cluster members' lists the members",
+	},
+	{
+		err: kv.ErrMemberExists, reason: "MEMBER_EXISTS", grpc: etcd(rpctypes.ErrGRPCMemberExist, rpctypes.ErrGRPCPeerURLExist),
+		advice: "'concord cluster members' lists the addresses of all members",
+	},
+	{err: kv.ErrNotLeader, reason: "NOT_LEADER", grpc: etcd(rpctypes.ErrGRPCNotLeader)},
+	{
+		err: kv.ErrNotLearner, reason: "NOT_LEARNER", grpc: etcd(rpctypes.ErrGRPCMemberNotLearner),
+		advice: "'concord cluster members' shows which members are learners",
+	},
+	{
+		err: kv.ErrLearnerNotReady, reason: "LEARNER_NOT_READY", grpc: etcd(rpctypes.ErrGRPCLearnerNotReady),
+		advice: "retry when 'concord cluster status' shows no lag for this member",
+	},
+	{
+		err: kv.ErrUnhealthyCluster, reason: "UNHEALTHY_CLUSTER",
+		grpc:       etcd(rpctypes.ErrGRPCUnhealthy, rpctypes.ErrGRPCMemberNotEnoughStarted),
+		advice:     "'concord cluster status' shows the health of the members; if another change is in progress, retry later",
+		oldMessage: "the change would endanger the majority; nothing was done",
+	},
+	{err: kv.ErrUnsupported, reason: "UNSUPPORTED", grpc: etcd(rpctypes.ErrGRPCNotCapable)},
+
+	// Users and roles.
+	{
+		err: kv.ErrPermissionDenied, reason: "PERMISSION_DENIED", grpc: etcd(rpctypes.ErrGRPCPermissionDenied),
+		httpAdvice: "use a user or an access token with this right or the role root",
+	},
+	{
+		err: kv.ErrUserEmpty, reason: "USER_EMPTY", grpc: etcd(rpctypes.ErrGRPCUserEmpty),
+		httpAdvice: "log in, or send an access token in the header Authorization",
+	},
+	{
+		err: kv.ErrInvalidAuthToken, reason: "INVALID_AUTH_TOKEN", grpc: etcd(rpctypes.ErrGRPCInvalidAuthToken),
+		httpAdvice: "log in again, or use another access token: this one is unknown, revoked or expired",
+		commandAdvice: "the token is unknown, revoked or expired. 'concord token ls' lists the access tokens, " +
+			"'concord token create' creates one",
+	},
+	{err: kv.ErrAuthOldRevision, reason: "AUTH_OLD_REVISION", grpc: etcd(rpctypes.ErrGRPCAuthOldRevision)},
+	{err: kv.ErrNoPasswordUser, reason: "NO_PASSWORD_USER", grpc: like(rpctypes.ErrGRPCAuthFailed), sendMessage: true},
+	{
+		err: kv.ErrAuthFailed, reason: "AUTH_FAILED", grpc: etcd(rpctypes.ErrGRPCAuthFailed),
+		advice: "check the user name and the password. 'concord user passwd NAME' changes a password",
+	},
+	{err: kv.ErrAuthNotEnabled, reason: "AUTH_NOT_ENABLED", grpc: etcd(rpctypes.ErrGRPCAuthNotEnabled)},
+	{
+		err: kv.ErrRootUserNotFound, reason: "ROOT_USER_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCRootUserNotExist),
+		advice: "run 'concord user add root' and 'concord user grant root root'",
+	},
+	{
+		err: kv.ErrRootRoleNotGranted, reason: "ROOT_ROLE_NOT_GRANTED", grpc: etcd(rpctypes.ErrGRPCRootRoleNotExist),
+		advice: "run 'concord user grant root root'",
+	},
+	{
+		err: kv.ErrUserExists, reason: "USER_EXISTS", grpc: etcd(rpctypes.ErrGRPCUserAlreadyExist),
+		advice: "'concord user passwd NAME' changes the password, 'concord user grant NAME ROLE' grants a role",
+	},
+	{
+		err: kv.ErrUserNotFound, reason: "USER_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCUserNotFound),
+		advice: "'concord user ls' lists the users",
+	},
+	{err: kv.ErrRoleEmpty, reason: "ROLE_EMPTY", grpc: etcd(rpctypes.ErrGRPCRoleEmpty)},
+	{
+		err: kv.ErrRoleExists, reason: "ROLE_EXISTS", grpc: etcd(rpctypes.ErrGRPCRoleAlreadyExist),
+		advice: "'concord role grant NAME' grants permissions to the role",
+	},
+	{
+		err: kv.ErrRoleNotFound, reason: "ROLE_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCRoleNotFound),
+		advice: "'concord role ls' lists the roles",
+	},
+	{
+		err: kv.ErrRoleNotGranted, reason: "ROLE_NOT_GRANTED", grpc: etcd(rpctypes.ErrGRPCRoleNotGranted),
+		advice: "'concord user get NAME' lists the roles of a user",
+	},
+	{err: kv.ErrPermissionNotGiven, reason: "PERMISSION_NOT_GIVEN", grpc: etcd(rpctypes.ErrGRPCPermissionNotGiven)},
+	{
+		err: kv.ErrPermissionNotGranted, reason: "PERMISSION_NOT_GRANTED", grpc: etcd(rpctypes.ErrGRPCPermissionNotGranted),
+		advice: "'concord role get NAME' lists the permissions of a role",
+	},
+	{
+		err: kv.ErrInvalidAuthManagement, reason: "INVALID_AUTH_MANAGEMENT", grpc: etcd(rpctypes.ErrGRPCInvalidAuthMgmt),
+		commandAdvice: "while authentication is enabled, the user root and its role root cannot be removed. " +
+			"Run 'concord auth disable' first. A permission requires a key",
+	},
+
+	// Errors without a counterpart in etcd. Their gRPC status consists of their own code and message.
+	{
+		err: kv.ErrQuarantined, reason: "QUARANTINED",
+		oldMessage: "this member's state differs from the others' and it does not serve; nothing was done, ask another member",
+	},
+	{err: kv.ErrPasswordTooLong, reason: "PASSWORD_TOO_LONG"},
+	{err: kv.ErrAuthNameTooLong, reason: "AUTH_NAME_TOO_LONG"},
+	{err: kv.ErrAuthSetUp, reason: "AUTH_SET_UP"},
+	{
+		err: kv.ErrTokenExists, reason: "TOKEN_EXISTS",
+		advice: "choose another name; 'concord token ls' lists the existing ones",
+	},
+	{
+		err: kv.ErrTokenNotFound, reason: "TOKEN_NOT_FOUND",
+		advice: "'concord token ls' lists the access tokens",
+	},
+	{err: kv.ErrTooManyTokens, reason: "TOO_MANY_TOKENS"},
+	{err: kv.ErrLastRoot, reason: "LAST_ROOT"},
+	{err: ErrConditionFailed, reason: "CONDITION_FAILED", http: http.StatusPreconditionFailed},
+}
+
+// codeTable contains the statuses of errors whose row does not specify one, or that have no row.
+var codeTable = [...]struct {
+	grpc codes.Code
+	http int
+}{
+	kv.Internal:           {codes.Unknown, http.StatusInternalServerError}, // etcd's code for unknown errors
+	kv.InvalidArgument:    {codes.InvalidArgument, http.StatusBadRequest},
+	kv.NotFound:           {codes.NotFound, http.StatusNotFound},
+	kv.Exists:             {codes.FailedPrecondition, http.StatusConflict}, // etcd does not use AlreadyExists
+	kv.FailedPrecondition: {codes.FailedPrecondition, http.StatusConflict},
+	kv.OutOfRange:         {codes.OutOfRange, http.StatusBadRequest},
+	kv.ResourceExhausted:  {codes.ResourceExhausted, http.StatusTooManyRequests},
+	kv.Unavailable:        {codes.Unavailable, http.StatusServiceUnavailable},
+	kv.PermissionDenied:   {codes.PermissionDenied, http.StatusForbidden},
+	kv.Unauthenticated:    {codes.Unauthenticated, http.StatusUnauthorized},
+	kv.DataLoss:           {codes.DataLoss, http.StatusInternalServerError},
+	kv.Canceled:           {codes.Canceled, http.StatusServiceUnavailable},
+	kv.Unsupported:        {codes.Unimplemented, http.StatusNotImplemented},
+}
