@@ -92,9 +92,6 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		m.data = data
 		return nil
 	}
-	if r, ok := v.(*pb.LeaseKeepAliveRequest); ok && len(data) == 1 && unmarshalRenewal(data[0].ReadOnlyData(), r) {
-		return nil
-	}
 	if size := data.Len(); size > smallMessage {
 		if size > streamWindow { // a pool would retain the copy of a large message during two garbage collections
 			joined := data.MaterializeToBuffer(mem.NopBufferPool{})

@@ -7,7 +7,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -46,27 +45,6 @@ func TestCodecMatchesProtobuf(t *testing.T) {
 	}
 	check(&pb.WatchResponse{})
 	check(&pb.WatchResponse{Header: &pb.ResponseHeader{}, Events: []*mvccpb.Event{{}}})
-}
-
-// The codec must decode a lease renewal like the protobuf library, and reject the same data.
-func FuzzRenewalRequest(f *testing.F) {
-	for _, id := range []int64{0, 1, -1, math.MaxInt64} {
-		data, _ := proto.Marshal(&pb.LeaseKeepAliveRequest{ID: id})
-		f.Add(data)
-		f.Add(append(bytes.Clone(data), 0x08, 7))    // the last ID applies
-		f.Add(append(bytes.Clone(data), 0x10, 1))    // an unknown field
-		f.Add(append(bytes.Clone(data), 0x08, 0x80)) // a truncated ID
-	}
-	f.Add([]byte{0x08})
-	codec := newBoundedCodec(128)
-	f.Fuzz(func(t *testing.T, data []byte) {
-		got, want := &pb.LeaseKeepAliveRequest{ID: 5}, new(pb.LeaseKeepAliveRequest)
-		got.ProtoReflect().SetUnknown([]byte{0x18, 1}) // streams reuse the request
-		err, wantErr := codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(data)}, got), proto.Unmarshal(data, want)
-		if (err == nil) != (wantErr == nil) || err == nil && !proto.Equal(got, want) {
-			t.Errorf("decoded %x as %v with error %v, want %v with error %v", data, got, err, want, wantErr)
-		}
-	})
 }
 
 func exampleValues(t *testing.T, field protoreflect.FieldDescriptor) []any {

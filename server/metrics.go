@@ -19,7 +19,6 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/flat"
 	"github.com/concord-kv/concord/internal/api/handlers"
-	"github.com/concord-kv/concord/internal/stack"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 )
 
@@ -32,7 +31,6 @@ func (s *Server) countCalls(g grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 func (s *Server) countUnary(service string, m *grpc.MethodDesc) {
 	handle, c := m.Handler, s.metrics.AddMethod(service, m.MethodName, "unary")
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
-		stack.Grow()
 		began := c.Begin()
 		resp, err := handle(srv, ctx, decode, by)
 		c.End(began, codeOf(err))
