@@ -1,12 +1,13 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
@@ -30,13 +31,13 @@ func (c AuthConfig) Check() error {
 	return err
 }
 
-func (c AuthConfig) tokens() (etcdapi.Tokens, error) { return etcdapi.ParseTokens(c.Token, c.TTL) }
+func (c AuthConfig) tokens() (gate.Tokens, error) { return gate.ParseTokens(c.Token, c.TTL) }
 
 // routes contains the HTTP pages of a member. Each page is registered with the right that its
 // callers need while authentication is on.
 type routes struct {
-	mux *http.ServeMux
-	api *etcdapi.API
+	mux  *http.ServeMux
+	gate *gate.Gate
 	// requirements maps each URL pattern to its access rule: "nothing", "user", "right" or "method"
 	// (the gRPC method checks the rights). Only tests read this map.
 	requirements map[string]string
@@ -52,11 +53,13 @@ type routes struct {
 	metrics    *metrics.Metrics
 }
 
-func newRoutes(api *etcdapi.API, m *metrics.Metrics) *routes {
-	return &routes{
-		mux: http.NewServeMux(), api: api, requirements: map[string]string{},
-		rest: map[string]restRoutes{}, eventPaths: map[string]bool{}, streams: &httpapi.Streams{AddMemory: api.AddMemory}, metrics: m,
+func newRoutes(g *gate.Gate, m *metrics.Metrics) *routes {
+	p := &routes{
+		mux: http.NewServeMux(), gate: g, requirements: map[string]string{},
+		rest: map[string]restRoutes{}, eventPaths: map[string]bool{}, streams: new(httpapi.Streams), metrics: m,
 	}
+	p.streams.AddMemory = func(ctx context.Context, bytes int64) (func(), error) { return p.streamMemory(ctx).Add(bytes) }
+	return p
 }
 
 // public serves a page to all clients.
@@ -76,7 +79,7 @@ func (p *routes) requireMethodRights(pattern string, h http.Handler) {
 func (p *routes) requireRight(pattern string, need kv.Right, h http.Handler) {
 	p.requirements[pattern] = "right"
 	p.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-		switch err := p.api.Admit(r.Context(), r.Header.Values("Authorization"), need); {
+		switch _, err := p.gate.Authorize(r.Context(), headerCredentials(r), need); {
 		case err == nil:
 			h.ServeHTTP(w, r)
 		case kv.CodeOf(err) == kv.Unauthenticated:

@@ -10,13 +10,14 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
 )
 
 // newHTTP returns the routes for the version and health pages, in etcd's format.
-func newHTTP(api *etcdapi.API, m member, ready *readiness, counts *metrics.Metrics) *routes {
-	pages := newRoutes(api, counts)
+func newHTTP(g *gate.Gate, m member, ready *readiness, counts *metrics.Metrics) *routes {
+	pages := newRoutes(g, counts)
 	pages.public("/{$}", getOnly(serveIndex))
 	pages.public("/version", getOnly(serveVersion))
 	pages.public("/health", getOnly(serveHealth(m, ready.counts.count)))

@@ -36,7 +36,7 @@ func (s *Server) withKVStream(g grpc.ServiceRegistrar, codec encoding.CodecV2) g
 	if s.cfg.Streams < minStreamsForKVStream {
 		return g
 	}
-	return &kvStreams{g, codec, s.limits, s.api.Stopping()}
+	return &kvStreams{g, codec, s.limits, s.gate.Stopping()}
 }
 
 func (k *kvStreams) RegisterService(desc *grpc.ServiceDesc, impl any) {

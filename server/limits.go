@@ -16,10 +16,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/handlers"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/kv"
@@ -92,7 +91,7 @@ type limits struct {
 	// Set by newLimits, then read only.
 	cfg         ClientLimits
 	log         *slog.Logger
-	api         *etcdapi.API
+	user        func(context.Context, gate.Credentials) string
 	reportLimit func(observe.Limit)
 	requestRate *rateLimiter // nil without a rate limit
 	callers     *callerTable // maps the hash of a login or access token to the key of its user
@@ -179,7 +178,11 @@ func (a address) String() string {
 	return a.name
 }
 
+// addressOfPeer returns the zero address if from is nil.
 func addressOfPeer(from net.Addr) address {
+	if from == nil {
+		return address{}
+	}
 	if tcp, ok := from.(*net.TCPAddr); ok {
 		return addressOfIP(tcp.AddrPort().Addr())
 	}
@@ -207,58 +210,34 @@ func parseAddress(text string) address {
 	return address{name: text}
 }
 
-// callAddress returns the address of the client that made a call. For calls from the JSON gateway,
-// the gateway reports the client's address in the metadata. On other connections, callAddress
-// ignores this metadata, because clients could forge it.
-func callAddress(ctx context.Context) address {
-	p, ok := peer.FromContext(ctx)
-	if !ok || p.Addr == nil {
-		return address{}
-	}
-	if p.Addr.Network() == pipeNetwork {
-		v := metadata.ValueFromIncomingContext(ctx, "x-forwarded-for")
-		if len(v) == 0 {
-			return address{}
-		}
-		last := v[len(v)-1]
-		return parseAddress(strings.TrimSpace(last[strings.LastIndexByte(last, ',')+1:]))
-	}
-	return addressOfPeer(p.Addr)
-}
-
-// pipeNetwork is the network name of the in-process connection between the JSON gateway and gRPC.
-const pipeNetwork = "bufconn"
-
 // callerKey returns the hash that identifies the caller for the per-caller limits. If the call has
 // a token, the caller is the user of this token. Until the token is verified, the caller is
 // identified by the client's address instead.
-func (l *limits) callerKey(ctx context.Context) uint64 {
-	token, certificate := etcdapi.Credentials(ctx)
-	if token == "" && certificate != "" {
-		return l.callers.key('u', certificate)
+func (l *limits) callerKey(ctx context.Context, c gate.Client) uint64 {
+	if c.Token == "" && c.Certificate != "" {
+		return l.callers.key('u', c.Certificate)
 	}
-	if token == "" {
-		return l.callers.addressKey(callAddress(ctx))
+	if c.Token == "" {
+		return l.callers.addressKey(addressOfPeer(c.Addr))
 	}
-	shown := l.callers.key('t', token)
-	if p, lock := l.callers.lock(shown); p.extra != 0 {
-		key := uint64(p.extra)
+	shown := l.callers.key('t', c.Token)
+	p, lock := l.callers.lock(shown)
+	if key := uint64(p.extra); key != 0 {
 		p.value = time.Now().UnixNano()
 		lock.Unlock()
 		return key
-	} else {
-		lock.Unlock()
 	}
-	from := l.callers.addressKey(callAddress(ctx))
+	lock.Unlock()
+	from := l.callers.addressKey(addressOfPeer(c.Addr))
 	if l.requestRate != nil && l.requestRate.take(from) > 0 {
 		return from
 	}
-	name := l.api.User(ctx)
+	name := l.user(ctx, c.Credentials)
 	if name == "" {
 		return from
 	}
 	key := l.callers.key('u', name)
-	p, lock := l.callers.lock(shown)
+	p, lock = l.callers.lock(shown)
 	p.value, p.extra = time.Now().UnixNano(), int64(key)
 	lock.Unlock()
 	return key
@@ -305,7 +284,7 @@ func (l *limits) limitUnary(service string, m *grpc.MethodDesc) {
 	}
 	handle := m.Handler
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
-		if wait := l.requestRate.take(l.callerKey(ctx)); wait > 0 {
+		if wait := l.requestRate.take(l.callerKey(ctx, etcdapi.ClientOf(ctx))); wait > 0 {
 			return nil, etcdapi.StatusOf(l.rateError(wait))
 		}
 		return handle(srv, ctx, decode, by)
@@ -320,13 +299,14 @@ func (l *limits) limitStream(service string, m *grpc.StreamDesc) {
 }
 
 func (l *limits) openStream(name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream) error {
-	key := l.callerKey(stream.Context())
+	client := etcdapi.ClientOf(stream.Context())
+	key := l.callerKey(stream.Context(), client)
 	if l.requestRate != nil {
 		if wait := l.requestRate.take(key); wait > 0 {
 			return etcdapi.StatusOf(l.rateError(wait))
 		}
 	}
-	if !l.open.admit(l.open.connOf(stream.Context())) || !l.streams.acquire(key) {
+	if !l.open.admit(l.open.get(client.Conn)) || !l.streams.acquire(key) {
 		l.limitReached("streams", int64(l.cfg.Streams))
 		return etcdapi.StatusOf(kv.ErrTooManyStreams)
 	}
@@ -336,14 +316,13 @@ func (l *limits) openStream(name string, serve func(grpc.ServerStream) error, st
 
 // openEvents applies the limits for streams and watches to an event stream. The caller must call
 // release when the stream has ended.
-func (l *limits) openEvents(r *httpapi.Request) (release func(), err error) {
-	ctx := httpCallContext(r.Request)
-	key := l.callerKey(ctx)
+func (l *limits) openEvents(ctx context.Context, client gate.Client) (release func(), err error) {
+	key := l.callerKey(ctx, client)
 	if !l.streams.acquire(key) {
 		l.limitReached("streams", int64(l.cfg.Streams))
 		return nil, kv.ErrTooManyStreams
 	}
-	remove, err := l.AddWatch(ctx)
+	remove, err := l.AddWatch(ctx, client)
 	if err != nil {
 		l.streams.release(key)
 		return nil, err
@@ -372,17 +351,17 @@ func (l *limits) connectionClosed(n uint64) {
 	}
 }
 
-func (l *limits) StartLogin(ctx context.Context, user string) (done func(right bool), err error) {
-	done, err = l.logins.attempt(ctx, user, callAddress(ctx))
+func (l *limits) StartLogin(ctx context.Context, from gate.Origin, user string) (done func(right bool), err error) {
+	done, err = l.logins.attempt(ctx, user, addressOfPeer(from.Addr))
 	if err != nil {
 		l.limitReached("logins", freeFailuresPerAddress)
 	}
 	return done, err
 }
 
-func (l *limits) AddWatch(ctx context.Context) (remove func(), err error) {
-	key := l.callerKey(ctx)
-	c := l.open.connOf(ctx)
+func (l *limits) AddWatch(ctx context.Context, client gate.Client) (remove func(), err error) {
+	key := l.callerKey(ctx, client)
+	c := l.open.get(client.Conn)
 	if !l.open.admit(c) || !l.watches.acquire(key) {
 		l.limitReached("watches", int64(l.cfg.Watches))
 		return nil, kv.ErrTooManyWatches
@@ -407,7 +386,7 @@ func (l *limits) limitPages(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		if wait := l.requestRate.take(l.callerKey(httpCallContext(r))); wait > 0 {
+		if wait := l.requestRate.take(l.callerKey(r.Context(), httpClient(r))); wait > 0 {
 			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
 			httpapi.WriteError(w, l.rateError(wait))
 			return
@@ -415,21 +394,3 @@ func (l *limits) limitPages(next http.Handler) http.Handler {
 		next.ServeHTTP(w, r)
 	})
 }
-
-// httpCallContext returns a context for an HTTP request. It contains the credentials and the
-// client's address, like the context of a gRPC call.
-func httpCallContext(r *http.Request) context.Context {
-	md := metadata.MD{}
-	if v := r.Header.Values("Authorization"); len(v) > 0 {
-		md["authorization"] = v
-	}
-	ctx := metadata.NewIncomingContext(r.Context(), md)
-	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	return peer.NewContext(ctx, &peer.Peer{Addr: remoteAddr(r.RemoteAddr), LocalAddr: local})
-}
-
-type remoteAddr string
-
-func (remoteAddr) Network() string { return "tcp" }
-
-func (r remoteAddr) String() string { return string(r) }

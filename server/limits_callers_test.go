@@ -10,9 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
-
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -217,25 +215,11 @@ func TestAddresses(t *testing.T) {
 			t.Errorf("%s: %v and %v", text, got, addressOfPeer(tcp))
 		}
 	}
-	forged := metadata.Pairs("x-forwarded-for", "1.2.3.4, 10.0.0.9")
-	ctx := metadata.NewIncomingContext(t.Context(), forged)
-	direct := peer.NewContext(ctx, &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7}})
-	if got := callAddress(direct).String(); got != "10.0.0.1" {
-		t.Errorf("address of a client that forged X-Forwarded-For: %s, want 10.0.0.1", got)
-	}
-	if got := callAddress(peer.NewContext(ctx, &peer.Peer{Addr: pipeAddr{}})).String(); got != "10.0.0.9" {
-		t.Errorf("address of the gateway's client: %s, want 10.0.0.9", got)
-	}
 }
-
-type pipeAddr struct{}
-
-func (pipeAddr) Network() string { return pipeNetwork }
-func (pipeAddr) String() string  { return pipeNetwork }
 
 func BenchmarkRate(b *testing.B) {
 	l := newLimits(Config{Clients: ClientLimits{Rate: 1e9, Burst: 1e6}}.withDefaults())
-	ctx := peer.NewContext(b.Context(), &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7}})
+	ctx, client := b.Context(), gate.Client{Origin: gate.Origin{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7}}}
 	b.Run("take", func(b *testing.B) {
 		key := l.requestRate.key('u', "alice")
 		for b.Loop() {
@@ -245,17 +229,17 @@ func BenchmarkRate(b *testing.B) {
 	b.Run("address", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			l.requestRate.take(l.callerKey(ctx))
+			l.requestRate.take(l.callerKey(ctx, client))
 		}
 	})
 	b.Run("token", func(b *testing.B) {
 		b.ReportAllocs()
-		with := metadata.NewIncomingContext(ctx, metadata.Pairs("token", kv.NewSecretToken()))
-		p, lock := l.callers.lock(l.callers.key('t', metadata.ValueFromIncomingContext(with, "token")[0]))
+		with := gate.Client{Credentials: gate.TokenCredentials(kv.NewSecretToken())}
+		p, lock := l.callers.lock(l.callers.key('t', with.Token))
 		p.extra = 7
 		lock.Unlock()
 		for b.Loop() {
-			l.requestRate.take(l.callerKey(with))
+			l.requestRate.take(l.callerKey(ctx, with))
 		}
 	})
 	b.Run("send", func(b *testing.B) {

@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 
 	"github.com/concord-kv/concord/internal/align"
+	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/descriptors"
 	"github.com/concord-kv/concord/kv"
 )
@@ -442,26 +443,17 @@ type connAddr struct {
 	conn *conn
 }
 
-// connHeader contains the ID of the client connection in calls from the JSON gateway.
-const connHeader = "x-concord-connection"
-
-// connOf returns the client connection of a gRPC call or HTTP request, or nil.
-func (t *connTable) connOf(ctx context.Context) *conn {
-	p, ok := peer.FromContext(ctx)
-	if !ok {
-		return httpConn(ctx)
-	}
-	if a, ok := p.LocalAddr.(connAddr); ok {
-		return a.conn
-	}
-	if v := metadata.ValueFromIncomingContext(ctx, connHeader); len(v) == 1 && p.Addr.Network() == pipeNetwork {
-		id, _ := strconv.ParseUint(v[0], 10, 64) // 0 is no valid ID
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		return t.open[id]
-	}
-	return nil
+// get returns an open connection, or nil.
+func (t *connTable) get(id gate.ConnID) *conn {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.open[uint64(id)]
 }
+
+// connOf returns the client connection of a gRPC call, or nil.
+func (t *connTable) connOf(ctx context.Context) *conn { return t.get(etcdapi.OriginOf(ctx).Conn) }
+
+func (a connAddr) ConnID() gate.ConnID { return gate.ConnID(a.conn.id) }
 
 func httpConn(ctx context.Context) *conn {
 	a, _ := ctx.Value(http.LocalAddrContextKey).(connAddr)
@@ -470,7 +462,7 @@ func httpConn(ctx context.Context) *conn {
 
 func connMetadata(_ context.Context, r *http.Request) metadata.MD {
 	if c := httpConn(r.Context()); c != nil {
-		return metadata.Pairs(connHeader, strconv.FormatUint(c.id, 10))
+		return metadata.Pairs(etcdapi.ConnHeader, strconv.FormatUint(c.id, 10))
 	}
 	return nil
 }

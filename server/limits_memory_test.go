@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/peer"
+	"github.com/concord-kv/concord/internal/api/gate"
 )
 
 // newTestConns adds a connection to t for each address.
@@ -93,7 +93,7 @@ func TestManyWatchesBetweenMemoryChecks(t *testing.T) {
 	conns := newTestConns(t, l.open, 1, 2)
 	addWatch := func(c *conn) (remove func(), err error) {
 		c.usage.calls.Store(1)
-		return l.AddWatch(peer.NewContext(t.Context(), &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: connAddr{c.LocalAddr(), c}}))
+		return l.AddWatch(t.Context(), gate.Client{Origin: gate.Origin{Conn: gate.ConnID(c.id)}})
 	}
 	const budget = 10_000 * watchMemory
 	l.open.limitMemory(budget)

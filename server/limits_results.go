@@ -4,9 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"google.golang.org/grpc/peer"
-
-	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,25 +20,24 @@ const (
 	resultCopiesJSON = 10
 )
 
-// clientMemory is the memory of the calls of one client connection. It implements [etcdapi.StreamMemory].
+// clientMemory is the memory of the calls of one client connection. It implements [gate.StreamMemory].
 type clientMemory struct {
 	limits  *limits
 	conn    *conn // nil if it is unknown
 	gateway bool  // the calls come from the JSON gateway
 }
 
-func (l *limits) memoryOf(ctx context.Context) clientMemory {
-	from, _ := peer.FromContext(ctx)
-	return clientMemory{l, l.open.connOf(ctx), from != nil && from.Addr.Network() == pipeNetwork}
+func (l *limits) memoryOf(from gate.Origin) clientMemory {
+	return clientMemory{l, l.open.get(from.Conn), from.Interface == gate.Gateway}
 }
 
-func (l *limits) StreamMemory(ctx context.Context) etcdapi.StreamMemory { return l.memoryOf(ctx) }
+func (l *limits) StreamMemory(from gate.Origin) gate.StreamMemory { return l.memoryOf(from) }
 
-func (l *limits) ReserveResult(ctx context.Context, bytes int64, wait bool) (release func(), err error) {
+func (l *limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int64, wait bool) (release func(), err error) {
 	if l.results.max == 0 {
 		return func() {}, nil
 	}
-	m := l.memoryOf(ctx)
+	m := l.memoryOf(from)
 	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
 	// For the JSON gateway, memoryPool.releaseConn releases the memory after the HTTP response. If the
 	// connection is already closed, the caller must release the memory.
@@ -90,7 +87,7 @@ func (m clientMemory) Add(bytes int64) (remove func(), err error) {
 	return remove, nil
 }
 
-// AfterDelivery implements [etcdapi.StreamMemory]. For a call from the JSON gateway, it delays f
+// AfterDelivery implements [gate.StreamMemory]. For a call from the JSON gateway, it delays f
 // until the gateway has sent the response to the HTTP client.
 func (m clientMemory) AfterDelivery(f func()) {
 	if !m.gateway || m.conn == nil || !m.conn.afterResponse.add(f) {

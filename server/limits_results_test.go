@@ -5,17 +5,15 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"strconv"
 	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -27,12 +25,11 @@ func TestResultOfClosedConnection(t *testing.T) {
 	l.open, l.results = newConnTable(), newMemoryPool(1<<20)
 	c := new(conn)
 	l.open.add(c)
-	ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: pipeAddr{}})
-	ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(connHeader, strconv.FormatUint(c.id, 10)))
+	from := gate.Origin{Conn: gate.ConnID(c.id), Interface: gate.Gateway}
 	other := l.results.tryReserve(nil, 1<<20)
 	released := make(chan error, 1)
 	go func() {
-		release, err := l.ReserveResult(ctx, 50<<10, true)
+		release, err := l.ReserveResult(t.Context(), from, 50<<10, true)
 		if err == nil {
 			release()
 		}

@@ -119,7 +119,8 @@ func (l *limits) serveStream(name string, serve func(grpc.ServerStream) error, s
 	}
 	if context.Cause(ctx) == error(kv.ErrSlowReader) {
 		l.limitReached("slow reader", int64(l.cfg.SlowReader))
-		l.log.Info("closed a response stream: the client does not read the responses", "method", name, "remote", callAddress(stream.Context()))
+		l.log.Info("closed a response stream: the client does not read the responses",
+			"method", name, "remote", addressOfPeer(etcdapi.OriginOf(ctx).Addr))
 		return etcdapi.StatusOf(kv.ErrSlowReader)
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/api"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
@@ -25,10 +26,15 @@ func addREST(p *routes, m member, limits kv.Limits, more ...httpapi.Route) {
 		adminapi.Routes(m.cluster, m.caps),
 		adminapi.TokenRoutes(m.caps),
 		keysapi.Routes(keysapi.Config{
-			Store: m.store, Capabilities: m.caps, Limits: limits, RequireLeader: p.api.RequireLeader,
+			Store: m.store, Capabilities: m.caps, Limits: limits, RequireLeader: p.gate.RequireLeader,
 		}),
-		locksapi.Routes(p.api.Stopping()),
-		servicesapi.Routes(servicesapi.Config{Store: m.store, Members: m.cluster.Members, EventMemory: p.api.EventMemory, RequireLeader: p.api.RequireLeader}),
+		locksapi.Routes(p.gate.Stopping()),
+		servicesapi.Routes(servicesapi.Config{
+			Store: m.store, Members: m.cluster.Members, RequireLeader: p.gate.RequireLeader,
+			EventMemory: func(request context.Context) func(context.Context, int64) (func(), error) {
+				return p.streamMemory(request).ReserveEvents
+			},
+		}),
 		more,
 	)
 	p.apiRoutes = all
@@ -124,7 +130,7 @@ func (p *routes) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	if r.ContentLength > smallMessage || r.ContentLength < 0 && route.Body > smallMessage {
 		defer p.limitBody(w, r)()
 	}
-	store := p.api.RequestStore(r.Context())
+	store := p.gate.RequestStore(r.Context(), httpOrigin(r))
 	defer store.Release()
 	request := httpapi.NewRequest(ctx, r, store, p.streams)
 	request.Name = name
@@ -143,15 +149,10 @@ func (p *routes) limitBody(w http.ResponseWriter, r *http.Request) (release func
 // authorizeREST returns a context with the caller, or an error if the caller lacks the right that the
 // route needs.
 func (p *routes) authorizeREST(route *httpapi.Route, r *http.Request) (context.Context, error) {
-	credentials := r.Header["Authorization"]
-	if len(credentials) == 0 && route.Events {
-		if cookie, err := r.Cookie("token"); err == nil { // as for websockets
-			credentials = []string{bearer + " " + cookie.Value}
-		}
-	}
-	ctx, err := p.api.Authorize(r.Context(), credentials, restClientTLS(route, r), route.Right)
+	ctx, err := p.gate.Authorize(r.Context(), routeCredentials(route, r), route.Right)
 	if errors.Is(err, kv.ErrUserNotFound) { // valid credentials with a name that is not a user
-		err = kv.WithNextStep(kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", err), "add the user, or use a token")
+		err = kv.WithNextStep(kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", err),
+			"add the user, or use a token")
 	}
 	return ctx, err
 }
@@ -165,4 +166,40 @@ func restClientTLS(route *httpapi.Route, r *http.Request) *tls.ConnectionState {
 		return r.TLS
 	}
 	return nil
+}
+
+// routeCredentials returns the token of a request or, without a token, its client certificate.
+func routeCredentials(route *httpapi.Route, r *http.Request) gate.Credentials {
+	if c := headerCredentials(r); c.HasToken {
+		return c
+	}
+	if route.Events {
+		if cookie, err := r.Cookie("token"); err == nil { // as for websockets
+			return gate.Credentials{Token: cookie.Value, HasToken: true}
+		}
+	}
+	return gate.CertificateCredentials(restClientTLS(route, r))
+}
+
+// headerCredentials returns the token in the header Authorization, if any.
+func headerCredentials(r *http.Request) gate.Credentials {
+	if values := r.Header["Authorization"]; len(values) > 0 {
+		return gate.TokenCredentials(values[0])
+	}
+	return gate.Credentials{}
+}
+
+func httpOrigin(r *http.Request) gate.Origin {
+	return gate.Origin{Addr: gate.TextAddr(r.RemoteAddr), Conn: gate.ConnOfRequest(r.Context()), Interface: gate.HTTP}
+}
+
+// httpClient returns the client whose limits apply to r. It ignores cookies and certificates,
+// because a page of another site could otherwise use up the limits of the browser's user.
+func httpClient(r *http.Request) gate.Client {
+	return gate.Client{Credentials: headerCredentials(r), Origin: httpOrigin(r)}
+}
+
+// streamMemory returns the memory of an event stream. request is the context of its HTTP request.
+func (p *routes) streamMemory(request context.Context) gate.StreamMemory {
+	return p.gate.Config().CallerLimits.StreamMemory(gate.Origin{Conn: gate.ConnOfRequest(request), Interface: gate.HTTP})
 }

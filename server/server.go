@@ -27,6 +27,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
@@ -148,6 +150,7 @@ type Server struct {
 	listeners []net.Listener
 	split     *splitter
 	limits    *limits
+	gate      *gate.Gate
 	api       *etcdapi.API
 	grpc      *grpc.Server
 	http      *http.Server
@@ -204,12 +207,15 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	}
 	s.limits = newLimits(cfg)
 	s.split = newSplitter(cfg, s.listeners[0].Addr(), s.limits)
-	s.api = etcdapi.New(store, cluster, etcdapi.Options{
-		Limits: cfg.Limits, InFlightBytes: cfg.Clients.InFlightBytes, Quota: cfg.Etcd.Quota,
-		MinLeaseTTL: cfg.Etcd.MinLeaseTTL, Progress: cfg.Etcd.WatchProgress, ClientScheme: s.scheme(), PeerScheme: m.peerScheme(), Capabilities: m.caps,
-		Tokens: tokens, AuthRequired: cfg.Auth.Required, CallerLimits: s.limits, AcceptsBatches: s.limits.acceptsBatches, Logger: cfg.Logger,
+	s.gate = gate.New(store, gate.Config{
+		Cluster: cluster, Capabilities: m.caps, Limits: cfg.Limits, InFlightBytes: cfg.Clients.InFlightBytes, Quota: cfg.Etcd.Quota,
+		Tokens: tokens, AuthRequired: cfg.Auth.Required, CallerLimits: s.limits,
 	})
-	s.limits.api, s.limits.open = s.api, s.split.open
+	s.api = etcdapi.New(s.gate, etcdapi.Options{
+		MinLeaseTTL: cfg.Etcd.MinLeaseTTL, Progress: cfg.Etcd.WatchProgress, ClientScheme: s.scheme(), PeerScheme: m.peerScheme(),
+		AcceptsBatches: s.limits.acceptsBatches, Logger: cfg.Logger,
+	})
+	s.limits.user, s.limits.open = s.gate.User, s.split.open
 	if m.caps.Stats != nil {
 		s.limits.results = newMemoryPool(m.caps.Stats.Figures().Memory.Limit / resultShare)
 	}
@@ -235,9 +241,12 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 }
 
 func (s *Server) newHTTPServer() *http.Server {
-	pages := newHTTP(s.api, s.member, s.ready, s.metrics)
+	pages := newHTTP(s.gate, s.member, s.ready, s.metrics)
 	s.pages = pages
-	pages.streams.Admit, pages.incomplete = s.limits.openEvents, s.limits.incomplete
+	pages.incomplete = s.limits.incomplete
+	pages.streams.Admit = func(r *httpapi.Request) (func(), error) {
+		return s.limits.openEvents(r.Context(), httpClient(r.Request))
+	}
 	if !s.cfg.HTTP.NoMetrics {
 		pages.public("/metrics", getOnly(s.metrics.ServeHTTP))
 		pages.requireRight("/debug/vars", kv.ReadTelemetry, getOnly(serveVars))
@@ -385,7 +394,7 @@ func (s *Server) shutdown() {
 	if err := closeListeners(s.listeners); err != nil {
 		s.cfg.Logger.Warn("cannot close a listener", "err", err)
 	}
-	s.api.Close()
+	s.gate.Close()
 	s.pages.streams.Close()
 	if s.gateway != nil {
 		s.gateway.stopReading()

@@ -27,5 +27,5 @@ func (s *Server) serverStats() kv.ServerStats {
 // reservedBytes returns the memory for requests and responses in progress.
 func (s *Server) reservedBytes() int64 {
 	l := s.limits
-	return l.results.used.Load() + l.requests.used.Load() + l.incomplete.total.Load() + requestCopies*s.api.InFlightBytes()
+	return l.results.used.Load() + l.requests.used.Load() + l.incomplete.total.Load() + requestCopies*s.gate.InFlightBytes()
 }

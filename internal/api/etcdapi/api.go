@@ -7,13 +7,13 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/filter"
 	"github.com/concord-kv/concord/kv"
 )
@@ -28,14 +28,6 @@ const maxChunk = 3 << 19
 
 // Options configures an API. In each field, zero means the default.
 type Options struct {
-	// Limits contains the request limits: Ops is etcd's max-txn-ops, RequestBytes is
-	// max-request-bytes. The defaults are those of [kv.Limits]; etcd's defaults are 128
-	// and 1.5 MiB.
-	Limits kv.Limits
-	// InFlightBytes is the maximum total size of all running requests of at least 64
-	// KiB; default 512 MiB. Further requests are rejected with etcd's "too many
-	// requests".
-	InFlightBytes int64
 	// MinLeaseTTL is the minimum TTL of a lease; shorter TTLs are raised to it.
 	// Default 2 s, etcd's value for its default election timeout. It does not
 	// apply to TTLs in milliseconds, which are a Concord extension.
@@ -43,15 +35,6 @@ type Options struct {
 	// Progress is the idle time after which a watch with progress_notify sends a
 	// progress notification; default 10 min, as in etcd. Up to 10 % is added at random.
 	Progress time.Duration
-	// NoLeader is the time without a leader after which the server ends the streams that require a
-	// leader (etcd's clientv3.WithRequireLeader). The default is 3 s, as in etcd.
-	NoLeader time.Duration
-	// Quota is the maximum size of keys, values and history in bytes, which the status
-	// returns as db_size_quota. A write above it raises the alarm NOSPACE. Zero and
-	// negative values mean no quota.
-	Quota int64
-	// CallerLimits limits the logins and watches of each caller; default: no limits.
-	CallerLimits CallerLimits
 	// AcceptsBatches reports whether SendMsg of the stream with the context ctx accepts a pointer
 	// to a Batch of package flat; default: no stream does.
 	AcceptsBatches func(ctx context.Context) bool
@@ -60,17 +43,9 @@ type Options struct {
 	// ClientScheme and PeerScheme are added to member addresses without a
 	// scheme, because etcd's clients expect URLs; default http.
 	ClientScheme, PeerScheme string
-	// Tokens configures the tokens that Authenticate returns.
-	Tokens Tokens
-	// Capabilities describes what the member supports; see [kv.CapabilitiesOf].
-	Capabilities kv.Capabilities
-	// AuthRequired makes the API reject all calls until authentication is enabled. The API also
-	// rejects calls that would disable authentication.
-	AuthRequired bool
 }
 
 func (o Options) withDefaults() Options {
-	o.Limits = o.Limits.WithDefaults()
 	set := func(d *time.Duration, def time.Duration) {
 		if *d == 0 {
 			*d = def
@@ -78,18 +53,11 @@ func (o Options) withDefaults() Options {
 	}
 	set(&o.MinLeaseTTL, 2*time.Second)
 	set(&o.Progress, 10*time.Minute)
-	set(&o.NoLeader, 3*time.Second)
-	if o.CallerLimits == nil {
-		o.CallerLimits = noLimits{}
-	}
 	if o.AcceptsBatches == nil {
 		o.AcceptsBatches = func(context.Context) bool { return false }
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
-	}
-	if o.InFlightBytes == 0 {
-		o.InFlightBytes = 512 << 20
 	}
 	if o.ClientScheme == "" {
 		o.ClientScheme = "http"
@@ -103,19 +71,18 @@ func (o Options) withDefaults() Options {
 // API implements the services. All methods are safe for concurrent use.
 type API struct {
 	// Set by New, then read only.
-	store    kv.Store // adds the caller to each call
-	feeder   kv.CallbackWatcher
-	cluster  kv.Cluster
-	caps     kv.Capabilities
-	identity func() (kv.ClusterID, kv.MemberID, kv.Term)
-	opts     Options
-	stopped  context.Context
-	stop     context.CancelFunc
+	store        kv.Store // adds the caller to each call
+	gate         *gate.Gate
+	limits       kv.Limits
+	callerLimits gate.CallerLimits
+	cluster      kv.Cluster
+	caps         kv.Capabilities
+	identity     func() (kv.ClusterID, kv.MemberID, kv.Term)
+	opts         Options
+	stopped      context.Context
 
 	// Safe for concurrent use.
-	filters  filter.Set
-	inFlight byteLimit
-	leader   leaderMonitor
+	filters filter.Set
 	// lastBatch caches encoded events, so that watches of the same key can share them.
 	lastBatch lastBatch
 	// responses maps each unsent response to the function that releases its reserved memory. These
@@ -125,22 +92,17 @@ type API struct {
 	responses sync.Map
 }
 
-// New returns the API of a member.
-func New(store kv.Store, cluster kv.Cluster, o Options) *API {
-	a := &API{cluster: cluster, opts: o.withDefaults(), caps: o.Capabilities}
-	a.store = &callerStore{store: a.withQuota(store), api: a}
-	if a.feeder = a.caps.CallbackWatcher; a.feeder == nil {
-		a.feeder = watchFeeder{store}
+// New returns the API of the member behind g. When g is closed, all streams end with etcd's error
+// "server stopped".
+func New(g *gate.Gate, o Options) *API {
+	cfg := g.Config()
+	a := &API{
+		gate: g, store: g.Store(credentialsOf), stopped: g.Stopping(), opts: o.withDefaults(),
+		cluster: cfg.Cluster, caps: cfg.Capabilities, identity: cfg.Capabilities.Identity, limits: cfg.Limits, callerLimits: cfg.CallerLimits,
 	}
-	a.stopped, a.stop = context.WithCancel(context.Background())
-	a.inFlight.max = a.opts.InFlightBytes
-	a.leader = leaderMonitor{
-		hasLeader: func() bool { return cluster.Status().Leader != 0 },
-		grace:     a.opts.NoLeader,
-	}
-	if a.identity = a.caps.Identity; a.identity == nil {
+	if a.identity == nil {
 		a.identity = func() (kv.ClusterID, kv.MemberID, kv.Term) {
-			s := cluster.Status()
+			s := a.cluster.Status()
 			return s.Cluster, s.Member, s.Term
 		}
 	}
@@ -158,13 +120,6 @@ func (a *API) Register(s grpc.ServiceRegistrar) {
 	pb.RegisterAuthServer(s, &authServer{API: a})
 	a.registerLockAndElection(s)
 }
-
-// Close ends all streams with etcd's error "server stopped", so that clients reconnect
-// to another member. Unary calls continue.
-func (a *API) Close() { a.stop() }
-
-// Stopping returns a context that ends when Close is called.
-func (a *API) Stopping() context.Context { return a.stopped }
 
 // header converts h to etcd's response header, with Concord's extension fields if wanted is true.
 func (a *API) header(h kv.Header, wanted bool) *pb.ResponseHeader {
@@ -202,3 +157,11 @@ func requiresLeader(ctx context.Context) bool {
 	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
+
+// requireLeader calls cancel with etcd's error "no leader"; see [gate.Gate.RequireLeader].
+func (a *API) requireLeader(cancel context.CancelCauseFunc) (done func()) {
+	return a.gate.RequireLeader(func(error) { cancel(rpctypes.ErrGRPCNoLeader) })
+}
+
+// StatusOf returns the gRPC status for an error of package kv.
+func StatusOf(err error) error { return toStatus(err) }

@@ -3,7 +3,6 @@ package etcdapi
 import (
 	"cmp"
 	"context"
-	"errors"
 	"math"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -40,55 +39,11 @@ func (s *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest
 	if err != nil {
 		return nil, err
 	}
-	if s.caps.Auth == nil {
-		return nil, rpctypes.ErrGRPCAuthNotEnabled
-	}
-	if id, err := kv.ParseSecretToken(r.Password); err == nil {
-		h, err := s.accessToken(ctx, id)
-		if err != nil {
-			return nil, toStatus(err)
-		}
-		return &pb.AuthenticateResponse{Header: s.header(h, x.GetWanted()), Token: r.Password}, nil
-	}
-	done, err := s.opts.CallerLimits.StartLogin(ctx, r.Name)
+	token, h, err := s.gate.Login(ctx, OriginOf(ctx), r.Name, r.Password)
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	for {
-		rev, err := s.caps.Auth.CheckPassword(ctx, r.Name, r.Password)
-		done(!errors.Is(err, kv.ErrAuthFailed))
-		if errors.Is(err, kv.ErrAuthFailed) {
-			return nil, rpctypes.ErrGRPCAuthFailed
-		}
-		if err != nil {
-			return nil, toStatus(err)
-		}
-		token, h, err := s.issueToken(ctx, kv.Caller{User: r.Name, AuthRevision: rev})
-		switch {
-		case errors.Is(err, kv.ErrAuthOldRevision): // users changed in the meantime: check again
-		case err != nil:
-			return nil, toStatus(err)
-		default:
-			return &pb.AuthenticateResponse{Header: s.header(h, x.GetWanted()), Token: token}, nil
-		}
-	}
-}
-
-// accessToken verifies an access token that a client sent as a password; the user name is ignored.
-// This supports clients that can send only a user name and a password.
-func (s *authServer) accessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
-	st, err := s.caps.Auth.AuthStatus(kv.WithoutCaller(ctx))
-	switch {
-	case err != nil:
-		return kv.Header{}, err
-	case !st.Enabled:
-		return kv.Header{}, kv.ErrAuthNotEnabled
-	}
-	_, err = s.caps.Auth.TokenCaller(ctx, id)
-	if errors.Is(err, kv.ErrInvalidAuthToken) {
-		err = &kv.Error{Code: kv.Unauthenticated, Message: "authentication failed: the access token that was sent as password is unknown, revoked or expired", Err: kv.ErrAuthFailed}
-	}
-	return st.Header, err
+	return &pb.AuthenticateResponse{Header: s.header(h, x.GetWanted()), Token: token}, nil
 }
 
 func (s *authServer) change(ctx context.Context, r protoreflect.ProtoMessage, do func(context.Context, kv.AuthStore) (kv.Header, error)) (*pb.ResponseHeader, error) {
@@ -114,13 +69,18 @@ func (s *authServer) AuthEnable(ctx context.Context, r *pb.AuthEnableRequest) (*
 	return &pb.AuthEnableResponse{Header: h}, err
 }
 
+// errAuthCannotBeDisabled is the error of AuthDisable if the server requires
+// authentication.
+var errAuthCannotBeDisabled = kv.Errorf(kv.FailedPrecondition,
+	"authentication is required and stays on; to disable it, restart the members with --env dev")
+
 func (s *authServer) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
 	if s.caps.Auth == nil { // as if it were already off
 		x, err := fieldsOf[extension.Request](r)
 		return &pb.AuthDisableResponse{Header: s.header(s.currentHeader(), x.GetWanted())}, err
 	}
 	h, err := s.change(ctx, r, func(ctx context.Context, a kv.AuthStore) (kv.Header, error) {
-		if s.opts.AuthRequired {
+		if s.gate.Config().AuthRequired {
 			return kv.Header{}, cmp.Or(a.Authorize(ctx, kv.ManageAuth), error(errAuthCannotBeDisabled))
 		}
 		return a.DisableAuth(ctx)

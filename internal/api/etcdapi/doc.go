@@ -2,7 +2,7 @@
 // Watch, Lease, Cluster, Maintenance and Auth of etcd 3.7, and Lock and
 // Election, with etcd's status codes and messages.
 //
-// Every call carries the identity of its caller. [API.CheckRights] checks the
+// Package gate identifies the caller of every call. [API.CheckRights] checks the
 // right that a method needs before the method runs; rights.go contains the
 // table. The member checks access to keys itself.
 //

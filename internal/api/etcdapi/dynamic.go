@@ -81,7 +81,7 @@ func (a *API) method(m protoreflect.MethodDescriptor, call unaryCall) grpc.Metho
 
 // runBlocking runs a call that may wait for a long time. The call ends when the client cancels it
 // or when the API is closed. If the client requires a leader, the call also ends when the cluster
-// has had no leader for the duration [Options].NoLeader.
+// has had no leader for the duration [gate.Config.NoLeader].
 func (a *API) runBlocking(ctx context.Context, call func(context.Context) error) error {
 	if err := a.checkLeader(ctx); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (a *API) runBlocking(ctx context.Context, call func(context.Context) error)
 	defer cancel(nil)
 	defer context.AfterFunc(a.stopped, func() { cancel(rpctypes.ErrGRPCStopped) })()
 	if requiresLeader(ctx) {
-		defer a.leader.watch(cancel)()
+		defer a.requireLeader(cancel)()
 	}
 	return sessionStatus(ctx, call(ctx))
 }

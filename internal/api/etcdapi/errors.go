@@ -3,7 +3,6 @@ package etcdapi
 import (
 	"errors"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -15,7 +14,6 @@ var (
 	errExtension  = status.Error(codes.InvalidArgument, "etcdserver: malformed Concord field")
 	errNoSort     = status.Error(codes.Unimplemented, "RangeStream does not support custom sort orders")
 	errNoFilters  = status.Error(codes.Unimplemented, "RangeStream does not support revision filters")
-	errNoLeader   = rpctypes.ErrGRPCNoLeader
 	errDuplicate  = errors.New("mvcc: duplicate watch ID provided on the WatchStream")
 	errEmptyRange = errors.New("mvcc: watcher range is empty")
 )

@@ -6,7 +6,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,7 +25,7 @@ func deleteOp(key string) *pb.RequestOp {
 func TestTxnHeaders(t *testing.T) {
 	m := model()
 	put(t, m, "a", "1")
-	c := pb.NewKVClient(serve(t, m, leaderID, etcdapi.Options{}))
+	c := pb.NewKVClient(serve(t, m, leaderID, options{}))
 	got, err := c.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{
 		deleteOp("none"),
 		{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: []*pb.RequestOp{deleteOp("none"), deleteOp("a")}}}},
@@ -57,7 +56,7 @@ func TestTxnHeaders(t *testing.T) {
 // 3.6, and that the limit applies before a sort without an order.
 func TestRangeKeysOnlyAndSort(t *testing.T) {
 	m := model()
-	c := pb.NewKVClient(serve(t, m, leaderID, etcdapi.Options{}))
+	c := pb.NewKVClient(serve(t, m, leaderID, options{}))
 	if _, err := m.Grant(t.Context(), kv.Grant{ID: 7, TTL: kv.MaxTTL}); err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +106,7 @@ func TestRangeKeysOnlyAndSort(t *testing.T) {
 func TestUnknownCompare(t *testing.T) {
 	m := model()
 	put(t, m, "a", "1")
-	c := pb.NewKVClient(serve(t, m, leaderID, etcdapi.Options{}))
+	c := pb.NewKVClient(serve(t, m, leaderID, options{}))
 	const unknownTarget, unknownResult = pb.Compare_CompareTarget(9), pb.Compare_CompareResult(-2)
 	for _, test := range []struct {
 		key    string
@@ -131,7 +130,7 @@ func TestUnknownCompare(t *testing.T) {
 // response to a progress request.
 func TestProgressOnce(t *testing.T) {
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	w.created(&pb.WatchCreateRequest{Key: []byte("a"), ProgressNotify: true})
 	const times = 20
 	for range times {
@@ -154,7 +153,7 @@ func TestCompactedHeader(t *testing.T) {
 	if _, err := m.Compact(t.Context(), kv.Revision(put(t, m, "a", "2"))); err != nil {
 		t.Fatal(err)
 	}
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	w.created(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 1})
 	if r := w.recv(); !r.Canceled || r.CompactRevision != 3 || r.Header.Revision != 0 {
 		t.Fatalf("%v", r)

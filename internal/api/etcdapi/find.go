@@ -17,20 +17,20 @@ func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.Re
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	releasePage, err := s.opts.CallerLimits.ReserveResult(ctx, filter.PageBytes, true)
+	releasePage, err := s.callerLimits.ReserveResult(ctx, OriginOf(ctx), filter.PageBytes, true)
 	if err != nil {
 		return nil, toStatus(err)
 	}
 	defer releasePage()
-	memory := resultMemory{api: s.API, ctx: ctx}
+	memory := s.resultMemory(ctx)
 	q := toRange(r, true)
 	if x.Level != nil {
 		q.Level = kv.ReadLevel(min(*x.Level, 255))
 	}
-	q.Reserve = memory.grow
+	q.Reserve = memory.Grow
 	res, err := filter.Find(ctx, s.store, q, where)
 	if err != nil {
-		memory.cancel()
+		memory.Release()
 		return nil, toStatus(err)
 	}
 	wanted := x.GetWanted()
@@ -40,26 +40,6 @@ func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.Re
 			Filtered: true, Scanned: uint64(res.Scanned), Skipped: uint64(res.Skipped), Hint: res.Hint,
 		})
 	}
-	memory.releaseAfter(resp)
+	s.releaseAfter(&memory, resp)
 	return resp, nil
-}
-
-// grow reserves memory for a result whose size is not known in advance. total is its size so far. If
-// there is not enough memory, grow returns an error. It does not wait: two calls that both wait for more memory,
-// and hold some already, could block each other forever.
-func (m *resultMemory) grow(total int64) error {
-	if total <= max(m.reserved, unreservedBytes) {
-		return nil
-	}
-	more := max(total-m.reserved, m.reserved) // at least twice as much as before
-	release, err := m.api.opts.CallerLimits.ReserveResult(m.ctx, more, false)
-	if err != nil {
-		return err
-	}
-	if earlier := m.release; earlier != nil {
-		latest := release
-		release = func() { latest(); earlier() }
-	}
-	m.release, m.reserved = release, m.reserved+more
-	return nil
 }

@@ -8,13 +8,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
 func TestRangeWithFilter(t *testing.T) {
 	m := model()
-	conn := serve(t, m, leaderID, etcdapi.Options{})
+	conn := serve(t, m, leaderID, options{})
 	for i := range 20 {
 		put(t, m, fmt.Sprintf("svc/%02d", i), fmt.Sprintf(`{"weight":%d}`, i%4))
 	}

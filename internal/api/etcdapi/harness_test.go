@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -79,25 +80,30 @@ func (c *cluster) MoveLeader(context.Context, kv.MemberID) error { return nil }
 
 func leaderID() kv.MemberID { return 0xb }
 
+type options struct {
+	gate gate.Config
+	api  etcdapi.Options
+}
+
 // serve serves a store and returns a connection to it.
-func serve(t testing.TB, store kv.Store, leader func() kv.MemberID, o etcdapi.Options) *grpc.ClientConn {
+func serve(t testing.TB, store kv.Store, leader func() kv.MemberID, o options) *grpc.ClientConn {
 	t.Helper()
 	_, conn := serveAPI(t, store, leader, o)
 	return conn
 }
 
-// serveAPI is serve, and also returns the API.
-func serveAPI(t testing.TB, store kv.Store, leader func() kv.MemberID, o etcdapi.Options) (*etcdapi.API, *grpc.ClientConn) {
+// serveAPI is serve, and also returns the gate.
+func serveAPI(t testing.TB, store kv.Store, leader func() kv.MemberID, o options) (*gate.Gate, *grpc.ClientConn) {
 	t.Helper()
 	return serveCluster(t, store, &cluster{store: store, leader: leader}, o)
 }
 
-func serveCluster(t testing.TB, store kv.Store, c kv.Cluster, o etcdapi.Options) (*etcdapi.API, *grpc.ClientConn) {
+func serveCluster(t testing.TB, store kv.Store, c kv.Cluster, o options) (*gate.Gate, *grpc.ClientConn) {
 	t.Helper()
-	o.Capabilities = kv.CapabilitiesOf(store, c)
-	api := etcdapi.New(store, c, o)
+	o.gate.Cluster, o.gate.Capabilities = c, kv.CapabilitiesOf(store, c)
+	g := gate.New(store, o.gate)
 	s := grpc.NewServer(grpc.WaitForHandlers(true))
-	api.Register(s)
+	etcdapi.New(g, o.api).Register(s)
 	l := bufconn.Listen(1 << 20)
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
@@ -110,11 +116,11 @@ func serveCluster(t testing.TB, store kv.Store, c kv.Cluster, o etcdapi.Options)
 	}
 	t.Cleanup(func() {
 		_ = conn.Close()
-		api.Close()
+		g.Close()
 		s.Stop()
 		<-done
 	})
-	return api, conn
+	return g, conn
 }
 
 func model() *kvtest.Model { return kvtest.NewModel(kv.Limits{}) }

@@ -25,7 +25,7 @@ func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	defer cancel(nil)
 	defer context.AfterFunc(s.stopped, func() { cancel(rpctypes.ErrGRPCStopped) })()
 	if requiresLeader(ctx) {
-		defer s.leader.watch(cancel)()
+		defer s.requireLeader(cancel)()
 	}
 	k := &keepAliveStream{server: s, stream: stream, ctx: ctx, cancel: cancel}
 	go k.serve() // Recv and Send can block until this handler returns

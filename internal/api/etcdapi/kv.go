@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,7 +26,7 @@ const sizeSlack = 64
 type rangeReply struct {
 	resp   pb.RangeResponse
 	header pb.ResponseHeader
-	memory resultMemory
+	memory gate.ResultMemory
 }
 
 // Range returns keys.
@@ -47,8 +48,8 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	if x != nil && x.Level != nil {
 		q.Level = kv.ReadLevel(min(*x.Level, 255))
 	}
-	reply := &rangeReply{memory: resultMemory{api: s.API, ctx: ctx}}
-	q.Reserve = reply.memory.reserve
+	reply := &rangeReply{memory: s.resultMemory(ctx)}
+	q.Reserve = reply.memory.Reserve
 	res, err := readResult(&reply.memory, func() (kv.RangeResult, error) { return s.store.Range(ctx, q) })
 	if err != nil {
 		return nil, err
@@ -58,7 +59,7 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	resp.Kvs, resp.More, resp.Count = fromKVs(res.KVs, x.GetWanted()), res.More, res.Count
 	resp.Header = &reply.header
 	s.fillHeader(resp.Header, res.Header, x.GetWanted())
-	reply.memory.releaseAfter(resp)
+	s.releaseAfter(&reply.memory, resp)
 	return resp, nil
 }
 
@@ -81,13 +82,13 @@ func (s *kvServer) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 		return nil, err
 	}
 	n := len(r.Key) + len(r.Value)
-	if int64(n)+sizeSlack > s.opts.Limits.RequestBytes && int64(proto.Size(r)) > s.opts.Limits.RequestBytes {
-		return nil, tooLarge(proto.Size(r), s.opts.Limits.RequestBytes)
+	if int64(n)+sizeSlack > s.limits.RequestBytes && int64(proto.Size(r)) > s.limits.RequestBytes {
+		return nil, tooLarge(proto.Size(r), s.limits.RequestBytes)
 	}
-	if err := s.inFlight.acquire(n); err != nil {
-		return nil, err
+	if err := s.gate.BeginWrite(n); err != nil {
+		return nil, toStatus(err)
 	}
-	defer s.inFlight.release(n)
+	defer s.gate.EndWrite(n)
 	t := kv.Txn{Success: make([]kv.Op, 1), ID: id}
 	setPut(&t.Success[0], r, x)
 	res, err := s.store.Txn(ctx, t)
@@ -116,9 +117,9 @@ func (s *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 		return nil, rpctypes.ErrGRPCEmptyKey
 	}
 	t := kv.Txn{Success: []kv.Op{toDelete(r)}, ID: id}
-	memory := resultMemory{api: s.API, ctx: ctx}
+	memory := s.resultMemory(ctx)
 	if r.PrevKv {
-		t.Reserve = memory.reserve
+		t.Reserve = memory.Reserve
 	}
 	res, err := readResult(&memory, func() (kv.TxnResult, error) { return s.store.Txn(ctx, t) })
 	if err != nil {
@@ -126,7 +127,7 @@ func (s *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 	}
 	resp := fromDelete(&res.Ops[0], x.GetWanted())
 	resp.Header = s.header(res.Header, x.GetWanted())
-	memory.releaseAfter(resp)
+	s.releaseAfter(&memory, resp)
 	return resp, nil
 }
 
@@ -139,32 +140,32 @@ func (s *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	if err := s.checkLeader(ctx); err != nil {
 		return nil, err
 	}
-	if err := checkTxn(r, s.opts.Limits.Ops); err != nil {
+	if err := checkTxn(r, s.limits.Ops); err != nil {
 		return nil, err
 	}
 	n := proto.Size(r)
-	if int64(n) > s.opts.Limits.RequestBytes {
-		return nil, tooLarge(n, s.opts.Limits.RequestBytes)
+	if int64(n) > s.limits.RequestBytes {
+		return nil, tooLarge(n, s.limits.RequestBytes)
 	}
-	if err := s.inFlight.acquire(n); err != nil {
-		return nil, err
+	if err := s.gate.BeginWrite(n); err != nil {
+		return nil, toStatus(err)
 	}
-	defer s.inFlight.release(n)
+	defer s.gate.EndWrite(n)
 
 	t, err := toTxn(r, x.GetWanted())
 	if err != nil {
 		return nil, err
 	}
 	t.ID = id
-	memory := resultMemory{api: s.API, ctx: ctx}
-	t.Reserve = memory.reserve
+	memory := s.resultMemory(ctx)
+	t.Reserve = memory.Reserve
 	res, err := readResult(&memory, func() (kv.TxnResult, error) { return s.store.Txn(ctx, t) })
 	if err != nil {
 		return nil, err
 	}
 	resp := fromTxn(r, &res, x.GetWanted())
 	resp.Header = s.header(res.Header, x.GetWanted())
-	memory.releaseAfter(resp)
+	s.releaseAfter(&memory, resp)
 	return resp, nil
 }
 

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -32,7 +32,7 @@ type lockClient struct {
 
 func newLockClient(t *testing.T) *lockClient {
 	m := model()
-	return &lockClient{t: t, conn: serve(t, m, leaderID, etcdapi.Options{}), schema: lockpb.New(), store: m}
+	return &lockClient{t: t, conn: serve(t, m, leaderID, options{}), schema: lockpb.New(), store: m}
 }
 
 // call calls a method. set fills the request.
@@ -225,7 +225,7 @@ func TestLockRequiresLeader(t *testing.T) {
 	var leader atomic.Uint64
 	leader.Store(1)
 	s := &lockClient{t: t, schema: lockpb.New(), store: m}
-	s.conn = serve(t, m, func() kv.MemberID { return kv.MemberID(leader.Load()) }, etcdapi.Options{NoLeader: 20 * time.Millisecond})
+	s.conn = serve(t, m, func() kv.MemberID { return kv.MemberID(leader.Load()) }, options{gate: gate.Config{NoLeader: 20 * time.Millisecond}})
 	s.mustCall("Lock", named("l", s.grantLease()))
 	second := s.grantLease()
 	ctx := metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true")
@@ -236,15 +236,15 @@ func TestLockRequiresLeader(t *testing.T) {
 	wantStatus(t, err, codes.Unavailable, "etcdserver: no leader")
 }
 
-// TestLockEndsWithServer checks that waiting calls end when the API is closed.
+// TestLockEndsWithServer checks that waiting calls end when the gate is closed.
 func TestLockEndsWithServer(t *testing.T) {
 	m := model()
-	api, conn := serveAPI(t, m, leaderID, etcdapi.Options{})
+	g, conn := serveAPI(t, m, leaderID, options{})
 	s := &lockClient{t: t, conn: conn, schema: lockpb.New(), store: m}
 	s.mustCall("Lock", named("l", s.grantLease()))
 	second := s.grantLease()
 	waiting := s.start(t.Context(), "Lock", "l/"+hex(second), named("l", second))
-	api.Close()
+	g.Close()
 	wantStatus(t, (<-waiting).err, codes.Unavailable, "etcdserver: server stopped")
 	s.waitKey("l/"+hex(second), false)
 }

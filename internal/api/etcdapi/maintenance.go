@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,7 +27,7 @@ func (s *maintenanceServer) Status(_ context.Context, r *pb.StatusRequest) (*pb.
 		return nil, err
 	}
 	st := s.cluster.Status()
-	inUse := storeSize(&st)
+	inUse := gate.StoreSize(&st)
 	if !x.GetWanted() { // etcd's size is never 0, and etcdctl subtracts it from DbSize
 		inUse = min(max(inUse, 1), st.MemoryBytes)
 	}
@@ -40,7 +41,7 @@ func (s *maintenanceServer) Status(_ context.Context, r *pb.StatusRequest) (*pb.
 		RaftTerm:         uint64(st.Term),
 		DbSize:           st.MemoryBytes,
 		DbSizeInUse:      inUse,
-		DbSizeQuota:      s.opts.Quota,
+		DbSizeQuota:      s.gate.Config().Quota,
 		IsLearner:        st.Role == kv.LearnerRole,
 		DowngradeInfo:    s.downgradeInfo(),
 	}

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/migrate/etcdfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -47,7 +47,7 @@ func openNode(t testing.TB) (*concord.Node, string) {
 	return n, dir
 }
 
-func serveNode(t testing.TB, n *concord.Node, o etcdapi.Options) *grpc.ClientConn {
+func serveNode(t testing.TB, n *concord.Node, o options) *grpc.ClientConn {
 	t.Helper()
 	_, conn := serveCluster(t, n, n, o)
 	return conn
@@ -65,7 +65,7 @@ func TestHashKV(t *testing.T) {
 		if _, err := n.Compact(t.Context(), 50); err != nil {
 			t.Fatal(err)
 		}
-		return pb.NewMaintenanceClient(serveNode(t, n, etcdapi.Options{}))
+		return pb.NewMaintenanceClient(serveNode(t, n, options{}))
 	}
 	hash := func(c pb.MaintenanceClient, rev, want int64) uint32 {
 		t.Helper()
@@ -102,7 +102,7 @@ func TestSnapshot(t *testing.T) {
 	if _, err := n.Delete(t.Context(), "gone"); err != nil {
 		t.Fatal(err)
 	}
-	stream, err := pb.NewMaintenanceClient(serveNode(t, n, etcdapi.Options{})).Snapshot(t.Context(), &pb.SnapshotRequest{})
+	stream, err := pb.NewMaintenanceClient(serveNode(t, n, options{})).Snapshot(t.Context(), &pb.SnapshotRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,7 +151,7 @@ func TestSnapshot(t *testing.T) {
 func TestQuota(t *testing.T) {
 	const quota = 50_000
 	n, _ := openNode(t)
-	conn := serveNode(t, n, etcdapi.Options{Quota: quota})
+	conn := serveNode(t, n, options{gate: gate.Config{Quota: quota}})
 	ctx, c, m := t.Context(), pb.NewKVClient(conn), pb.NewMaintenanceClient(conn)
 	var err error
 	written := 0
@@ -202,7 +202,7 @@ func TestQuota(t *testing.T) {
 func TestQuotaOfUser(t *testing.T) {
 	n, _ := openNode(t)
 	ctx := t.Context()
-	conn := serveNode(t, n, etcdapi.Options{Quota: 20_000})
+	conn := serveNode(t, n, options{gate: gate.Config{Quota: 20_000}})
 	for _, name := range []string{"root", "alice"} {
 		_, userErr := n.AddUser(ctx, kv.NewUser{Name: name, Password: "secret"})
 		_, roleErr := n.AddRole(ctx, name)
@@ -243,7 +243,7 @@ func TestQuotaOfUser(t *testing.T) {
 
 func TestDowngrade(t *testing.T) {
 	n, _ := openNode(t)
-	m := pb.NewMaintenanceClient(serveNode(t, n, etcdapi.Options{}))
+	m := pb.NewMaintenanceClient(serveNode(t, n, options{}))
 	ask := func(action pb.DowngradeRequest_DowngradeAction, version string, want error) {
 		t.Helper()
 		r, err := m.Downgrade(t.Context(), &pb.DowngradeRequest{Action: action, Version: version})
@@ -278,7 +278,7 @@ func TestDowngrade(t *testing.T) {
 // TestDataMismatchAlarm checks that etcd's clients see and clear this alarm as CORRUPT.
 func TestDataMismatchAlarm(t *testing.T) {
 	n, _ := openNode(t)
-	m, ctx := pb.NewMaintenanceClient(serveNode(t, n, etcdapi.Options{})), t.Context()
+	m, ctx := pb.NewMaintenanceClient(serveNode(t, n, options{})), t.Context()
 	if _, err := n.SetAlarm(ctx, kv.Alarm{Member: 99, Type: kv.AlarmDataMismatch}, true); err != nil {
 		t.Fatal(err)
 	}

@@ -67,8 +67,8 @@ func (s *kvServer) rangeChunks(stream pb.KV_RangeStreamServer, q kv.Range, wante
 	q.Limit = min(firstChunk, left)
 	var first kv.RangeResult
 	for {
-		memory := resultMemory{api: s.API, ctx: stream.Context()}
-		q.Reserve = memory.reserve
+		memory := s.resultMemory(stream.Context())
+		q.Reserve = memory.Reserve
 		res, err := readResult(&memory, func() (kv.RangeResult, error) { return s.store.Range(stream.Context(), q) })
 		if err != nil {
 			return err
@@ -88,7 +88,7 @@ func (s *kvServer) rangeChunks(stream pb.KV_RangeStreamServer, q kv.Range, wante
 		if done {
 			out.Header, out.More, out.Count = s.header(first.Header, wanted), res.More, first.Count
 		}
-		memory.releaseAfter(out)
+		s.releaseAfter(&memory, out)
 		if err := stream.Send(&pb.RangeStreamResponse{RangeResponse: out}); err != nil || done {
 			return err
 		}

@@ -9,15 +9,12 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/reflection"
-
-	"github.com/concord-kv/concord/kv"
 )
 
 // TestRightsTable checks that the table contains exactly the methods that exist.
 func TestRightsTable(t *testing.T) {
 	s := grpc.NewServer()
-	api := New(nil, nil, Options{})
-	defer api.Close()
+	api := newAPI(nil)
 	api.Register(s)
 	healthpb.RegisterHealthServer(api.CheckRights(s), health.NewServer())
 	reflection.Register(s)
@@ -47,8 +44,7 @@ type unknownService struct{}
 
 func TestMethodsWithoutRight(t *testing.T) {
 	s := grpc.NewServer()
-	api := New(nil, nil, Options{})
-	defer api.Close()
+	api := newAPI(nil)
 	entered := false
 	api.CheckRights(s).RegisterService(&grpc.ServiceDesc{
 		ServiceName: "x.Y", HandlerType: (*any)(nil),
@@ -91,7 +87,7 @@ func (s *countedStream) SendMsg(any) error {
 // TestLongStream checks that a stream ends soon after its caller has lost the right.
 func TestLongStream(t *testing.T) {
 	d := newFakeAuthority()
-	api := &API{caps: kv.Capabilities{Auth: d}}
+	api := newAPI(d)
 	const many = 10 * recheckEvery
 	desc := grpc.StreamDesc{StreamName: "Snapshot", Handler: func(_ any, s grpc.ServerStream) error {
 		for range many {

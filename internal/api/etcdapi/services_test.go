@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -32,7 +32,7 @@ func checkStatus(t *testing.T, what string, err, want error) {
 
 func TestKV(t *testing.T) {
 	m := model()
-	c := pb.NewKVClient(serve(t, m, leaderID, etcdapi.Options{}))
+	c := pb.NewKVClient(serve(t, m, leaderID, options{}))
 	ctx := t.Context()
 	header := func(rev int64) *pb.ResponseHeader {
 		return &pb.ResponseHeader{ClusterId: 0xc1, MemberId: 0xb, Revision: rev, RaftTerm: 7}
@@ -80,7 +80,7 @@ func TestKV(t *testing.T) {
 func TestKVErrors(t *testing.T) {
 	limits := kv.Limits{Ops: 3}
 	m := kvtest.NewModel(limits)
-	c := pb.NewKVClient(serve(t, m, leaderID, etcdapi.Options{Limits: limits}))
+	c := pb.NewKVClient(serve(t, m, leaderID, options{gate: gate.Config{Limits: limits}}))
 	ctx := t.Context()
 	putOp := func(k string) *pb.RequestOp {
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(k)}}}
@@ -138,7 +138,7 @@ func TestKVErrors(t *testing.T) {
 
 func TestRangeStream(t *testing.T) {
 	m := model()
-	c := pb.NewKVClient(serve(t, m, leaderID, etcdapi.Options{}))
+	c := pb.NewKVClient(serve(t, m, leaderID, options{}))
 	const keys = 1000
 	for i := range keys {
 		put(t, m, fmt.Sprintf("k%04d", i), string(make([]byte, 3000)))
@@ -195,7 +195,7 @@ func TestRangeStream(t *testing.T) {
 
 func TestLease(t *testing.T) {
 	m := model()
-	c := pb.NewLeaseClient(serve(t, m, leaderID, etcdapi.Options{}))
+	c := pb.NewLeaseClient(serve(t, m, leaderID, options{}))
 	ctx := t.Context()
 	g, err := c.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 5, TTL: 1})
 	if err != nil || g.ID != 5 || g.TTL != 2 || g.Header.Revision != 1 {
@@ -234,7 +234,7 @@ func TestLease(t *testing.T) {
 func TestKeepAlive(t *testing.T) {
 	const leases = 500
 	m := model()
-	stream, err := pb.NewLeaseClient(serve(t, m, leaderID, etcdapi.Options{})).LeaseKeepAlive(t.Context())
+	stream, err := pb.NewLeaseClient(serve(t, m, leaderID, options{})).LeaseKeepAlive(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -273,7 +273,7 @@ func TestKeepAlive(t *testing.T) {
 }
 
 func TestCluster(t *testing.T) {
-	c := pb.NewClusterClient(serve(t, model(), leaderID, etcdapi.Options{}))
+	c := pb.NewClusterClient(serve(t, model(), leaderID, options{}))
 	ctx := t.Context()
 	list, err := c.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 	want := []*pb.Member{
@@ -311,13 +311,13 @@ func TestCluster(t *testing.T) {
 
 func TestMaintenance(t *testing.T) {
 	ctx := t.Context()
-	follower := pb.NewMaintenanceClient(serve(t, model(), func() kv.MemberID { return 0xa }, etcdapi.Options{}))
-	leader := pb.NewMaintenanceClient(serve(t, model(), leaderID, etcdapi.Options{Quota: 9}))
+	follower := pb.NewMaintenanceClient(serve(t, model(), func() kv.MemberID { return 0xa }, options{}))
+	leader := pb.NewMaintenanceClient(serve(t, model(), leaderID, options{gate: gate.Config{Quota: 9}}))
 	st, err := leader.Status(ctx, &pb.StatusRequest{})
 	if err != nil || st.Version != "3.7.3" || st.StorageVersion != "3.7.0" || st.Leader != 0xb || st.RaftTerm != 7 || st.DbSizeQuota != 9 || len(st.Errors) > 0 {
 		t.Errorf("status: %v, %v", st, err)
 	}
-	none := pb.NewMaintenanceClient(serve(t, model(), func() kv.MemberID { return 0 }, etcdapi.Options{}))
+	none := pb.NewMaintenanceClient(serve(t, model(), func() kv.MemberID { return 0 }, options{}))
 	if st, err := none.Status(ctx, &pb.StatusRequest{}); err != nil || len(st.Errors) != 1 || st.Errors[0] != "etcdserver: no leader" {
 		t.Errorf("status without a leader: %v, %v", st, err)
 	}
@@ -350,7 +350,7 @@ func (*minorityCluster) Follow(context.Context) iter.Seq[kv.MembershipView] {
 // TestMemberListWithoutQuorum checks that only a linearizable list needs a leader.
 func TestMemberListWithoutQuorum(t *testing.T) {
 	c := &minorityCluster{cluster: cluster{store: model(), leader: leaderID}}
-	_, conn := serveCluster(t, model(), c, etcdapi.Options{})
+	_, conn := serveCluster(t, model(), c, options{})
 	list, err := pb.NewClusterClient(conn).MemberList(t.Context(), &pb.MemberListRequest{})
 	if err != nil || len(list.Members) != 1 || list.Members[0].ID != 5 {
 		t.Errorf("MemberList = %v, %v; want member 5", list, err)
@@ -371,7 +371,7 @@ func (c *minorityCluster) Status() kv.Status {
 // snapshot if its log may contain acknowledged changes that it has not applied.
 func TestSnapshotWithoutQuorum(t *testing.T) {
 	c := &minorityCluster{cluster: cluster{store: model(), leader: leaderID}}
-	_, conn := serveCluster(t, model(), c, etcdapi.Options{})
+	_, conn := serveCluster(t, model(), c, options{})
 	stream, err := pb.NewMaintenanceClient(conn).Snapshot(t.Context(), &pb.SnapshotRequest{})
 	if err == nil {
 		_, err = stream.Recv()

@@ -2,7 +2,6 @@ package etcdapi
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -89,12 +88,15 @@ func (s *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	defer cancel(nil)
 	defer context.AfterFunc(s.stopped, func() { cancel(rpctypes.ErrGRPCStopped) })()
 	if requiresLeader(ctx) {
-		defer s.leader.watch(cancel)()
+		defer s.requireLeader(cancel)()
 	}
-	ws := &watchStream{api: s.API, stream: stream, ctx: ctx, cancel: cancel, callerCtx: ctx, createDone: make(chan struct{}, 1), watches: map[int64]*watch{}}
+	ws := &watchStream{
+		api: s.API, stream: stream, ctx: ctx, cancel: cancel, callerCtx: ctx,
+		createDone: make(chan struct{}, 1), watches: map[int64]*watch{},
+	}
 	ws.progress.wake.L = &ws.mu
 	ws.combined.allowed = s.opts.AcceptsBatches(ctx)
-	ws.memory.init(s.opts.CallerLimits.StreamMemory(ctx))
+	ws.memory.init(s.callerLimits.StreamMemory(OriginOf(ctx)))
 	go ws.receive()
 	<-ctx.Done()
 	// Call ws.close in a new goroutine to avoid a deadlock. ws.close needs ws.mu. A watch can hold
@@ -170,7 +172,7 @@ func (ws *watchStream) create(r *pb.WatchCreateRequest) error {
 		empty:    !x.GetWanted() && len(r.RangeEnd) > 0 && !kv.FromKey(r.RangeEnd) && bytes.Compare(r.Key, r.RangeEnd) >= 0,
 		fragment: r.Fragment, notify: r.ProgressNotify, wanted: x.GetWanted(),
 	}
-	if w.release, err = ws.api.opts.CallerLimits.AddWatch(ws.ctx); err != nil {
+	if w.release, err = ws.api.callerLimits.AddWatch(ws.ctx, ClientOf(ws.ctx)); err != nil {
 		ws.fail(w, err)
 	} else {
 		ws.startFeed(w, ws.request(r, w), x)
@@ -196,7 +198,7 @@ func (ws *watchStream) startFeed(w *watch, r kv.WatchRequest, x *extension.Watch
 		w.Take(kv.WatchBatch{}, err)
 		return
 	}
-	w.feed = ws.api.feeder.Feed(ctx, r, handler)
+	w.feed = ws.api.gate.Feed(ctx, r, handler)
 	w.feed.Wake()
 }
 
@@ -271,42 +273,6 @@ func (ws *watchStream) assignID(w *watch) bool {
 		w.requestProgress()
 	}
 	return true
-}
-
-// watchFeeder adapts a [kv.Watcher] to the interface [kv.CallbackWatcher].
-type watchFeeder struct{ kv.Store }
-
-// watchFeed is a watch with its own goroutine.
-type watchFeed struct {
-	begin            func()
-	progressRequests chan struct{}
-}
-
-func (s watchFeeder) Feed(ctx context.Context, w kv.WatchRequest, to kv.WatchHandler) kv.CallbackWatch {
-	asks := make(chan struct{}, 1)
-	w.ProgressRequests = asks
-	return &watchFeed{progressRequests: asks, begin: sync.OnceFunc(func() {
-		go func() {
-			for batch, err := range s.Watch(ctx, w) {
-				if !to.Take(batch, err) || err != nil {
-					return
-				}
-			}
-			to.Take(kv.WatchBatch{}, cmp.Or(ctx.Err(), error(kv.ErrClosed)))
-		}()
-	})}
-}
-
-func (p *watchFeed) Wake() { p.begin() }
-
-func (p *watchFeed) AskProgress() bool {
-	select {
-	case p.progressRequests <- struct{}{}:
-		p.Wake()
-		return true
-	default:
-		return false
-	}
 }
 
 // Take receives the next batch of events, or an error, from the store. After Take has

@@ -17,12 +17,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
 func TestWatchEvents(t *testing.T) {
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	put(t, m, "a", "0")
 	r := w.created(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("c"), PrevKv: true})
 	want := &pb.ResponseHeader{ClusterId: 0xc1, MemberId: 0xb, Revision: 2, RaftTerm: 7}
@@ -49,7 +50,7 @@ func TestWatchEvents(t *testing.T) {
 
 func TestWatchIDs(t *testing.T) {
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	for _, c := range []struct{ ask, got int64 }{{0, 0}, {2, 2}, {0, 1}, {0, 3}, {7, 7}} {
 		if r := w.created(&pb.WatchCreateRequest{Key: []byte("a"), WatchId: c.ask}); r.WatchId != c.got || r.Canceled {
 			t.Errorf("requested watch ID %d: got %v", c.ask, r)
@@ -77,7 +78,7 @@ func TestWatchCreateErrors(t *testing.T) {
 	if _, err := m.Compact(t.Context(), 5); err != nil {
 		t.Fatal(err)
 	}
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	r := w.created(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: -1})
 	if r.WatchId != -1 || !r.Canceled || r.CancelReason != "etcdserver: mvcc: required revision has been compacted" {
 		t.Errorf("a negative revision: %v", r)
@@ -103,7 +104,7 @@ func TestWatchCreateErrors(t *testing.T) {
 
 func TestWatchFiltersAndFuture(t *testing.T) {
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	w.created(&pb.WatchCreateRequest{WatchId: 1, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}, RangeEnd: []byte{0}})
 	w.created(&pb.WatchCreateRequest{WatchId: 2, Key: []byte("a"), StartRevision: 4, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NODELETE}})
 	put(t, m, "a", "2")
@@ -122,7 +123,7 @@ func TestWatchFiltersAndFuture(t *testing.T) {
 
 func TestWatchFragments(t *testing.T) {
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	w.created(&pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: []byte("l"), Fragment: true})
 	var ops []kv.Op
 	for i := range 40 {
@@ -154,7 +155,7 @@ func TestWatchFragments(t *testing.T) {
 func TestWatchProgress(t *testing.T) {
 	const writes, watches = 300, 4
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	w.progress() // without a watch there is no response
 	for i := range watches {
 		w.created(&pb.WatchCreateRequest{Key: []byte(fmt.Sprint("k", i))})
@@ -189,7 +190,7 @@ func TestWatchProgress(t *testing.T) {
 // sends no earlier progress.
 func TestWatchProgressBeforeStart(t *testing.T) {
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{Progress: time.Millisecond}))
+	w := watch(t, serve(t, m, leaderID, options{api: etcdapi.Options{Progress: time.Millisecond}}))
 	start := put(t, m, "a", "1") + 3
 	w.created(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: start, ProgressNotify: true})
 	w.progress()
@@ -212,7 +213,7 @@ func TestWatchProgressBeforeStart(t *testing.T) {
 
 func TestWatchProgressNotify(t *testing.T) {
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{Progress: time.Millisecond}))
+	w := watch(t, serve(t, m, leaderID, options{api: etcdapi.Options{Progress: time.Millisecond}}))
 	w.created(&pb.WatchCreateRequest{WatchId: 5, Key: []byte("a"), ProgressNotify: true})
 	rev := put(t, m, "b", "1")
 	for {
@@ -231,7 +232,7 @@ func TestWatchProgressNotify(t *testing.T) {
 func TestWatchManyOnOneStream(t *testing.T) {
 	const watches, writes = 200, 5
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	for i := range watches {
 		if r := w.created(&pb.WatchCreateRequest{Key: fmt.Appendf(nil, "k%d", i)}); r.WatchId != int64(i) {
 			t.Fatalf("watch %d: %v", i, r)
@@ -259,7 +260,7 @@ func TestWatchManyOnOneStream(t *testing.T) {
 func TestRequireLeader(t *testing.T) {
 	m := model()
 	var leader atomic.Uint64
-	conn := serve(t, m, func() kv.MemberID { return kv.MemberID(leader.Load()) }, etcdapi.Options{NoLeader: 20 * time.Millisecond})
+	conn := serve(t, m, func() kv.MemberID { return kv.MemberID(leader.Load()) }, options{gate: gate.Config{NoLeader: 20 * time.Millisecond}})
 	ctx := metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true")
 	_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
 	if status.Code(err) != codes.Unavailable || !strings.HasSuffix(err.Error(), "etcdserver: no leader") {
@@ -289,7 +290,7 @@ func TestRequireLeader(t *testing.T) {
 }
 
 func TestWatchEndsWithClient(t *testing.T) {
-	conn := serve(t, model(), leaderID, etcdapi.Options{})
+	conn := serve(t, model(), leaderID, options{})
 	ctx, cancel := context.WithCancel(t.Context())
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
@@ -319,7 +320,7 @@ func (s failingWatchStore) Watch(context.Context, kv.WatchRequest) iter.Seq2[kv.
 // otherwise only the watch is canceled.
 func TestWatchFails(t *testing.T) {
 	for _, passing := range []*kv.Error{kv.ErrClosed, kv.ErrNoLeader} {
-		w := watch(t, serve(t, failingWatchStore{model(), passing}, leaderID, etcdapi.Options{}))
+		w := watch(t, serve(t, failingWatchStore{model(), passing}, leaderID, options{}))
 		w.create(&pb.WatchCreateRequest{Key: []byte("a")})
 		var err error
 		for err == nil {
@@ -332,7 +333,7 @@ func TestWatchFails(t *testing.T) {
 			t.Errorf("%v ended the stream with %v", passing, err)
 		}
 	}
-	w := watch(t, serve(t, failingWatchStore{model(), kv.ErrCorrupt}, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, failingWatchStore{model(), kv.ErrCorrupt}, leaderID, options{}))
 	w.created(&pb.WatchCreateRequest{Key: []byte("a")})
 	if r := w.recv(); !r.Canceled || !strings.HasSuffix(r.CancelReason, "etcdserver: corrupt cluster") {
 		t.Errorf("%v", r)
@@ -347,7 +348,7 @@ func TestWatchOldRevisions(t *testing.T) {
 	for i := range puts {
 		put(t, n, "k", fmt.Sprint(i))
 	}
-	w := watch(t, serveNode(t, n, etcdapi.Options{}))
+	w := watch(t, serveNode(t, n, options{}))
 	w.created(&pb.WatchCreateRequest{Key: []byte("k"), StartRevision: 2})
 	for responses, next := 0, int64(2); next < puts+2; responses++ {
 		r := w.recv()

@@ -36,7 +36,7 @@ func matches(t *testing.T, r *pb.WatchResponse) string {
 
 func TestWatchWithFilter(t *testing.T) {
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, m, leaderID, options{}))
 	r := w.created(filtered(&extension.WatchCreateRequest{Wanted: true, Where: "up", Changed: true, OmitPrev: true}))
 	if x, err := extension.Get[extension.WatchResponse](r); err != nil || !x.GetFiltered() {
 		t.Errorf("the first response %v does not confirm the filter: %v", r, err)
@@ -65,7 +65,7 @@ func TestWatchWithFilter(t *testing.T) {
 // TestFilteredWatchNotifiesProgress checks that a client can resume after changes that do not match.
 func TestFilteredWatchNotifiesProgress(t *testing.T) {
 	m := model()
-	w := watch(t, serve(t, m, leaderID, etcdapi.Options{Progress: time.Nanosecond}))
+	w := watch(t, serve(t, m, leaderID, options{api: etcdapi.Options{Progress: time.Nanosecond}}))
 	r := filtered(&extension.WatchCreateRequest{Where: "up"})
 	r.ProgressNotify = true
 	w.created(r)

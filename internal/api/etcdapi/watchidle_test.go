@@ -8,7 +8,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -30,7 +29,7 @@ func TestIdleWatchIsSmall(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer node.Close()
-			w := watch(t, serve(t, node, leaderID, etcdapi.Options{}))
+			w := watch(t, serve(t, node, leaderID, options{}))
 			w.created(&pb.WatchCreateRequest{Key: []byte("k")})
 			before := heap()
 			for i := 0; i < watches; i += together {

@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -15,7 +16,7 @@ const (
 	// time.
 	blockedWatchBytes = 12 << 10
 	blockedBatch      = 64
-	// smallWatchBytes is the number of bytes that [CallerLimits.AddWatch] reserves for the keys of
+	// smallWatchBytes is the number of bytes that [gate.CallerLimits.AddWatch] reserves for the keys of
 	// each watch. Only longer keys need an additional reservation.
 	smallWatchBytes = 256
 )
@@ -23,7 +24,7 @@ const (
 // watchMemory limits the memory of a watchStream.
 type watchMemory struct {
 	// Set by the method init, then read only.
-	limits  StreamMemory
+	limits  gate.StreamMemory
 	reserve func(context.Context, int64) (func(), error) // reserveEvents, shared by all watches
 
 	// blocked is the number of watches that wait for the mutex of the stream.
@@ -33,7 +34,7 @@ type watchMemory struct {
 	delivered atomic.Pointer[context.Context]
 }
 
-func (m *watchMemory) init(limits StreamMemory) { m.limits, m.reserve = limits, m.reserveEvents }
+func (m *watchMemory) init(limits gate.StreamMemory) { m.limits, m.reserve = limits, m.reserveEvents }
 
 // reserveEvents implements [kv.WatchRequest.Reserve]. gRPC's Send only puts a response into a
 // queue, where the response still uses memory. The returned function therefore releases the

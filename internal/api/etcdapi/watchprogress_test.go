@@ -7,7 +7,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -45,7 +44,7 @@ func (s scriptedStore) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[k
 // received a progress request for the watch.
 func pendingProgress(t *testing.T) (*watcher, scriptedStore) {
 	store := scriptedStore{model(), make(chan kv.WatchBatch), make(chan struct{}, 10), make(chan error)}
-	w := watch(t, serve(t, store, leaderID, etcdapi.Options{}))
+	w := watch(t, serve(t, store, leaderID, options{}))
 	w.created(&pb.WatchCreateRequest{Key: []byte("k")})
 	put(t, store, "other", "v")
 	w.progress()

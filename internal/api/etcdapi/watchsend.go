@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -140,7 +141,7 @@ func (ws *watchStream) sendEvents(w *watch, events []*kv.SharedEvent) {
 // decodes these bytes as the normal field Events. The caller holds mu.
 func (ws *watchStream) sendEncoded(r *pb.WatchResponse, events []byte) {
 	r.ProtoReflect().SetUnknown(events)
-	if len(events) > unreservedBytes {
+	if len(events) > gate.UnreservedBytes {
 		ws.sendLarge(r)
 	} else {
 		ws.send(r)

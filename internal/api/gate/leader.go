@@ -1,13 +1,21 @@
-package etcdapi
+package gate
 
 import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/concord-kv/concord/kv"
 )
 
+// RequireLeader calls cancel with [kv.ErrNoLeader] if the cluster has no leader for the time [Config.NoLeader].
+// The caller must call done when its stream ends. cancel must not block.
+func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
+	return g.leader.watch(cancel)
+}
+
 // leaderMonitor ends the streams that require a leader when the cluster has had no leader for the
-// duration in the field grace. Its goroutine runs only while such streams are open.
+// duration grace. Its goroutine runs only while such streams are open.
 type leaderMonitor struct {
 	hasLeader func() bool
 	grace     time.Duration
@@ -17,8 +25,8 @@ type leaderMonitor struct {
 	running bool
 }
 
-// watch registers a stream that requires a leader. The monitor calls the function cancel when the
-// cluster has had no leader for the duration m.grace. The caller must call the function done when
+// watch registers a stream that requires a leader. The monitor calls cancel when the
+// cluster has had no leader for the duration m.grace. The caller must call done when
 // the stream ends.
 func (m *leaderMonitor) watch(cancel context.CancelCauseFunc) (done func()) {
 	key := &cancel
@@ -50,7 +58,7 @@ func (m *leaderMonitor) run() {
 		m.mu.Lock()
 		if now.Sub(seen) >= m.grace {
 			for cancel := range m.streams {
-				(*cancel)(errNoLeader)
+				(*cancel)(kv.ErrNoLeader)
 			}
 			clear(m.streams)
 		}

@@ -1,4 +1,4 @@
-package etcdapi
+package gate
 
 import (
 	"crypto/ecdsa"

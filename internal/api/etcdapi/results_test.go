@@ -8,16 +8,17 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
 // fakeReserve is a CallerLimits that has no memory until a call waits for it.
 type fakeReserve struct {
-	noLimits
+	gate.NoLimits
 	reserved, waits int64
 }
 
-func (f *fakeReserve) ReserveResult(_ context.Context, bytes int64, wait bool) (func(), error) {
+func (f *fakeReserve) ReserveResult(_ context.Context, _ gate.Origin, bytes int64, wait bool) (func(), error) {
 	if !wait {
 		return nil, kv.ErrOverloaded
 	}
@@ -45,10 +46,10 @@ func (s *sizedStore) Range(_ context.Context, r kv.Range) (kv.RangeResult, error
 func TestReserveResult(t *testing.T) {
 	limits := &fakeReserve{}
 	store := &sizedStore{size: 100_000}
-	a := &API{opts: Options{CallerLimits: limits}.withDefaults()}
-	memory := resultMemory{api: a, ctx: t.Context()}
-	if err := memory.reserve(unreservedBytes); err != nil || memory.release != nil {
-		t.Errorf("a small result reserves memory: %v, with error %v, want no reservation", memory.release != nil, err)
+	a := New(gate.New(nil, gate.Config{CallerLimits: limits}), Options{})
+	memory := a.resultMemory(t.Context())
+	if err := memory.Reserve(gate.UnreservedBytes); err != nil || memory.ReleaseFunc() != nil {
+		t.Errorf("a small result reserves memory: %v, with error %v, want no reservation", memory.ReleaseFunc() != nil, err)
 	}
 	reads := 0
 	res, err := readResult(&memory, func() (kv.RangeResult, error) {
@@ -56,7 +57,7 @@ func TestReserveResult(t *testing.T) {
 		if reads > 2 {
 			store.size = 200_000
 		}
-		return store.Range(t.Context(), kv.Range{Key: []byte("a"), Reserve: memory.reserve})
+		return store.Range(t.Context(), kv.Range{Key: []byte("a"), Reserve: memory.Reserve})
 	})
 	if err != nil || len(res.KVs) != 1 {
 		t.Fatalf("the read returned %d keys and error %v, want 1 key", len(res.KVs), err)
@@ -65,7 +66,7 @@ func TestReserveResult(t *testing.T) {
 		t.Errorf("%d bytes are reserved, want at least 200000", limits.reserved)
 	}
 	response := new(pb.RangeResponse)
-	memory.releaseAfter(response)
+	a.releaseAfter(&memory, response)
 	if release := a.ReleaseFunc(response); release == nil {
 		t.Error("there is no function to release the memory of the response")
 	} else if release(); limits.reserved != 0 {
@@ -90,7 +91,7 @@ func (s *unsentStream) Send(r *pb.WatchResponse) error {
 func TestReleaseFuncDoesNotRetainWatchStream(t *testing.T) {
 	stream := &unsentStream{api: new(API)}
 	ws := &watchStream{api: stream.api, stream: stream}
-	ws.memory.init(noLimits{})
+	ws.memory.init(gate.NoLimits{})
 	ws.sendLarge(new(pb.WatchResponse))
 	release, delivered, retained := stream.release, *ws.memory.delivered.Load(), weak.Make(stream)
 

@@ -1,9 +1,9 @@
-package etcdapi
+package gate
 
 import (
 	"sync/atomic"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"github.com/concord-kv/concord/kv"
 )
 
 const (
@@ -22,24 +22,25 @@ type byteLimit struct {
 	held atomic.Int64
 }
 
-// acquire adds n bytes to the total size of the running requests, or returns etcd's
-// error "too many requests". The caller must call release(n) when the request ends.
-func (a *byteLimit) acquire(n int) error {
+// BeginWrite adds n bytes to the total size of the running requests, or returns
+// [kv.ErrOverloaded]. The caller must call EndWrite(n) when the request ends.
+func (g *Gate) BeginWrite(n int) error {
 	if n < smallRequest || n >= largeRequest {
 		return nil
 	}
-	if a.held.Add(int64(n)) > a.max {
-		a.held.Add(-int64(n))
-		return rpctypes.ErrGRPCRequestTooManyRequests
+	if g.inFlight.held.Add(int64(n)) > g.inFlight.max {
+		g.inFlight.held.Add(-int64(n))
+		return kv.ErrOverloaded
 	}
 	return nil
 }
 
-// InFlightBytes returns the total size of running requests whose size is between 64 and 256 KiB.
-func (a *API) InFlightBytes() int64 { return a.inFlight.held.Load() }
-
-func (a *byteLimit) release(n int) {
+// EndWrite ends a request that BeginWrite has accepted.
+func (g *Gate) EndWrite(n int) {
 	if n >= smallRequest && n < largeRequest {
-		a.held.Add(-int64(n))
+		g.inFlight.held.Add(-int64(n))
 	}
 }
+
+// InFlightBytes returns the total size of running requests whose size is between 64 and 256 KiB.
+func (g *Gate) InFlightBytes() int64 { return g.inFlight.held.Load() }

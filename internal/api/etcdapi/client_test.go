@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
+	"net"
 	"strings"
 	"testing"
 
@@ -17,7 +18,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,17 +27,11 @@ type fakeAuthority struct {
 	kv.AuthStore
 	status kv.AuthStatus
 	tokens map[kv.TokenID]kv.Caller
-	// late replaces tokens when the member looks up a token, and authentication
-	// is then on.
-	late map[kv.TokenID]kv.Caller
 }
 
 func (d *fakeAuthority) Auth() kv.AuthStatus { return d.status }
 
 func (d *fakeAuthority) TokenCaller(_ context.Context, id kv.TokenID) (kv.Caller, error) {
-	if d.late != nil {
-		d.status.Enabled, d.tokens = true, d.late
-	}
 	if c, ok := d.tokens[id]; ok {
 		return c, nil
 	}
@@ -126,7 +121,7 @@ func TestCaller(t *testing.T) {
 	} {
 		d := newFakeAuthority()
 		d.status.Enabled = !c.off
-		a := &API{caps: kv.Capabilities{Auth: d}, cluster: fixedStatusCluster{}}
+		a := newAPI(d)
 		got, err := a.withCaller(c.ctx)
 		if c.err != nil {
 			if !errors.Is(err, c.err) {
@@ -140,178 +135,27 @@ func TestCaller(t *testing.T) {
 	}
 }
 
-// TestCallerBeforeAuthEnabledIsApplied checks callers with a token while the
-// member has not yet applied that authentication is on.
-func TestCallerBeforeAuthEnabledIsApplied(t *testing.T) {
-	tokens, err := ParseTokens("jwt,sign-method=HS256,priv-key="+jwtKeys(t)["HS256"][0], 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	web, err := tokens.jwt.issue("carol", 5)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct {
-		token, user string
-		err         error
-	}{
-		{secret, "token:ci", nil}, {wrongSecret, "", kv.ErrInvalidAuthToken},
-		{"good.112", "alice", nil}, {"bad.112", "", kv.ErrInvalidAuthToken},
-		{"bad.12", "", nil}, // older than the end of authentication
-		{web, "carol", nil},
-	} {
-		d := newFakeAuthority()
-		d.tokens[sha256.Sum256([]byte("good.112"))] = kv.Caller{User: "alice", AuthRevision: 4, Token: 3}
-		d.status.Enabled, d.late, d.tokens = false, d.tokens, nil
-		ctx, err := (&API{caps: kv.Capabilities{Auth: d}, cluster: fixedStatusCluster{}, opts: Options{Tokens: tokens}}).withCaller(callContext(t.Context(), "token", c.token))
-		if !errors.Is(err, c.err) || err == nil && kv.CallerOf(ctx).User != c.user {
-			t.Errorf("%s: %v, %v; want %q, %v", c.token, kv.CallerOf(ctx), err, c.user, c.err)
-		}
-	}
-}
-
 // TestCallerIsKept checks that withCaller keeps the caller of a context, and
 // that callers are anonymous without users.
 func TestCallerIsKept(t *testing.T) {
-	a := &API{caps: kv.Capabilities{Auth: newFakeAuthority()}}
+	a := newAPI(newFakeAuthority())
 	eve := kv.Caller{User: "eve", AuthRevision: 2}
 	ctx, err := a.withCaller(kv.WithCaller(callContext(t.Context(), "token", "good.12"), eve))
 	if c := kv.CallerOf(ctx); err != nil || c == nil || *c != eve {
 		t.Error(c, err)
 	}
-	ctx, err = new(API).withCaller(callContext(t.Context(), "token", "good.12"))
+	ctx, err = newAPI(nil).withCaller(callContext(t.Context(), "token", "good.12"))
 	if c := kv.CallerOf(ctx); err != nil || c == nil || *c != (kv.Caller{}) {
 		t.Errorf("without users the caller is %v, error %v; want an anonymous caller", c, err)
 	}
 }
 
-// TestCallerJWT checks that JSON Web Tokens and other tokens are both accepted.
-func TestCallerJWT(t *testing.T) {
-	files := jwtKeys(t)["ES256"]
-	tokens, err := ParseTokens("jwt,sign-method=ES256,priv-key="+files[0]+",pub-key="+files[1]+",ttl=1m", 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a := &API{caps: kv.Capabilities{Auth: newFakeAuthority()}, opts: Options{Tokens: tokens}}
-	token, err := tokens.jwt.issue("carol", 5)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, err := a.withCaller(callContext(t.Context(), "token", token))
-	if c := kv.CallerOf(ctx); err != nil || c == nil || *c != (kv.Caller{User: "carol", AuthRevision: 5}) {
-		t.Error(c, err)
-	}
-	if _, err := a.withCaller(callContext(t.Context(), "token", token+"x")); err == nil {
-		t.Error("accepted a token with a wrong signature")
-	}
-	if ctx, err := a.withCaller(callContext(t.Context(), "token", "good.12")); err != nil || kv.CallerOf(ctx).User != "alice" {
-		t.Error(err)
-	}
-}
-
-func TestParseTokens(t *testing.T) {
-	for spec, want := range map[string]bool{
-		"": true, "simple": true, "simple,": true, "jwt": false, "jwt,": false, "nosuch": false,
-		"jwt,sign-method": false, "jwt,sign-method=HS256": false, "jwt,=x": false, "jwt,a=1,a=2": false,
-		"jwt,sign-method=HS256,priv-key=/nonexistent": false, ",": true,
-	} {
-		if _, err := ParseTokens(spec, 0); (err == nil) != want {
-			t.Errorf("%q: %v", spec, err)
-		} else if err != nil && kv.CodeOf(err) != kv.InvalidArgument {
-			t.Errorf("%q: %v is %v", spec, err, kv.CodeOf(err))
-		}
-	}
-	if _, err := ParseTokens("simple", -1); err == nil {
-		t.Error("ParseTokens accepted a negative TTL")
-	}
-}
-
-// TestRandomLetters checks that all letters occur, with similar frequency.
-func TestRandomLetters(t *testing.T) {
-	counts := map[rune]int{}
-	const each, letters = 1000, 52
-	for range each {
-		for _, r := range randomLetters(letters) {
-			counts[r]++
-		}
-	}
-	if len(counts) != letters {
-		t.Errorf("%d different letters occur, want 52", len(counts))
-	}
-	for r, n := range counts {
-		if n < each*3/4 || n > each*5/4 { // eight standard deviations
-			t.Errorf("%c occurs %d times, want about %d", r, n, each)
-		}
-	}
-}
-
 func TestUnknownRightIsRejected(t *testing.T) {
-	a := &API{caps: kv.Capabilities{Auth: newFakeAuthority()}}
+	a := newAPI(newFakeAuthority())
 	for _, r := range []right{0, public, checkedByStore} {
 		if _, err := a.authorize(callContext(t.Context(), "token", "good.12"), r); !errors.Is(err, errMethodWithoutRight) {
 			t.Errorf("right %d: %v", r, err)
 		}
-	}
-}
-
-// memberToken returns a member with authentication on, and a token of alice.
-func memberToken(b *testing.B) (*concord.Node, string) {
-	b.Helper()
-	node, err := concord.Open(b.Context(), b.TempDir())
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() { _ = node.Close() })
-	for _, user := range []string{kv.RootName, "alice"} {
-		if _, err := node.AddUser(b.Context(), kv.NewUser{Name: user, Password: "x"}); err != nil {
-			b.Fatal(err)
-		}
-	}
-	_, role := node.AddRole(b.Context(), kv.RootName)
-	_, grant := node.GrantRole(b.Context(), kv.RootName, kv.RootName)
-	_, enable := node.EnableAuth(b.Context())
-	api := New(node, node, Options{Capabilities: node.Capabilities()})
-	token, _, issue := api.issueToken(b.Context(), kv.Caller{User: "alice", AuthRevision: node.Auth().Revision})
-	if err := errors.Join(role, grant, enable, issue); err != nil {
-		b.Fatal(err)
-	}
-	return node, token
-}
-
-func BenchmarkCaller(b *testing.B) {
-	member, known := memberToken(b)
-	off := newFakeAuthority()
-	off.status.Enabled = false
-	files := jwtKeys(b)["RS256"]
-	tokens, err := ParseTokens("jwt,sign-method=RS256,priv-key="+files[0], 0)
-	if err != nil {
-		b.Fatal(err)
-	}
-	token, err := tokens.jwt.issue("carol", 5)
-	if err != nil {
-		b.Fatal(err)
-	}
-	for _, c := range []struct {
-		name string
-		api  *API
-		ctx  context.Context
-	}{
-		{"NoUsers", new(API), callContext(b.Context())},
-		{"Off", &API{caps: kv.Capabilities{Auth: off}}, callContext(b.Context())},
-		{"Member", &API{caps: kv.Capabilities{Auth: member}}, callContext(b.Context(), "token", known)},
-		{"Simple", &API{caps: kv.Capabilities{Auth: newFakeAuthority()}}, callContext(b.Context(), "token", "good.12")},
-		{"Access", &API{caps: kv.Capabilities{Auth: newFakeAuthority()}}, callContext(b.Context(), "token", secret)},
-		{"JWT", &API{caps: kv.Capabilities{Auth: newFakeAuthority()}, opts: Options{Tokens: tokens}}, callContext(b.Context(), "token", token)},
-		{"Certificate", &API{caps: kv.Capabilities{Auth: newFakeAuthority()}}, withCertificate(callContext(b.Context()), "bob")},
-	} {
-		b.Run(c.name, func(b *testing.B) {
-			b.ReportAllocs()
-			for b.Loop() {
-				if _, err := c.api.withCaller(c.ctx); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
 	}
 }
 
@@ -330,8 +174,7 @@ func TestAccessTokenAsPassword(t *testing.T) {
 	} {
 		d := newFakeAuthority()
 		d.status.Enabled = !c.off
-		api := New(nil, fixedStatusCluster{}, Options{})
-		api.caps.Auth = d
+		api := newAPI(d)
 		r, err := (&authServer{API: api}).Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "anybody", Password: c.password})
 		if status.Code(err) != status.Code(c.want) || rpctypes.ErrorDesc(err) != rpctypes.ErrorDesc(c.want) || err == nil && r.Token != c.password {
 			t.Errorf("%v %v, want %v", r, err, c.want)
@@ -354,3 +197,55 @@ func (d *fakeAuthority) CheckPassword(context.Context, string, string) (uint64, 
 }
 
 func (d *fakeAuthority) Authorize(context.Context, kv.Right) error { return nil }
+
+func newAPI(auth kv.AuthStore) *API {
+	return New(gate.New(nil, gate.Config{Cluster: fixedStatusCluster{}, Capabilities: kv.Capabilities{Auth: auth}}), Options{})
+}
+
+type gatewayAddr struct{}
+
+func (gatewayAddr) Network() string { return GatewayNetwork }
+func (gatewayAddr) String() string  { return GatewayNetwork }
+
+// localAddr is the local address of the client connection with the ID 7.
+type localAddr struct{ net.Addr }
+
+func (localAddr) ConnID() gate.ConnID { return 7 }
+
+// Only the JSON gateway may report the address and the connection of its client.
+func TestOrigin(t *testing.T) {
+	ctx := callContext(t.Context(), "x-forwarded-for", "1.2.3.4, 10.0.0.9", ConnHeader, "3")
+	tcp := &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7}
+	for name, c := range map[string]struct {
+		peer peer.Peer
+		want gate.Origin
+	}{
+		"TCP":     {peer.Peer{Addr: tcp, LocalAddr: localAddr{}}, gate.Origin{Addr: tcp, Conn: 7, Interface: gate.GRPC}},
+		"bufconn": {peer.Peer{Addr: gatewayAddr{}, LocalAddr: localAddr{}}, gate.Origin{Addr: gatewayAddr{}, Conn: 7, Interface: gate.GRPC}},
+		"gateway": {peer.Peer{Addr: gatewayAddr{}}, gate.Origin{Addr: gate.TextAddr("10.0.0.9"), Conn: 3, Interface: gate.Gateway}},
+	} {
+		if got := OriginOf(peer.NewContext(ctx, &c.peer)); got != c.want {
+			t.Errorf("%s: the origin is %+v, want %+v", name, got, c.want)
+		}
+	}
+}
+
+// Each Put, Range and Txn passes the gate, so this step must allocate only the context with the caller.
+func TestGateAllocations(t *testing.T) {
+	off := newFakeAuthority()
+	off.status.Enabled = false
+	a := newAPI(off)
+	ctx := peer.NewContext(callContext(t.Context()), &peer.Peer{Addr: new(net.TCPAddr), LocalAddr: localAddr{}, AuthInfo: credentials.TLSInfo{}})
+	want := testing.AllocsPerRun(100, func() { lastContext = kv.WithCaller(ctx, kv.Caller{}) })
+	got := testing.AllocsPerRun(100, func() {
+		memory := a.resultMemory(ctx)
+		_ = memory.Reserve(100)
+		lastContext, _ = a.withCaller(ctx)
+	})
+	if got > want {
+		t.Errorf("%v allocations per call, want %v", got, want)
+	}
+}
+
+// lastContext prevents the compiler from removing allocations.
+var lastContext context.Context

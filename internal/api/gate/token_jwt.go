@@ -1,4 +1,4 @@
-package etcdapi
+package gate
 
 import (
 	"crypto"
@@ -57,7 +57,8 @@ func newJWTTokens(options map[string]string, now func() time.Time) (*jwtTokens, 
 	// "none" is a signing method, too, but has no key.
 	t.method = jwt.GetSigningMethod(options["sign-method"])
 	if t.method == nil {
-		return nil, fmt.Errorf("unknown sign-method %q: use RS256, PS256, ES256 or HS256 (also with 384 or 512), or EdDSA", options["sign-method"])
+		return nil, fmt.Errorf("unknown sign-method %q: use RS256, PS256, ES256 or HS256 (also with 384 or 512), or EdDSA",
+			options["sign-method"])
 	}
 	private, err := readKeyFile(options["priv-key"])
 	if err != nil {

@@ -1,4 +1,4 @@
-package etcdapi
+package gate
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 // etcd's default.
 const SimpleTokenTTL = 300 * time.Second
 
-// Tokens configures the login tokens that Authenticate issues. The zero value means
+// Tokens configures the login tokens that [Gate.Login] issues. The zero value means
 // simple tokens with the default TTL. [ParseTokens] returns other configurations.
 type Tokens struct {
 	jwt *jwtTokens    // nil for simple tokens
@@ -36,7 +36,8 @@ func ParseTokens(spec string, ttl time.Duration) (t Tokens, err error) {
 	for _, option := range strings.Split(rest, ",") {
 		name, value, ok := strings.Cut(option, "=")
 		if _, twice := options[name]; rest != "" && (!ok || name == "" || twice) {
-			return t, kv.Errorf(kv.InvalidArgument, "invalid auth token option %q: must have the form NAME=VALUE, and each NAME can be set only once", option)
+			return t, kv.Errorf(kv.InvalidArgument,
+				"invalid auth token option %q: must have the form NAME=VALUE, and each NAME can be set only once", option)
 		}
 		options[name] = value
 	}
@@ -55,8 +56,8 @@ func ParseTokens(spec string, ttl time.Duration) (t Tokens, err error) {
 
 // issueToken returns a new login token for c. It returns [kv.ErrAuthOldRevision] if
 // users have changed since the password of c was checked.
-func (a *API) issueToken(ctx context.Context, c kv.Caller) (string, kv.Header, error) {
-	status, t := a.cluster.Status(), &a.opts.Tokens
+func (g *Gate) issueToken(ctx context.Context, c kv.Caller) (string, kv.Header, error) {
+	status, t := g.cfg.Cluster.Status(), &g.cfg.Tokens
 	if t.jwt != nil {
 		token, err := t.jwt.issue(c.User, c.AuthRevision)
 		return token, kv.Header{Revision: status.Revision, Time: status.Time}, err
@@ -65,40 +66,40 @@ func (a *API) issueToken(ctx context.Context, c kv.Caller) (string, kv.Header, e
 	if ttl == 0 {
 		ttl = SimpleTokenTTL
 	}
-	// The token contains the applied index, as in etcd. The method mayBeNewer reads this index.
+	// The token contains the applied index, as in etcd, for mayBeNewer.
 	token := fmt.Sprintf("%s.%d", randomLetters(simpleLetters), status.Applied)
-	h, err := a.caps.Auth.AddToken(ctx, kv.LoginToken{ID: sha256.Sum256([]byte(token)), Caller: c, TTL: ttl})
+	h, err := g.auth.AddToken(ctx, kv.LoginToken{ID: sha256.Sum256([]byte(token)), Caller: c, TTL: ttl})
 	return token, h, err
 }
 
-func (a *API) tokenCaller(ctx context.Context, token string) (kv.Caller, error) {
+func (g *Gate) tokenCaller(ctx context.Context, token string) (kv.Caller, error) {
 	if strings.HasPrefix(token, kv.TokenPrefix) {
 		id, err := kv.ParseSecretToken(token)
 		if err != nil {
 			return kv.Caller{}, err
 		}
-		return a.caps.Auth.TokenCaller(ctx, id)
+		return g.auth.TokenCaller(ctx, id)
 	}
-	if jwt := a.opts.Tokens.jwt; jwt != nil && strings.Count(token, ".") == 2 {
+	if jwt := g.cfg.Tokens.jwt; jwt != nil && strings.Count(token, ".") == 2 {
 		user, revision, ok := jwt.lookup(token)
 		if !ok {
 			return kv.Caller{}, kv.ErrInvalidAuthToken
 		}
 		return kv.Caller{User: user, AuthRevision: revision}, nil
 	}
-	return a.caps.Auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
+	return g.auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
 }
 
 // mayBeNewer reports whether the token may have been issued at a log index that this member has not
 // applied yet. This matters if another member has already enabled authentication. For a simple
 // token, mayBeNewer uses the applied index that was stored in the token at login.
-func (a *API) mayBeNewer(token string) bool {
-	if strings.HasPrefix(token, kv.TokenPrefix) || a.opts.Tokens.jwt != nil && strings.Count(token, ".") == 2 {
+func (g *Gate) mayBeNewer(token string) bool {
+	if strings.HasPrefix(token, kv.TokenPrefix) || g.cfg.Tokens.jwt != nil && strings.Count(token, ".") == 2 {
 		return true
 	}
 	_, after, _ := strings.Cut(token, ".")
 	index, err := strconv.ParseUint(after, 10, 64)
-	return err == nil && kv.Index(index) >= a.cluster.Status().Applied
+	return err == nil && kv.Index(index) >= g.cfg.Cluster.Status().Applied
 }
 
 // simpleLetters is the number of random letters in a simple token. 24 letters contain 136 random

@@ -1,0 +1,90 @@
+package etcdapi
+
+import (
+	"context"
+	"strconv"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/kv"
+)
+
+// gatewayHeader is present in calls from an HTTP gateway. The client
+// certificate is then that of the gateway, not of the caller (CVE-2018-16886).
+const gatewayHeader = "grpcgateway-accept"
+
+// GatewayNetwork is the network name of the in-process connection from the JSON gateway to gRPC.
+// Only calls on this connection may describe their client in the metadata, because clients could
+// forge it.
+const GatewayNetwork = "bufconn"
+
+// ConnHeader contains the [gate.ConnID] of the client in calls from the JSON gateway.
+const ConnHeader = "x-concord-connection"
+
+// ClientOf returns the sender of the gRPC call with the context ctx.
+func ClientOf(ctx context.Context) gate.Client {
+	return gate.Client{Credentials: credentialsOf(ctx), Origin: OriginOf(ctx)}
+}
+
+// credentialsOf returns the token of a call or, without a token, its client certificate. It reads
+// the same metadata keys as etcd.
+func credentialsOf(ctx context.Context) gate.Credentials {
+	values := metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC)
+	if len(values) == 0 {
+		values = metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameSwagger)
+	}
+	if len(values) > 0 {
+		return gate.TokenCredentials(values[0])
+	}
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return gate.Credentials{}
+	}
+	info, ok := p.AuthInfo.(credentials.TLSInfo)
+	if !ok || len(metadata.ValueFromIncomingContext(ctx, gatewayHeader)) > 0 {
+		return gate.Credentials{}
+	}
+	return gate.CertificateCredentials(&info.State)
+}
+
+// OriginOf returns the origin of the gRPC call with the context ctx. For a call from the JSON
+// gateway, it is the origin of the HTTP request.
+func OriginOf(ctx context.Context) gate.Origin {
+	p, ok := peer.FromContext(ctx)
+	if !ok || p.Addr == nil {
+		return gate.Origin{}
+	}
+	// A program can pass a bufconn listener to the server. Unlike the gateway's connection, its
+	// connections have an ID.
+	if id := gate.ConnOf(p.LocalAddr); id != 0 || p.Addr.Network() != GatewayNetwork {
+		return gate.Origin{Addr: p.Addr, Conn: id, Interface: gate.GRPC}
+	}
+	from := gate.Origin{Interface: gate.Gateway}
+	if v := metadata.ValueFromIncomingContext(ctx, "x-forwarded-for"); len(v) > 0 {
+		last := v[len(v)-1]
+		from.Addr = gate.TextAddr(strings.TrimSpace(last[strings.LastIndexByte(last, ',')+1:]))
+	}
+	if v := metadata.ValueFromIncomingContext(ctx, ConnHeader); len(v) == 1 {
+		id, _ := strconv.ParseUint(v[0], 10, 64) // 0 is no valid ID
+		from.Conn = gate.ConnID(id)
+	}
+	return from
+}
+
+// withCaller adds the caller of a gRPC call to its context; see [gate.Gate.Identify].
+func (a *API) withCaller(ctx context.Context) (context.Context, error) {
+	return a.gate.Identify(ctx, credentialsOf(ctx))
+}
+
+func (a *API) authorize(ctx context.Context, need right) (context.Context, error) {
+	if need < firstRight {
+		return ctx, errMethodWithoutRight
+	}
+	ctx, err := a.gate.Authorize(ctx, credentialsOf(ctx), kv.Right(need-firstRight))
+	return ctx, toStatus(err)
+}

@@ -1,0 +1,40 @@
+package etcdapi
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+)
+
+// resultMemory returns the memory for the result of the gRPC call with the context ctx.
+func (a *API) resultMemory(ctx context.Context) gate.ResultMemory {
+	return a.gate.ResultMemory(ctx, OriginOf(ctx))
+}
+
+// readResult is like [gate.Read], but returns a gRPC status.
+func readResult[R any](m *gate.ResultMemory, read func() (R, error)) (R, error) {
+	res, err := gate.Read(m, read)
+	return res, toStatus(err)
+}
+
+// releaseAfter arranges that m is released after gRPC has sent response. For a chunk of
+// RangeStream, response must be the RangeResponse inside the chunk.
+func (a *API) releaseAfter(m *gate.ResultMemory, response any) {
+	if release := m.ReleaseFunc(); release != nil {
+		a.responses.Store(response, release)
+	}
+}
+
+// ReleaseFunc returns the function that releases the memory of response, or nil. The codec of the
+// server must call it after response was sent.
+func (a *API) ReleaseFunc(response any) func() {
+	if part, ok := response.(*pb.RangeStreamResponse); ok {
+		response = part.RangeResponse
+	}
+	if release, ok := a.responses.LoadAndDelete(response); ok {
+		return release.(func())
+	}
+	return nil
+}

@@ -1,0 +1,94 @@
+package gate
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Identify adds the caller to ctx, unless ctx already has one. The caller is the user of the token,
+// or the common name of the client certificate, or anonymous.
+//
+// The caller is added even while authentication is off on this member, because
+// the member that executes the call may already have enabled it. The caller is
+// also added if the member seems to have no users, because a wrapper around the
+// member may hide them. Only the program that embeds the member makes calls
+// without a caller. Such calls have all rights.
+func (g *Gate) Identify(ctx context.Context, c Credentials) (context.Context, error) {
+	if kv.CallerOf(ctx) != nil {
+		return ctx, nil
+	}
+	if g.auth == nil {
+		return kv.WithCaller(ctx, kv.Caller{}), nil
+	}
+	caller, err := g.caller(ctx, c)
+	if err != nil {
+		return ctx, err
+	}
+	return kv.WithCaller(ctx, caller), nil
+}
+
+// Authorize is like [Gate.Identify], and also returns an error if the caller lacks the right. While
+// authentication is on, it rejects anonymous callers for every right.
+func (g *Gate) Authorize(ctx context.Context, c Credentials, need kv.Right) (context.Context, error) {
+	ctx, err := g.Identify(ctx, c)
+	if err != nil || g.auth == nil {
+		return ctx, err
+	}
+	return ctx, g.auth.Authorize(ctx, need)
+}
+
+// User returns the name of the authenticated user. It returns "" for anonymous callers, for invalid
+// credentials, and while authentication is off.
+func (g *Gate) User(ctx context.Context, c Credentials) string {
+	if g.auth == nil {
+		return ""
+	}
+	caller, err := g.caller(ctx, c)
+	if err != nil {
+		return ""
+	}
+	return caller.User
+}
+
+// caller returns the authenticated user of a request, or an anonymous caller.
+func (g *Gate) caller(ctx context.Context, c Credentials) (kv.Caller, error) {
+	// Read the auth revision before identifying the user. If the users change in the meantime, the
+	// call has an old auth revision, and the store rejects the call.
+	auth := g.auth.Auth()
+	if !auth.Enabled {
+		if g.cfg.AuthRequired {
+			return kv.Caller{}, errAuthRequired
+		}
+		return g.callerWhileDisabled(ctx, c)
+	}
+	if c.HasToken {
+		return g.tokenCaller(ctx, c.Token)
+	}
+	if c.Certificate != "" {
+		return kv.Caller{User: c.Certificate, AuthRevision: auth.Revision}, nil
+	}
+	return kv.Caller{}, nil
+}
+
+// callerWhileDisabled returns the caller of a request while authentication is off on this member.
+// The cluster may already have enabled authentication, because this member can lag behind. If the
+// token may be that new, callerWhileDisabled looks it up, and the lookup brings the member up to
+// date.
+func (g *Gate) callerWhileDisabled(ctx context.Context, c Credentials) (kv.Caller, error) {
+	if !c.HasToken || !g.mayBeNewer(c.Token) {
+		return kv.Caller{}, nil
+	}
+	if caller, err := g.tokenCaller(ctx, c.Token); err == nil {
+		return caller, nil
+	}
+	if g.auth.Auth().Enabled {
+		return g.caller(ctx, c)
+	}
+	return kv.Caller{}, nil
+}
+
+// errAuthRequired has the code Unavailable, so that clients retry: a new
+// cluster soon enables authentication.
+var errAuthRequired = kv.Errorf(kv.Unavailable, "authentication is required but not enabled yet; "+
+	"a new cluster enables it after its first election: try again later, or read the log of the member")

@@ -1,0 +1,54 @@
+package gate
+
+import (
+	"context"
+)
+
+// CallerLimits limits the logins, watches and results of each client. All
+// methods are safe for concurrent use.
+type CallerLimits interface {
+	// StartLogin is called before a password is checked. It may delay or reject the
+	// login. The gate then calls done with the result: true if the password was right.
+	StartLogin(ctx context.Context, from Origin, user string) (done func(right bool), err error)
+	// AddWatch is called before a watch starts. The API calls remove when the watch has
+	// ended.
+	AddWatch(ctx context.Context, c Client) (remove func(), err error)
+	// ReserveResult reserves memory for the result of a read. It returns [kv.ErrOverloaded] if there is
+	// too little memory now and wait is false. The API calls release after the response was sent.
+	ReserveResult(ctx context.Context, from Origin, bytes int64, wait bool) (release func(), err error)
+	// StreamMemory returns the memory limiter for the watches of one stream.
+	StreamMemory(from Origin) StreamMemory
+}
+
+// StreamMemory limits the memory of the watches of one stream. All methods are safe for concurrent use.
+type StreamMemory interface {
+	// Add adds bytes to the client's memory usage until remove is called. It never blocks, and returns
+	// [kv.ErrTooManyWatches] if clients use too much memory.
+	Add(bytes int64) (remove func(), err error)
+	// ReserveEvents implements [kv.WatchRequest.Reserve].
+	ReserveEvents(ctx context.Context, bytes int64) (release func(), err error)
+	// AfterDelivery calls f as soon as the current response no longer uses memory.
+	// Call AfterDelivery after gRPC has sent the response.
+	AfterDelivery(f func())
+}
+
+// NoLimits is a CallerLimits without limits.
+type NoLimits struct{}
+
+func (NoLimits) StartLogin(context.Context, Origin, string) (func(bool), error) {
+	return func(bool) {}, nil
+}
+
+func (NoLimits) AddWatch(context.Context, Client) (func(), error) { return func() {}, nil }
+
+func (NoLimits) ReserveResult(context.Context, Origin, int64, bool) (func(), error) {
+	return func() {}, nil
+}
+
+func (NoLimits) StreamMemory(Origin) StreamMemory { return NoLimits{} }
+
+func (NoLimits) Add(int64) (func(), error) { return func() {}, nil }
+
+func (NoLimits) ReserveEvents(context.Context, int64) (func(), error) { return func() {}, nil }
+
+func (NoLimits) AfterDelivery(f func()) { f() }

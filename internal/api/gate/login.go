@@ -1,0 +1,60 @@
+package gate
+
+import (
+	"context"
+	"errors"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Login checks the password of a user and returns a token for later requests. After failed logins,
+// it delays or rejects further ones; see [CallerLimits.StartLogin].
+func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (token string, h kv.Header, err error) {
+	if g.auth == nil {
+		return "", h, kv.ErrAuthNotEnabled
+	}
+	if id, err := kv.ParseSecretToken(password); err == nil {
+		if h, err = g.accessToken(ctx, id); err != nil {
+			return "", h, err
+		}
+		return password, h, nil
+	}
+	done, err := g.cfg.CallerLimits.StartLogin(ctx, from, user)
+	if err != nil {
+		return "", h, err
+	}
+	for {
+		rev, err := g.auth.CheckPassword(ctx, user, password)
+		done(!errors.Is(err, kv.ErrAuthFailed))
+		if errors.Is(err, kv.ErrAuthFailed) {
+			return "", h, kv.ErrAuthFailed // without details, which could reveal that the user exists
+		}
+		if err != nil {
+			return "", h, err
+		}
+		token, h, err = g.issueToken(ctx, kv.Caller{User: user, AuthRevision: rev})
+		if !errors.Is(err, kv.ErrAuthOldRevision) { // otherwise users have changed in the meantime
+			return token, h, err
+		}
+	}
+}
+
+// accessToken verifies an access token that a client sent as a password; the user name is ignored.
+// This supports clients that can send only a user name and a password.
+func (g *Gate) accessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
+	st, err := g.auth.AuthStatus(kv.WithoutCaller(ctx))
+	switch {
+	case err != nil:
+		return kv.Header{}, err
+	case !st.Enabled:
+		return kv.Header{}, kv.ErrAuthNotEnabled
+	}
+	_, err = g.auth.TokenCaller(ctx, id)
+	if errors.Is(err, kv.ErrInvalidAuthToken) {
+		err = &kv.Error{
+			Code: kv.Unauthenticated, Err: kv.ErrAuthFailed,
+			Message: "authentication failed: the access token that was sent as password is unknown, revoked or expired",
+		}
+	}
+	return st.Header, err
+}

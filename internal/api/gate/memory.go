@@ -1,0 +1,106 @@
+package gate
+
+import (
+	"context"
+	"errors"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// errReserve ends a read whose result needs more memory than was reserved. The read is then repeated.
+var errReserve = errors.New("not enough memory is reserved for the result of the read")
+
+// UnreservedBytes is the maximum size of a result that needs no reservation, as in [kv.Range.Reserve].
+const UnreservedBytes = 16 << 10
+
+// ResultMemory reserves memory for the result of one store call; see [kv.Range.Reserve].
+type ResultMemory struct {
+	limits CallerLimits
+	ctx    context.Context
+	from   Origin
+
+	needed, reserved int64
+	release          func() // nil if nothing is reserved
+}
+
+// ResultMemory returns the memory for the result of one store call. ctx ends a wait for memory.
+func (g *Gate) ResultMemory(ctx context.Context, from Origin) ResultMemory {
+	return ResultMemory{limits: g.cfg.CallerLimits, ctx: ctx, from: from}
+}
+
+// Reserve implements [kv.Range.Reserve]. It must not wait for memory, because the store cannot
+// delete old versions of keys while this method runs. A transaction calls this method again each
+// time that its result grows.
+func (m *ResultMemory) Reserve(bytes int64) error {
+	m.needed = bytes
+	if bytes <= max(m.reserved, UnreservedBytes) {
+		return nil
+	}
+	more, err := m.limits.ReserveResult(m.ctx, m.from, bytes-m.reserved, false)
+	if errors.Is(err, kv.ErrOverloaded) {
+		return errReserve
+	}
+	if err != nil {
+		return err
+	}
+	m.reserved = bytes
+	if release := m.release; release != nil {
+		m.release = func() { release(); more() }
+	} else {
+		m.release = more
+	}
+	return nil
+}
+
+// Read calls read. If the call fails because its result needs more memory,
+// Read waits until it can reserve this memory, and repeats the call. read must
+// pass m.Reserve to the store.
+func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
+	for {
+		res, err := read()
+		if err == nil {
+			return res, nil
+		}
+		m.Release()
+		if !errors.Is(err, errReserve) {
+			return res, err
+		}
+		// The next read can return more.
+		m.reserved = m.needed + m.needed/64
+		if m.release, err = m.limits.ReserveResult(m.ctx, m.from, m.reserved, true); err != nil {
+			return res, err
+		}
+	}
+}
+
+// ReleaseFunc returns a function that releases the memory, or nil if nothing is reserved. Unlike m,
+// the function does not refer to the context of the request. Call either it or Release.
+func (m *ResultMemory) ReleaseFunc() func() { return m.release }
+
+// Release releases the memory.
+func (m *ResultMemory) Release() {
+	if m.release != nil {
+		m.release()
+	}
+	m.release, m.reserved = nil, 0
+}
+
+// Grow reserves memory for a result whose size is not known in advance. total is its size so far. If
+// there is not enough memory, Grow returns an error. It does not wait: two calls that both wait for more memory,
+// and hold some already, could block each other forever.
+func (m *ResultMemory) Grow(total int64) error {
+	if total <= max(m.reserved, UnreservedBytes) {
+		return nil
+	}
+	more := max(total-m.reserved, m.reserved) // at least twice as much as before
+	release, err := m.limits.ReserveResult(m.ctx, m.from, more, false)
+	if err != nil {
+		return err
+	}
+	if earlier := m.release; earlier != nil {
+		latest := release
+		release = func() { latest(); earlier() }
+	}
+	m.release, m.reserved = release, m.reserved+more
+	return nil
+}

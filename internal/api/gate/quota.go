@@ -1,0 +1,101 @@
+package gate
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// The overhead in bytes that a put or a lease adds to the quota (etcd: server/storage/quota.go).
+const (
+	putCost   = 256
+	grantCost = 64
+)
+
+// quotaStore rejects writes that would exceed the quota. It then raises the
+// alarm NOSPACE, so that all members reject requests that add data.
+type quotaStore struct {
+	kv.Store
+	gate *Gate
+	max  int64
+
+	// unchecked is the number of bytes that this member may write before it checks the quota again.
+	// A check sets the field to only 1/8 of the free quota, because other members also write.
+	unchecked atomic.Int64
+}
+
+func (g *Gate) withQuota(store kv.Store) kv.Store {
+	if g.cfg.Quota <= 0 || g.cfg.Capabilities.Alarms == nil {
+		return store
+	}
+	return &quotaStore{Store: store, gate: g, max: g.cfg.Quota}
+}
+
+func (q *quotaStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if err := q.reserve(ctx, txnCost(&t)); err != nil {
+		return kv.TxnResult{}, err
+	}
+	return q.Store.Txn(ctx, t)
+}
+
+func (q *quotaStore) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
+	if err := q.reserve(ctx, grantCost); err != nil {
+		return kv.LeaseResult{}, err
+	}
+	return q.Store.Grant(ctx, g)
+}
+
+// reserve returns nil if the store can grow by cost bytes without exceeding the quota.
+// Otherwise it raises the alarm NOSPACE and returns an error.
+func (q *quotaStore) reserve(ctx context.Context, cost int64) error {
+	if cost == 0 || q.unchecked.Add(-cost) > 0 {
+		return nil
+	}
+	st := q.gate.cfg.Cluster.Status()
+	left := q.max - StoreSize(&st) - cost
+	if left > 0 {
+		q.unchecked.Store(left / 8)
+		return nil
+	}
+	q.unchecked.Store(0)
+	// Check the caller first, so that an unauthenticated client cannot raise the alarm.
+	if err := q.checkUser(ctx); err != nil {
+		return err
+	}
+	a := kv.Alarm{Member: st.Member, Type: kv.AlarmNoSpace}
+	if !slices.Contains(q.gate.cfg.Capabilities.Alarms.Alarms(), a) {
+		// Raise the alarm even if the caller has no right to do so. Ignore an error of
+		// SetAlarm: the caller's write is rejected anyway.
+		_, _ = q.gate.cfg.Capabilities.Alarms.SetAlarm(kv.WithoutCaller(ctx), a, true)
+	}
+	return kv.ErrNoSpace
+}
+
+func (q *quotaStore) checkUser(ctx context.Context) error {
+	if q.gate.auth != nil {
+		return q.gate.auth.Authorize(ctx, kv.AnyUser)
+	}
+	_, err := q.gate.cfg.Cluster.Members(ctx)
+	return err
+}
+
+// StoreSize returns the size of keys, values and history, which the quota limits.
+func StoreSize(st *kv.Status) int64 { return st.LiveBytes + st.HistoryBytes + st.Keys*putCost }
+
+// txnCost returns the maximum number of bytes that t can add to the store: the cost of
+// its larger branch.
+func txnCost(t *kv.Txn) int64 { return max(opsCost(t.Success), opsCost(t.Failure)) }
+
+func opsCost(ops []kv.Op) (cost int64) {
+	for i := range ops {
+		switch op := &ops[i]; op.Kind {
+		case kv.OpPut:
+			cost += putCost + int64(len(op.Key)+len(op.Value))
+		case kv.OpTxn:
+			cost += txnCost(op.Txn)
+		}
+	}
+	return cost
+}

@@ -1,0 +1,81 @@
+package gate
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// RequestStore is the store for one request of the HTTP API. Its calls have the same limits as gRPC
+// calls. It must not be used by several goroutines at once, except for watches.
+type RequestStore struct {
+	kv.Store // with the caller and the quota
+	gate     *Gate
+	memory   ResultMemory
+
+	collected int64 // bytes that Reserve has reserved
+	releases  []func()
+}
+
+// RequestStore returns the store for the request with the context ctx. The context of each call
+// must contain the caller; otherwise the caller is anonymous.
+func (g *Gate) RequestStore(ctx context.Context, from Origin) *RequestStore {
+	return &RequestStore{Store: g.identified, gate: g, memory: g.ResultMemory(ctx, from)}
+}
+
+// Range implements [kv.KV]. The memory for the result is reserved until the next call or until Release.
+func (s *RequestStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	if own := r.Reserve; own == nil {
+		r.Reserve = s.memory.Reserve
+	} else {
+		r.Reserve = func(bytes int64) error { return cmp.Or(own(bytes), s.memory.Reserve(bytes)) }
+	}
+	return Read(&s.memory, func() (kv.RangeResult, error) { return s.Store.Range(ctx, r) })
+}
+
+// Txn implements [kv.KV]. The memory for the result is reserved until the next call or until Release.
+func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	size, err := s.gate.cfg.Limits.CheckTxn(&t)
+	if err != nil {
+		return kv.TxnResult{}, err
+	}
+	if err := s.gate.BeginWrite(int(size)); err != nil {
+		return kv.TxnResult{}, err
+	}
+	defer s.gate.EndWrite(int(size))
+	t.Reserve = s.memory.Reserve
+	return Read(&s.memory, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
+}
+
+// Feed implements [kv.CallbackWatcher]. ctx must contain the caller.
+func (s *RequestStore) Feed(ctx context.Context, w kv.WatchRequest, to kv.WatchHandler) kv.CallbackWatch {
+	w.Reserve = s.memory.limits.StreamMemory(s.memory.from).ReserveEvents
+	return s.gate.Feed(ctx, w, to)
+}
+
+// Reserve reserves memory for the results of several store calls. bytes is their total
+// size. If there is not enough memory, Reserve fails. It does not wait, because requests that
+// already hold memory could block each other forever.
+func (s *RequestStore) Reserve(bytes int64) error {
+	if bytes <= max(s.collected, UnreservedBytes) {
+		return nil
+	}
+	step := max(bytes-s.collected, s.collected/4) // few reservations for a growing result
+	release, err := s.memory.limits.ReserveResult(s.memory.ctx, s.memory.from, step, false)
+	if err != nil {
+		return err
+	}
+	s.collected += step
+	s.releases = append(s.releases, release)
+	return nil
+}
+
+// Release releases the memory that is reserved for results.
+func (s *RequestStore) Release() {
+	s.memory.Release()
+	for _, release := range s.releases {
+		release()
+	}
+	s.collected, s.releases = 0, nil
+}
