@@ -288,6 +288,11 @@ func routesOf(m protoreflect.MethodDescriptor) (paths []string) {
 
 // call calls a method and returns the error text of a rejection, or "".
 func (f *rightsCluster) call(p *memberServer, r *row, token string) string {
+	return f.callWith(p, r, token, func(protoreflect.Message) {})
+}
+
+// callWith is like call, but passes the request to change before it sends it.
+func (f *rightsCluster) callWith(p *memberServer, r *row, token string, change func(protoreflect.Message)) string {
 	ctx, cancel := context.WithTimeout(f.t.Context(), callTimeout)
 	defer cancel()
 	if token != "" {
@@ -298,6 +303,7 @@ func (f *rightsCluster) call(p *memberServer, r *row, token string) string {
 	if err := protojson.Unmarshal([]byte(r.body), req); err != nil {
 		return "wrong row: " + err.Error()
 	}
+	change(req)
 	stream, err := p.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, r.method)
 	if err == nil {
 		if err = stream.SendMsg(req); errors.Is(err, io.EOF) {

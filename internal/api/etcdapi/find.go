@@ -10,9 +10,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// find serves a range request with a filter. The store checks the rights of the caller before the
-// filter reads a key.
+// find serves a range request with a filter. It authenticates the caller before it compiles the
+// filter, and the store checks the permissions before the filter reads a key.
 func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.ReadRequest) (*pb.RangeResponse, error) {
+	ctx, err := s.authorize(ctx, anyUser)
+	if err != nil {
+		return nil, err
+	}
 	where, err := s.filters.Compile(x.Where)
 	if err != nil {
 		return nil, toStatus(err)

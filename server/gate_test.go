@@ -1,0 +1,90 @@
+package server
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/kv"
+)
+
+// invalidFilter cannot be compiled. An error about it shows that the server has tried.
+const invalidFilter = "((("
+
+// addInvalidFilter adds invalidFilter to each part of a request that can have a filter.
+func addInvalidFilter(m protoreflect.Message) {
+	switch m.Descriptor().Name() {
+	case "RangeRequest":
+		extension.Set(m.Interface(), &extension.ReadRequest{Where: invalidFilter})
+	case "WatchCreateRequest":
+		extension.Set(m.Interface(), &extension.WatchCreateRequest{Where: invalidFilter})
+	case "WatchRequest":
+		if create := m.Descriptor().Fields().ByName("create_request"); m.Has(create) {
+			addInvalidFilter(m.Mutable(create).Message())
+		}
+	}
+}
+
+// requestWithoutBody sends the header of a request, but never its body. It returns the first
+// response, which is "100 Continue" if the server reads the body.
+func requestWithoutBody(t *testing.T, p *memberServer, method, target, token string) (code int, text string) {
+	t.Helper()
+	c, err := net.Dial("tcp", p.Addrs()[0].String())
+	must(t, err)
+	defer c.Close()
+	must(t, c.SetDeadline(time.Now().Add(callTimeout)))
+	header := "Host: localhost\r\nConnection: close\r\nContent-Type: application/json\r\nExpect: 100-continue\r\nContent-Length: 1000\r\n"
+	if token != "" {
+		header += "Authorization: Bearer " + token + "\r\n"
+	}
+	_, err = fmt.Fprintf(c, "%s %s HTTP/1.1\r\n%s\r\n", method, target, header)
+	must(t, err)
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+	must(t, err)
+	body, err := io.ReadAll(resp.Body)
+	must(t, err)
+	return resp.StatusCode, string(body)
+}
+
+// A caller without valid credentials must be rejected before the server compiles a filter, or reads
+// the body of a request to the HTTP API.
+func TestCallerIsCheckedFirst(t *testing.T) {
+	f := newRightsCluster(t)
+	p := f.members[0]
+	for token, want := range map[string]string{"": nobody, "abcdefghijklmnop.12": badToken, kv.NewSecretToken(): badToken} {
+		for _, r := range rows() {
+			if r.need == nothing || r.need == goodToken {
+				continue
+			}
+			if got := f.callWith(p, &r, token, addInvalidFilter); got != want {
+				t.Errorf("%s %s with the token %q: rejected with %q, want %q", r.method, r.body, token, got, want)
+			}
+		}
+		for path, body := range map[string]string{
+			"/v3/kv/range": `{"key":"aw==","where":%q}`, "/v3/watch": `{"create_request":{"key":"aw==","where":%q}}`,
+		} {
+			if got, _ := f.request(p, httpRequest{http.MethodPost, path, fmt.Sprintf(body, invalidFilter), token}); got != want {
+				t.Errorf("%s with the token %q: rejected with %q, want %q", path, token, got, want)
+			}
+		}
+		for _, route := range p.pages.apiRoutes {
+			path, _, wildcard := strings.Cut(route.Path, "{")
+			if wildcard {
+				path += "name"
+			}
+			code, text := requestWithoutBody(t, p, route.Method, path+"?where="+url.QueryEscape(invalidFilter), token)
+			if code != http.StatusUnauthorized || rejectionIn(text) != want {
+				t.Errorf("%s %s with the token %q: %d %s, want 401 with %q", route.Method, route.Path, token, code, text, want)
+			}
+		}
+	}
+}
