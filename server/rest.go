@@ -30,7 +30,7 @@ func addREST(p *routes, m member, limits kv.Limits, more ...httpapi.Route) {
 		}),
 		locksapi.Routes(p.gate.Stopping()),
 		servicesapi.Routes(servicesapi.Config{
-			Store: m.store, Members: m.cluster.Members, RequireLeader: p.gate.RequireLeader,
+			Store: p.gate.Renewing(m.store), Members: m.cluster.Members, RequireLeader: p.gate.RequireLeader,
 			EventMemory: func(request context.Context) func(context.Context, int64) (func(), error) {
 				return p.streamMemory(request).ReserveEvents
 			},
@@ -130,7 +130,7 @@ func (p *routes) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	if r.ContentLength > smallMessage || r.ContentLength < 0 && route.Body > smallMessage {
 		defer p.limitBody(w, r)()
 	}
-	store := p.gate.RequestStore(r.Context(), httpOrigin(r))
+	store := p.gate.RequestStore(ctx, httpOrigin(r))
 	defer store.Release()
 	request := httpapi.NewRequest(ctx, r, store, p.streams)
 	request.Name = name
@@ -150,6 +150,9 @@ func (p *routes) limitBody(w http.ResponseWriter, r *http.Request) (release func
 // route needs.
 func (p *routes) authorizeREST(route *httpapi.Route, r *http.Request) (context.Context, error) {
 	ctx, err := p.gate.Authorize(r.Context(), routeCredentials(route, r), route.Right)
+	if err == nil && route.Events && !p.gate.IsCurrent(ctx) { // see gate.Gate.Renewing
+		err = kv.ErrAuthOldRevision
+	}
 	if errors.Is(err, kv.ErrUserNotFound) { // valid credentials with a name that is not a user
 		err = kv.WithNextStep(kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", err),
 			"add the user, or use a token")

@@ -49,8 +49,9 @@ type Gate struct {
 	feeder  kv.CallbackWatcher
 	stopped context.Context
 	stop    context.CancelFunc
-	// identified is the store for contexts that already contain the caller.
-	identified kv.Store
+	// identified is the store for contexts that already contain the caller, and renewing is the same
+	// for long requests.
+	identified, renewing kv.Store
 
 	// Safe for concurrent use.
 	inFlight byteLimit
@@ -68,6 +69,7 @@ func New(store kv.Store, cfg Config) *Gate {
 	g := &Gate{cfg: cfg, auth: cfg.Capabilities.Auth, feeder: cfg.Capabilities.CallbackWatcher}
 	g.store = g.withQuota(store)
 	g.identified = g.Store(func(context.Context) Credentials { return Credentials{} })
+	g.renewing = g.Renewing(g.identified)
 	if g.feeder == nil {
 		g.feeder = watchFeeder{store}
 	}

@@ -18,10 +18,14 @@ type RequestStore struct {
 	releases  []func()
 }
 
-// RequestStore returns the store for the request with the context ctx. The context of each call
-// must contain the caller; otherwise the caller is anonymous.
+// RequestStore returns the store for a request. ctx and the context of each call must contain the
+// caller; otherwise the caller is anonymous.
 func (g *Gate) RequestStore(ctx context.Context, from Origin) *RequestStore {
-	return &RequestStore{Store: g.identified, gate: g, memory: g.ResultMemory(ctx, from)}
+	s := &RequestStore{Store: g.identified, gate: g, memory: g.ResultMemory(ctx, from)}
+	if g.IsCurrent(ctx) {
+		s.Store = g.renewing
+	}
+	return s
 }
 
 // Range implements [kv.KV]. The memory for the result is reserved until the next call or until Release.
