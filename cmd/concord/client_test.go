@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/cli"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -19,7 +21,7 @@ import (
 func runOn(t *testing.T, endpoints string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errOut bytes.Buffer
-	code = run(t.Context(), append(args, "--endpoints", endpoints, "--timeout", "30s"), stdio{in: strings.NewReader(""), out: &out, err: &errOut})
+	code = cli.Run(t.Context(), append(args, "--endpoints", endpoints, "--timeout", "30s"), cmdutil.Streams{In: strings.NewReader(""), Out: &out, Err: &errOut})
 	return code, out.String(), errOut.String()
 }
 
@@ -60,7 +62,7 @@ func TestUnixSocket(t *testing.T) {
 	s.Start()
 	defer s.Close()
 	code, out, errOut := runOn(t, "127.0.0.1:1,unix://"+path, "cluster", "remove", "n2", "--token", "me")
-	checkRun(t, code, out, errOut, exitOK, "n2 (a2) removed\n", "")
+	checkRun(t, code, out, errOut, cmdutil.ExitOK, "n2 (a2) removed\n", "")
 }
 
 // After a lost response, the client sends a read to another member, but not a change.
@@ -82,12 +84,12 @@ func TestLostResponse(t *testing.T) {
 	defer good.Close()
 	both := broken.URL + "," + good.URL
 	code, out, errOut := runOn(t, both, "cluster", "remove", "n2")
-	checkRun(t, code, out, errOut, exitUnavailable, "", "the outcome is unknown")
+	checkRun(t, code, out, errOut, cmdutil.ExitUnavailable, "", "the outcome is unknown")
 	if got := requests.Load(); got != 1 {
 		t.Errorf("the first member received %d requests, want 1", got)
 	}
 	code, out, errOut = runOn(t, both, "cluster", "members", "-o", "value")
-	checkRun(t, code, out, errOut, exitOK, "a1\n", "")
+	checkRun(t, code, out, errOut, cmdutil.ExitOK, "a1\n", "")
 }
 
 // If an API error contains a next step, the command prints it as the hint.
@@ -95,11 +97,20 @@ func TestHintOfResponse(t *testing.T) {
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
 	code, out, errOut := runOn(t, other.URL, "cluster", "members")
-	checkRun(t, code, out, errOut, exitError, "", "404 Not Found")
+	checkRun(t, code, out, errOut, cmdutil.ExitError, "", "404 Not Found")
 	if lines := strings.Count(errOut, "\n"); lines != 2 {
 		t.Errorf("standard error %q, want an error and a hint", errOut)
 	}
-	if got, want := hintFor(kv.WithNextStep(errors.New("e"), "do it")), "Do it."; got != want {
+	if got, want := cmdutil.HintFor(kv.WithNextStep(errors.New("e"), "do it")), "Do it."; got != want {
 		t.Errorf("hint %q, want %q", got, want)
+	}
+}
+
+// TestTokenNameInLatin1 checks that the name of a token is not changed when it is sent as JSON.
+func TestTokenNameInLatin1(t *testing.T) {
+	var out strings.Builder
+	code := cli.Run(t.Context(), []string{"token", "create", "--role", "root", "--name", "j\xe9", "--endpoints", "127.0.0.1:1"}, cmdutil.Streams{In: strings.NewReader(""), Out: &out, Err: &out})
+	if code != cmdutil.ExitUsage || !strings.Contains(out.String(), "not valid UTF-8") {
+		t.Errorf("got the exit code %d and the output %q, want %d and an error about UTF-8", code, out.String(), cmdutil.ExitUsage)
 	}
 }

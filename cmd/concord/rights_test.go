@@ -16,6 +16,8 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/cli"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
@@ -202,8 +204,8 @@ func createCallers(t *testing.T, c *concordtest.Cluster, addr string) []callerCa
 		t.Fatal(err)
 	}
 	c.Advance(2 * time.Second)
-	g := &globals{endpoints: addr, timeout: time.Minute}
-	client, err := g.connect()
+	env := &cmdutil.Env{Endpoints: addr, Timeout: time.Minute}
+	client, err := env.Connect()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +260,7 @@ func TestRights(t *testing.T) {
 	etcd, stop := startServer(t, source)
 	defer stop()
 	cases := commandCases(etcd)
-	for _, name := range clientCommands(newRootCommand(stdio{in: strings.NewReader("")})) {
+	for _, name := range clientCommands(cli.NewRootCommand(cmdutil.Streams{In: strings.NewReader("")})) {
 		if !slices.ContainsFunc(cases, func(c commandCase) bool { return strings.HasPrefix(c.args+" ", name+" ") }) {
 			t.Errorf("'concord %s' is missing in commandCases: add the permission that it requires", name)
 		}
@@ -329,12 +331,12 @@ func (c *commandCase) run(t *testing.T, addr string, by *callerCase, situation s
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out bytes.Buffer
-	code := run(ctx, args, stdio{in: strings.NewReader(c.stdin), out: &out, err: &out})
+	code := cli.Run(ctx, args, cmdutil.Streams{In: strings.NewReader(c.stdin), Out: &out, Err: &out})
 	command = fmt.Sprintf("%s: 'concord %s' with %s", situation, c.args, by.name)
 	switch {
-	case !allowed && code != exitDenied:
-		t.Errorf("%s: exit code %d, want %d: %s", command, code, exitDenied, out.String())
-	case allowed && slices.Contains([]int{exitDenied, exitUnavailable, exitError}, code):
+	case !allowed && code != cmdutil.ExitDenied:
+		t.Errorf("%s: exit code %d, want %d: %s", command, code, cmdutil.ExitDenied, out.String())
+	case allowed && slices.Contains([]int{cmdutil.ExitDenied, cmdutil.ExitUnavailable, cmdutil.ExitError}, code):
 		t.Errorf("%s: exit code %d, want a permitted request: %s", command, code, out.String())
 	}
 	if by.token != "" && strings.Contains(out.String(), by.token) {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
 )
@@ -330,8 +331,8 @@ func cmdDenied(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Logf("%s", out)
 	ts.Check(os.WriteFile(ts.MkAbs("denied"), out, 0o600))
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != exitDenied {
-		ts.Fatalf("result %v, want exit code %d", err, exitDenied)
+	if !errors.As(err, &exit) || exit.ExitCode() != cmdutil.ExitDenied {
+		ts.Fatalf("result %v, want exit code %d", err, cmdutil.ExitDenied)
 	}
 }
 

@@ -1,0 +1,84 @@
+package auth
+
+import (
+	"context"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// NewCanCommand returns the command 'concord can'.
+func NewCanCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var flags cmdutil.RangeFlags
+	cmd := &cobra.Command{
+		Use: "can TOKEN|USER read|write|readwrite KEY", Short: "Check whether a user or access token can read or write keys",
+		Long: "Check whether a user or an access token can read or write a key, or several keys, and\n" +
+			"print the permission that allows it. If access is denied, the exit code is 6.\n\n" +
+			"A token is specified by its name, its ID or its secret. The secret is not sent, only\n" +
+			"its hash. Use - to read it from standard input. If a user and a token have the same\n" +
+			"name, write user:NAME or token:NAME. Every caller can check its own permissions.",
+		Example: "  concord can alice read --prefix app/\n  concord can - write app/config < web.token",
+		Args:    cobra.RangeArgs(3, 4),
+	}
+	flags.AddFlags(cmd)
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error { return runCan(ctx, env, &flags, args) })
+}
+
+func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, args []string) error {
+	key, end, err := flags.Range(args[2:])
+	if err != nil {
+		return err
+	}
+	if len(key) == 0 {
+		return cmdutil.Usagef("invalid argument KEY: it is empty; --prefix '' selects all keys")
+	}
+	who, secret, err := tokenArgument(env.Streams, args[0])
+	if err != nil {
+		return err
+	}
+	if secret {
+		who = "token:" + who
+	}
+	access := args[1]
+	if access == "all" {
+		access = kv.ReadWriteAccess.String()
+	}
+	request := adminapi.AccessQuestion{Who: who, Access: access, Keys: adminapi.KeysOf(key, end)}
+	result, err := cmdutil.CallAPI[adminapi.AccessResult](ctx, env, http.MethodPost, "/v1/auth/can", request)
+	if err != nil {
+		return err
+	}
+	if err := env.PrintValue(&result, accessText(&result)); err != nil {
+		return err
+	}
+	if !result.Allowed {
+		return cmdutil.Exit(cmdutil.ExitDenied)
+	}
+	return nil
+}
+
+func accessText(v *adminapi.AccessResult) string {
+	var rules []string
+	for i := range v.Rules {
+		source := "the token"
+		if v.Rules[i].Role != "" {
+			source = "role " + v.Rules[i].Role
+		}
+		rules = append(rules, source+": "+permissionText(&v.Rules[i].Permission))
+	}
+	switch {
+	case v.Allowed && len(rules) > 0:
+		return "allowed by " + strings.Join(rules, ", and ")
+	case v.Allowed:
+		return "allowed: " + v.Because
+	case v.Missing != nil:
+		return "denied: missing permission " + permissionText(v.Missing)
+	}
+	return "denied: " + v.Because
+}

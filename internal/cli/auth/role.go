@@ -1,0 +1,157 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// NewRoleCommand returns the command 'concord role'.
+func NewRoleCommand(std cmdutil.Streams) *cobra.Command {
+	return cmdutil.NewGroup("role", "Manage roles and their permissions",
+		"A role is a set of permissions to read and write keys. A user has the permissions of\n"+
+			"all its roles. The role root has all permissions.",
+		newRoleAddCommand(std), newRoleGetCommand(std), newRoleListCommand(std), newRoleDelCommand(std),
+		newRoleGrantCommand(std), newRoleRevokeCommand(std))
+}
+
+func newRoleAddCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{Use: "add NAME", Short: "Add a role without permissions", Args: cobra.ExactArgs(1)}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if args[0] == "" {
+			return cmdutil.Usagef("invalid argument NAME: it is empty")
+		}
+		return changeAuth(ctx, env, "role "+args[0]+" added", func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			return c.AddRole(ctx, args[0])
+		})
+	})
+}
+
+func newRoleGetCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{Use: "get NAME", Short: "Print the permissions of a role", Args: cobra.ExactArgs(1)}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			role, h, err := c.AuthRole(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			return printRole(&env.Printer, role, h)
+		})
+	})
+}
+
+type jsonPermission struct {
+	Access    string  `json:"access"`
+	Key       *string `json:"key,omitempty"`
+	KeyBase64 string  `json:"key_base64,omitempty"`
+	End       *string `json:"end,omitempty"`
+	EndBase64 string  `json:"end_base64,omitempty"`
+}
+
+func printRole(printer *cmdutil.Printer, role kv.AuthRole, h kv.Header) error {
+	if printer.Format == "json" {
+		permissions := make([]jsonPermission, len(role.Permissions))
+		for i, p := range role.Permissions {
+			out := jsonPermission{Access: p.Access.String()}
+			out.Key, out.KeyBase64 = cmdutil.JSONText(p.Key)
+			if len(p.End) > 0 {
+				out.End, out.EndBase64 = cmdutil.JSONText(p.End)
+			}
+			permissions[i] = out
+		}
+		return cmdutil.PrintJSON(printer.Out, map[string]any{"permissions": permissions, "revision": int64(h.Revision)})
+	}
+	for _, p := range role.Permissions {
+		if _, err := fmt.Fprintf(printer.Out, "%s %s\n", p.Access, cmdutil.RangeText(p.Key, p.End)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func newRoleListCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{Use: "ls", Short: "List the roles", Args: cobra.NoArgs, Aliases: []string{"list"}}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
+		return env.PrintNames(ctx, "roles", func(ctx context.Context, c *client.Client) ([]string, kv.Header, error) {
+			return c.AuthRoles(ctx)
+		})
+	})
+}
+
+func newRoleDelCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "del NAME", Short: "Delete a role and revoke it from all users",
+		Args: cobra.ExactArgs(1), Aliases: []string{"delete"},
+	}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return changeAuth(ctx, env, "role "+args[0]+" deleted", func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			return c.DeleteRole(ctx, args[0])
+		})
+	})
+}
+
+func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var flags cmdutil.RangeFlags
+	cmd := &cobra.Command{
+		Use: "grant ROLE read|write|readwrite KEY", Short: "Grant a role the permission to read or write keys",
+		Long:    "Grant a role the permission to read or write a key, or several keys.",
+		Example: "  concord role grant web read --prefix config/\n  concord role grant web readwrite sessions/a --to sessions/f",
+		Args:    cobra.RangeArgs(3, 4),
+	}
+	flags.AddFlags(cmd)
+	env.AddYesFlag(cmd.Flags())
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		p := kv.Permission{}
+		for p.Access.String() != args[1] {
+			p.Access++
+			if p.Access > kv.ReadWriteAccess {
+				return cmdutil.Usagef("invalid access %q: must be read, write or readwrite", args[1])
+			}
+		}
+		var err error
+		if p.Key, p.End, err = flags.Range(args[2:]); err != nil {
+			return err
+		}
+		if flags.Prefix && args[2] == "" {
+			err = env.Confirm(ctx, cmdutil.EmptyPrefixGrant)
+		} else if len(p.End) > 0 {
+			_, err = fmt.Fprintf(env.Err, "grant %s access to %s\n", p.Access, cmdutil.RangeText(p.Key, p.End))
+		}
+		if err != nil {
+			return err
+		}
+		return changeAuth(ctx, env, "role "+args[0]+" updated", func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			return c.GrantPermission(ctx, args[0], p)
+		})
+	})
+}
+
+func newRoleRevokeCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var flags cmdutil.RangeFlags
+	cmd := &cobra.Command{
+		Use: "revoke ROLE KEY", Short: "Revoke a permission from a role",
+		Long: "Revoke a permission from a role. The keys must be exactly the keys of the permission.",
+		Args: cobra.RangeArgs(2, 3),
+	}
+	flags.AddFlags(cmd)
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		key, end, err := flags.Range(args[1:])
+		if err != nil {
+			return err
+		}
+		return changeAuth(ctx, env, "role "+args[0]+" updated", func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			return c.RevokePermission(ctx, args[0], key, end)
+		})
+	})
+}

@@ -1,0 +1,254 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+const tokensPath = "/v1/auth/tokens"
+
+// NewTokenCommand returns the command 'concord token'.
+func NewTokenCommand(std cmdutil.Streams) *cobra.Command {
+	return cmdutil.NewGroup("token", "Create, list and revoke access tokens for programs",
+		"An access token is a secret ("+kv.TokenPrefix+"…) with its own roles and permissions. Programs\n"+
+			"use it instead of a user and password. It is valid on all members and for all APIs,\n"+
+			"until it is revoked or expires. The secret is printed once, when the token is created:\n"+
+			"the cluster stores only a hash.",
+		newTokenCreateCommand(std), newTokenListCommand(std), newTokenRevokeCommand(std))
+}
+
+type tokenOptions struct {
+	name           string
+	roles          []string
+	prefixes, keys []string
+	allow          string
+	ttl            cmdutil.TTL
+}
+
+func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts tokenOptions
+	cmd := &cobra.Command{
+		Use: "create", Short: "Create an access token and print its secret",
+		Long: "Create an access token. The secret is written to standard output, and a description of\n" +
+			"the token to standard error.\n\n" +
+			"The roles are those of 'concord role', where root has all permissions. The roles\n" +
+			"concord:cluster, concord:auth, concord:backup and concord:telemetry permit parts of\n" +
+			"the administration, but no access to keys.",
+		Example: "  concord token create --name web --prefix app/ --allow read --ttl 720h > web.token\n" +
+			"  concord token create --role concord:backup",
+		Args: cobra.NoArgs,
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&opts.name, "name", "", "unique name of the token, for 'concord token revoke'")
+	flags.StringArrayVar(&opts.roles, "role", nil, "role of the token; can be repeated")
+	flags.StringArrayVar(&opts.prefixes, "prefix", nil, "permit access to all keys that start with this prefix, see --allow; can be repeated")
+	flags.StringArrayVar(&opts.keys, "key", nil, "permit access to this key, see --allow; can be repeated")
+	flags.StringVar(&opts.allow, "allow", "", "access to the keys of --prefix and --key: read, write or all")
+	env.AddYesFlag(flags)
+	flags.Var(&opts.ttl, "ttl", "time until the token expires, for example 30m or 720h; 0 means never")
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error { return runTokenCreate(ctx, env, &opts) })
+}
+
+// request returns the API request for the token that the flags describe. The caller
+// must set the hash of the secret.
+func (o *tokenOptions) request() (r adminapi.NewToken, err error) {
+	access := map[string]kv.Access{
+		"read": kv.ReadAccess, "write": kv.WriteAccess, "all": kv.ReadWriteAccess, kv.ReadWriteAccess.String(): kv.ReadWriteAccess,
+	}
+	allowed, known := access[o.allow]
+	hasKeys := len(o.prefixes)+len(o.keys) > 0
+	switch {
+	case o.allow != "" && !known:
+		return r, cmdutil.Usagef("invalid value %q for --allow: must be read, write or all", o.allow)
+	case o.allow != "" && !hasKeys:
+		return r, cmdutil.Usagef("--allow requires --prefix or --key")
+	case hasKeys && o.allow == "":
+		return r, cmdutil.Usagef("--prefix and --key require --allow read, write or all")
+	case !utf8.ValidString(o.name): // the JSON encoder would change the name
+		return r, cmdutil.Usagef("invalid value %q for --name: it is not valid UTF-8", o.name)
+	case !hasKeys && len(o.roles) == 0:
+		return r, cmdutil.Usagef("the token would have no permissions: specify --role, or --prefix or --key with --allow")
+	}
+	r = adminapi.NewToken{Name: o.name, Roles: o.roles, TTLMillis: time.Duration(o.ttl).Milliseconds()}
+	for _, key := range slices.Concat(o.prefixes, o.keys) {
+		if err := cmdutil.CheckKey("key", key); err != nil {
+			return r, err
+		}
+	}
+	for _, prefix := range o.prefixes {
+		key, end, err := cmdutil.KeyRange([]byte(prefix), nil, true, false)
+		if err != nil {
+			return r, err
+		}
+		r.Permissions = append(r.Permissions, adminapi.Permission{Access: allowed.String(), Keys: adminapi.KeysOf(key, end)})
+	}
+	for _, key := range o.keys {
+		if key == "" {
+			return r, cmdutil.Usagef("invalid value for --key: it is empty; --prefix '' selects all keys")
+		}
+		r.Permissions = append(r.Permissions, adminapi.Permission{Access: allowed.String(), Keys: adminapi.KeysOf([]byte(key), nil)})
+	}
+	return r, nil
+}
+
+// runTokenCreate generates the secret on this machine and sends only its hash to the
+// cluster.
+func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) error {
+	request, err := opts.request()
+	if err != nil {
+		return err
+	}
+	if slices.Contains(opts.prefixes, "") {
+		if err := env.Confirm(ctx, cmdutil.EmptyPrefixGrant); err != nil {
+			return err
+		}
+	}
+	if env.Format != "json" {
+		fmt.Fprintf(env.Err,
+			"grant %s\n", strings.Join(tokenRights(&adminapi.Token{Roles: request.Roles, Permissions: request.Permissions}), ", "))
+	}
+	secret := kv.NewSecretToken()
+	id, err := kv.ParseSecretToken(secret)
+	if err != nil {
+		return fmt.Errorf("generate a secret: %w", err)
+	}
+	request.SHA256 = fmt.Sprintf("%x", id[:])
+	created, err := cmdutil.CallAPI[adminapi.CreatedToken](ctx, env, http.MethodPost, tokensPath, request)
+	if err != nil {
+		return err
+	}
+	if env.Format == "json" {
+		created.Secret = secret
+		return cmdutil.PrintJSON(env.Out, created)
+	}
+	fmt.Fprintf(env.Err, "token %s: %s; %s\n", tokenLabel(&created.Token), strings.Join(tokenRights(&created.Token), ", "),
+		tokenLifetime(&created.Token))
+	_, err = fmt.Fprintln(env.Out, secret)
+	return err
+}
+
+func tokenLabel(t *adminapi.Token) string {
+	if t.Name == "" {
+		return t.ID
+	}
+	return t.Name + " (" + t.ID + ")"
+}
+
+func tokenRights(t *adminapi.Token) (all []string) {
+	for _, role := range t.Roles {
+		all = append(all, "role "+role)
+	}
+	for i := range t.Permissions {
+		all = append(all, permissionText(&t.Permissions[i]))
+	}
+	return all
+}
+
+func permissionText(p *adminapi.Permission) string {
+	key, end, err := p.Bytes()
+	if err != nil { // from a member with a newer version
+		return p.Access + " ?"
+	}
+	return p.Access + " " + cmdutil.RangeText(key, end)
+}
+
+func tokenLifetime(t *adminapi.Token) string {
+	if t.LeftMillis == nil {
+		return "valid until it is revoked"
+	}
+	return "valid for " + (time.Duration(*t.LeftMillis) * time.Millisecond).String()
+}
+
+func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "ls", Short: "List the access tokens, without their secrets", Args: cobra.NoArgs, Aliases: []string{"list"},
+		Long: "List the access tokens, without their secrets. A caller that cannot manage tokens sees\n" +
+			"only its own token. LAST USED is the last use on the member that responds, rounded to\n" +
+			"an hour.",
+	}
+	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error {
+		list, err := cmdutil.CallAPI[adminapi.Tokens](ctx, env, http.MethodGet, tokensPath, nil)
+		if err != nil {
+			return err
+		}
+		if env.Format == "json" {
+			return cmdutil.PrintJSON(env.Out, list)
+		}
+		var rows [][]string
+		for i := range list.Tokens {
+			rows = append(rows, tokenRow(&list.Tokens[i]))
+		}
+		return cmdutil.PrintTable(env.Out, []string{"ID", "NAME", "PERMISSIONS", "AGE", "EXPIRES IN", "LAST USED"}, rows)
+	})
+}
+
+func tokenRow(t *adminapi.Token) []string {
+	seconds := func(ms int64) string { return (time.Duration(ms) * time.Millisecond).Round(time.Second).String() }
+	expires, used := "never", "-"
+	if t.LeftMillis != nil {
+		expires = seconds(*t.LeftMillis)
+	}
+	if at, err := time.Parse(time.RFC3339, t.LastUsed); err == nil {
+		used = at.Local().Format("2006-01-02 15h")
+	}
+	return []string{
+		t.ID, cmdutil.OrDash(cmdutil.Printable([]byte(t.Name))), strings.Join(tokenRights(t), ", "), seconds(t.AgeMillis), expires, used,
+	}
+}
+
+func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "revoke TOKEN|ID|NAME", Short: "Revoke an access token on all members",
+		Long: "Revoke an access token, which is specified by its name, its ID or its secret. The secret\n" +
+			"is not sent, only its hash. Use - to read the argument from standard input, where other\n" +
+			"users of this machine cannot see it.\n\n" +
+			"All members then reject requests with the token and end its watches.",
+		Example: "  concord token revoke web\n  concord token revoke - < leaked.token",
+		Args:    cobra.ExactArgs(1),
+	}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		token, _, err := tokenArgument(std, args[0])
+		if err != nil {
+			return err
+		}
+		revoked, err := cmdutil.CallAPI[adminapi.RevokedToken](ctx, env, http.MethodDelete, tokensPath+"/"+url.PathEscape(token), nil)
+		if err != nil {
+			return err
+		}
+		return env.PrintValue(revoked, fmt.Sprintf("token %s revoked", tokenLabel(&adminapi.Token{ID: revoked.ID, Name: revoked.Name})))
+	})
+}
+
+// tokenArgument returns the name or ID of the token that arg specifies. If arg is -, it
+// reads standard input instead. For a secret, it returns the hash of the secret, and
+// isSecret is true.
+func tokenArgument(std cmdutil.Streams, arg string) (name string, isSecret bool, err error) {
+	if arg == "-" {
+		if arg, err = cmdutil.ReadFirstLine(std.In, "standard input is empty"); err != nil {
+			return "", false, err
+		}
+	}
+	switch {
+	case strings.HasPrefix(arg, kv.TokenPrefix):
+		id, err := cmdutil.ParseAccessToken(arg)
+		return fmt.Sprintf("%x", id[:]), true, err
+	case arg == "":
+		return "", false, cmdutil.Usagef("invalid token name: it is empty; 'concord token ls' lists names and IDs")
+	}
+	return arg, false, nil
+}

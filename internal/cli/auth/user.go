@@ -1,0 +1,135 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// NewUserCommand returns the command 'concord user'.
+func NewUserCommand(std cmdutil.Streams) *cobra.Command {
+	return cmdutil.NewGroup("user", "Manage users, their passwords and roles",
+		"While authentication is enabled, a user logs in with a password or a client\n"+
+			"certificate and has the permissions of all its roles. See 'concord auth enable'.",
+		newUserAddCommand(std), newUserGetCommand(std), newUserListCommand(std), newUserDelCommand(std),
+		newUserPasswdCommand(std), newUserGrantCommand(std), newUserRevokeCommand(std))
+}
+
+func newUserAddCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var noPassword bool
+	cmd := &cobra.Command{
+		Use: "add NAME", Short: "Add a user",
+		Long:    "Add a user. The command prompts for the password, or reads it from standard input.",
+		Example: "  concord user add alice\n  concord user add alice < password-file\n  concord user add backup --no-password",
+		Args:    cobra.ExactArgs(1),
+	}
+	cmd.Flags().BoolVar(&noPassword, "no-password", false, "add a user that can log in only with a client certificate")
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if args[0] == "" {
+			return cmdutil.Usagef("invalid argument NAME: it is empty")
+		}
+		user := kv.NewUser{Name: args[0], NoPassword: noPassword}
+		if !noPassword {
+			var err error
+			if user.Password, err = env.ReadNewPassword("Password of " + args[0]); err != nil {
+				return err
+			}
+		}
+		return changeAuth(ctx, env, "user "+args[0]+" added", func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			return c.AddUser(ctx, user)
+		})
+	})
+}
+
+func newUserGetCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{Use: "get NAME", Short: "Print the roles of a user", Args: cobra.ExactArgs(1)}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return env.PrintNames(ctx, "roles", func(ctx context.Context, c *client.Client) ([]string, kv.Header, error) {
+			user, h, err := c.User(ctx, args[0])
+			return user.Roles, h, err
+		})
+	})
+}
+
+func newUserListCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{Use: "ls", Short: "List the users", Args: cobra.NoArgs, Aliases: []string{"list"}}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
+		return env.PrintNames(ctx, "users", func(ctx context.Context, c *client.Client) ([]string, kv.Header, error) {
+			return c.Users(ctx)
+		})
+	})
+}
+
+func newUserDelCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "del NAME", Short: "Delete a user and invalidate its login tokens",
+		Args: cobra.ExactArgs(1), Aliases: []string{"delete"},
+	}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return changeAuth(ctx, env, "user "+args[0]+" deleted", func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			return c.DeleteUser(ctx, args[0])
+		})
+	})
+}
+
+func newUserPasswdCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "passwd NAME", Short: "Change the password of a user",
+		Long: "Change the password of a user. The command prompts for the password, or reads it from\nstandard input.",
+		Args: cobra.ExactArgs(1),
+	}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		password, err := env.ReadNewPassword("New password of " + args[0])
+		if err != nil {
+			return err
+		}
+		return changeAuth(ctx, env, "password of "+args[0]+" changed", func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			return c.SetPassword(ctx, args[0], password)
+		})
+	})
+}
+
+func newUserGrantCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{Use: "grant USER ROLE", Short: "Grant a role to a user"}
+	return userRoleCommand(env, cmd,
+		"role %[2]s granted to user %[1]s", func(c *client.Client, ctx context.Context, user, role string) (kv.Header, error) {
+			if r, _, err := c.AuthRole(ctx, role); err == nil { // without the right to read the role, the caller can still grant it
+				for _, p := range r.Permissions {
+					fmt.Fprintf(env.Err, "grant %s access to %s\n", p.Access, cmdutil.RangeText(p.Key, p.End))
+				}
+			}
+			return c.GrantRole(ctx, user, role)
+		})
+}
+
+func newUserRevokeCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{Use: "revoke USER ROLE", Short: "Revoke a role from a user"}
+	return userRoleCommand(env, cmd, "role %[2]s revoked from user %[1]s", (*client.Client).RevokeRole)
+}
+
+// userRoleCommand sets up cmd as a command that passes its arguments USER and ROLE to the function
+// change. The parameter done is the format of the success message: %[1]s is the user, and %[2]s is
+// the role.
+func userRoleCommand(
+	env *cmdutil.Env, cmd *cobra.Command, done string,
+	change func(c *client.Client, ctx context.Context, user, role string) (kv.Header, error),
+) *cobra.Command {
+	cmd.Args = cobra.ExactArgs(2)
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return changeAuth(ctx, env, fmt.Sprintf(done, args[0], args[1]), func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			return change(c, ctx, args[0], args[1])
+		})
+	})
+}

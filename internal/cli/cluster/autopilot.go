@@ -1,0 +1,101 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+const autopilotHelp = `Show or change the settings of the autopilot. The autopilot runs on the leader and
+manages the members:
+
+  - It makes learners that have caught up voters, until there are --voters voters. It
+    keeps their number odd. The other members remain learners, which serve reads.
+  - A new member with the name and address of an existing voter replaces that voter
+    immediately, because the voter has lost its disk.
+  - If a voter does not respond for --dead-after, a learner that has caught up replaces
+    it. Without such a learner it remains a voter.
+  - It removes a learner that does not respond for --dead-after.
+
+The autopilot never reduces the number of failures that the cluster survives. It does
+nothing without a quorum.
+
+Without flags the command prints the settings and the next planned change, or the
+reason why a change is not possible. The format value prints on or off.`
+
+func newClusterAutopilotCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var enabled bool
+	var voters int
+	var deadAfter time.Duration
+	cmd := &cobra.Command{
+		Use: "autopilot", Short: "Show or change how the cluster manages its members", Long: autopilotHelp,
+		Example: "  concord cluster autopilot\n  concord cluster autopilot --voters 5 --dead-after 10m\n" +
+			"  concord cluster autopilot --enabled=false",
+		Args: cobra.NoArgs,
+	}
+	cmd.Flags().BoolVar(&enabled, "enabled", true, "enable or disable the autopilot")
+	cmd.Flags().IntVar(&voters, "voters", 0, "number of voters, an odd number; 0 means 3, or 5 if at least 5 members formed the cluster")
+	cmd.Flags().DurationVar(&deadAfter, "dead-after", 0, "time without a response after which a member is replaced")
+	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
+		change := adminapi.AutopilotChange{
+			Enabled: valueIfSet(cmd, "enabled", enabled), Voters: valueIfSet(cmd, "voters", voters),
+			DeadAfterMillis: valueIfSet(cmd, "dead-after", milliseconds(deadAfter)),
+		}
+		method := http.MethodGet
+		if change != (adminapi.AutopilotChange{}) {
+			method = http.MethodPut
+		}
+		a, err := cmdutil.CallAPI[adminapi.Autopilot](ctx, env, method, "/v1/cluster/autopilot", change)
+		if err != nil {
+			return err
+		}
+		return printAutopilot(&env.Printer, &a)
+	})
+}
+
+// milliseconds converts d to milliseconds. It rounds up so that a short duration does not become 0,
+// which has a special meaning in the API.
+func milliseconds(d time.Duration) int64 {
+	n := d.Milliseconds()
+	if d > time.Duration(n)*time.Millisecond {
+		n++
+	}
+	return n
+}
+
+func valueIfSet[T any](cmd *cobra.Command, flag string, value T) *T {
+	if !cmd.Flags().Changed(flag) {
+		return nil
+	}
+	return &value
+}
+
+func printAutopilot(printer *cmdutil.Printer, a *adminapi.Autopilot) error {
+	state := "off"
+	if a.Enabled {
+		state = "on"
+	}
+	if printer.Format != "table" {
+		return printer.PrintValue(a, state)
+	}
+	fmt.Fprintf(printer.Out, "The autopilot is %s. It maintains %d voters, and replaces members that do not respond for %s.\n",
+		state, a.Voters, kv.FormatDuration(time.Duration(a.DeadAfterMillis)*time.Millisecond))
+	for _, line := range a.Judgement {
+		fmt.Fprintf(printer.Out, "  %s\n", line)
+	}
+	switch {
+	case a.Leader == "":
+		fmt.Fprintln(printer.Out, "  The next change is unknown: there is no leader, or the leader has not reported the change yet.")
+	case len(a.Judgement) == 0:
+		fmt.Fprintln(printer.Out, "  No change is planned.")
+	}
+	return nil
+}

@@ -1,0 +1,114 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+// changeMember sends a POST request to /v1/cluster/PATH. The parameter done is the format string of
+// the success message; its argument is the name of the member.
+func changeMember(ctx context.Context, env *cmdutil.Env, path string, request any, done string) error {
+	c, err := cmdutil.CallAPI[adminapi.MemberChange](ctx, env, http.MethodPost, "/v1/cluster/"+path, request)
+	if err != nil {
+		return err
+	}
+	name := c.Member.ID
+	if c.Member.Name != "" {
+		name = c.Member.Name + " (" + c.Member.ID + ")"
+	}
+	return env.PrintValue(c, fmt.Sprintf(done, name))
+}
+
+func newClusterAddCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var name string
+	cmd := &cobra.Command{
+		Use: "add PEER-ADDRESS...", Short: "Add a member before it is started",
+		Long: "Add a member by the addresses at which the other members will connect to it. It is a\n" +
+			"learner until it runs and has caught up with the leader. Then the autopilot or 'concord\n" +
+			"cluster promote' makes it a voter.\n\n" +
+			"This command is not required for a member that is started with --cluster, or with\n" +
+			"--peers and --rejoin.",
+		Example: "  concord cluster add 10.0.0.4:2380 --name n4",
+		Args:    cobra.MinimumNArgs(1),
+	}
+	cmd.Flags().StringVar(&name, "name", "", "name of the member, if it is known")
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return changeMember(ctx, env, "add", adminapi.NewMember{Name: name, PeerAddrs: args},
+			"%s added; start it at "+strings.ReplaceAll(strings.Join(args, ", "), "%", "%%"))
+	})
+}
+
+func newClusterPromoteCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "promote MEMBER", Short: "Make a learner a voter",
+		Long: "Make a learner a voter. MEMBER is its name or ID. The request is rejected until the\n" +
+			"learner has caught up with the leader.",
+		Example: "  concord cluster promote n4",
+		Args:    cobra.ExactArgs(1),
+	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return changeMember(ctx, env, "promote", adminapi.MemberRef{Member: args[0]}, "%s is a voter")
+	})
+}
+
+func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "remove MEMBER", Short: "Remove a member permanently",
+		Long: "Remove a member permanently. MEMBER is its name or ID, and the ID is never used again. A\n" +
+			"leader transfers the leadership first.\n\n" +
+			"The request is rejected if the remaining members would have no quorum. No flag\n" +
+			"overrides this check. If the quorum is already lost, see 'concord cluster recover'.",
+		Example: "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
+		Args:    cobra.ExactArgs(1),
+	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return changeMember(ctx, env, "remove", adminapi.MemberRef{Member: args[0]}, "%s removed")
+	})
+}
+
+func newClusterMoveLeaderCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "move-leader [MEMBER]", Short: "Transfer the leadership to another voter",
+		Long: "Transfer the leadership to MEMBER, a name or ID. Without MEMBER the new leader is the\n" +
+			"voter with the most complete log.",
+		Example: "  concord cluster move-leader\n  concord cluster move-leader n2",
+		Args:    cobra.MaximumNArgs(1),
+	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if err := cmdutil.CheckNotEmpty("MEMBER", args); err != nil {
+			return err
+		}
+		return changeMember(ctx, env, "move-leader", adminapi.MemberRef{Member: strings.Join(args, "")}, "%s is the leader")
+	})
+}
+
+func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "leave [MEMBER]", Short: "Remove the member at --endpoints from its cluster and stop it",
+		Long: "Remove the member at --endpoints from its cluster and stop it. The member transfers the\n" +
+			"leadership if necessary, is removed, and its process ends with exit code 0. Its data\n" +
+			"directory cannot be used again: the member can only join as a new member. The request is\n" +
+			"rejected if the remaining members would have no quorum.\n\n" +
+			"MEMBER is optional. If it is not the name or ID of the member at --endpoints, the request\n" +
+			"is rejected.",
+		Example: "  concord cluster leave n3 --endpoints 10.0.0.3:2379",
+		Args:    cobra.MaximumNArgs(1),
+	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if strings.Contains(env.Endpoints, ",") {
+			return cmdutil.Usagef("invalid value %q for --endpoints: 'concord cluster leave' requires the address of one member", env.Endpoints)
+		}
+		if err := cmdutil.CheckNotEmpty("MEMBER", args); err != nil {
+			return err
+		}
+		return changeMember(ctx, env, "leave", adminapi.MemberRef{Member: strings.Join(args, "")}, "%s has left the cluster")
+	})
+}

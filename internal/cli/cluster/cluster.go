@@ -1,0 +1,58 @@
+// Package cluster contains the commands that inspect and administer a running cluster.
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/serve"
+)
+
+// NewClusterCommand returns the command 'concord cluster'.
+func NewClusterCommand(std cmdutil.Streams) *cobra.Command {
+	return cmdutil.NewGroup("cluster", "Show the state of a cluster and change its members", "",
+		newClusterStatusCommand(std), newClusterMembersCommand(std), serve.NewDiscoverCommand(std), newClusterAddCommand(std),
+		newClusterPromoteCommand(std), newClusterRemoveCommand(std), newClusterMoveLeaderCommand(std), newClusterLeaveCommand(std),
+		newClusterAutopilotCommand(std), newClusterReadsCommand(std), newClusterRecoverCommand(std))
+}
+
+func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "members", Short: "List the members and their addresses", Args: cobra.NoArgs,
+		Long: "List the members and their addresses, as a linearizable read. The format value prints\nonly the member IDs.",
+	}, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
+		all, err := cmdutil.CallAPI[adminapi.Members](ctx, env, http.MethodGet, "/v1/cluster/members", nil)
+		if err != nil {
+			return err
+		}
+		switch env.Format {
+		case "json":
+			return cmdutil.PrintJSON(env.Out, all)
+		case "jsonl":
+			return cmdutil.PrintJSONLines(env.Out, all.Members)
+		case "value":
+			for i := range all.Members {
+				fmt.Fprintln(env.Out, all.Members[i].ID)
+			}
+			return nil
+		}
+		rows := make([][]string, len(all.Members))
+		for i, m := range all.Members {
+			role := "voter"
+			if m.Learner {
+				role = "learner"
+			}
+			rows[i] = []string{
+				m.ID, cmdutil.OrDash(m.Name), role, cmdutil.OrDash(strings.Join(m.PeerAddrs, ",")), cmdutil.OrDash(strings.Join(m.ClientAddrs, ",")),
+			}
+		}
+		return cmdutil.PrintTable(env.Out, []string{"ID", "NAME", "ROLE", "PEER ADDRESSES", "CLIENT ADDRESSES"}, rows)
+	})
+}

@@ -1,0 +1,75 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+type endpointLogLevel struct {
+	Endpoint string `json:"endpoint"`
+	adminapi.LogLevel
+}
+
+// NewLogLevelCommand returns the command 'concord log-level'.
+func NewLogLevelCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var all bool
+	cmd := &cobra.Command{
+		Use: "log-level [LEVEL]", Short: "Show or change the log level of a running member",
+		Long: "Show or change the log level of a running member: debug, info, warn or error. A change is\n" +
+			"effective until the member is stopped. The command uses the first member of --endpoints\n" +
+			"that responds, or all of them with --all.",
+		Example: "  concord log-level\n  concord log-level debug --endpoints n2:2379\n" +
+			"  concord log-level info --all --endpoints n1:2379,n2:2379,n3:2379",
+		Args: cobra.MaximumNArgs(1),
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "use all members of --endpoints")
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		method, request := http.MethodGet, adminapi.LogLevel{}
+		if len(args) > 0 {
+			method, request.Level = http.MethodPut, args[0]
+			if new(slog.LevelVar).UnmarshalText([]byte(args[0])) != nil {
+				return cmdutil.Usagef("invalid log level %q: must be debug, info, warn or error", args[0])
+			}
+		}
+		if all {
+			return allLogLevels(ctx, env, method, request)
+		}
+		level, err := cmdutil.CallAPI[adminapi.LogLevel](ctx, env, method, "/v1/log-level", request)
+		if err != nil {
+			return err
+		}
+		return env.PrintValue(level, level.Level)
+	})
+}
+
+// allLogLevels sends the request to every endpoint, even if some fail, and prints the log levels.
+func allLogLevels(ctx context.Context, env *cmdutil.Env, method string, request adminapi.LogLevel) error {
+	levels, errs := []endpointLogLevel{}, []error(nil)
+	for endpoint := range strings.SplitSeq(env.Endpoints, ",") {
+		single := env.ForEndpoint(strings.TrimSpace(endpoint))
+		level, err := cmdutil.CallAPI[adminapi.LogLevel](ctx, single, method, "/v1/log-level", request)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", single.Endpoints, err))
+			continue
+		}
+		levels = append(levels, endpointLogLevel{single.Endpoints, level})
+	}
+	if env.Format == "json" {
+		errs = append(errs, cmdutil.PrintJSON(env.Out, levels))
+		return errors.Join(errs...)
+	}
+	for _, l := range levels {
+		fmt.Fprintf(env.Out, "%s %s\n", l.Endpoint, l.Level)
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,183 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// NewCompactCommand returns the command 'concord compact'.
+func NewCompactCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "compact REVISION", Short: "Delete the history before a revision",
+		Long: "Delete the history before REVISION. Reads and watches at earlier revisions then fail with\n" +
+			"\"compacted\". The current keys do not change.\n\n" +
+			"This command is usually not required, because the leader deletes old history automatically.\n" +
+			"'concord cluster reads' shows and changes how long the history is retained.",
+		Example: "  concord compact 1200", Args: cobra.ExactArgs(1), SuggestFor: []string{"compaction"},
+	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		rev, err := strconv.ParseInt(args[0], 10, 64)
+		if err != nil || rev < 1 {
+			return cmdutil.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number", args[0]),
+				"The output of 'concord get KEY -o json' contains revisions.")
+		}
+		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
+			h, err := s.Compact(ctx, kv.Revision(rev))
+			if err != nil {
+				return err
+			}
+			return env.PrintValue(map[string]int64{"compact_revision": rev, "revision": int64(h.Revision)},
+				fmt.Sprintf("deleted the history before revision %d", rev))
+		})
+	})
+}
+
+// NewDefragCommand returns the command 'concord defrag'.
+func NewDefragCommand(std cmdutil.Streams) *cobra.Command {
+	return &cobra.Command{
+		Use: "defrag", Short: "Explain why no defragmentation is required", Args: cobra.NoArgs,
+		Long: "Explain why no defragmentation is required. This command exists for operators who know\n" +
+			"'etcdctl defrag'. It sends no request.",
+		RunE: func(*cobra.Command, []string) error {
+			_, err := fmt.Fprintln(std.Out, "no defragmentation is required: members release memory and disk space continuously")
+			return err
+		},
+	}
+}
+
+// NewAlarmCommand returns the command 'concord alarm'.
+func NewAlarmCommand(std cmdutil.Streams) *cobra.Command {
+	return cmdutil.NewGroup("alarm", "List and clear alarms of members",
+		"List and clear alarms of members. An active alarm rejects requests:\n\n"+
+			"  NOSPACE   the quota of 'concord etcd --quota-backend-bytes' is reached; writes that add\n"+
+			"            data are rejected\n"+
+			"  CORRUPT   the data of a member may be damaged, or differs from that of the others",
+		newAlarmListCommand(std), newAlarmClearCommand(std))
+}
+
+// jsonAlarm is the JSON format of an alarm.
+type jsonAlarm struct {
+	Member string `json:"member"`
+	Name   string `json:"name,omitempty"`
+	Alarm  string `json:"alarm"`
+}
+
+func (a *jsonAlarm) label() string {
+	if a.Name != "" {
+		return a.Name
+	}
+	return a.Member
+}
+
+// alarms returns the active alarms. The result described also contains the name of the member for
+// each alarm.
+func alarms(ctx context.Context, c *client.Client) (list []kv.Alarm, described []jsonAlarm, err error) {
+	list, err = c.Alarms(ctx)
+	if err != nil || len(list) == 0 {
+		return nil, []jsonAlarm{}, err
+	}
+	members, err := c.Members(ctx)
+	names := map[kv.MemberID]string{}
+	for i := range members {
+		names[members[i].ID] = members[i].Name
+	}
+	for _, a := range list {
+		described = append(described, jsonAlarm{a.Member.String(), names[a.Member], a.Type.String()})
+	}
+	return list, described, err
+}
+
+func newAlarmListCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "ls", Short: "List the active alarms", Args: cobra.NoArgs, SuggestFor: []string{"list"},
+		Long: "List the active alarms, as a linearizable read. The format value prints nothing if there is\nno alarm.",
+	}, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			_, active, err := alarms(ctx, c)
+			if err != nil {
+				return err
+			}
+			return printAlarms(&env.Printer, active)
+		})
+	})
+}
+
+func printAlarms(printer *cmdutil.Printer, active []jsonAlarm) error {
+	switch printer.Format {
+	case "json":
+		return cmdutil.PrintJSON(printer.Out, active)
+	case "jsonl":
+		return cmdutil.PrintJSONLines(printer.Out, active)
+	case "value":
+		for i := range active {
+			fmt.Fprintln(printer.Out, cmdutil.OneLine(active[i].label()), active[i].Alarm)
+		}
+		return nil
+	}
+	if len(active) == 0 {
+		_, err := fmt.Fprintln(printer.Out, "no alarms")
+		return err
+	}
+	rows := make([][]string, len(active))
+	for i, a := range active {
+		rows[i] = []string{a.Member, cmdutil.OrDash(a.Name), a.Alarm}
+	}
+	return cmdutil.PrintTable(printer.Out, []string{"MEMBER", "NAME", "ALARM"}, rows)
+}
+
+func newAlarmClearCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "clear [MEMBER]", Short: "Clear the alarms of one member or of all members", Args: cobra.MaximumNArgs(1),
+		Long: "Clear the alarms of MEMBER, a name or ID, or of all members. First remove the cause, for\n" +
+			"example delete keys. Otherwise the alarm is raised again.",
+		Example: "  concord alarm clear\n  concord alarm clear n2", SuggestFor: []string{"disarm"},
+	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if err := cmdutil.CheckNotEmpty("MEMBER", args); err != nil {
+			return err
+		}
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			list, described, err := alarms(ctx, c)
+			if err != nil {
+				return err
+			}
+			cleared := []jsonAlarm{}
+			for i, a := range list {
+				if d := &described[i]; len(args) > 0 && args[0] != d.Member && args[0] != d.Name {
+					continue
+				}
+				if _, err := c.ClearAlarm(ctx, a); err != nil {
+					return fmt.Errorf("clear alarm %s of %s: %w", described[i].Alarm, described[i].label(), err)
+				}
+				cleared = append(cleared, described[i])
+			}
+			return printCleared(&env.Printer, cleared, args)
+		})
+	})
+}
+
+func printCleared(printer *cmdutil.Printer, cleared []jsonAlarm, args []string) error {
+	if printer.Format == "json" {
+		return cmdutil.PrintJSON(printer.Out, cleared)
+	}
+	for i := range cleared {
+		fmt.Fprintf(printer.Out, "cleared %s of %s\n", cleared[i].Alarm, cleared[i].label())
+	}
+	if len(cleared) > 0 {
+		return nil
+	}
+	of := ""
+	if len(args) > 0 {
+		of = " of " + args[0]
+	}
+	_, err := fmt.Fprintf(printer.Out, "no alarms%s\n", of)
+	return err
+}

@@ -1,0 +1,78 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+const readsHelp = `Show or change the retention of the history, and whether the leader can serve reads
+without a quorum.
+
+The history is required to read at earlier revisions ('concord get --rev') and to resume
+watches. Reads before the oldest retained revision fail with "compacted".
+
+With --leader-reads, the leader responds to reads with --consistency leader without
+contacting the other members. These reads are faster. They are linearizable as long as
+the speeds of the members' clocks differ by less than one eighth. Without
+--leader-reads, such reads are the same as reads with --consistency strong.
+
+Without flags the command prints the settings. The format value prints only how long the
+history is retained.`
+
+func newClusterReadsCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var leader bool
+	var history time.Duration
+	var historyBytes cmdutil.ByteSize
+	cmd := &cobra.Command{
+		Use: "reads", Short: "Show or change the history retention and the reads from the leader", Long: readsHelp,
+		Example: "  concord cluster reads\n  concord cluster reads --history 1h --history-bytes 1GiB\n  concord cluster reads --leader-reads",
+		Args:    cobra.NoArgs,
+	}
+	cmd.Flags().BoolVar(&leader, "leader-reads", false, "allow the leader to serve reads with --consistency leader without a quorum")
+	cmd.Flags().DurationVar(&history, "history", 0, "time for which the history is retained")
+	cmd.Flags().Var(&historyBytes, "history-bytes",
+		"maximum size of the history, for example 256MiB; if the current keys are larger, their size is the limit")
+	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
+		change := adminapi.ReadsChange{
+			LeaderReads:   valueIfSet(cmd, "leader-reads", leader),
+			HistoryMillis: valueIfSet(cmd, "history", milliseconds(history)), HistoryBytes: valueIfSet(cmd, "history-bytes", int64(historyBytes)),
+		}
+		method := http.MethodGet
+		if change != (adminapi.ReadsChange{}) {
+			method = http.MethodPut
+		}
+		r, err := cmdutil.CallAPI[adminapi.Reads](ctx, env, method, "/v1/cluster/reads", change)
+		if err != nil {
+			return err
+		}
+		return printReads(&env.Printer, &r)
+	})
+}
+
+func printReads(printer *cmdutil.Printer, r *adminapi.Reads) error {
+	retention := kv.FormatDuration(time.Duration(r.HistoryMillis) * time.Millisecond)
+	if printer.Format != "table" {
+		return printer.PrintValue(r, retention)
+	}
+	history := "for " + retention + ", up to " + cmdutil.ByteSize(r.HistoryBytes).String() +
+		" or the size of the current keys, whichever is larger"
+	if r.HistoryBytes == math.MaxInt64 {
+		history = "as configured on the command lines of the members"
+	}
+	quorum := "require a quorum, as with --consistency strong"
+	if r.LeaderReads {
+		quorum = "are served by the leader without a quorum"
+	}
+	_, err := fmt.Fprintf(printer.Out, "The history is retained %s.\nReads with --consistency leader %s.\n", history, quorum)
+	return err
+}

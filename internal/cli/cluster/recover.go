@@ -1,0 +1,122 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
+	printer := cmdutil.NewPrinter(std)
+	var yes bool
+	cmd := &cobra.Command{
+		Use: "recover [DIR]", Short: "Form a new cluster from the data directory of one member",
+		Long: "Form a cluster of one member from a data directory. Use this command if the quorum of the\n" +
+			"cluster is permanently lost, or if the directory is damaged and no other member has the\n" +
+			"data. The member must be stopped.\n\n" +
+			"Without --yes the command changes nothing. It prints the contents of the directory, what\n" +
+			"would be retained, and what can be lost.\n\n" +
+			"If the directory is not damaged, it keeps its cluster ID and member ID, and all other\n" +
+			"members are removed from the cluster. Never start them again with their old data. They\n" +
+			"can join as new members.\n\n" +
+			"If the directory is damaged, it is renamed to DIR.aside-1. The newest valid snapshot and\n" +
+			"the log up to the damage become a new cluster in DIR.\n\n" +
+			"If the cluster still has a quorum, do not use this command for a damaged member. Start it\n" +
+			"with 'concord serve --rejoin'.",
+		Example: "  concord cluster recover data\n  concord cluster recover data --yes",
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "run the recovery")
+	return cmdutil.DataDirCommand(printer, cmd, func(dir string) error {
+		r, err := recoverCluster(dir, yes)
+		if err != nil {
+			return err
+		}
+		return printer.PrintValue(r.json(dir), strings.TrimSuffix(r.text(dir), "\n"))
+	})
+}
+
+// recoveryResult describes a data directory for 'concord cluster recover'. The field done is false
+// if the command has only inspected the directory.
+type recoveryResult struct {
+	backup.Salvaged
+	done bool
+}
+
+func recoverCluster(dir string, yes bool) (r recoveryResult, err error) {
+	if r.Salvaged, err = backup.Inspect(dir); err != nil || !yes {
+		return r, err
+	}
+	r.done = true
+	if len(r.Damage) > 0 {
+		r.Salvaged, err = backup.Salvage(dir)
+		return r, err
+	}
+	recovered, err := backup.Recover(dir)
+	r.Status = recovered.Status
+	return r, err
+}
+
+func (r *recoveryResult) json(dir string) map[string]any {
+	damage, others := []string{}, []string{}
+	for _, d := range r.Damage {
+		damage = append(damage, d.Error())
+	}
+	for _, m := range r.Others {
+		others = append(others, m.Name)
+	}
+	return map[string]any{
+		"data_dir": dir, "done": r.done, "damage": damage, "removed_members": others, "set_aside": r.RenamedTo,
+		"member": kv.MemberID(r.Member.ID).String(), "cluster": kv.ClusterID(r.Member.ClusterID).String(),
+		"snapshot": r.Snapshot, "log_last": r.Last, "revision": int64(r.Status.Revision), "keys": r.Status.Keys,
+	}
+}
+
+func (r *recoveryResult) text(dir string) string {
+	var b strings.Builder
+	name := r.Member.Name
+	if r.Member.ID != 0 {
+		fmt.Fprintf(&b, "member     %v (%s) of cluster %v\n", kv.MemberID(r.Member.ID), name, kv.ClusterID(r.Member.ClusterID))
+	}
+	for _, m := range r.Others {
+		fmt.Fprintf(&b, "other      %v (%s) at %s\n", m.ID, m.Name, strings.Join(m.PeerAddrs, ", "))
+	}
+	for _, d := range r.Damage {
+		fmt.Fprintf(&b, "damage     %v\n", d)
+	}
+	fmt.Fprintf(&b, "retained   snapshot at index %d, log up to index %d: %d keys at revision %d\n", r.Snapshot,
+		r.Last, r.Status.Keys, int64(r.Status.Revision))
+	switch {
+	case len(r.Damage) > 0:
+		b.WriteString("lost       the data in the damaged part, which can include acknowledged writes\n")
+	case len(r.Others) > 0:
+		b.WriteString("lost       entries that only the other members have, which can include acknowledged writes\n" +
+			"           Uncommitted entries of this member can become committed\n")
+	}
+	switch {
+	case !r.done && len(r.Damage) > 0 && len(r.Others) > 0:
+		fmt.Fprintf(&b, "Nothing was changed. If the other members have a quorum, start this member with 'concord serve --rejoin' and its "+
+			"--peers: no data is lost.\nOtherwise, 'concord cluster recover %s --yes' renames the directory and forms a new cluster from the "+
+			"retained data.\n", dir)
+	case !r.done && len(r.Damage) > 0:
+		fmt.Fprintf(&b, "Nothing was changed. A backup can contain more data: 'concord backup verify FILE' prints its log index.\n"+
+			"'concord cluster recover %s --yes' renames the directory and forms a new cluster from the retained data.\n", dir)
+	case !r.done && len(r.Others) > 0:
+		fmt.Fprintf(&b, "Nothing was changed. If a quorum of the members can still be started, start them: no data is lost.\n"+
+			"Otherwise, 'concord cluster recover %s --yes' removes the other members. Never start them again with their old data.\n", dir)
+	case !r.done:
+		fmt.Fprintf(&b, "Nothing was changed, and no recovery is necessary. Start the member with: concord serve --name %s --data-dir %s\n",
+			name, dir)
+	case r.RenamedTo != "":
+		fmt.Fprintf(&b,
+			"%s contains the new cluster %v. The old directory is now %s. Start the member with: concord serve --name %s --data-dir %s\n",
+			dir, r.Plan.Cluster, r.RenamedTo, r.Plan.Members[0].Name, dir)
+	default:
+		fmt.Fprintf(&b, "%s now contains a cluster of one member. Start it with: concord serve --name %s --data-dir %s\n", dir, name, dir)
+	}
+	return b.String()
+}

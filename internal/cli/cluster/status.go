@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+func newClusterStatusCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "status", Short: "Show the health of the cluster and of its members", Args: cobra.NoArgs,
+		Long: "Show the health of the cluster and of its members. One member responds, after it has\n" +
+			"waited up to one second for the status of the others. The first line contains the number\n" +
+			"of available voters, and how many more can fail. Without a quorum the output can be\n" +
+			"incomplete, and the exit code is 5.\n\n" +
+			"  LAG       log entries that the member is missing, and the age of the oldest\n" +
+			"  RTT       round-trip time from the leader\n" +
+			"  LOG P99   99th percentile of the log write latency in the last minute\n" +
+			"  MEMORY    resident memory of the process\n" +
+			"  FREE      free disk space of the data directory\n" +
+			"  UP        time since the member was started\n\n" +
+			"The last two lines describe a rolling upgrade: whether the next member can be replaced now,\n" +
+			"and whether an upgrade to this program can be undone. Before an upgrade, run this command\n" +
+			"with the new program.\n\n" +
+			"The format value prints only the first line, and jsonl one line per member.",
+	}, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
+		s, err := cmdutil.CallAPI[adminapi.Status](ctx, env, http.MethodGet, "/v1/cluster/status", nil)
+		if err != nil {
+			return err
+		}
+		if err := printStatus(&env.Printer, &s); err != nil {
+			return err
+		}
+		if !s.Health.Serving {
+			return cmdutil.Exit(cmdutil.ExitUnavailable)
+		}
+		return nil
+	})
+}
+
+func printStatus(printer *cmdutil.Printer, s *adminapi.Status) error {
+	advice := adviseUpgrade(s, concord.FeatureLevel)
+	switch printer.Format {
+	case "json":
+		return cmdutil.PrintJSON(printer.Out, struct {
+			*adminapi.Status
+			Upgrade upgradeAdvice `json:"upgrade"`
+		}{s, advice})
+	case "jsonl":
+		return cmdutil.PrintJSONLines(printer.Out, s.Members)
+	case "value":
+		_, err := fmt.Fprintln(printer.Out, s.Health.Summary)
+		return err
+	}
+	fmt.Fprintln(printer.Out, s.Health.Summary)
+	for _, note := range s.Health.Notes {
+		fmt.Fprintf(printer.Out, "  %s\n", note)
+	}
+	if s.Health.Next != "" {
+		fmt.Fprintf(printer.Out, "  next: %s\n", s.Health.Next)
+	}
+	fmt.Fprintln(printer.Out)
+	rows := make([][]string, len(s.Members))
+	for i := range s.Members {
+		rows[i] = statusRow(s, &s.Members[i])
+	}
+	if err := cmdutil.PrintTable(printer.Out, []string{"NAME", "ROLE", "LAG", "RTT", "LOG P99", "MEMORY", "FREE", "VERSION", "UP"},
+		rows); err != nil {
+		return err
+	}
+	return advice.print(printer.Out)
+}
+
+func statusRow(s *adminapi.Status, m *adminapi.MemberStatus) []string {
+	name := m.Name
+	if name == "" {
+		name = m.ID
+	}
+	row := []string{name, "voter", "-", "-", "-", "-", "-", "-", "no response"}
+	if m.Learner {
+		row[1] = "learner"
+	}
+	if m.RoundTripMicros > 0 && m.Connected {
+		row[3] = formatMicros(m.RoundTripMicros)
+	}
+	if !m.Answered {
+		row[8] = silenceText(m.SilentMillis)
+		return row
+	}
+	row[1] = m.Role
+	if s.Leader != "" && m.ID != s.Leader {
+		row[2] = fmt.Sprint(m.LagEntries)
+		if m.LagMillis > 0 {
+			row[2] += " (" + kv.FormatDuration(time.Duration(m.LagMillis)*time.Millisecond) + ")"
+		}
+	}
+	if m.Disk.WriteP99Micros > 0 {
+		row[4] = formatMicros(m.Disk.WriteP99Micros)
+	}
+	row[5], row[6], row[7] = cmdutil.FormatBytes(m.Memory.ResidentBytes), cmdutil.FormatBytes(m.Disk.FreeBytes), m.Version
+	if m.Disk.Full {
+		row[6] = "full"
+	}
+	row[8] = kv.FormatDuration(time.Duration(m.Up) * time.Millisecond)
+	return row
+}
+
+// silenceText describes the time since a member's last message. 0 means that the time is unknown.
+func silenceText(millis int64) string {
+	if silent := time.Duration(millis) * time.Millisecond; silent >= time.Second {
+		return "no response for " + kv.FormatDuration(silent)
+	}
+	return "no response"
+}

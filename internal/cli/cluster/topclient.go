@@ -1,0 +1,44 @@
+package cluster
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// statusClient requests the cluster status. It logs in only once.
+type statusClient struct {
+	client  *client.Client
+	timeout time.Duration // per endpoint; 0 means no timeout
+}
+
+func newStatusClient(env *cmdutil.Env) (*statusClient, error) {
+	c, err := env.Connect()
+	return &statusClient{c, env.Timeout}, err
+}
+
+func (c *statusClient) close() { _ = c.client.Close() }
+
+// status returns the current cluster status from the first endpoint that responds.
+func (c *statusClient) status(ctx context.Context) (s statusSample, err error) {
+	for range c.client.Endpoints() {
+		if err = c.request(ctx, &s); kv.CodeOf(err) != kv.Unavailable || ctx.Err() != nil {
+			break
+		}
+	}
+	s.at = time.Now()
+	return s, err
+}
+
+func (c *statusClient) request(ctx context.Context, s *statusSample) error {
+	if c.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.timeout)
+		defer cancel()
+	}
+	return c.client.CallHTTP(ctx, http.MethodGet, "/v1/cluster/status", nil, &s.status)
+}

@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/kv"
+)
+
+// upgradeAdvice describes the next step of a rolling upgrade. It is computed in the client, so that
+// a new concord binary can check a cluster that still runs an older version.
+type upgradeAdvice struct {
+	// CanReplace is true if any one member can be stopped now without an interruption of the service.
+	// Otherwise, Reason contains the cause.
+	CanReplace bool   `json:"can_replace"`
+	Reason     string `json:"reason"`
+	// ClusterLevel is the lowest feature level of all members. ProgramLevel is the feature level of
+	// this concord binary.
+	ClusterLevel uint32 `json:"cluster_level"`
+	ProgramLevel uint32 `json:"program_level"`
+	// Reversible is true if a downgrade remains possible after all members run this version.
+	Reversible bool `json:"reversible"`
+}
+
+// A member has caught up if it lags by at most maxLagAge and by at most maxLagEntries. A small lag is
+// normal while clients write.
+const (
+	maxLagAge     = time.Second
+	maxLagEntries = 1000
+)
+
+func adviseUpgrade(s *adminapi.Status, programLevel uint32) upgradeAdvice {
+	a := upgradeAdvice{Reason: reasonNotToReplace(s), ProgramLevel: programLevel}
+	for i := range s.Members {
+		m := &s.Members[i]
+		// Members of the first release do not report feature levels, and have level 1.
+		if level := max(m.FeatureLevel, 1); m.Name != "" && (a.ClusterLevel == 0 || level < a.ClusterLevel) {
+			a.ClusterLevel = level
+		}
+	}
+	a.ClusterLevel = max(a.ClusterLevel, 1)
+	a.CanReplace, a.Reversible = a.Reason == "", programLevel <= a.ClusterLevel
+	return a
+}
+
+// reasonNotToReplace returns the reason why stopping a member is unsafe now, or "". All members
+// must be healthy, even if the cluster tolerates two failures: an unhealthy member may be the first
+// sign of a fault in the new version.
+func reasonNotToReplace(s *adminapi.Status) string {
+	if !s.Health.Serving {
+		return "the cluster has no leader"
+	}
+	for i := range s.Members {
+		m := &s.Members[i]
+		if m.Learner && m.Name == "" {
+			continue // was added, but has never started
+		}
+		if problem := memberProblem(s, m); problem != "" {
+			return cmp.Or(m.Name, m.ID) + " " + problem
+		}
+	}
+	if s.Health.Survives < 1 {
+		return "a cluster with fewer than three voters rejects requests while a voter restarts"
+	}
+	return ""
+}
+
+// memberProblem returns the reason why the cluster cannot rely on m while another member is stopped, or "".
+func memberProblem(s *adminapi.Status, m *adminapi.MemberStatus) string {
+	switch {
+	case m.Report == nil:
+		return "does not respond"
+	case !m.Connected || m.Term != s.Term:
+		return "is not connected to the leader"
+	case m.LagEntries > maxLagEntries || m.LagMillis > maxLagAge.Milliseconds():
+		return fmt.Sprintf("is %d entries behind the leader", m.LagEntries)
+	case m.Disk.Full:
+		return "has a full disk"
+	}
+	for _, a := range s.Alarms {
+		if a.Member == m.ID && a.Type != kv.AlarmNoSpace.String() {
+			return "has the alarm " + a.Type
+		}
+	}
+	for _, c := range m.Wrong {
+		if !c.Minor {
+			return "is not ready: " + c.Reason
+		}
+	}
+	return ""
+}
+
+func (a *upgradeAdvice) print(out io.Writer) error {
+	replace := "the next member can be replaced now"
+	if !a.CanReplace {
+		replace = "do not replace a member now: " + a.Reason
+	}
+	var undo string
+	switch {
+	case a.ProgramLevel < a.ClusterLevel:
+		undo = fmt.Sprintf("this program cannot run a member: it supports feature level %d, but the members have level %d",
+			a.ProgramLevel, a.ClusterLevel)
+	case a.Reversible:
+		undo = fmt.Sprintf("an upgrade to this program can be undone: the feature level remains %d", a.ClusterLevel)
+	default:
+		undo = fmt.Sprintf("an upgrade of the last member to this program cannot be undone: the feature level increases from %d to %d; "+
+			"first run 'concord backup create'",
+			a.ClusterLevel, a.ProgramLevel)
+	}
+	_, err := fmt.Fprintf(out, "\nupgrade: %s\nupgrade: %s\n", replace, undo)
+	return err
+}

@@ -1,0 +1,78 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+)
+
+// healthyStatus returns the status of a cluster of healthy voters with the given feature levels.
+func healthyStatus(levels ...uint32) *adminapi.Status {
+	s := &adminapi.Status{Leader: "1", Term: 7, Health: adminapi.Health{Serving: true, Survives: (len(levels) - 1) / 2}}
+	for i, level := range levels {
+		s.Members = append(s.Members, adminapi.MemberStatus{
+			Member: adminapi.Member{ID: fmt.Sprint(i + 1), Name: fmt.Sprint("n", i+1)}, FeatureLevel: level,
+			Answered: true, Connected: true, Report: &adminapi.Report{Term: 7},
+		})
+	}
+	return s
+}
+
+func TestUpgradeCanReplace(t *testing.T) {
+	type status = adminapi.Status
+	addLearner := func(name string) func(*status) {
+		return func(s *status) {
+			s.Members = append(s.Members, adminapi.MemberStatus{Member: adminapi.Member{ID: "6", Name: name, Learner: true}})
+		}
+	}
+	for name, c := range map[string]struct {
+		change func(*status)
+		want   string
+	}{
+		"healthy":               {func(*status) {}, ""},
+		"small lag":             {func(s *status) { s.Members[1].LagEntries, s.Members[1].LagMillis = 40, 100 }, ""},
+		"minor condition":       {func(s *status) { s.Members[1].Wrong = []adminapi.Condition{{Reason: "slow disk", Minor: true}} }, ""},
+		"quota":                 {func(s *status) { s.Alarms = []adminapi.Alarm{{Member: "2", Type: "NOSPACE"}} }, ""},
+		"learner never started": {addLearner(""), ""},
+		"stopped learner":       {addLearner("n6"), "n6 does not respond"},
+		"no leader":             {func(s *status) { s.Health.Serving = false }, "the cluster has no leader"},
+		"one of five is down":   {func(s *status) { s.Members[4].Report, s.Health.Survives = nil, 1 }, "n5 does not respond"},
+		"not connected":         {func(s *status) { s.Members[1].Connected = false }, "n2 is not connected to the leader"},
+		"old term":              {func(s *status) { s.Members[1].Term = 6 }, "n2 is not connected to the leader"},
+		"many entries behind":   {func(s *status) { s.Members[1].LagEntries = 1001 }, "n2 is 1001 entries behind the leader"},
+		"long behind":           {func(s *status) { s.Members[1].LagEntries, s.Members[1].LagMillis = 2, 1100 }, "n2 is 2 entries behind the leader"},
+		"full disk":             {func(s *status) { s.Members[1].Disk.Full = true }, "n2 has a full disk"},
+		"different data":        {func(s *status) { s.Alarms = []adminapi.Alarm{{Member: "2", Type: "CORRUPT"}} }, "n2 has the alarm CORRUPT"},
+		"not ready":             {func(s *status) { s.Members[1].Wrong = []adminapi.Condition{{Reason: "no leader is known"}} }, "n2 is not ready: no leader is known"},
+		"two voters":            {func(s *status) { *s = *healthyStatus(1, 1) }, "a cluster with fewer than three voters rejects requests while a voter restarts"},
+	} {
+		s := healthyStatus(1, 1, 1, 1, 1)
+		c.change(s)
+		if got := adviseUpgrade(s, 1); got.Reason != c.want || got.CanReplace != (c.want == "") {
+			t.Errorf("%s: got can_replace %v with the reason %q, want the reason %q", name, got.CanReplace, got.Reason, c.want)
+		}
+	}
+}
+
+func TestUpgradeReversible(t *testing.T) {
+	for _, c := range []struct {
+		members    []uint32
+		program    uint32
+		reversible bool
+		want       string
+	}{
+		{[]uint32{0, 0, 0}, 1, true, "can be undone: the feature level remains 1"},
+		{[]uint32{0, 0, 0}, 2, false, "cannot be undone: the feature level increases from 1 to 2"},
+		{[]uint32{2, 1, 2}, 2, false, "cannot be undone: the feature level increases from 1 to 2"},
+		{[]uint32{2, 2, 2}, 2, true, "can be undone: the feature level remains 2"},
+		{[]uint32{2, 2, 2}, 1, true, "this program cannot run a member: it supports feature level 1, but the members have level 2"},
+	} {
+		var out strings.Builder
+		a := adviseUpgrade(healthyStatus(c.members...), c.program)
+		if err := a.print(&out); err != nil || a.Reversible != c.reversible || !strings.Contains(out.String(), c.want) {
+			t.Errorf("members %v, program %d: got reversible %v, error %v and %q; want %v and %q", c.members, c.program, a.Reversible, err, &out, c.reversible, c.want)
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package cmdutil
+
+import (
+	"crypto/tls"
+	"os"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/certs"
+)
+
+type clientTLS struct{ ca, cert, key, serverName string }
+
+func (c *clientTLS) addFlags(flags *pflag.FlagSet) {
+	for _, f := range []struct {
+		to               *string
+		name, env, usage string
+	}{
+		{
+			&c.ca, "tls-ca", "CONCORD_CLIENT_TLS_CA",
+			"CA certificates to verify the members (default: those of the system); endpoints without a scheme then use https",
+		},
+		{&c.cert, "tls-cert", "CONCORD_CLIENT_TLS_CERT", "client certificate"},
+		{&c.key, "tls-key", "CONCORD_CLIENT_TLS_KEY", "private key of --tls-cert"},
+		{
+			&c.serverName, "tls-server-name", "CONCORD_CLIENT_TLS_SERVER_NAME",
+			"expected name in the certificates of the members (default: the host name of the endpoint)",
+		},
+	} {
+		flags.StringVar(f.to, f.name, os.Getenv(f.env), f.usage+" ("+f.env+")")
+	}
+}
+
+// apply sets the TLS configuration of cfg.
+func (c *clientTLS) apply(cfg *client.Config) error {
+	if *c == (clientTLS{}) {
+		return nil
+	}
+	if (c.cert == "") != (c.key == "") {
+		return Usagef("--tls-cert and --tls-key must be specified together")
+	}
+	source, err := certs.Open(certs.Files{Cert: c.cert, Key: c.key, CA: c.ca}, nil)
+	if err != nil {
+		return err
+	}
+	cfg.LoadTLS = func() *tls.Config {
+		t := source.Client()
+		t.ServerName = c.serverName
+		return t
+	}
+	return nil
+}

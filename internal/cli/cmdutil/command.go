@@ -1,0 +1,78 @@
+package cmdutil
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// DataDirCommand sets up cmd as a command for a data directory. The command passes the argument
+// DIR, or the value of --data-dir, to the function run.
+func DataDirCommand(printer *Printer, cmd *cobra.Command, run func(dir string) error) *cobra.Command {
+	var dir string
+	cmd.Args = cobra.MaximumNArgs(1)
+	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory; the same as DIR")
+	printer.AddOutputFlag(cmd, ResultFormats...)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case len(args) == 1 && dir != "":
+			return Usagef("DIR and --data-dir cannot be combined")
+		case len(args) == 1:
+			dir = args[0]
+		}
+		if dir == "" {
+			return Usage(fmt.Errorf("missing argument DIR"), "For example: "+cmd.CommandPath()+" data")
+		}
+		return run(dir)
+	}
+	return cmd
+}
+
+// RenamedFlags maps old flag names, which still work but are not in the help, to the current names.
+var RenamedFlags = map[string]string{
+	"expect": "bootstrap-expect", "level": "consistency", "slow-reader": "slow-reader-timeout", "slow-request": "slow-request-threshold",
+}
+
+// NewGroup returns a command with subcommands. Without a subcommand, it prints
+// its help.
+func NewGroup(use, short, long string, cmds ...*cobra.Command) *cobra.Command {
+	group := &cobra.Command{
+		Use: use, Short: short, Long: long, Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	group.AddCommand(cmds...)
+	return group
+}
+
+// OneOf returns the values as "a, b or c".
+func OneOf(values []string) string {
+	last := len(values) - 1
+	if last < 1 {
+		return strings.Join(values, "")
+	}
+	return strings.Join(values[:last], ", ") + " or " + values[last]
+}
+
+// NormalizeFlagName returns the current name of a flag. It is the normalization function of all commands.
+func NormalizeFlagName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+	if current := RenamedFlags[name]; current != "" {
+		name = current
+	}
+	return pflag.NormalizedName(name)
+}
+
+var valueFormats = map[string]string{
+	"duration": "a duration, for example 500ms, 30s or 5m", "int": "a whole number", "int64": "a whole number", "bool": "true or false",
+}
+
+// InvalidValue is the error for a value that flag does not accept. source is the origin
+// of the value: the name of the flag or variable, or the file and line.
+func InvalidValue(source string, flag *pflag.Flag, value string, cause error) error {
+	if format := valueFormats[flag.Value.Type()]; format != "" && cause != ErrTTL {
+		cause = errors.New("must be " + format)
+	}
+	return fmt.Errorf("invalid value %q for %s: %w", value, source, cause)
+}

@@ -1,0 +1,45 @@
+package cmdutil
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+// AddYesFlag adds the flag that disables questions.
+func (env *Env) AddYesFlag(flags *pflag.FlagSet) {
+	flags.BoolVar(&env.yes, "yes", false, "do not ask for confirmation on a terminal")
+}
+
+// Interactive reports whether to ask the user.
+func (env *Env) Interactive() bool { return !env.yes && IsTerminal(env.In) }
+
+var errNotConfirmed = errors.New("not confirmed; nothing was done")
+
+// Confirm prints text and, on a terminal, prompts the user for confirmation.
+func (env *Env) Confirm(ctx context.Context, text string) error {
+	fmt.Fprintln(env.Err, text)
+	if !env.Interactive() {
+		return nil
+	}
+	fmt.Fprint(env.Err, "Continue? [y/N] ")
+	answers := make(chan string, 1)
+	go func() { // after an interrupt, it runs until the process ends
+		line := make([]byte, 64)
+		n, _ := env.In.Read(line) // a terminal returns one line
+		answers <- strings.ToLower(strings.TrimSpace(string(line[:n])))
+	}()
+	select {
+	case answer := <-answers:
+		if slices.Contains([]string{"y", "yes"}, answer) {
+			return nil
+		}
+	case <-ctx.Done():
+		fmt.Fprintln(env.Err)
+	}
+	return errNotConfirmed
+}

@@ -1,0 +1,196 @@
+package cmdutil
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/term"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+type credentials struct{ user, token, tokenFile string }
+
+// addCredentialFlags adds the flags that identify the caller. The flags do not use the environment
+// variables as default values, because the help prints default values and would reveal the secrets.
+func (env *Env) addCredentialFlags(flags *pflag.FlagSet) {
+	flags.StringVar(&env.credentials.user, "user", "", "user as NAME (CONCORD_USER), with the password in CONCORD_PASSWORD or from a "+
+		"prompt; or as NAME:PASSWORD, which other users of this machine can see")
+	flags.StringVar(&env.credentials.token, "token", "",
+		"access token or login token (CONCORD_TOKEN), which other users of this machine can see; --token-file is safer")
+	flags.StringVar(&env.credentials.tokenFile, "token-file", "", "file with the token, which only its owner can read (CONCORD_TOKEN_FILE)")
+}
+
+// setCredentials sets the user or token in cfg, from the flags or else from the first
+// of these variables that is set: CONCORD_TOKEN, CONCORD_TOKEN_FILE, CONCORD_USER.
+func (env *Env) setCredentials(cfg *client.Config) (err error) {
+	user, token, file := env.credentials.user, env.credentials.token, env.credentials.tokenFile
+	switch {
+	case user != "" && token != "":
+		return Usagef("--user and --token cannot be combined")
+	case file != "" && (user != "" || token != ""):
+		return Usagef("--token-file cannot be combined with --user or --token")
+	case user == "" && token == "" && file == "":
+		token, file, user = os.Getenv("CONCORD_TOKEN"), os.Getenv("CONCORD_TOKEN_FILE"), os.Getenv("CONCORD_USER")
+	}
+	if token == "" && file != "" {
+		if token, err = readTokenFile(file); err != nil {
+			return err
+		}
+	}
+	if token != "" {
+		cfg.Token = token
+		if strings.HasPrefix(token, kv.TokenPrefix) {
+			_, err = ParseAccessToken(token)
+		}
+		return err
+	}
+	if user == "" {
+		return nil
+	}
+	cfg.User, cfg.Password, err = env.ReadPassword(user, "CONCORD_PASSWORD", "")
+	return err
+}
+
+// ReadPassword parses the parameter user, which has the form NAME:PASSWORD or NAME. If it contains no
+// password, the password is read from the given environment variable or from the terminal. The
+// prompt is "Password of " + NAME + suffix.
+func (std Streams) ReadPassword(user, variable, suffix string) (name, password string, err error) {
+	name, password, found := strings.Cut(user, ":")
+	if found {
+		return name, password, nil
+	}
+	if password, found = os.LookupEnv(variable); found {
+		return name, password, nil
+	}
+	terminal := asTerminal(std.In)
+	if terminal == nil {
+		return name, "", Usagef("missing password of user %s%s: set %s, or run the command on a terminal", name, suffix, variable)
+	}
+	password, err = promptPassword(terminal, std.Err, "Password of "+name+suffix)
+	return name, password, err
+}
+
+// readTokenFile returns the first line of a file. It fails if other users can read the file.
+func readTokenFile(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", fmt.Errorf("read token file: %w", err)
+	}
+	defer f.Close()
+	err = certs.CheckSecretFile(path)
+	if exposed := (*certs.ExposedError)(nil); errors.As(err, &exposed) {
+		return "", Usage(
+			fmt.Errorf("other users can access the token file %s: its mode is %04o", path, exposed.Mode.Perm()),
+			"Run 'chmod 600 "+path+"'. If another user may have read the file, revoke the token and create a new one.",
+		)
+	} else if err != nil {
+		return "", fmt.Errorf("read token file: %w", err)
+	}
+	return ReadFirstLine(f, "token file "+path+" is empty")
+}
+
+// ReadFirstLine returns the first line that is neither blank nor a comment. If there is no such
+// line, it returns an error whose text is the parameter empty.
+func ReadFirstLine(r io.Reader, empty string) (string, error) {
+	line, err := textfile.FirstLine(r, textfile.Content)
+	if err != nil {
+		return "", fmt.Errorf("read token: %w", err)
+	}
+	if line == "" {
+		return "", Usagef("%s", empty)
+	}
+	return line, nil
+}
+
+// ParseAccessToken returns the ID of an access token. If the token is invalid, the error advises
+// the user to copy it again, because the usual cause is an incomplete copy.
+func ParseAccessToken(secret string) (kv.TokenID, error) {
+	id, err := kv.ParseSecretToken(secret)
+	if err != nil {
+		err = WithHint(err, fmt.Sprintf("Copy the token again. It consists of %s and %d letters and digits.",
+			kv.TokenPrefix, kv.SecretLength-len(kv.TokenPrefix)))
+	}
+	return id, err
+}
+
+// ReadNewPassword prompts for a new password twice. Without a terminal, it returns the
+// first line of standard input.
+func (std Streams) ReadNewPassword(prompt string) (string, error) {
+	terminal := asTerminal(std.In)
+	if terminal == nil {
+		line, err := textfile.FirstLine(std.In, func(line string) string { return strings.TrimRight(line, "\r\n") })
+		switch {
+		case err != nil:
+			return "", fmt.Errorf("read password: %w", err)
+		case line == "":
+			return "", missingPassword("no password in standard input")
+		case !utf8.ValidString(line):
+			return "", Usagef("invalid password in standard input: it is not in UTF-8")
+		}
+		return line, nil
+	}
+	password, err := promptPassword(terminal, std.Err, prompt)
+	if err != nil {
+		return "", err
+	}
+	again, err := promptPassword(terminal, std.Err, "Repeat the password")
+	switch {
+	case err != nil:
+		return "", err
+	case password != again:
+		return "", Usagef("the two passwords are different")
+	case password == "":
+		return "", missingPassword("the password is empty")
+	}
+	return password, nil
+}
+
+func missingPassword(text string) error {
+	return Usage(errors.New(text), "Enter the password at the prompt, or read it from a file: 'concord user add NAME < password-file'. "+
+		"'concord user add NAME --no-password' adds a user without a password.")
+}
+
+var errInterrupted = errors.New("interrupted")
+
+// promptPassword reads a line that the terminal does not display. An interrupt ends the
+// prompt and restores the terminal.
+func promptPassword(terminal *os.File, out io.Writer, prompt string) (string, error) {
+	fd := int(terminal.Fd())
+	state, err := term.GetState(fd)
+	if err != nil {
+		return "", fmt.Errorf("read password: %w", err)
+	}
+	interrupt := make(chan os.Signal, 1)
+	signal.Notify(interrupt, os.Interrupt)
+	defer signal.Stop(interrupt)
+	fmt.Fprint(out, prompt+": ")
+	defer fmt.Fprintln(out)
+	type result struct {
+		line []byte
+		err  error
+	}
+	results := make(chan result, 1)
+	go func() { // after an interrupt, it runs until the process ends
+		line, err := term.ReadPassword(fd)
+		results <- result{line, err}
+	}()
+	select {
+	case r := <-results:
+		if r.err != nil {
+			return "", fmt.Errorf("read password: %w", r.err)
+		}
+		return string(r.line), nil
+	case <-interrupt:
+		return "", errors.Join(errInterrupted, term.Restore(fd, state))
+	}
+}

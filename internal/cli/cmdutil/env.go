@@ -1,0 +1,122 @@
+// Package cmdutil contains what the commands share: streams, connection flags, output formats,
+// errors with hints, and exit codes.
+package cmdutil
+
+import (
+	"context"
+	"math"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/kv"
+)
+
+// DefaultEndpoint is the default client address, for members and for clients.
+const DefaultEndpoint = "127.0.0.1:2379"
+
+// Env contains the options of one command that connects to a cluster: its output, its connection
+// and its credentials. Each command has its own Env.
+type Env struct {
+	Printer
+	Endpoints string        // separated by commas
+	Timeout   time.Duration // 0 means no timeout
+
+	timeoutFlag *pflag.Flag
+	credentials credentials
+	clientTLS   clientTLS
+	yes         bool     // see AddYesFlag
+	at          pastTime // see AddStateFlags
+}
+
+// NewEnv returns the options for a new command. [Env.Command] adds their flags to the command.
+func NewEnv(std Streams) *Env { return &Env{Printer: Printer{Streams: std}} }
+
+// Command adds the connection flags and the flag --output to cmd, makes cmd call run, and returns cmd.
+func (env *Env) Command(cmd *cobra.Command, formats []string, run func(ctx context.Context, args []string) error) *cobra.Command {
+	env.AddConnectionFlags(cmd)
+	env.AddOutputFlag(cmd, formats...)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return run(cmd.Context(), args) }
+	return cmd
+}
+
+// AddConnectionFlags adds the flags for the connection to cmd, and the shell completion of a first argument KEY or [PREFIX].
+func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
+	endpoints := os.Getenv("CONCORD_ENDPOINTS")
+	if endpoints == "" {
+		endpoints = DefaultEndpoint
+	}
+	f := pflag.NewFlagSet("", pflag.ContinueOnError)
+	f.StringVar(&env.Endpoints, "endpoints", endpoints,
+		"client addresses of members, separated by commas and tried in this order (CONCORD_ENDPOINTS)")
+	f.DurationVar(&env.Timeout, "timeout", 5*time.Second,
+		"time limit of a request, including retries; 0 means no limit. Without this flag, the limit is 1s if no member accepts a connection")
+	env.addCredentialFlags(f)
+	env.clientTLS.addFlags(f)
+	f.VisitAll(func(f *pflag.Flag) { SetFlagGroup(clientFlags, f) })
+	cmd.Flags().AddFlagSet(f)
+	env.timeoutFlag = f.Lookup("timeout")
+	if words := strings.Fields(cmd.Use); len(words) > 1 && (words[1] == "KEY" || words[1] == "[PREFIX]") {
+		cmd.ValidArgsFunction = env.completeKey
+	}
+}
+
+// Connect returns a client for the endpoints in the flag --endpoints. The caller must close it.
+func (env *Env) Connect() (*client.Client, error) {
+	var endpoints []string
+	for _, endpoint := range strings.Split(env.Endpoints, ",") {
+		endpoints = append(endpoints, strings.Trim(endpoint, " "))
+	}
+	if env.Timeout < 0 {
+		return nil, Usagef("invalid value %v for --timeout: must be positive, or 0 for no limit", env.Timeout)
+	}
+	timeout := env.Timeout
+	if timeout == 0 {
+		timeout = math.MaxInt64
+	}
+	cfg := client.Config{Endpoints: endpoints, Timeout: timeout}
+	if env.timeoutFlag != nil && !env.timeoutFlag.Changed {
+		cfg.ConnectTimeout = time.Second
+	}
+	if err := env.setCredentials(&cfg); err != nil {
+		return nil, err
+	}
+	if err := env.clientTLS.apply(&cfg); err != nil {
+		return nil, err
+	}
+	return client.New(cfg)
+}
+
+// WithClient connects, calls f, and closes the client.
+func (env *Env) WithClient(ctx context.Context, f func(context.Context, *client.Client) error) error {
+	c, err := env.Connect()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return f(ctx, c)
+}
+
+// WithStore is like [Env.WithClient] for a function that needs only a [kv.Store].
+func (env *Env) WithStore(ctx context.Context, f func(context.Context, kv.Store) error) error {
+	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c) })
+}
+
+// CallAPI sends one request to the HTTP API, and returns the decoded response.
+func CallAPI[R any](ctx context.Context, env *Env, method, path string, request any) (response R, err error) {
+	err = env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+		return c.CallHTTP(ctx, method, path, request, &response)
+	})
+	return response, err
+}
+
+// ForEndpoint returns a copy of the options that connects only to endpoint.
+func (env *Env) ForEndpoint(endpoint string) *Env {
+	single := *env
+	single.Endpoints = endpoint
+	return &single
+}

@@ -1,0 +1,192 @@
+package cmdutil
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// RangeFlags contains the flags that extend the argument KEY to a range of keys.
+type RangeFlags struct {
+	Prefix, FromKey bool
+	To              string
+
+	Flags *pflag.FlagSet // of the command
+}
+
+// AddFlags adds --prefix, --from-key and --to to cmd.
+func (f *RangeFlags) AddFlags(cmd *cobra.Command) {
+	f.Flags = cmd.Flags()
+	f.Flags.BoolVar(&f.Prefix, "prefix", false, "select all keys that start with KEY")
+	f.Flags.BoolVar(&f.FromKey, "from-key", false, "select KEY and all keys after it")
+	f.Flags.StringVar(&f.To, "to", "", "select all keys from KEY up to this key, which is not included")
+}
+
+// Range returns the fields Key and End of the [kv.Range] that the flags and args select. args
+// contains the last arguments of the command: KEY, and optionally END.
+func (f *RangeFlags) Range(args []string) (key, end []byte, err error) {
+	if err := CheckKeys(f.Flags, f.Flags.NArg()-len(args), f.Flags.NArg()); err != nil {
+		return nil, nil, err
+	}
+	to := f.To
+	switch {
+	case len(args) == 2 && to != "":
+		return nil, nil, Usagef("END and --to cannot be combined")
+	case len(args) == 2:
+		to = args[1]
+	case f.Flags.Changed("to") && to == "":
+		return nil, nil, Usagef("invalid value for --to: it is empty; --from-key selects KEY and all keys after it")
+	}
+	if err := CheckKey("value of --to", f.To); err != nil {
+		return nil, nil, err
+	}
+	if to != "" {
+		end = []byte(to)
+	}
+	return KeyRange([]byte(args[0]), end, f.Prefix, f.FromKey)
+}
+
+// RangeToDelete is like [RangeFlags.Range], but returns a range to delete. An empty prefix would delete all
+// keys, and often comes from an unset shell variable. It is therefore rejected, unless the
+// parameter all is true.
+func (f *RangeFlags) RangeToDelete(args []string, all bool) (key, end []byte, err error) {
+	switch {
+	case f.Prefix && args[0] == "" && !all:
+		return nil, nil, ErrEmptyPrefix
+	case (len(args) == 2 || f.To != "") && args[0] == "" && !all:
+		return nil, nil, Usage(errors.New("an empty KEY selects all keys up to END; nothing was deleted"), emptyPrefixHint)
+	case all && !f.Prefix && args[0] != "":
+		return nil, nil, Usagef("--all cannot be combined with KEY; nothing was deleted")
+	}
+	return f.Range(args)
+}
+
+// ErrEmptyPrefix rejects a deletion with an empty prefix.
+var ErrEmptyPrefix = Usage(
+	errors.New("an empty prefix matches all keys; nothing was deleted"),
+	emptyPrefixHint,
+)
+
+const emptyPrefixHint = "Check that the variable in the command is set. To delete all keys, specify --all."
+
+// CheckWritePrefix rejects an invalid or empty --prefix. An empty value often comes from an unset
+// shell variable. The command would then write keys without the prefix, and could overwrite
+// unrelated keys.
+func CheckWritePrefix(flags *pflag.FlagSet, prefix string) error {
+	if flags.Changed("prefix") && prefix == "" {
+		return Usage(errors.New("--prefix is empty; nothing was written"),
+			"Check that the variable in the command is set. To write keys without a prefix, omit --prefix.")
+	}
+	return CheckKey("value of --prefix", prefix)
+}
+
+// EmptyPrefixGrant is the warning before a permission for all keys is granted.
+const EmptyPrefixGrant = "warning: an empty --prefix grants access to all keys"
+
+// KeyRange converts KEY and END and the flags --prefix and --from-key to the Key and End of a
+// [kv.Range]. An empty key with one of these flags selects all keys.
+func KeyRange(key, end []byte, prefix, fromKey bool) (first, last []byte, err error) {
+	selections := 0
+	for _, selected := range []bool{len(end) > 0, prefix, fromKey} {
+		if selected {
+			selections++
+		}
+	}
+	if selections > 1 {
+		return nil, nil, Usagef("END, --to, --prefix and --from-key cannot be combined")
+	}
+	switch {
+	case len(end) > 0 && string(end) != "\x00" && bytes.Compare(end, key) <= 0:
+		return nil, nil, Usagef("invalid range: END %q must sort after KEY %q", end, key)
+	case prefix:
+		end = kv.Prefix(key)
+	case fromKey:
+		end = []byte{0}
+	}
+	if len(key) == 0 && len(end) > 0 {
+		key = []byte{0}
+	}
+	return key, end, nil
+}
+
+// CheckKeys calls CheckKey for each argument whose index is in the range [first, end). It skips the
+// arguments after --, because these keys may start with any character.
+func CheckKeys(flags *pflag.FlagSet, first, end int) error {
+	if dash := flags.ArgsLenAtDash(); dash >= 0 {
+		end = min(end, dash)
+	}
+	for i := first; i < end; i++ {
+		if err := CheckKey("key", flags.Arg(i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dashShapes are characters that look like a dash, but do not have the Unicode property Dash.
+const dashShapes = "\u02d7\u2043\u23af\u2500\u2501\u2796"
+
+// CheckKey returns an error if key starts with a dash, a typographic quote or an invisible
+// character. Such a key is probably a misspelled flag, or has quotes that the shell did not remove.
+// This can happen if a command is copied from a web page that displays -- as one dash.
+func CheckKey(what, key string) error {
+	first, _ := utf8.DecodeRuneInString(key)
+	var start string
+	switch {
+	case unicode.Is(unicode.Dash, first) || strings.ContainsRune(dashShapes, first):
+		start = fmt.Sprintf("the dash %c (%U)", first, first)
+	case strings.ContainsRune(textfile.TypographicQuotes, first):
+		start = fmt.Sprintf("the typographic quote %c (%U)", first, first)
+	case first >= utf8.RuneSelf && (unicode.IsSpace(first) || unicode.Is(unicode.Cf, first)):
+		start = fmt.Sprintf("the invisible character %U", first)
+	default:
+		return nil
+	}
+	return Usage(
+		fmt.Errorf("invalid %s %q: it starts with %s; nothing was done", what, key, start),
+		`Type flags with - or --, and quotes as " or '. If the key really starts with this character, write -- before the keys.`,
+	)
+}
+
+// CheckNotEmpty rejects empty arguments, which often come from unset shell variables.
+func CheckNotEmpty(name string, args []string) error {
+	if slices.Contains(args, "") {
+		return Usage(fmt.Errorf("invalid argument %s: it is empty; nothing was done", name), "Check that the variable in the command is set.")
+	}
+	return nil
+}
+
+// CheckFlagsNotEmpty rejects empty flag values, which often come from unset shell variables.
+func CheckFlagsNotEmpty(flags *pflag.FlagSet, names ...string) error {
+	for _, name := range names {
+		if f := flags.Lookup(name); f.Changed && strings.Trim(f.Value.String(), "[]") == "" {
+			return Usagef("empty value for --%s: a variable in the command line may be unset; omit the flag to use the default", name)
+		}
+	}
+	return nil
+}
+
+// RangeText describes the range from key to end.
+func RangeText(key, end []byte) string {
+	switch {
+	case kv.FromKey(end) && len(key) == 0, kv.FromKey(end) && kv.FromKey(key):
+		return "all keys"
+	case kv.FromKey(end):
+		return Printable(key) + " and all keys after it"
+	case len(end) == 0:
+		return Printable(key)
+	case string(kv.Prefix(key)) == string(end):
+		return Printable(key) + "*"
+	}
+	return Printable(key) + " up to " + Printable(end)
+}

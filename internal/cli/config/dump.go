@@ -1,0 +1,126 @@
+package config
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+const dumpHelp = `Write keys to files. 'concord apply' can restore exactly the same keys and values from these
+files. The names of the files, and the keys in the files, do not contain the prefix.
+
+With DIR, each key is a file in this directory, which must be new or empty. Without DIR,
+the command prints one file in the format of --output. If a format cannot store a key or
+its value, the command reports the key and prints no file. The format jsonl is for 'concord
+load': it can contain any number of keys, with their complete names.`
+
+// NewDumpCommand returns the command 'concord dump'.
+func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var prefix string
+	var rev cmdutil.NonNegative
+	cmd := &cobra.Command{
+		Use: "dump [DIR]", Short: "Write keys to files that 'concord apply' can read",
+		Long: dumpHelp, Args: cobra.MaximumNArgs(1),
+		Example: "  concord dump --prefix app/ config/\n  concord dump --prefix app/ -o yaml > app.yaml\n  concord dump -o jsonl > all.jsonl",
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&prefix, "prefix", "", "write only the keys that start with this prefix")
+	env.AddStateFlags(flags, &rev)
+	env.Command(cmd, []string{"yaml", "json", "toml", "env", "jsonl"}, func(ctx context.Context, args []string) error {
+		if err := cmdutil.CheckKey("value of --prefix", prefix); err != nil {
+			return err
+		}
+		if len(args) == 1 && flags.Changed("output") {
+			return cmdutil.Usagef("DIR and --output cannot be combined")
+		}
+		revision := kv.Revision(rev)
+		return env.WithState(ctx, &revision, func(ctx context.Context, s *client.Client) error {
+			r := cmdutil.NewPrefixReader(s, []byte(prefix), revision)
+			if len(args) == 0 && env.Format == "jsonl" {
+				return dumpLines(ctx, std, r)
+			}
+			return dumpEntries(ctx, &env.Printer, r, strings.Join(args, ""))
+		})
+	})
+	flags.Lookup("output").Usage += ". Ignored with DIR"
+	return cmd
+}
+
+func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader) error {
+	for {
+		res, err := r.Next(ctx)
+		if err != nil || len(res.KVs) == 0 {
+			return err
+		}
+		for i := range res.KVs {
+			if err := cmdutil.PrintJSONLine(std.Out, cmdutil.ToJSONKeyValue(&res.KVs[i], res.Time, true)); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// dumpEntries writes the keys to the directory dir, or to standard output if dir is empty.
+func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.PrefixReader, dir string) error {
+	var entries []configfile.Entry
+	temporary := 0
+	for {
+		res, err := r.Next(ctx)
+		if err != nil {
+			return err
+		}
+		if len(res.KVs) == 0 {
+			break
+		}
+		for i := range res.KVs {
+			k := &res.KVs[i]
+			if len(k.Key) == len(r.Prefix) {
+				return cmdutil.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", cmdutil.Printable(k.Key)),
+					"Use a shorter --prefix, or the format jsonl.")
+			}
+			if k.Lease != 0 || k.Expires != 0 {
+				temporary++
+			}
+			entries = append(entries, configfile.Entry{Key: string(k.Key[len(r.Prefix):]), Value: k.Value})
+		}
+	}
+	if len(entries) == 0 {
+		return &kv.Error{Code: kv.NotFound, Message: "no keys start with " + cmdutil.Printable(r.Prefix), Err: kv.ErrKeyNotFound}
+	}
+	if temporary > 0 {
+		fmt.Fprintf(printer.Err, "warning: %d keys have a lease or a TTL, which the files do not contain\n", temporary)
+	}
+	if dir == "" {
+		data, err := configfile.Encode(configfile.Format(printer.Format), entries)
+		if err != nil {
+			return lossError(err)
+		}
+		_, err = printer.Out.Write(data)
+		return err
+	}
+	err := configfile.WriteDirectory(dir, entries)
+	switch {
+	case errors.Is(err, configfile.ErrNotEmpty):
+		return cmdutil.Usage(err, "Specify a new directory, or delete the files in it.")
+	case err != nil:
+		return lossError(err)
+	}
+	fmt.Fprintf(printer.Err, "OK, %d files in %s, revision %d\n", len(entries), dir, r.Revision)
+	return nil
+}
+
+func lossError(err error) error {
+	if invalid := (*configfile.KeyError)(nil); errors.As(err, &invalid) {
+		return cmdutil.WithHint(err, "Nothing was written. A directory (DIR), -o yaml or -o jsonl can store more keys.")
+	}
+	return err
+}

@@ -1,0 +1,174 @@
+package config
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+const editHelp = `Open the value of a key in an editor, and write the new value when the editor ends. The
+environment variable VISUAL or EDITOR contains the command of the editor. The default is vi,
+or notepad on Windows.
+
+If another client has changed the key in the meantime, the command writes nothing and the
+exit code is 4. The command also writes nothing if the old value is a JSON or YAML document
+and the new value is not. In both cases, it saves your text in a file and prints the path.
+The key retains its lease or TTL.`
+
+// NewEditCommand returns the command 'concord edit'.
+func NewEditCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "edit KEY", Short: "Change the value of a key in an editor",
+		Long: editHelp, Args: cobra.ExactArgs(1),
+		Example: "  concord edit app/settings.json\n  EDITOR=nano concord edit motd",
+	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if err := cmdutil.CheckKey("key", args[0]); err != nil {
+			return err
+		}
+		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return runEdit(ctx, &env.Printer, s, args[0]) })
+	})
+}
+
+func runEdit(ctx context.Context, printer *cmdutil.Printer, s kv.Store, key string) error {
+	read := time.Now()
+	old, err := kv.Get(ctx, s, key, kv.Strong)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		return err
+	}
+	if !utf8.Valid(old.Value) || strings.Contains(string(old.Value), "\x00") {
+		return cmdutil.WithHint(fmt.Errorf("the value of %s is not text", cmdutil.Printable([]byte(key))),
+			"'concord get KEY -o raw > FILE' and 'concord put KEY < FILE' change binary values.")
+	}
+	header, err := s.Range(ctx, kv.Range{Key: []byte(key), KeysOnly: true}) // the cluster time, for the remaining TTL
+	if err != nil {
+		return err
+	}
+	format := documentFormat([]byte(textfile.Decode(old.Value)))
+	path, err := cmdutil.WriteTemporary("concord-edit-*."+cmp.Or(format, "txt"), old.Value) // the extension selects the syntax highlighting
+	if err != nil {
+		return err
+	}
+	value, err := editFile(ctx, printer.Streams, path, string(old.Value))
+	if err == nil && value == string(old.Value) {
+		fmt.Fprintln(printer.Err, "the value has not changed; nothing was written")
+		return os.Remove(path)
+	}
+	if err == nil {
+		err = checkDocument(format, strings.TrimPrefix(value, "\uFEFF"))
+	}
+	if err != nil {
+		return cmdutil.WithHint(err, "Nothing was written. Your text is in "+path+"; 'concord put KEY < FILE' writes a file.")
+	}
+	t := kv.Txn{
+		Compare: []kv.Compare{{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(old.ModRevision)}},
+		Success: []kv.Op{{Kind: kv.OpPut, Key: []byte(key), Value: []byte(value), Lease: old.Lease}},
+	}
+	if old.Expires != 0 {
+		t.Success[0].TTL = max(time.Millisecond, old.Expires.Sub(header.Time)-time.Since(read))
+	}
+	res, err := s.Txn(context.WithoutCancel(ctx), t) // Ctrl-C in the editor does not discard the text
+	if err == nil && !res.Succeeded {
+		err = fmt.Errorf("edit %s: another client has changed the key in the meantime: %w", cmdutil.Printable([]byte(key)), cmdutil.ErrConflict)
+	}
+	if err != nil {
+		return cmdutil.WithHint(err, "Your text is in "+path+". Compare it with 'concord get KEY', and write it with 'concord put KEY < FILE'.")
+	}
+	return errors.Join(cmdutil.PrintPut(printer, res), os.Remove(path))
+}
+
+// editFile runs the editor and returns the new text. Many editors add a line end to the last line, and
+// some add a byte-order mark; editFile removes both if the old text does not have them.
+func editFile(ctx context.Context, std cmdutil.Streams, path, old string) (string, error) {
+	editor := cmp.Or(os.Getenv("VISUAL"), os.Getenv("EDITOR"))
+	var cmd *exec.Cmd
+	switch {
+	case runtime.GOOS == "windows":
+		words := strings.Fields(cmp.Or(editor, "notepad"))
+		cmd = exec.Command(words[0], append(words[1:], path)...)
+	default: // the variable can contain flags
+		cmd = exec.Command("sh", "-c", cmp.Or(editor, "vi")+` "$1"`, "sh", path)
+	}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = std.In, std.Out, std.Err
+	status, err := childprocess.Run(context.WithoutCancel(ctx), cmd, childprocess.Options{Interrupted: ctx})
+	if err != nil {
+		return "", fmt.Errorf("start the editor: %w", err)
+	}
+	if status.Code != 0 {
+		return "", fmt.Errorf("the editor ended with exit code %d", status.Code)
+	}
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	text := string(data)
+	if text == old {
+		return old, nil
+	}
+	if decoded := textfile.Decode(data); !strings.HasPrefix(old, "\uFEFF") && (strings.HasPrefix(text, "\uFEFF") || !utf8.Valid(data)) {
+		text = decoded
+	}
+	if !utf8.ValidString(text) {
+		return "", errors.New("the text is not in UTF-8")
+	}
+	if !strings.HasSuffix(old, "\n") {
+		text = strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r")
+	}
+	return text, nil
+}
+
+// documentFormat returns json or yaml if a value is a document in this format, otherwise "". A single
+// line such as "hello" is also valid YAML, but is not a document.
+func documentFormat(value []byte) string {
+	var document any
+	switch first := strings.TrimSpace(string(value)); {
+	case first == "":
+		return ""
+	case json.Valid(value) && strings.ContainsAny(first[:1], "{["):
+		return "json"
+	case yaml.Unmarshal(value, &document) != nil:
+		return ""
+	}
+	switch document.(type) {
+	case map[string]any, map[any]any, []any:
+		return "yaml"
+	}
+	return ""
+}
+
+func checkDocument(format, value string) error {
+	var document any
+	var err error
+	switch format {
+	case "json":
+		if err = json.Unmarshal([]byte(value), &document); err == nil {
+			return nil
+		}
+		if syntax := (*json.SyntaxError)(nil); errors.As(err, &syntax) {
+			line := 1 + strings.Count(value[:min(len(value), int(syntax.Offset))], "\n")
+			err = fmt.Errorf("line %d: %w", line, err)
+		}
+	case "yaml":
+		err = yaml.Unmarshal([]byte(value), &document)
+	}
+	if err != nil {
+		return fmt.Errorf("the new value is not valid %s: %w", strings.ToUpper(format), err)
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package config
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/configfile/load"
+	"github.com/concord-kv/concord/kv"
+)
+
+const loadHelp = `Write keys from a file with one JSON object per line, for example:
+
+  {"key":"app/port","value":"8080"}
+
+'concord dump -o jsonl' and 'concord get -o jsonl' print such lines. Bytes that are not
+UTF-8 are in the fields key_base64 and value_base64, in base64. If a value is not a text
+but, for example, an object, it is stored as JSON. The fields lease and ttl_ms are optional.
+
+The command first checks the whole file. If a line is invalid, it reports the line and
+writes nothing. Then it writes the keys with many transactions, so the keys have different
+revisions. After an interruption, run the same command again: it continues after the last
+written line. If the lines come from a pipe, the command cannot check them first, and cannot
+continue after an interruption.`
+
+type loadOptions struct {
+	prefix       string
+	ignoreLeases bool
+}
+
+// NewLoadCommand returns the command 'concord load'.
+func NewLoadCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts loadOptions
+	cmd := &cobra.Command{
+		Use: "load FILE", Short: "Write any number of keys from JSON lines",
+		Long: loadHelp, Args: cobra.ExactArgs(1),
+		Example: "  concord load keys.jsonl\n  concord dump -o jsonl | concord load - --endpoints 10.0.0.1:2379",
+	}
+	cmd.Flags().StringVar(&opts.prefix, "prefix", "", "add this prefix to all keys")
+	cmd.Flags().BoolVar(&opts.ignoreLeases, "ignore-leases", false, "write keys with a lease as permanent keys")
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if err := cmdutil.CheckWritePrefix(cmd.Flags(), opts.prefix); err != nil {
+			return err
+		}
+		in := env.In
+		if args[0] != "-" {
+			f, err := os.Open(args[0])
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			in = f
+		}
+		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return runLoad(ctx, &env.Printer, s, in, &opts, args[0]) })
+	})
+}
+
+func runLoad(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in io.Reader, opts *loadOptions, name string) error {
+	r := load.Request{Prefix: opts.prefix, IgnoreLeases: opts.ignoreLeases}
+	var lines int64
+	if file, ok := in.(*os.File); ok && isRegular(file) {
+		start, err := file.Seek(0, io.SeekCurrent)
+		if err != nil {
+			return err
+		}
+		if lines, r.ID, err = load.Check(ctx, file, opts.prefix); err != nil {
+			return loadError(name, err, "Correct the line. Nothing was written.")
+		}
+		if _, err := file.Seek(start, io.SeekStart); err != nil {
+			return err
+		}
+		_, err = s.Range(ctx,
+			kv.Range{Key: []byte(kv.ReservedPrefix + "load/" + r.ID), End: kv.Prefix([]byte(kv.ReservedPrefix + "load/" + r.ID))})
+		if err != nil && kv.CodeOf(err) == kv.PermissionDenied {
+			fmt.Fprintf(printer.Err,
+				"note: without permission for the keys %sload/*, the command cannot continue after an interruption\n", kv.ReservedPrefix)
+			r.ID = ""
+		} else if err != nil {
+			return err
+		}
+	}
+	count := cmdutil.NewProgress(printer.Err, "load", "lines", lines)
+	defer count.End()
+	r.Progress = count
+	sum, err := load.Run(ctx, s, in, r)
+	if err != nil {
+		hint := fmt.Sprintf("%d lines were written. Run the same command again to continue.", sum.Written)
+		if errors.As(err, new(*load.LineError)) { // the same command would fail again
+			hint = fmt.Sprintf("%d lines were written. Correct the line, and run the command again.", sum.Written)
+		} else if r.ID == "" {
+			hint = fmt.Sprintf("%d lines were written. The same command writes them again.", sum.Written)
+		}
+		return loadError(name, err, hint)
+	}
+	return printLoad(printer, &sum)
+}
+
+func printLoad(printer *cmdutil.Printer, sum *load.Summary) error {
+	if printer.Format == "json" {
+		return cmdutil.PrintJSON(printer.Out,
+			map[string]int64{"lines": sum.Lines, "written": sum.Written, "continued": sum.Continued, "reserved": sum.Reserved})
+	}
+	text := fmt.Sprintf("OK, %d lines written", sum.Written)
+	if sum.Continued > 0 {
+		text += fmt.Sprintf(", and %d by an earlier import", sum.Continued)
+	}
+	if sum.Reserved > 0 {
+		text += fmt.Sprintf("; %d ignored, because their keys start with %s", sum.Reserved, kv.ReservedPrefix)
+	}
+	fmt.Fprintln(printer.Err, text)
+	return nil
+}
+
+// loadError adds the file name and a hint to err. An invalid line in the file is a usage error.
+func loadError(name string, err error, hint string) error {
+	if name == "-" {
+		name = "standard input"
+	}
+	err = fmt.Errorf("%s: %w", name, err)
+	if line := (*load.LineError)(nil); errors.As(err, &line) {
+		if errors.Is(err, kv.ErrLeaseNotFound) {
+			hint += " --ignore-leases writes such keys as permanent keys."
+		}
+		return cmdutil.Usage(err, hint)
+	}
+	return cmdutil.WithHint(err, hint)
+}
+
+func isRegular(f *os.File) bool {
+	info, err := f.Stat()
+	return err == nil && info.Mode().IsRegular()
+}

@@ -1,0 +1,351 @@
+package config
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+const runHelp = `Run a program with its configuration from the cluster. The program receives each key that
+starts with the prefix as an environment variable. The name of the variable is the rest of
+the key in upper case, with _ instead of all characters except letters and digits: with the
+prefix app/, the key app/db/host is the variable DB_HOST. With --files, the command writes
+each key to a file in a directory instead.
+
+After a change of the keys, the command restarts the program. With --signal, it sends a
+signal to the program instead. It first waits for a random time, so that not all machines
+restart the program at the same time. All values are always from the same revision. If the
+new keys are invalid, the program continues with the old values.
+
+With --files and --signal, the files are symbolic links, and the command replaces all of
+them in one atomic step. The link DIR/.current refers to a directory whose files never change.
+
+The command returns the exit code of the program. Additional exit codes:
+  3    no key starts with the prefix
+  5    no member responds, or the cluster has no leader
+  126  the program cannot be executed
+  127  the program was not found`
+
+type runOptions struct {
+	prefix, files, signal string
+	keepNames             bool
+	randomDelay, grace    time.Duration
+}
+
+// NewRunCommand returns the command 'concord run'.
+func NewRunCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts runOptions
+	cmd := &cobra.Command{
+		Use: "run PROGRAM [ARG]...", Short: "Run a program with keys as environment variables or files",
+		Long: runHelp, Args: cobra.MinimumNArgs(1),
+		Example: "  concord run --prefix app/ -- ./app --verbose\n  concord run --prefix nginx/ --files conf --signal HUP -- nginx -c " +
+			"conf/nginx.conf",
+	}
+	flags := cmd.Flags()
+	flags.SetInterspersed(false) // flags after PROGRAM belong to the program
+	flags.StringVar(&opts.prefix, "prefix", "", "use the keys that start with this prefix")
+	flags.StringVar(&opts.files, "files", "", "write each key to a file in this directory, which belongs to the command")
+	flags.BoolVar(&opts.keepNames, "keep-names", false, "use the rest of each key as the name of its variable, without changes")
+	flags.StringVar(&opts.signal, "signal", "", "send this signal after a change, for example HUP, and do not restart the program")
+	flags.DurationVar(&opts.randomDelay, "random-delay", 5*time.Second, "after a change, wait for a random time up to this limit")
+	flags.DurationVar(&opts.grace, "grace", 10*time.Second, "time from SIGTERM to SIGKILL when the program is restarted")
+	env.AddConnectionFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := cmdutil.CheckFlagsNotEmpty(flags, "files", "signal"); err != nil {
+			return err
+		}
+		return runProgram(cmd.Context(), env, &opts, args)
+	}
+	return cmd
+}
+
+func (o *runOptions) check() error {
+	switch {
+	case o.prefix == "":
+		return cmdutil.Usage(errors.New("missing flag --prefix"), "Specify the start of the keys, for example --prefix app/.")
+	case o.randomDelay < 0 || o.grace <= 0:
+		return cmdutil.Usagef("invalid duration: --random-delay must not be negative, and --grace must be positive")
+	case o.files != "" && o.keepNames:
+		return cmdutil.Usagef("--files and --keep-names cannot be combined")
+	}
+	return cmdutil.CheckKey("value of --prefix", o.prefix)
+}
+
+func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []string) error {
+	if err := o.check(); err != nil {
+		return err
+	}
+	var sendSignal func() error
+	if o.signal != "" {
+		var err error
+		if sendSignal, err = signalSender(o.signal); err != nil {
+			return err
+		}
+	}
+	if o.signal != "" && o.files == "" {
+		fmt.Fprintln(env.Err,
+			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
+	}
+	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
+		r := runner{std: env.Streams, runOptions: o, store: s, program: program, sendSignal: sendSignal}
+		var err error
+		if r.entries, r.revision, err = r.read(ctx); err == nil {
+			_, err = r.environment(r.entries)
+		}
+		if err != nil {
+			return err
+		}
+		return r.run(ctx)
+	})
+}
+
+// runner runs a program with the keys of a prefix.
+type runner struct {
+	std cmdutil.Streams
+	*runOptions
+	store      kv.Store
+	program    []string
+	sendSignal func() error
+
+	// entries is the current configuration, and revision the revision at which it was read.
+	entries  []configfile.Entry
+	revision kv.Revision
+}
+
+// errRestart is the cancellation cause when 'concord run' restarts the user's program.
+var errRestart = errors.New("the configuration has changed")
+
+// run runs the user's program until it exits, and restarts it when the configuration changes.
+func (r *runner) run(ctx context.Context) error {
+	var working []configfile.Entry // the configuration of the last start
+	for {
+		entries := r.entries
+		env, err := r.environment(entries)
+		if err == nil {
+			err = r.writeFiles()
+		}
+		if err != nil {
+			return err
+		}
+		running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
+		watching, endWatch := context.WithCancel(ctx)
+		watched := make(chan struct{})
+		go func() {
+			defer close(watched)
+			r.follow(watching, stop)
+		}()
+		cmd := exec.Command(r.program[0], r.program[1:]...)
+		cmd.Env = append(os.Environ(), env...)
+		cmd.Stdin, cmd.Stdout, cmd.Stderr = r.std.In, r.std.Out, r.std.Err
+		status, err := childprocess.Run(running, cmd, childprocess.Options{Grace: r.grace, Interrupted: ctx})
+		endWatch()
+		<-watched
+		restart := errors.Is(context.Cause(running), errRestart)
+		stop(nil)
+		if errors.Is(err, syscall.E2BIG) {
+			err = errors.New("the values are too large for environment variables; use --files")
+			if working != nil {
+				fmt.Fprintf(r.std.Err, "concord run: restart with the old configuration: %v\n", err)
+				r.entries, working, restart = working, nil, true
+			}
+		} else if err == nil {
+			working = entries
+		}
+		if restart && ctx.Err() == nil {
+			continue
+		}
+		if err != nil && ctx.Err() == nil {
+			fmt.Fprintf(r.std.Err, "concord: start %s: %v\n", r.program[0], err)
+		}
+		status.Raise()
+		if status.Code == 0 {
+			return nil
+		}
+		return cmdutil.Exit(status.Code)
+	}
+}
+
+// read returns the keys with the prefix, all from one revision.
+func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, err error) {
+	keys := cmdutil.NewPrefixReader(r.store, []byte(r.prefix), 0)
+	for {
+		res, err := keys.Next(ctx)
+		if err != nil {
+			return nil, 0, err
+		}
+		if len(res.KVs) == 0 {
+			break
+		}
+		for _, k := range res.KVs {
+			if name := string(k.Key[len(r.prefix):]); name != "" {
+				entries = append(entries, configfile.Entry{Key: name, Value: k.Value})
+			}
+		}
+	}
+	if len(entries) == 0 {
+		return nil, 0, &kv.Error{Code: kv.NotFound, Message: "no keys start with " + cmdutil.Printable([]byte(r.prefix)), Err: kv.ErrKeyNotFound}
+	}
+	return entries, keys.Revision, nil
+}
+
+// follow waits for changes of the keys. After a change, it either sends a signal to the user's
+// program, or calls the function stop so that the program restarts.
+func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
+	for ctx.Err() == nil {
+		r.waitForChange(ctx)
+		select {
+		case <-time.After(rand.N(r.randomDelay + 1)):
+		case <-ctx.Done():
+			return
+		}
+		entries, revision, err := r.readAgain(ctx)
+		if err == nil {
+			_, err = r.environment(entries)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil:
+			fmt.Fprintf(r.std.Err, "concord run: the program continues with the old configuration: %v\n", err)
+			if revision > 0 {
+				r.revision = revision
+			}
+			continue
+		}
+		r.revision = revision
+		if slices.EqualFunc(entries, r.entries, func(a, b configfile.Entry) bool {
+			return a.Key == b.Key && string(a.Value) == string(b.Value)
+		}) {
+			continue
+		}
+		r.entries = entries
+		if r.signal == "" {
+			fmt.Fprintf(r.std.Err, "concord run: restart after a change at revision %d\n", revision)
+			stop(errRestart)
+			return
+		}
+		if err = r.writeFiles(); err == nil {
+			err = r.sendSignal()
+		}
+		if err != nil {
+			fmt.Fprintf(r.std.Err, "concord run: %v\n", err)
+		}
+	}
+}
+
+const readPause = time.Second
+
+// readAgain reads the keys after a change. After an error it retries until ctx ends, because there
+// may be no later change that would cause another read.
+func (r *runner) readAgain(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, err error) {
+	for attempt := 0; ; attempt++ {
+		entries, revision, err = r.read(ctx)
+		if err == nil || errors.Is(err, kv.ErrKeyNotFound) || ctx.Err() != nil {
+			return entries, revision, err
+		}
+		if attempt == 0 {
+			fmt.Fprintf(r.std.Err, "concord run: the new configuration cannot be read yet; the program continues: %v\n", err)
+		}
+		select {
+		case <-time.After(readPause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// waitForChange returns after a change of the keys since r.revision, or when ctx ends. The watch continues
+// while the cluster is not available.
+func (r *runner) waitForChange(ctx context.Context) {
+	w := kv.WatchRequest{Key: []byte(r.prefix), End: kv.Prefix([]byte(r.prefix)), Start: r.revision + 1}
+	for batch, err := range r.store.Watch(ctx, w) {
+		if err == nil && len(batch.Events) == 0 {
+			continue
+		}
+		if batch.Revision > r.revision {
+			r.revision = batch.Revision
+		}
+		if err != nil { // for example a compaction; the caller reads the keys again
+			select {
+			case <-time.After(readPause):
+			case <-ctx.Done():
+			}
+		}
+		return
+	}
+}
+
+// environment converts entries to sorted environment variables. With --files, it only checks that
+// the keys are valid file names.
+func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
+	if r.files != "" {
+		return nil, configfile.CheckNames(entries)
+	}
+	variables := map[string]string{} // from each variable to its key
+	values := map[string]string{}
+	for _, e := range entries {
+		name, key := e.Key, cmdutil.Printable([]byte(r.prefix+e.Key))
+		if !r.keepNames {
+			name = variableName(name)
+		}
+		switch other, exists := variables[name]; {
+		case !configfile.VariableName.MatchString(name):
+			return nil, cmdutil.WithHint(fmt.Errorf("key %s: %q is not a valid name of an environment variable", key, name),
+				"Use letters, digits and _, and no digit at the start, or use --files.")
+		case exists:
+			return nil, cmdutil.WithHint(fmt.Errorf("the keys %s and %s are the same environment variable %s", other, key, name),
+				"Rename a key, or use --files.")
+		case strings.Contains(string(e.Value), "\x00"):
+			return nil, cmdutil.WithHint(fmt.Errorf("key %s: an environment variable cannot contain a zero byte", key), "Use --files.")
+		}
+		variables[name], values[name] = key, string(e.Value)
+	}
+	var env []string
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		env = append(env, name+"="+values[name])
+	}
+	return env, nil
+}
+
+// variableName returns a key in upper case, with _ instead of all characters that are neither letters nor digits.
+func variableName(key string) string {
+	return strings.Map(func(r rune) rune {
+		switch {
+		case 'a' <= r && r <= 'z':
+			return r - 'a' + 'A'
+		case 'A' <= r && r <= 'Z', '0' <= r && r <= '9':
+			return r
+		}
+		return '_'
+	}, key)
+}
+
+func (r *runner) writeFiles() error {
+	if r.files == "" {
+		return nil
+	}
+	write := configfile.ReplaceDirectory // the program is not running
+	if r.signal != "" {
+		write = configfile.SwitchDirectory
+	}
+	err := write(r.files, r.entries)
+	if errors.Is(err, configfile.ErrNotEmpty) {
+		return cmdutil.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
+	}
+	return err
+}

@@ -1,0 +1,200 @@
+package daemon
+
+import (
+	"context"
+	"io/fs"
+	"math"
+	"os"
+	"path"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/align"
+)
+
+const (
+	// gcPercent is the highest value of GOGC that a member uses; see gcPercentFor. The Go heap is
+	// small, because keys and history are stored outside of it. With Go's default of 100, the
+	// garbage collector would run many times per second.
+	gcPercent = 400
+	// heapProfileRate is the number of allocated bytes per sample of the heap profile. With Go's
+	// default of 512 KiB, sampling would add 0.4 µs to each put.
+	heapProfileRate = 4 << 20
+)
+
+// TuneRuntime configures the Go runtime for a process that runs a member. GOGC and
+// GODEBUG=memprofilerate=N in the environment take precedence. It must be called before other
+// goroutines start.
+func TuneRuntime() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
+	}
+	if !strings.Contains(os.Getenv("GODEBUG"), "memprofilerate=") {
+		runtime.MemProfileRate = heapProfileRate
+	}
+}
+
+const (
+	// The heap limit is normally updated once per heapLimitInterval. Stored data can grow by
+	// maxStateGrowth bytes per second, so updates are more frequent when little memory is free. The
+	// shortest interval is minHeapLimitInterval.
+	heapLimitInterval    = time.Second
+	minHeapLimitInterval = 10 * time.Millisecond
+	maxStateGrowth       = 1 << 30
+	// The heap limit is at least 1/minHeapShare of the memory limit. With a smaller heap, garbage
+	// collection would use most of the CPU time.
+	minHeapShare = 8
+	// The heap limit changes only in steps of at least 1/heapLimitStep of the memory limit, because
+	// each change briefly pauses all goroutines.
+	heapLimitStep = 64
+)
+
+// AdjustHeapLimit updates the heap limit (the soft memory limit of the Go runtime) and GOGC until
+// ctx ends. The heap limit is the parameter limit minus the size of the stored data, which the
+// function stateBytes returns. If GOMEMLIMIT is set in the environment, AdjustHeapLimit does
+// nothing.
+func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) {
+	if limit <= 0 || os.Getenv("GOMEMLIMIT") != "" {
+		return
+	}
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	adjustGCPercent := gcPercentAdjuster()
+	var adjusted time.Time
+	for last := int64(math.MaxInt64); ; {
+		if time.Since(adjusted) >= heapLimitInterval-heapLimitInterval/16 { // the timer can end slightly early
+			adjustGCPercent()
+			adjusted = time.Now()
+		}
+		state := stateBytes()
+		heap := heapLimit(limit, state)
+		if change := last - heap; max(change, -change) >= limit/heapLimitStep {
+			debug.SetMemoryLimit(heap)
+			last = heap
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-align.After(nextHeapLimit(limit + limit/4 - state - runtimeBytes())):
+		}
+	}
+}
+
+// nextHeapLimit returns the time until the next update of the heap limit. margin is the number of
+// bytes that remain until the process uses 125% of its memory limit.
+func nextHeapLimit(margin int64) time.Duration {
+	return max(time.Duration(min(max(margin, 0), maxStateGrowth))*heapLimitInterval/maxStateGrowth, minHeapLimitInterval)
+}
+
+// runtimeBytes returns the number of bytes that the Go runtime counts towards its soft memory
+// limit.
+func runtimeBytes() int64 {
+	samples := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	metrics.Read(samples)
+	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
+}
+
+// GOGC is lowered only if at least minGarbage bytes can be allocated between garbage collections.
+const minGarbage = 32 << 20
+
+// gcPercentFor chooses GOGC from the values 100, 200 and gcPercent. It returns the lowest value
+// that causes at most one garbage collection per heapLimitInterval. The parameter allocated is the
+// number of bytes that were allocated in the last interval. If GOGC were always gcPercent, the heap
+// of a member with many idle connections would grow to five times the size that they need.
+func gcPercentFor(inUse, allocated uint64) int {
+	for _, percent := range [...]uint64{100, 200} {
+		if inUse*percent/100 >= max(allocated, minGarbage) {
+			return int(percent)
+		}
+	}
+	return gcPercent
+}
+
+// gcPercentAdjuster returns a function that updates GOGC with gcPercentFor. Call that function once
+// per heapLimitInterval. The environment variable GOGC takes precedence.
+func gcPercentAdjuster() func() {
+	if os.Getenv("GOGC") != "" {
+		return func() {}
+	}
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
+	percent, before := gcPercent, uint64(0)
+	return func() {
+		metrics.Read(samples)
+		total := samples[1].Value.Uint64()
+		if next := gcPercentFor(samples[0].Value.Uint64(), total-before); next != percent {
+			percent = next
+			debug.SetGCPercent(percent)
+		}
+		before = total
+	}
+}
+
+func heapLimit(limit, state int64) int64 { return max(limit-state, limit/minHeapShare) }
+
+// AvailableMemory returns the memory in bytes that this process can use: the smallest of the memory
+// limits of its cgroup (version 1 or 2), the limits of all parent cgroups, and the memory of the
+// machine. It returns 0 if none is known. root is the root of the file system.
+func AvailableMemory(root fs.FS) int64 {
+	least := int64(math.MaxInt64)
+	addLimit := func(name string) {
+		text, err := fs.ReadFile(root, name)
+		if err != nil {
+			return
+		}
+		// If the cgroup has no memory limit, the file contains a number near 2^63 (cgroup version
+		// 1) or "max" (version 2).
+		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && n > 0 {
+			least = min(least, n)
+		}
+	}
+	// Source: cgroups(7), "/proc/pid/cgroup"; kernel, Documentation/admin-guide/cgroup-v2.rst
+	// "Memory Interface Files" and cgroup-v1/memory.rst.
+	groups, _ := fs.ReadFile(root, "proc/self/cgroup") // not on all systems
+	for line := range strings.Lines(string(groups)) {
+		_, rest, _ := strings.Cut(strings.TrimSpace(line), ":")
+		controllers, group, ok := strings.Cut(rest, ":")
+		if !ok {
+			continue
+		}
+		base, files := "sys/fs/cgroup", []string{"memory.max", "memory.high"}
+		if controllers != "" {
+			if !strings.Contains(","+controllers+",", ",memory,") {
+				continue
+			}
+			base, files = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes"}
+		}
+		// Read the limits of the cgroup and of all its parents. In a container, the cgroup's directory
+		// may not exist; the limits are then at the root of the cgroup file system.
+		for dir := path.Clean("/" + group); ; dir = path.Dir(dir) {
+			for _, file := range files {
+				addLimit(path.Join(base, dir, file))
+			}
+			if dir == "/" {
+				break
+			}
+		}
+	}
+	if total := systemMemory(root); total > 0 {
+		least = min(least, total)
+	}
+	if least == math.MaxInt64 {
+		return 0
+	}
+	return least
+}
+
+// systemMemory returns the memory of the machine in bytes, or 0 if /proc/meminfo does not exist.
+func systemMemory(root fs.FS) int64 {
+	text, _ := fs.ReadFile(root, "proc/meminfo") // exists on Linux only
+	for line := range strings.Lines(string(text)) {
+		if fields := strings.Fields(line); len(fields) >= 2 && fields[0] == "MemTotal:" {
+			if n, err := strconv.ParseInt(fields[1], 10, 53); err == nil {
+				return n << 10
+			}
+		}
+	}
+	return 0
+}

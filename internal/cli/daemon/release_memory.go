@@ -1,0 +1,53 @@
+package daemon
+
+import (
+	"context"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+)
+
+const (
+	// A process is idle if it allocates less than idleBytes during idleInterval.
+	idleInterval = 5 * time.Second
+	idleBytes    = 2 << 20
+	// After the process has returned unused memory to the OS, it does so again only after it has
+	// allocated at least minReleaseBytes.
+	minReleaseBytes = 16 << 20
+)
+
+// ReleaseIdleMemory returns unused memory to the OS whenever the process becomes idle. Otherwise
+// the Go runtime would retain up to five times the size of the live heap; see gcPercent.
+func ReleaseIdleMemory(ctx context.Context) {
+	tick := time.NewTicker(idleInterval)
+	defer tick.Stop()
+	samples := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	for idle := (idleDetector{}); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		metrics.Read(samples)
+		if idle.loadEnded(samples[0].Value.Uint64(), samples[1].Value.Uint64()) {
+			runtime.GC() // a sync.Pool frees its objects in the second collection
+			debug.FreeOSMemory()
+		}
+	}
+}
+
+// idleDetector detects when a busy process becomes idle. Its fields contain the total number of
+// allocated bytes at the last call of loadEnded, and at the last call that returned true.
+type idleDetector struct{ atLastCall, atLastEnd uint64 }
+
+// loadEnded reports whether the process has become idle after it has allocated a lot of memory. The
+// required amount grows with the live heap, because the garbage collection of a larger heap takes
+// more time.
+func (d *idleDetector) loadEnded(allocated, live uint64) bool {
+	ended := allocated-d.atLastCall < idleBytes && allocated-d.atLastEnd >= max(minReleaseBytes, live)
+	if d.atLastCall = allocated; ended {
+		d.atLastEnd = allocated
+	}
+	return ended
+}

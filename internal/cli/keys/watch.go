@@ -1,0 +1,167 @@
+package keys
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+type watchOptions struct {
+	keys            cmdutil.RangeFlags
+	revision, limit cmdutil.NonNegative
+	prev            bool
+	where, exec     string
+	changed         bool
+	initial         bool
+}
+
+// NewWatchCommand returns the command 'concord watch'.
+func NewWatchCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts watchOptions
+	cmd := &cobra.Command{
+		Use: "watch KEY", Short: "Print changes as they happen, until interrupted",
+		Long: "Print the changes of a key, or of several keys, as they happen. The command runs until\n" +
+			"it is interrupted. The format value has three lines per change, as in etcdctl: PUT or\n" +
+			"DELETE, the key, and the value.\n\n" +
+			"With --where, --changed or --initial, the first line is the effect of the change instead:\n" +
+			"INITIAL (the key matched at the start), ENTER (the key starts to match), CHANGE (the key still\n" +
+			"matches), or LEAVE (the key was deleted or stops matching). 'concord find --help' describes\n" +
+			"the conditions.\n\n" +
+			"A compaction can delete changes that the command has not yet received. The command then\n" +
+			"ends with an error. With --initial, it prints the keys that differ instead, and continues.\n\n" + execHelp,
+		Example: "  concord watch --prefix svc/\n  concord watch config --rev 17 -o jsonl\n" +
+			"  concord watch --prefix svc/ --where 'weight > 0' --initial\n" +
+			"  concord watch app/nginx.conf --changed --exec 'cat > nginx.conf && nginx -s reload'",
+		Args: cobra.RangeArgs(1, 2),
+	}
+	flags := cmd.Flags()
+	opts.keys.AddFlags(cmd)
+	flags.Var(&opts.revision, "rev", "start with the changes of this revision; 0 means the next change")
+	flags.Var(&opts.limit, "limit", "stop after this number of changes; 0 means no limit")
+	flags.BoolVar(&opts.prev, "prev", false, "also print the key and value before each change")
+	flags.StringVar(&opts.where, "where", "", "select the keys that match this condition, such as 'weight > 0'")
+	flags.BoolVar(&opts.changed, "changed", false, "skip puts that do not change the value")
+	flags.BoolVar(&opts.initial, "initial", false, "start with the current keys")
+	flags.StringVar(&opts.exec, "exec", "", "run this shell command once per change, instead of printing the change")
+	env.Command(cmd, []string{"value", "jsonl"}, func(ctx context.Context, args []string) error {
+		if err := cmdutil.CheckFlagsNotEmpty(flags, "where", "exec"); err != nil {
+			return err
+		}
+		return runWatch(ctx, env, &opts, args)
+	})
+	flags.Lookup("timeout").Usage = "time limit to connect to a member; 0 means no limit"
+	return cmd
+}
+
+// watchSilence is the time without a response after which 'concord watch' prints a warning. A
+// healthy cluster sends progress notifications more often.
+const watchSilence = 4 * time.Second
+
+func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []string) error {
+	w := kv.WatchRequest{Start: kv.Revision(opts.revision), PrevKV: opts.prev, Progress: watchSilence / 4}
+	var err error
+	if w.Key, w.End, err = opts.keys.Range(args); err != nil {
+		return err
+	}
+	if opts.initial && opts.revision != 0 {
+		return cmdutil.Usagef("--initial and --rev cannot be combined")
+	}
+	if opts.exec != "" {
+		w.PrevKV = true
+	}
+	c, err := env.Connect()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	// Return an error if no member responds. The watch itself would retry without a
+	// time limit.
+	if _, err := c.Range(ctx, kv.Range{Key: w.Key, CountOnly: true, Level: kv.Eventual}); err != nil {
+		return err
+	}
+	// While the cluster has no leader, the watch retries and reports no error. Print a warning, so
+	// that the user knows why no events arrive.
+	silence := time.AfterFunc(watchSilence, func() {
+		fmt.Fprintf(env.Err, "waiting: no response to the watch for %v; it continues when a majority of the members is up and connected\n",
+			watchSilence)
+	})
+	defer silence.Stop()
+	remaining := opts.limit
+	changes := c.Watch(ctx, w)
+	if opts.where != "" || opts.changed || opts.initial {
+		changes = c.WatchFiltered(ctx, client.FilteredWatch{WatchRequest: w, Where: opts.where, Changed: opts.changed, Initial: opts.initial})
+	}
+	for batch, err := range changes {
+		silence.Stop() // writing the output can take any time
+		switch {
+		case ctx.Err() != nil:
+			return nil // an interrupt is the normal end
+		case errors.Is(err, kv.ErrCompacted):
+			return cmdutil.WithHint(err,
+				"Use a later revision, or --initial: the command then starts with the current keys, and continues after a compaction.")
+		case err != nil:
+			return err
+		}
+		for i := range batch.Events {
+			if err := handleEvent(ctx, &env.Printer, opts.exec, batch.Revision, &batch.Events[i]); err != nil {
+				return err
+			}
+			remaining--
+			if remaining == 0 {
+				return nil
+			}
+		}
+		silence.Reset(watchSilence)
+	}
+	return nil
+}
+
+func handleEvent(ctx context.Context, printer *cmdutil.Printer, command string, rev kv.Revision, ev *kv.Event) error {
+	if command == "" {
+		return printEvent(printer, rev, ev)
+	}
+	return runForEvent(ctx, printer.Streams, command, rev, ev)
+}
+
+type jsonEvent struct {
+	Type string `json:"type"`
+	// Change is the event's effect on the set of matching keys: initial, enter, change or leave.
+	Change   string                `json:"change,omitempty"`
+	Revision int64                 `json:"revision"`
+	KV       cmdutil.JSONKeyValue  `json:"kv"`
+	Prev     *cmdutil.JSONKeyValue `json:"prev,omitempty"`
+}
+
+func printEvent(printer *cmdutil.Printer, rev kv.Revision, ev *kv.Event) error {
+	if printer.Format == "jsonl" {
+		out := jsonEvent{
+			Type: ev.Type.String(), Change: ev.Match.String(), Revision: int64(rev), KV: cmdutil.ToJSONKeyValue(&ev.KV, 0, ev.Type == kv.PutEvent),
+		}
+		if ev.Prev != nil {
+			prev := cmdutil.ToJSONKeyValue(ev.Prev, 0, true)
+			out.Prev = &prev
+		}
+		return cmdutil.PrintJSONLine(printer.Out, out)
+	}
+	effect := ev.Type.String()
+	if ev.Match != 0 {
+		effect = strings.ToUpper(ev.Match.String())
+	}
+	_, err := fmt.Fprintln(printer.Out, effect)
+	if err == nil && ev.Prev != nil {
+		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", cmdutil.OneLine(ev.Prev.Key), ev.Prev.Value)
+	}
+	if err == nil {
+		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", cmdutil.OneLine(ev.KV.Key), ev.KV.Value)
+	}
+	return err
+}

@@ -1,0 +1,102 @@
+package locks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The environment variables that a program receives from 'concord lock' and 'concord elect'.
+const (
+	lockVariable  = "CONCORD_LOCK"  // the key of the lock
+	fenceVariable = "CONCORD_FENCE" // the fencing token, which is the create revision of the key
+)
+
+// Condition is the value of the flag --with-lock. Commands that write keys have this flag.
+type Condition struct {
+	name string
+	set  bool
+}
+
+var _ pflag.Value = (*Condition)(nil)
+
+// AddFlag adds the flag --with-lock.
+func (c *Condition) AddFlag(flags *pflag.FlagSet) {
+	flags.Var(c, "with-lock", "write only if the lock NAME is still held; for programs that 'concord lock NAME' or 'concord elect NAME' "+
+		"has started (uses CONCORD_LOCK and CONCORD_FENCE)")
+}
+
+func (c *Condition) Set(name string) error {
+	if name == "" {
+		return errors.New("the name of the lock is empty")
+	}
+	c.name, c.set = name, true
+	return nil
+}
+
+func (c *Condition) String() string { return c.name }
+
+func (c *Condition) Type() string { return "NAME" }
+
+// Store returns s if --with-lock is not set. Otherwise it returns a wrapper of s whose transactions
+// change keys only while the lock is held.
+func (c *Condition) Store(s kv.Store) (kv.Store, error) {
+	if !c.set {
+		return s, nil
+	}
+	key, fence := os.Getenv(lockVariable), os.Getenv(fenceVariable)
+	name, lease := key, ""
+	if i := strings.LastIndexByte(key, '/'); i >= 0 {
+		name, lease = key[:i], key[i+1:]
+	}
+	token, err := strconv.ParseInt(fence, 10, 64)
+	switch {
+	case key == "":
+		return nil, cmdutil.Usage(
+			fmt.Errorf("this process does not hold the lock %s: %s is not set; nothing was written",
+				cmdutil.Printable([]byte(c.name)), lockVariable),
+			"Start the script with 'concord lock "+cmdutil.ShellQuote(c.name)+" -- SCRIPT'.",
+		)
+	case name != c.name || lease == "":
+		return nil, cmdutil.Usage(
+			fmt.Errorf("this process does not hold the lock %s; it holds the lock %s; nothing was written",
+				cmdutil.Printable([]byte(c.name)), cmdutil.Printable([]byte(name))),
+			lockVariable+" contains the key of the lock that was acquired last.",
+		)
+	case err != nil || token <= 0:
+		return nil, cmdutil.Usagef("invalid fencing token %q in %s: must be a positive number; nothing was written", fence, fenceVariable)
+	}
+	return lockedStore{s, kv.Compare{Key: []byte(key), Target: kv.CompareCreate, Number: token}}, nil
+}
+
+// lockedStore is a store whose transactions change keys only if the comparison in the field held is
+// true.
+type lockedStore struct {
+	kv.Store
+	held kv.Compare
+}
+
+func (s lockedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	res, err := s.Store.Txn(ctx, kv.Txn{Compare: []kv.Compare{s.held}, Success: []kv.Op{{Kind: kv.OpTxn, Txn: &t}}})
+	if err != nil {
+		return kv.TxnResult{}, err
+	}
+	if !res.Succeeded {
+		return kv.TxnResult{}, cmdutil.WithHint(
+			fmt.Errorf("nothing was written: %w", coord.ErrLost),
+			"'concord lock ls' shows the current holder.",
+		)
+	}
+	inner := *res.Ops[0].Txn
+	inner.Header = res.Header
+	return inner, nil
+}

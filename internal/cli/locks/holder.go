@@ -1,0 +1,134 @@
+package locks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+type programOptions struct {
+	ttl    cmdutil.TTL
+	onLost string
+}
+
+// minLockTTL leaves enough time to stop the program before the lease expires.
+const minLockTTL = time.Second
+
+func (o *programOptions) add(flags *pflag.FlagSet, what string) {
+	o.ttl = cmdutil.TTL(coord.DefaultTTL)
+	flags.Var(&o.ttl, "ttl", "time after which another client can acquire the "+what+
+		" if this machine fails. The program ends after 4/5 of this time without a connection")
+	flags.StringVar(&o.onLost, "on-lost", "", "run this shell command after the "+what+" was lost and the program has ended")
+}
+
+func (o *programOptions) check() error {
+	if time.Duration(o.ttl) < minLockTTL {
+		return cmdutil.Usagef("invalid value %v for --ttl: must be at least %v", time.Duration(o.ttl), minLockTTL)
+	}
+	return nil
+}
+
+// programInfo contains the name of the program that runs while the lock is held. It omits the
+// arguments of the program, because they can contain secrets.
+type programInfo struct {
+	Program string `json:"program"`
+}
+
+// holder runs a program while this process holds a lock.
+type holder struct {
+	printer *cmdutil.Printer
+	what    string // the lock or election, for messages
+	lock    *coord.Lock
+	options *programOptions
+}
+
+// run runs the program, and releases the lock after the whole process group of the program has ended.
+// It returns an error that wraps [coord.ErrLost] if the lock was lost.
+func (h *holder) run(ctx context.Context, program []string) error {
+	status, err := childprocess.Run(h.lock.Context(), h.command(program[0], program[1:]...), childprocess.Options{
+		Deadline: h.killTime, WholeGroup: true, Interrupted: ctx,
+		OnRemaining: func() {
+			fmt.Fprintf(h.printer.Err,
+				"%s: %s has ended, but processes that it started are still running; the lock is held until they end\n", h.what, program[0])
+		},
+	})
+	if lost := h.end(ctx); lost != nil {
+		return lost
+	}
+	return cmdutil.ProgramResult(ctx, h.printer.Streams, program[0], status, err)
+}
+
+// killTime returns the time at which the user's program is killed if the lease is not renewed. This
+// time lies at three quarters of the interval from [coord.Lease.Deadline] to [coord.Lease.Expires].
+func (h *holder) killTime() time.Time {
+	deadline, expires := h.lock.Lease().Deadline(), h.lock.Lease().Expires()
+	return deadline.Add(expires.Sub(deadline) * 3 / 4)
+}
+
+// untilInterrupted prints the result of the command. It then holds the lock until ctx ends or the
+// lock is lost.
+func (h *holder) untilInterrupted(ctx context.Context, result any, value string) error {
+	err := h.printer.PrintValue(result, value)
+	if err == nil {
+		select {
+		case <-ctx.Done():
+		case <-h.lock.Context().Done():
+		}
+	}
+	return errors.Join(h.end(ctx), err)
+}
+
+// releaseTimeout limits the release of a lock. After a timeout, the lock expires with its lease.
+const releaseTimeout = 5 * time.Second
+
+// end releases the lock. If the lock was lost, end runs the command of --on-lost and returns an error.
+func (h *holder) end(ctx context.Context) error {
+	lost := context.Cause(h.lock.Context())
+	if lost != nil {
+		h.runOnLost(ctx)
+	}
+	limit := releaseTimeout
+	if lost != nil {
+		limit = time.Second // the lease expires soon, or does not exist
+	}
+	release, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	defer cancel()
+	if err := h.lock.Release(release); err != nil && lost == nil {
+		left := max(0, time.Until(h.lock.Lease().Expires())).Round(time.Second)
+		fmt.Fprintf(h.printer.Err, "%s: not released, but other clients can acquire it in at most %v: %v\n", h.what, left, err)
+	}
+	if lost == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", h.what, lost)
+}
+
+func (h *holder) runOnLost(ctx context.Context) {
+	if h.options.onLost == "" {
+		return
+	}
+	name, args := cmdutil.ShellCommand(h.options.onLost)
+	cmd := h.command(name, args...)
+	status, err := childprocess.Run(context.WithoutCancel(ctx), cmd, childprocess.Options{Interrupted: ctx})
+	if err != nil || status.Code != 0 {
+		fmt.Fprintf(h.printer.Err, "%s: the command of --on-lost failed with exit code %d\n", h.what, status.Code)
+	}
+}
+
+// command returns a command whose environment contains the lock's key and fencing token.
+func (h *holder) command(name string, args ...string) *exec.Cmd {
+	cmd := exec.Command(name, args...)
+	cmd.Env = append(os.Environ(), lockVariable+"="+h.lock.Key(), fenceVariable+"="+strconv.FormatInt(int64(h.lock.Token()), 10))
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = h.printer.In, h.printer.Out, h.printer.Err
+	return cmd
+}

@@ -1,0 +1,175 @@
+// Package locks contains the commands for locks and elections.
+package locks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+const lockHelp = `Run a program while holding a lock. Only one client at a time holds the lock NAME. The
+other clients wait, and acquire the lock in the order of their requests. The command
+returns the exit code of the program.
+
+The lock is lost if, for example, the connection to the cluster is interrupted for too
+long. The command then sends SIGTERM and later SIGKILL to the program and all processes
+that it started. These processes end before another client can acquire the lock. The
+command forwards Ctrl-C and SIGTERM to the program, and releases the lock when the program
+has ended.
+
+Without PROGRAM, the command prints the key of the lock and holds the lock until it is
+interrupted.
+
+The program receives two environment variables: CONCORD_LOCK is the key of the lock, and
+CONCORD_FENCE is the fencing token, a number that increases with each new holder. 'concord
+put --with-lock NAME' uses both variables, and writes nothing if the lock is lost.
+
+Additional exit codes:
+  4    the lock was not acquired (--try, --wait), or it was lost
+  5    no member responds, or the cluster has no leader
+  126  the program cannot be executed
+  127  the program was not found
+  130  interrupted before the program was started`
+
+// lockOptions contains the flags of 'concord lock'.
+type lockOptions struct {
+	slots       cmdutil.NonNegative
+	shared, try bool
+	wait        time.Duration
+	programOptions
+}
+
+// NewLockCommand returns the command 'concord lock'.
+func NewLockCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts lockOptions
+	cmd := &cobra.Command{
+		Use: "lock NAME [-- PROGRAM [ARG]...]", Short: "Run a program while holding a lock", Long: lockHelp,
+		Example: "  concord lock deploy -- ./deploy.sh\n  concord lock backup --try -- ./backup.sh\n" +
+			"  concord lock download --slots 3 -- curl -O https://example.com/file\n  concord lock ls",
+		Args: func(cmd *cobra.Command, args []string) error { _, _, err := cmdutil.ProgramArgs(cmd, args); return err },
+	}
+	flags := cmd.Flags()
+	flags.Var(&opts.slots, "slots", "let this number of clients hold the lock at the same time")
+	flags.BoolVar(&opts.shared, "shared", false, "share the lock with other clients that use --shared")
+	flags.BoolVar(&opts.try, "try", false, "do not wait if another client holds the lock; the exit code is then 4")
+	flags.DurationVar(&opts.wait, "wait", 0, "maximum time to wait for the lock (default: no limit); after this time, the exit code is 4")
+	opts.add(flags, "lock")
+	env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		name, program, err := cmdutil.ProgramArgs(cmd, args)
+		if err == nil {
+			err = opts.check(cmd)
+		}
+		if err != nil {
+			return err
+		}
+		return runLock(ctx, env, &opts, name, program)
+	})
+	cmd.AddCommand(newLockListCommand(std), newLockBreakCommand(std))
+	return cmd
+}
+
+func (o *lockOptions) check(cmd *cobra.Command) error {
+	flags := cmd.Flags()
+	switch {
+	case flags.Changed("slots") && o.slots == 0:
+		return cmdutil.Usagef("invalid value 0 for --slots: must be at least 1")
+	case o.shared && flags.Changed("slots"):
+		return cmdutil.Usagef("--shared and --slots cannot be combined")
+	case o.try && flags.Changed("wait"):
+		return cmdutil.Usagef("--try and --wait cannot be combined")
+	case flags.Changed("wait") && o.wait <= 0:
+		return cmdutil.Usagef("invalid value %v for --wait: must be positive; --try does not wait", o.wait)
+	}
+	return o.programOptions.check()
+}
+
+func (o *lockOptions) coordOptions(program []string) []coord.Option {
+	opts := []coord.Option{coord.TTL(time.Duration(o.ttl))}
+	if len(program) > 0 {
+		opts = append(opts, coord.Info(programInfo{program[0]}))
+	}
+	if o.shared {
+		opts = append(opts, coord.Shared())
+	}
+	if o.slots > 0 {
+		opts = append(opts, coord.Slots(int(o.slots)))
+	}
+	if o.try {
+		opts = append(opts, coord.Try())
+	}
+	return opts
+}
+
+func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name string, program []string) error {
+	childprocess.Prepare()
+	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+		if err := checkConnection(ctx, c, name); err != nil {
+			return err
+		}
+		l, err := acquireLock(ctx, env.Streams, c, opts, name, program)
+		if err != nil {
+			return fmt.Errorf("lock %s: %w", cmdutil.Printable([]byte(name)), err)
+		}
+		h := &holder{printer: &env.Printer, what: "lock " + cmdutil.Printable([]byte(name)), lock: l, options: &opts.programOptions}
+		if len(program) == 0 {
+			return h.untilInterrupted(ctx, lockResult{name, l.Key(), int64(l.Token()), l.Lease().ID().String()}, l.Key())
+		}
+		return h.run(ctx, program)
+	})
+}
+
+type lockResult struct {
+	Name  string `json:"name"`
+	Key   string `json:"key"`
+	Token int64  `json:"token"`
+	Lease string `json:"lease"`
+}
+
+// checkConnection returns an error if no member responds. Without this check, package coord would
+// retry for the whole TTL of the lease before the command fails.
+func checkConnection(ctx context.Context, s kv.Store, name string) error {
+	_, err := s.Range(ctx, kv.Range{Key: []byte(name + "/"), CountOnly: true, Level: kv.Eventual})
+	return err
+}
+
+func acquireLock(
+	ctx context.Context, std cmdutil.Streams, s kv.Store, opts *lockOptions, name string, program []string,
+) (*coord.Lock, error) {
+	waiting := time.AfterFunc(time.Second, func() {
+		if cmdutil.IsTerminal(std.Err) {
+			fmt.Fprintf(std.Err, "waiting for the lock; 'concord lock ls %s' shows its holder\n", cmdutil.ShellQuote(name))
+		}
+	})
+	defer waiting.Stop()
+	limited, cancel := ctx, context.CancelFunc(func() {})
+	if opts.wait > 0 {
+		limited, cancel = context.WithTimeout(ctx, opts.wait)
+	}
+	defer cancel()
+	l, err := coord.Acquire(limited, s, name, opts.coordOptions(program)...)
+	switch {
+	case err == nil:
+		return l, nil
+	case ctx.Err() != nil:
+		return nil, cmdutil.Exit(exitInterrupted)
+	case limited.Err() != nil:
+		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, coord.ErrHeld)
+	}
+	if errors.Is(err, coord.ErrHeld) {
+		err = cmdutil.WithHint(err, "'concord lock ls "+cmdutil.ShellQuote(name)+"' shows the holder.")
+	}
+	return nil, err
+}
+
+// exitInterrupted is the exit code after Ctrl-C, as shells report it.
+const exitInterrupted = 130

@@ -1,0 +1,79 @@
+// Package cli is the command line of Concord: the root command and the life cycle of the process.
+//
+// The commands are in the packages below, by topic. Each command has a function NewXCommand, which
+// defines its help and its flags. Results are written to standard output; errors, hints and log lines
+// to standard error.
+package cli
+
+import (
+	"context"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"sync"
+	"syscall"
+
+	"google.golang.org/grpc/grpclog"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/cli/etcd"
+)
+
+// Main runs the command in the arguments of this process, and returns its exit code.
+func Main() int {
+	args := etcd.CommandArgs(os.Args)
+	std, flush := cmdutil.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}, func() {}
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	command := memberCommand(args)
+	if command != "" {
+		if command != "dev" {
+			daemon.IncreaseTimerSlack() // first, because it may execute the program again
+		}
+		daemon.TuneRuntime()
+		std, flush = daemon.MemberOutput()
+	} else if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
+		signals = append(signals, syscall.SIGHUP) // a closed terminal: delete temporary files
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
+	context.AfterFunc(ctx, stop) // a second signal ends the program immediately
+	discardGRPCLog()
+	var background sync.WaitGroup
+	if command != "" {
+		background.Go(func() { daemon.ReleaseIdleMemory(ctx) })
+	}
+	code := Run(ctx, args, std)
+	stop()
+	background.Wait()
+	flush()
+	return code
+}
+
+// memberCommand returns the command in args if it runs members (serve, etcd or dev), otherwise "".
+func memberCommand(args []string) string {
+	for _, name := range []string{"serve", "etcd", "dev"} {
+		if !slices.Contains(args, name) {
+			continue
+		}
+		if cmd, _, err := NewRootCommand(cmdutil.Streams{}).Find(args); err == nil && cmd.CommandPath() == "concord "+name {
+			return name
+		}
+	}
+	return ""
+}
+
+// discardGRPCLog disables the log output of gRPC, unless GRPC_GO_LOG_SEVERITY_LEVEL is
+// set. Invalid client requests could otherwise fill the log of a member.
+func discardGRPCLog() {
+	if os.Getenv("GRPC_GO_LOG_SEVERITY_LEVEL") == "" {
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
+	}
+}
+
+// Run runs the command in args, and returns its exit code.
+func Run(ctx context.Context, args []string, std cmdutil.Streams) int {
+	root := NewRootCommand(std)
+	root.SetArgs(args)
+	return cmdutil.Report(std.Err, root.ExecuteContext(ctx))
+}

@@ -1,0 +1,91 @@
+package cli
+
+import (
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/auth"
+	"github.com/concord-kv/concord/internal/cli/backup"
+	"github.com/concord-kv/concord/internal/cli/cluster"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/config"
+	"github.com/concord-kv/concord/internal/cli/etcd"
+	"github.com/concord-kv/concord/internal/cli/keys"
+	"github.com/concord-kv/concord/internal/cli/locks"
+	"github.com/concord-kv/concord/internal/cli/serve"
+	"github.com/concord-kv/concord/internal/cli/services"
+)
+
+const rootHelp = `Concord is a strongly consistent key-value store for coordination,
+configuration and service discovery. It supports the etcd v3 API.
+
+  concord dev                     run a temporary cluster on this machine
+  concord serve                   run one member of a cluster
+  concord put greeting hello      write a key
+  concord get greeting            read a key
+  concord watch --prefix svc/     print changes as they happen
+
+` + cmdutil.ExitCodesHelp
+
+// NewRootCommand returns the command concord with all its subcommands.
+func NewRootCommand(std cmdutil.Streams) *cobra.Command {
+	root := cmdutil.NewGroup("concord", "A strongly consistent key-value store", rootHelp)
+	root.SilenceErrors, root.SilenceUsage, root.Version = true, true, concord.Version
+	root.SetIn(std.In)
+	root.SetOut(std.Out)
+	root.SetErr(std.Err)
+	root.SetFlagErrorFunc(flagError)
+	root.SetUsageFunc(cmdutil.UsageFunc(root.UsageFunc()))
+	root.SetGlobalNormalizationFunc(cmdutil.NormalizeFlagName)
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flags().Lookup("endpoints") != nil {
+			if err := checkClientEnv(os.Environ()); err != nil {
+				return err
+			}
+		}
+		return cmdutil.CheckOutputFlag(cmd)
+	}
+	addCommands(root, std)
+	rejectUnknownTopics(root)
+	checkArgs(root)
+	addCompletion(root)
+	return root
+}
+
+// addCommands adds the top-level commands to root, in the groups of the help.
+func addCommands(root *cobra.Command, std cmdutil.Streams) {
+	type constructors = []func(cmdutil.Streams) *cobra.Command
+	for _, group := range []struct {
+		title    string
+		commands constructors
+	}{
+		{"Keys and leases:", constructors{
+			keys.NewGetCommand, keys.NewPutCommand, keys.NewDelCommand, keys.NewListCommand, keys.NewDiskUsageCommand,
+			keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand, keys.NewLeaseCommand,
+			locks.NewLockCommand, locks.NewElectCommand,
+		}},
+		{"Configuration:", constructors{
+			config.NewApplyCommand, config.NewDumpCommand, config.NewLoadCommand, config.NewEditCommand, config.NewRunCommand,
+		}},
+		{"Service discovery:", constructors{services.NewServiceCommand, services.NewDNSCommand}},
+		{"Members and clusters:", constructors{
+			serve.NewServeCommand, serve.NewInitCommand, serve.NewSecretCommand, serve.NewTLSCommand, serve.NewDevCommand,
+			etcd.NewEtcdCommand, cluster.NewClusterCommand, cluster.NewTopCommand, cluster.NewLogLevelCommand,
+			cluster.NewAlarmCommand, cluster.NewCompactCommand, cluster.NewDefragCommand,
+		}},
+		{"Backup and import:", constructors{backup.NewBackupCommand, backup.NewCheckCommand, backup.NewImportCommand}},
+		{"Authentication and permissions:", constructors{
+			auth.NewAuthCommand, auth.NewUserCommand, auth.NewRoleCommand, auth.NewTokenCommand, auth.NewCanCommand,
+		}},
+	} {
+		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
+		for _, newCommand := range group.commands {
+			cmd := newCommand(std)
+			cmd.GroupID = group.title
+			root.AddCommand(cmd)
+		}
+	}
+	root.AddCommand(newVersionCommand(std), newCommandTreeCommand(std))
+}

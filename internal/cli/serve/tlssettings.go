@@ -1,0 +1,95 @@
+package serve
+
+import (
+	"crypto/tls"
+	"log/slog"
+	"slices"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+// TLSVersions maps etcd's names of TLS versions to their numbers.
+var TLSVersions = map[string]uint16{"TLS1.2": tls.VersionTLS12, "TLS1.3": tls.VersionTLS13}
+
+// CipherSuites returns the IDs of TLS 1.2 cipher suites. It logs and ignores suites that Go
+// considers insecure.
+func CipherSuites(names []string, log *slog.Logger) ([]uint16, error) {
+	var ids []uint16
+	for _, name := range names {
+		// Old names of two suites do not end with _SHA256.
+		is := func(s *tls.CipherSuite) bool { return s.Name == name || s.Name == name+"_SHA256" }
+		if i := slices.IndexFunc(tls.CipherSuites(), is); i >= 0 {
+			ids = append(ids, tls.CipherSuites()[i].ID)
+		} else if slices.ContainsFunc(tls.InsecureCipherSuites(), is) {
+			log.Warn("ignoring an insecure cipher suite in the TLS settings", "suite", name)
+		} else {
+			return nil, cmdutil.Usagef("unexpected TLS cipher suite %q", name)
+		}
+	}
+	if len(names) > 0 && len(ids) == 0 {
+		return nil, cmdutil.Usagef("--cipher-suites contains only insecure suites: add a secure suite, or omit the flag")
+	}
+	return ids, nil
+}
+
+type tlsSettings struct {
+	Cert     string `set:"tls-cert" usage:"server certificate for clients (PEM); clients must then use TLS"`
+	Key      string `set:"tls-key" usage:"private key of --tls-cert; changes of certificate files are loaded automatically"`
+	ClientCA string `set:"tls-client-ca" usage:"CA certificates for client certificates; clients must then have a certificate"`
+	PeerCert string `set:"peer-tls-cert" usage:"certificate for connections between members; all members must then use TLS"`
+	PeerKey  string `set:"peer-tls-key" usage:"private key of --peer-tls-cert"`
+	PeerCA   string `set:"peer-tls-ca" usage:"CA certificates for the certificates of members"`
+
+	MinVersion string `set:"tls-min-version" usage:"minimum TLS version of clients: 1.3, or 1.2, which permits only cipher suites with forward secrecy"`
+}
+
+var minVersions = map[string]uint16{"1.2": tls.VersionTLS12, "1.3": tls.VersionTLS13}
+
+// check returns an error for contradictory TLS settings. hasPeers is true if other members are
+// configured.
+func (s *tlsSettings) check(hasPeers bool) error {
+	switch {
+	case minVersions[s.MinVersion] == 0:
+		return cmdutil.Usagef("invalid value %q for --tls-min-version: must be 1.3 or 1.2", s.MinVersion)
+	case (s.Cert == "") != (s.Key == ""):
+		return cmdutil.Usagef("--tls-cert and --tls-key must be specified together")
+	case s.ClientCA != "" && s.Cert == "":
+		return cmdutil.Usagef("--tls-client-ca requires --tls-cert and --tls-key")
+	case (s.PeerCert == "") != (s.PeerKey == "") || (s.PeerCert == "") != (s.PeerCA == ""):
+		return cmdutil.Usagef("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be specified together")
+	case s.PeerCert != "" && !hasPeers:
+		return cmdutil.Usagef("--peer-tls-cert requires --peers or --cluster")
+	}
+	return nil
+}
+
+// server returns the TLS configuration for the client port, or nil if TLS is not configured.
+func (s *tlsSettings) server(log *slog.Logger) (*tls.Config, error) {
+	if s.Cert == "" {
+		return nil, nil
+	}
+	source, err := certs.Open(certs.Files{
+		Cert: s.Cert, Key: s.Key, CA: s.ClientCA, RequireClient: s.ClientCA != "", MinVersion: minVersions[s.MinVersion],
+	}, log)
+	if err != nil {
+		return nil, err
+	}
+	return source.Server("h2", "http/1.1")
+}
+
+// peers returns the option that enables TLS between members, or nil if TLS is not configured.
+func (s *tlsSettings) peers(log *slog.Logger) ([]concord.Option, error) {
+	if s.PeerCert == "" {
+		return nil, nil
+	}
+	source, err := certs.Open(certs.Files{
+		Cert: s.PeerCert, Key: s.PeerKey, CA: s.PeerCA, RequireClient: true, MinVersion: tls.VersionTLS13,
+	}, log)
+	if err != nil {
+		return nil, err
+	}
+	cfg, err := source.Server()
+	return []concord.Option{concord.PeerTLS(cfg, source.Client)}, err
+}

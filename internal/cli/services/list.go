@@ -1,0 +1,194 @@
+package services
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/service"
+)
+
+const serviceListHelp = `List the healthy instances of the service NAME. Without NAME, list all services.
+
+The output formats are:
+  table       a table for the terminal
+  json        the response of GET /v1/services
+  text        one line per instance with HOST:PORT and the weight, for templates and scripts
+  hosts       lines in the format of /etc/hosts
+  prometheus  targets for the file-based service discovery of Prometheus`
+
+type serviceListOptions struct {
+	tags        []string
+	all         bool
+	consistency string
+}
+
+func newServiceListCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts serviceListOptions
+	cmd := &cobra.Command{
+		Use: "ls [NAME]", Short: "List the services, or the instances of one service", Long: serviceListHelp,
+		Example: "  concord service ls\n  concord service ls web --tag v2 -o text", Aliases: []string{"list"},
+		Args: cobra.MaximumNArgs(1),
+	}
+	cmd.Flags().StringSliceVar(&opts.tags, "tag", nil, "list only the instances with this tag; can be repeated")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "also list the instances that are not healthy")
+	cmd.Flags().StringVar(&opts.consistency, "consistency", "strong", "strong, leader or eventual; eventual also works without a quorum")
+	formats := []string{"table", servicesapi.FormatJSON, servicesapi.FormatText, servicesapi.FormatHosts, servicesapi.FormatPrometheus}
+	return env.Command(cmd, formats, func(ctx context.Context, args []string) error {
+		level, err := kv.ParseReadLevel(opts.consistency)
+		if err != nil {
+			return err
+		}
+		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
+			services := make([]service.Service, 1)
+			if len(args) == 0 {
+				services, err = service.List(ctx, s, level)
+			} else {
+				services[0], err = service.Lookup(ctx, s, args[0], level)
+			}
+			if err != nil {
+				return err
+			}
+			return printServices(&env.Printer, services, &opts, len(args) == 1)
+		})
+	})
+}
+
+func printServices(printer *cmdutil.Printer, services []service.Service, opts *serviceListOptions, single bool) error {
+	selected := make([]service.Service, len(services))
+	for i, s := range services {
+		services[i], selected[i] = s.WithTags(opts.tags...), servicesapi.Select(s, opts.all, opts.tags)
+		reportInvalidKeys(printer.Streams, s.Invalid)
+		if s.MassFailure && printer.Format == "table" {
+			fmt.Fprintf(printer.Err, "Mass failure of %s: clients receive the last healthy instances for at most five minutes.\n", s.Name)
+		}
+	}
+	switch {
+	case printer.Format != "table":
+		_, err := printer.Out.Write(servicesapi.Encode(printer.Format, selected, single))
+		return err
+	case !single:
+		return cmdutil.PrintTable(printer.Out, []string{"SERVICE", "UP", "UNKNOWN", "DOWN", "TAGS"}, serviceRows(services))
+	}
+	var rows [][]string
+	for _, in := range selected[0].Instances {
+		rows = append(rows,
+			[]string{in.ID, in.HostPort(), instanceState(&in), cmdutil.OrDash(strings.Join(in.Tags, ",")), cmdutil.OrDash(in.Reason)})
+	}
+	err := cmdutil.PrintTable(printer.Out, []string{"ID", "ADDRESS", "STATE", "TAGS", "REASON"}, rows)
+	if hidden := len(services[0].Instances) - len(rows); hidden > 0 {
+		fmt.Fprintf(printer.Err, "Instances that are not healthy: %d. The flag --all lists them.\n", hidden)
+	}
+	return err
+}
+
+func reportInvalidKeys(std cmdutil.Streams, keys []service.InvalidKey) {
+	for _, k := range keys {
+		fmt.Fprintf(std.Err, "The key %s is ignored: %s\n", cmdutil.Printable([]byte(k.Key)), cmdutil.ReplaceUnprintable(k.Reason))
+	}
+}
+
+func serviceRows(services []service.Service) (rows [][]string) {
+	for _, s := range services {
+		counts, tags := map[service.State]int{}, map[string]bool{}
+		for _, in := range s.Instances {
+			counts[in.State]++
+			for _, tag := range in.Tags {
+				tags[tag] = true
+			}
+		}
+		if len(s.Instances) > 0 {
+			rows = append(rows, []string{
+				s.Name, strconv.Itoa(counts[service.Up]), strconv.Itoa(counts[service.Unknown]), strconv.Itoa(counts[service.Down]),
+				cmdutil.OrDash(strings.Join(slices.Sorted(maps.Keys(tags)), ",")),
+			})
+		}
+	}
+	return rows
+}
+
+func instanceState(in *service.Instance) string {
+	if in.Retained {
+		return "retained"
+	}
+	return string(in.State)
+}
+
+const serviceWatchHelp = `Print the instances of the service NAME, and then each change, until the command is interrupted.
+Each line contains an event, the ID and the address of the instance, and the reason. The events are:
+  up, down, unknown  the state of the instance
+  retained           the instance has failed, but clients still receive it because of a mass failure
+  changed            the address, the tags or the metadata have changed
+  removed            the instance was deregistered, or its TTL has passed`
+
+type serviceEvent struct {
+	Event string `json:"event"`
+	service.Instance
+}
+
+func newServiceWatchCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var tags []string
+	cmd := &cobra.Command{
+		Use: "watch NAME", Short: "Print the changes of the instances of a service", Long: serviceWatchHelp,
+		Example: "  concord service watch web", Args: cobra.ExactArgs(1),
+	}
+	cmd.Flags().StringSliceVar(&tags, "tag", nil, "print only the instances with this tag; can be repeated")
+	return env.Command(cmd, []string{"value", "jsonl"}, func(ctx context.Context, args []string) error {
+		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
+			if _, err := service.Lookup(ctx, s, args[0]); err != nil { // fails if no member responds; Watch would wait instead
+				return err
+			}
+			var last service.Service
+			for next, err := range service.Watch(ctx, s, args[0]) {
+				if err != nil {
+					return err
+				}
+				if next = next.WithTags(tags...); !slices.Equal(last.Invalid, next.Invalid) {
+					reportInvalidKeys(std, next.Invalid)
+				}
+				for _, e := range serviceEvents(last.Instances, next.Instances) {
+					line := strings.TrimSpace(e.Event + " " + e.ID + " " + e.HostPort() + " " + cmdutil.ReplaceUnprintable(e.Reason))
+					if err := env.PrintValue(e, line); err != nil {
+						return err
+					}
+				}
+				last = next
+			}
+			return nil
+		})
+	})
+}
+
+func serviceEvents(before, after []service.Instance) (events []serviceEvent) {
+	missing := make(map[string]service.Instance, len(before))
+	for _, in := range before {
+		missing[in.ID] = in
+	}
+	for _, in := range after {
+		old := missing[in.ID]
+		delete(missing, in.ID)
+		if instanceState(&old) != instanceState(&in) {
+			events = append(events, serviceEvent{instanceState(&in), in})
+		} else if !reflect.DeepEqual(old, in) {
+			events = append(events, serviceEvent{"changed", in})
+		}
+	}
+	for _, in := range before {
+		if _, removed := missing[in.ID]; removed {
+			in.State, in.Reason, in.Retained = "", "", false
+			events = append(events, serviceEvent{"removed", in})
+		}
+	}
+	return events
+}

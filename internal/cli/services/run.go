@@ -1,0 +1,204 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/service"
+)
+
+const serviceRunHelp = `Run a program as an instance of the service NAME. The command registers the instance when its
+port accepts connections, and renews the TTL while the program runs. After a crash of this
+machine, the instance disappears when the TTL has passed.
+
+The command forwards signals to the program. After SIGINT, SIGTERM or SIGQUIT, the command first
+deregisters the instance, so that clients send no new requests to a program that stops.
+
+The environment of the program contains CONCORD_SERVICE, CONCORD_SERVICE_ID,
+CONCORD_SERVICE_ADDRESS and CONCORD_SERVICE_PORT.
+
+The command returns the exit code of the program. Additional exit codes:
+  5    no member responds at the start
+  6    the permission for the registration is missing
+  126  the program cannot be executed
+  127  the program was not found`
+
+func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	opts := instanceOptions{ttl: cmdutil.TTL(service.DefaultTTL)}
+	var drain time.Duration
+	cmd := &cobra.Command{
+		Use: "run NAME -- PROGRAM [ARG]...", Short: "Run a program and register it as an instance of a service",
+		Long: serviceRunHelp, Example: "  concord service run web --port 8080 --tag v2 --ttl 10s -- ./web",
+		Args: cobra.ArbitraryArgs,
+	}
+	opts.add(cmd.Flags())
+	cmd.Flags().Var(&opts.ttl, "ttl", "time after which the instance disappears if this machine fails")
+	cmd.Flags().DurationVar(&drain, "drain", 100*time.Millisecond, "time between the deregistration and the signal that stops the program")
+	env.AddConnectionFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		name, program, err := cmdutil.ProgramArgs(cmd, args)
+		switch {
+		case err != nil:
+			return err
+		case len(program) == 0:
+			return cmdutil.Usage(errors.New("missing program; nothing was done"),
+				"Write -- and the program after the flags, or use 'concord service register'.")
+		case opts.ttl == 0 || drain < 0:
+			return cmdutil.Usagef("invalid duration: --ttl must be at least %v, and --drain must not be negative", service.MinTTL)
+		}
+		in, err := opts.parse(cmd.Flags(), name)
+		if err != nil {
+			return err
+		}
+		return env.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			if in, err = completeInstance(ctx, c, in); err != nil {
+				return err
+			}
+			if err := service.DryRun(ctx, c, in); err != nil && !canRetry(err) {
+				return err
+			}
+			s := &serviceProcess{std: std, store: c, instance: in, ttl: time.Duration(opts.ttl)}
+			return s.run(ctx, program, drain)
+		})
+	}
+	return cmd
+}
+
+// serviceProcess runs and registers the user's program for 'concord service run'.
+type serviceProcess struct {
+	std      cmdutil.Streams
+	store    kv.Store
+	instance service.Instance
+	ttl      time.Duration
+}
+
+// run runs the user's program, unless ctx is already canceled. If ctx is canceled later, the
+// program continues. The reason is that SIGHUP also cancels ctx, and many programs must keep
+// running after SIGHUP.
+func (s *serviceProcess) run(ctx context.Context, program []string, drain time.Duration) error {
+	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer fail(nil)
+	registering, stop := context.WithCancel(running)
+	portInUse, ended := s.accepts(ctx), make(chan bool)
+	go func() {
+		registered, err := s.keepRegistered(registering, portInUse)
+		if err != nil {
+			fail(err)
+		}
+		ended <- registered
+	}()
+	deregister := sync.OnceValue(func() bool {
+		stop()
+		return <-ended
+	})
+	status, err := childprocess.Run(running, s.command(program), childprocess.Options{Interrupted: ctx, BeforeStop: sync.OnceFunc(func() {
+		if deregister() {
+			time.Sleep(drain)
+		}
+	})})
+	deregister()
+	if failed := context.Cause(running); failed != nil {
+		return fmt.Errorf("register %s: %w", s.instance.Service, failed)
+	}
+	return cmdutil.ProgramResult(ctx, s.std, program[0], status, err)
+}
+
+func (s *serviceProcess) command(program []string) *exec.Cmd {
+	in := &s.instance
+	cmd := exec.Command(program[0], program[1:]...)
+	cmd.Env = append(os.Environ(), "CONCORD_SERVICE="+in.Service, "CONCORD_SERVICE_ID="+in.ID,
+		"CONCORD_SERVICE_ADDRESS="+in.Address, "CONCORD_SERVICE_PORT="+strconv.Itoa(in.Port))
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.std.In, s.std.Out, s.std.Err
+	return cmd
+}
+
+func (s *serviceProcess) accepts(ctx context.Context) bool {
+	d := net.Dialer{Timeout: time.Second}
+	conn, err := d.DialContext(ctx, "tcp", s.instance.HostPort())
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
+}
+
+const (
+	portPoll = 25 * time.Millisecond
+	// portHint is the delay before the warning that the service's port accepts no connections.
+	portHint = 5 * time.Second
+	// bindTime is the delay before the registration if the port is already in use. The user's
+	// program cannot listen on that port, and usually fails within this time. An earlier
+	// registration could replace the registration of the instance that uses the port.
+	bindTime = 500 * time.Millisecond
+)
+
+// keepRegistered registers the instance when its port accepts connections, and deregisters the instance when ctx
+// ends. It returns an error only if a retry cannot succeed.
+func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (registered bool, err error) {
+	wait := portPoll
+	if portInUse {
+		wait = bindTime
+	}
+	started, hinted, warned := time.Now(), false, false
+	for ; sleep(ctx, wait); wait = min(portPoll+time.Since(started)/20, time.Second) {
+		if !s.accepts(ctx) {
+			if !hinted && time.Since(started) > portHint && ctx.Err() == nil {
+				hinted = true
+				s.report("not registered yet, because %s accepts no connections; check --address and --port", s.instance.HostPort())
+			}
+			continue
+		}
+		// Ignore the cancellation of ctx. A canceled call could register the instance and still
+		// return an error. Without the Registration, this process could not deregister the
+		// instance.
+		r, err := register(context.WithoutCancel(ctx), s.std, s.store, s.instance, s.ttl)
+		switch {
+		case err == nil:
+			s.report("registered at %s", s.instance.HostPort())
+			<-ctx.Done()
+			if err := r.Close(ctx); err != nil {
+				s.report("not deregistered, but the instance disappears in at most %v: %v", s.ttl, err)
+			}
+			return true, nil
+		case !canRetry(err):
+			return false, err
+		case !warned:
+			warned = true
+			s.report("cannot register the instance; retrying: %v", err)
+		}
+	}
+	return false, nil
+}
+
+// canRetry reports whether a registration that has failed with err can succeed later.
+func canRetry(err error) bool {
+	code := kv.CodeOf(err)
+	return code == kv.Unavailable || code == kv.Canceled || code == kv.ResourceExhausted || errors.Is(err, kv.ErrLeaseNotFound)
+}
+
+func (s *serviceProcess) report(format string, args ...any) {
+	fmt.Fprintf(s.std.Err, "service %s: %s\n", s.instance.Service, fmt.Sprintf(format, args...))
+}
+
+// sleep waits for a duration. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,220 @@
+// Package services contains the commands for service discovery.
+package services
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/service"
+)
+
+// NewServiceCommand returns the command 'concord service'.
+func NewServiceCommand(std cmdutil.Streams) *cobra.Command {
+	return cmdutil.NewGroup("service", "Register services and find their instances",
+		"Register the instances of services, and find them. Clients can also find the instances with DNS\n"+
+			"(NAME.service.concord) and with HTTP (GET /v1/services/NAME).",
+		newServiceRunCommand(std), newServiceRegisterCommand(std), newServiceDeregisterCommand(std),
+		newServiceListCommand(std), newServiceWatchCommand(std))
+}
+
+type instanceOptions struct {
+	instance service.Instance
+	check    service.Check
+	meta     []string
+	ttl      cmdutil.TTL
+}
+
+func (o *instanceOptions) add(flags *pflag.FlagSet) {
+	in, c := &o.instance, &o.check
+	flags.IntVar(&in.Port, "port", 0, "port of the instance (required)")
+	flags.StringVar(&in.Address, "address", "",
+		"IP address or host name of the instance (default: the address from which this machine connects to the members)")
+	flags.StringVar(&in.ID, "id", "", "ID of the instance (default ADDRESS:PORT)")
+	flags.StringSliceVar(&in.Tags, "tag", nil, "tag by which clients can select the instance; can be repeated")
+	flags.StringArrayVar(&o.meta, "meta", nil, "metadata for clients, as NAME=VALUE; can be repeated")
+	flags.IntVar(&in.Weight, "weight", 1, "relative share of the requests that the instance should receive")
+	flags.StringVar(&c.URL, "check", "",
+		"health check that the members run: tcp, grpc, /PATH for HTTP, or a URL with the scheme tcp, http, https, grpc or grpcs")
+	flags.DurationVar(&c.Interval, "check-interval", 0, "time between two tests of the health check (default 5s)")
+	flags.DurationVar(&c.Timeout, "check-timeout", 0, "time limit of one test (default 2s)")
+	flags.IntVar(&c.UpAfter, "check-up-after", 0, "number of consecutive successful tests after which the instance is up (default 2)")
+	flags.IntVar(&c.DownAfter, "check-down-after", 0, "number of consecutive failed tests after which the instance is down (default 3)")
+	flags.DurationVar(&c.RemoveAfter, "check-remove-after", 0, "deregister the instance after it has been down for this time (default: never)")
+	flags.BoolVar(&c.SkipVerify, "check-skip-verify", false, "accept any TLS certificate in the health check")
+}
+
+// parse returns the instance that the flags describe. If --address is not set, the address is empty; see
+// [completeInstance].
+func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.Instance, err error) {
+	if err := cmdutil.CheckFlagsNotEmpty(flags, "address", "id", "check"); err != nil {
+		return in, err
+	}
+	in = o.instance
+	in.Service = name
+	switch {
+	case !flags.Changed("port"):
+		return in, cmdutil.Usage(errors.New("missing flag --port"), "Specify the port on which the service listens, for example --port 8080.")
+	case in.Weight == 0:
+		return in, cmdutil.Usagef("invalid value 0 for --weight: must be 1 to 65535")
+	case o.check.URL != "":
+		in.Check = &o.check
+	case o.check != service.Check{}:
+		return in, cmdutil.Usage(errors.New("flags that start with --check- need the flag --check"),
+			"Specify the type of the health check, for example --check tcp.")
+	}
+	for _, entry := range o.meta {
+		key, value, ok := strings.Cut(entry, "=")
+		if !ok {
+			return in, cmdutil.Usagef("invalid value %q for --meta: must be NAME=VALUE", entry)
+		}
+		if in.Meta == nil {
+			in.Meta = map[string]string{}
+		}
+		in.Meta[key] = value
+	}
+	if d := time.Duration(o.ttl); d != 0 && d < service.MinTTL {
+		return in, cmdutil.Usagef("invalid value %v for --ttl: must be at least %v", d, service.MinTTL)
+	}
+	test := in // report invalid flags before the command connects to a member
+	if test.Address == "" {
+		test.Address = "127.0.0.1"
+	}
+	_, err = test.Validate()
+	return in, err
+}
+
+// completeInstance returns the instance with all defaults. It contacts a member, so that a command fails early if
+// no member responds.
+func completeInstance(ctx context.Context, c *client.Client, in service.Instance) (service.Instance, error) {
+	members, err := c.Members(ctx)
+	if err != nil {
+		return in, err
+	}
+	if in.Address == "" {
+		addrs := c.Endpoints()
+		for _, m := range members {
+			addrs = slices.Concat(addrs, m.ClientAddrs, m.PeerAddrs)
+		}
+		in.Address = sourceAddress(ctx, addrs)
+	}
+	return in.Validate()
+}
+
+// sourceAddress returns the IP address from which this machine connects to the cluster. It uses the
+// first entry of addrs that is not a loopback address. If all entries are loopback addresses, the
+// cluster runs only on this machine, and the result is 127.0.0.1.
+func sourceAddress(ctx context.Context, addrs []string) string {
+	d := net.Dialer{Timeout: time.Second}
+	for _, addr := range addrs {
+		if u, err := url.Parse(addr); err == nil && u.Host != "" {
+			addr = u.Host
+		}
+		conn, err := d.DialContext(ctx, "udp", addr) // selects a route, but sends no packet
+		if err != nil {
+			continue
+		}
+		_ = conn.Close()
+		if ip := conn.LocalAddr().(*net.UDPAddr).IP; ip.IsGlobalUnicast() {
+			return ip.String()
+		}
+	}
+	return "127.0.0.1"
+}
+
+func newServiceRegisterCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts instanceOptions
+	var keepAlive bool
+	cmd := &cobra.Command{
+		Use: "register NAME", Short: "Register an instance of a service",
+		Long: "Register an instance of the service NAME, and print the ID of the instance. An instance needs a TTL\n" +
+			"or a health check, so that a stopped instance does not remain in the responses:\n\n" +
+			"  --ttl 30s      The instance disappears after this time, unless the command is repeated.\n" +
+			"  --keep-alive   The command renews the TTL until it is interrupted, and then deregisters the instance.\n" +
+			"  --check tcp    The members test the instance. The instance remains until it is deregistered.",
+		Example: "  concord service register db --address 10.0.0.7 --port 5432 --check tcp\n" +
+			"  concord service register web --port 8080 --tag v2 --keep-alive",
+		Args: cobra.ExactArgs(1),
+	}
+	opts.add(cmd.Flags())
+	cmd.Flags().Var(&opts.ttl, "ttl", "time after which the instance disappears without a renewal (default 10s, or with --check no TTL)")
+	cmd.Flags().BoolVar(&keepAlive, "keep-alive", false, "renew the TTL until the command is interrupted")
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		in, err := opts.parse(cmd.Flags(), args[0])
+		if err != nil {
+			return err
+		}
+		ttl := time.Duration(opts.ttl)
+		if ttl == 0 && (in.Check == nil || keepAlive) {
+			ttl = service.DefaultTTL
+		}
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			if in, err = completeInstance(ctx, c, in); err != nil {
+				return err
+			}
+			if keepAlive {
+				return registerUntilInterrupted(ctx, &env.Printer, c, in, ttl)
+			}
+			if _, err := service.Put(ctx, c, in, ttl); err != nil {
+				return err
+			}
+			if !cmd.Flags().Changed("ttl") && ttl != 0 {
+				fmt.Fprintf(env.Err,
+					"The instance disappears in %v. Repeat the command before then, or use --keep-alive, --check or 'concord service run'.\n", ttl)
+			}
+			return env.PrintValue(servicesapi.Registered{Instance: in, TTL: ttl.Milliseconds()}, in.ID)
+		})
+	})
+}
+
+func register(ctx context.Context, std cmdutil.Streams, s kv.Store, in service.Instance, ttl time.Duration) (*service.Registration, error) {
+	log, _, _ := daemon.NewLogger(std, "info", "text") // the level and the format are valid
+	return service.Register(ctx, s, in, service.TTL(ttl), service.Logger(log))
+}
+
+func registerUntilInterrupted(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in service.Instance, ttl time.Duration) error {
+	r, err := register(ctx, printer.Streams, s, in, ttl)
+	if err != nil {
+		return err
+	}
+	if err = printer.PrintValue(servicesapi.Registered{Instance: in, TTL: ttl.Milliseconds()}, in.ID); err == nil {
+		<-ctx.Done()
+	}
+	return errors.Join(err, r.Close(ctx))
+}
+
+func newServiceDeregisterCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "deregister NAME ID", Short: "Remove an instance of a service",
+		Long:    "Remove one instance of the service NAME, with its health check. 'concord service ls NAME --all' lists the IDs.",
+		Example: "  concord service deregister db 10.0.0.7:5432",
+		Args:    cobra.ExactArgs(2),
+	}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
+			err := service.Deregister(ctx, s, args[0], args[1])
+			if errors.Is(err, service.ErrNotRegistered) {
+				return cmdutil.WithHint(err, "'concord service ls "+args[0]+" --all' lists the IDs.")
+			}
+			if err != nil {
+				return err
+			}
+			return env.PrintValue(map[string]any{"service": strings.ToLower(args[0]), "id": args[1], "deregistered": true}, "deregistered")
+		})
+	})
+}

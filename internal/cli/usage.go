@@ -1,0 +1,147 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/spelling"
+)
+
+func checkArgs(cmd *cobra.Command) {
+	if check := cmd.Args; check != nil {
+		cmd.Args = func(cmd *cobra.Command, args []string) error {
+			err := check(cmd, args)
+			if err == nil || cmdutil.IsUsage(err) {
+				return err
+			}
+			return argumentError(cmd, args, err)
+		}
+	}
+	for _, sub := range cmd.Commands() {
+		checkArgs(sub)
+	}
+}
+
+// argumentError describes an unknown command or a wrong number of arguments. If the
+// command accepts arguments, the error does not contain them, because they can be
+// secrets.
+func argumentError(cmd *cobra.Command, args []string, err error) error {
+	if cmd.HasAvailableSubCommands() {
+		hint := "'" + cmd.CommandPath() + " --help' lists the commands."
+		if similar := similarCommands(cmd, args[0]); len(similar) > 0 {
+			hint = "Did you mean '" + strings.Join(similar, "' or '") + "'?"
+		}
+		return cmdutil.Usage(err, hint)
+	}
+	names := strings.Fields(cmd.Use)[1:]
+	required := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return strings.HasPrefix(name, "[") })
+	switch {
+	case len(names) == 0:
+		err = fmt.Errorf("unexpected argument %q: '%s' accepts no arguments", args[0], cmd.CommandPath())
+	case len(args) < len(required):
+		err = fmt.Errorf("missing argument %s", strings.Join(required[len(args):], " "))
+	default:
+		err = fmt.Errorf("too many arguments: %d, but '%s' accepts at most %d", len(args), cmd.CommandPath(), len(names))
+	}
+	hint := "Usage: " + cmd.UseLine()
+	if slices.ContainsFunc(args, func(arg string) bool { return !strings.HasPrefix(arg, "-") && cmdutil.CheckKey("", arg) != nil }) {
+		hint = "Type flags with - or --, and quotes as \" or ', not with typographic characters."
+	}
+	return cmdutil.Usage(err, hint)
+}
+
+// rejectUnknownTopics makes 'concord help' and 'concord completion' reject unknown arguments.
+func rejectUnknownTopics(root *cobra.Command) {
+	root.InitDefaultHelpCmd()
+	root.InitDefaultCompletionCmd()
+	for _, cmd := range root.Commands() {
+		switch cmd.Name() {
+		case "help":
+			cmd.Args = func(_ *cobra.Command, args []string) error {
+				topic, rest, err := root.Find(args)
+				if err == nil && len(rest) > 0 {
+					hint := "'" + topic.CommandPath() + " --help' lists the commands."
+					err = cmdutil.Usage(fmt.Errorf("unknown command %q for %q", rest[0], topic.CommandPath()), hint)
+				}
+				return err
+			}
+		case "completion":
+			cmd.Args = cobra.NoArgs
+			cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+		}
+	}
+}
+
+func flagError(cmd *cobra.Command, err error) error {
+	hint := "'" + cmd.CommandPath() + " --help' lists the flags."
+	var invalid *pflag.InvalidValueError
+	var unknown *pflag.NotExistError
+	switch {
+	case errors.As(err, &invalid):
+		err = cmdutil.InvalidValue("--"+invalid.GetFlag().Name, invalid.GetFlag(), invalid.GetValue(), invalid.Unwrap())
+	case errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "":
+		if similar := similarFlags(cmd, unknown.GetSpecifiedName()); len(similar) > 0 {
+			hint = "Did you mean " + strings.Join(similar, " or ") + "? " + hint
+		}
+	case errors.As(err, &unknown) && unicode.IsDigit(rune(unknown.GetSpecifiedName()[0])):
+		return negativeArgument(cmd, "-"+unknown.GetSpecifiedShortnames())
+	case errors.As(err, &unknown):
+		hint += " Write -- before an argument that starts with -, for example 'concord put KEY -- -v'."
+	}
+	return cmdutil.Usage(err, hint)
+}
+
+// negativeArgument is the error for an argument such as -5, which pflag parses as a
+// flag.
+func negativeArgument(cmd *cobra.Command, arg string) error {
+	if strings.Contains(cmd.UseLine(), " TTL") {
+		return cmdutil.Usagef("invalid TTL %q: %w", arg, cmdutil.ErrTTL)
+	}
+	return cmdutil.Usage(
+		fmt.Errorf("unknown flag %s of '%s'", arg, cmd.CommandPath()),
+		"If it is an argument, write -- before the arguments: '"+cmd.CommandPath()+" -- "+arg+"'.",
+	)
+}
+
+const maxSuggestions = 3
+
+func similarFlags(cmd *cobra.Command, name string) (similar []string) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		part := len(name) >= 3 && (strings.Contains(f.Name, name) || strings.HasPrefix(name, f.Name))
+		if !f.Hidden && (part || isSimilar(f.Name, name)) {
+			similar = append(similar, "--"+f.Name)
+		}
+	})
+	return similar[:min(len(similar), maxSuggestions)]
+}
+
+// similarCommands returns suggestions for an unknown command name. They are the subcommands of cmd
+// with a similar name, and the commands one level deeper with exactly this name.
+func similarCommands(cmd *cobra.Command, name string) (similar []string) {
+	for _, sub := range cmd.Commands() {
+		part := strings.HasPrefix(sub.Name(), name) || strings.HasPrefix(name, sub.Name())
+		if sub.IsAvailableCommand() && (part || isSimilar(sub.Name(), name) || slices.Contains(sub.SuggestFor, name)) {
+			similar = append(similar, sub.CommandPath())
+		}
+		for _, deeper := range sub.Commands() {
+			if deeper.Name() == name {
+				similar = append(similar, deeper.CommandPath())
+			}
+		}
+	}
+	return similar[:min(len(similar), maxSuggestions)]
+}
+
+// isSimilar reports whether two names differ in at most two letters, or only in letter order.
+func isSimilar(name, typed string) bool {
+	return spelling.Distance(name, typed) <= min(2, len(typed)/3) || sortedLetters(name) == sortedLetters(typed)
+}
+
+func sortedLetters(s string) string { return string(slices.Sorted(slices.Values([]byte(s)))) }
