@@ -50,7 +50,10 @@ func (e *DamageError) Error() string { return e.Err.Error() + "; " + e.Next }
 func (e *DamageError) Unwrap() error { return e.Err }
 
 const (
-	nextRejoin   = "if the cluster has other members, restart this one with 'concord serve --rejoin' and its --peers to copy the data from them; a single member needs a backup: 'concord backup restore FILE --data-dir NEW-DIRECTORY'; without a backup, 'concord cluster recover DIRECTORY' shows which data can be recovered"
+	nextRejoin = "if the cluster has other members, " +
+		"restart this one with 'concord serve --rejoin' and its --peers to copy the data from them; " +
+		"a single member needs a backup: 'concord backup restore FILE --data-dir NEW-DIRECTORY'; " +
+		"without a backup, 'concord cluster recover DIRECTORY' shows which data can be recovered"
 	nextSnapshot = "the member can start without it, from another snapshot and the log, and will write a new one later"
 )
 
@@ -68,7 +71,8 @@ func Check(dir string) (r Report, err error) {
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
 	if names, _ := fsys.ReadDir(dir); slices.Contains(names, completeDir) || slices.Contains(names, installingDir) {
-		return r, kv.Errorf(kv.FailedPrecondition, "check %s: a replacement of the data was interrupted before all files were moved; start the member, or run 'concord cluster recover %[1]s'", dir)
+		return r, kv.Errorf(kv.FailedPrecondition, "check %s: a replacement of the data was interrupted before all files were moved; "+
+			"start the member, or run 'concord cluster recover %[1]s'", dir)
 	}
 	o := newOverlay(fsys)
 	defer func() { err = errors.Join(err, o.close()) }()

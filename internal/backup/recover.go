@@ -212,7 +212,8 @@ func (r *recovery) replay(m *machine.Machine) (now int64, err error) {
 		}
 		return int64(m.Status().Time), nil
 	}
-	return 0, fmt.Errorf("no valid snapshot in the index range of the log, %d to %d: %w", r.log.FirstIndex(), r.log.LastIndex(), errors.Join(failed, kv.ErrCorrupt))
+	return 0, fmt.Errorf("no valid snapshot in the index range of the log, %d to %d: %w",
+		r.log.FirstIndex(), r.log.LastIndex(), errors.Join(failed, kv.ErrCorrupt))
 }
 
 func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) error {
@@ -231,7 +232,8 @@ func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) e
 		found = true
 	}
 	if !found {
-		return kv.Errorf(kv.FailedPrecondition, "member %v is not in its own member list: it was removed or has not received any data yet; use the data directory of another member", self)
+		return kv.Errorf(kv.FailedPrecondition, "member %v is not in its own member list: it was removed or has not received any data yet; "+
+			"use the data directory of another member", self)
 	}
 	if err, failed := m.ApplyMembers(at, machine.EncodeMembers(nil, append(first, changes...)...)).(error); failed {
 		return err

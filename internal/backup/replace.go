@@ -90,7 +90,8 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 			return "", err
 		}
 	} else if len(data) == 0 && slices.Contains(names, buildingDir) {
-		return "", kv.Errorf(kv.FailedPrecondition, "%s has no data, because 'concord backup restore' was interrupted; repeat that command, or delete %s to start without data", dir, filepath.Join(dir, buildingDir))
+		return "", kv.Errorf(kv.FailedPrecondition, "%s has no data, because 'concord backup restore' was interrupted; "+
+			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, buildingDir))
 	}
 	if !slices.Contains(names, replacedDir) {
 		return "", nil
@@ -173,7 +174,8 @@ func CheckInterrupted(fsys vfs.FS, dir string) error {
 	for _, created := range []string{dir + ".tmp", dir + ".aside-1", dir + ".aside-2"} {
 		names, _ := fsys.ReadDir(created)
 		if slices.Contains(names, memberfile.Name) && (created == dir+".tmp" || slices.Contains(names, "BUILDING")) {
-			return kv.Errorf(kv.FailedPrecondition, "%s has no data, because a command was interrupted before it renamed %s; rename %[2]s to %[1]s, or delete it to start without data", dir, created)
+			return kv.Errorf(kv.FailedPrecondition, "%s has no data, because a command was interrupted before it renamed %s; "+
+				"rename %[2]s to %[1]s, or delete it to start without data", dir, created)
 		}
 	}
 	return nil

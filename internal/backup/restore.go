@@ -155,7 +155,8 @@ func checkEmpty(fsys vfs.FS, dir string) error {
 	case err != nil:
 		return err
 	case slices.Contains(names, completeDir), slices.Contains(names, installingDir):
-		return kv.Errorf(kv.FailedPrecondition, "%s contains complete data: an earlier command was interrupted after it had written all files; start the member with this directory", dir)
+		return kv.Errorf(kv.FailedPrecondition, "%s contains complete data: an earlier command was interrupted after it had written all files; "+
+			"start the member with this directory", dir)
 	}
 	if names, err = dataNames(fsys, dir); len(names) > 0 {
 		return kv.Errorf(kv.FailedPrecondition, "%s is not empty; specify a directory that does not exist", dir)
@@ -241,7 +242,8 @@ func loadBackup(fsys vfs.FS, dir string, backup io.Reader, m *machine.Machine) (
 
 func checkStateHash(meta snapshot.Meta, m *machine.Machine) error {
 	if index, hash := m.Hash(); index != meta.Index || hash != meta.Hash {
-		return fmt.Errorf("the restored state has index %d and hash %x, but the snapshot specifies index %d and hash %x: %w", index, hash, meta.Index, meta.Hash, kv.ErrCorrupt)
+		return fmt.Errorf("the restored state has index %d and hash %x, but the snapshot specifies index %d and hash %x: %w",
+			index, hash, meta.Index, meta.Hash, kv.ErrCorrupt)
 	}
 	return nil
 }

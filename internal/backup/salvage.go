@@ -153,7 +153,8 @@ func (s *salvage) load(snaps *snapshot.Store, log *wal.Log) error {
 		}
 		return nil
 	}
-	return fmt.Errorf("no valid snapshot; restore a backup with 'concord backup restore': %w", errors.Join(append(s.done.Damage, kv.ErrCorrupt)...))
+	return fmt.Errorf("no valid snapshot; restore a backup with 'concord backup restore': %w",
+		errors.Join(append(s.done.Damage, kv.ErrCorrupt)...))
 }
 
 func (s *salvage) replace() (err error) {

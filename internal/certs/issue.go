@@ -174,7 +174,8 @@ func (a *Authority) sign(public crypto.PublicKey, c Certificate) ([]byte, error)
 		template.NotAfter = a.cert.NotAfter
 	}
 	if !template.NotAfter.After(time.Now()) {
-		return nil, fmt.Errorf("the certificate authority %q expired at %s; create a new one", a.cert.Subject.CommonName, a.cert.NotAfter.Format(time.DateTime))
+		return nil, fmt.Errorf("the certificate authority %q expired at %s; create a new one",
+			a.cert.Subject.CommonName, a.cert.NotAfter.Format(time.DateTime))
 	}
 	template.KeyUsage = x509.KeyUsageDigitalSignature
 	if c.Server {
@@ -221,7 +222,8 @@ func newKey() (*ecdsa.PrivateKey, error) {
 
 // newTemplate returns the common fields of a new certificate. The caller sets the allowed uses.
 func newTemplate(name string, life time.Duration) (*x509.Certificate, error) {
-	if name == "" || len(name) > maxCommonName || !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+	if name == "" || len(name) > maxCommonName || !utf8.ValidString(name) ||
+		strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return nil, fmt.Errorf("invalid certificate name %q: must be 1 to %d bytes of printable text", name, maxCommonName)
 	}
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
@@ -290,7 +292,8 @@ type ExposedError struct {
 
 // Error names the file and the next step.
 func (e *ExposedError) Error() string {
-	return fmt.Sprintf("other users can access %s (mode %04o); run 'chmod 600 %[1]s', and replace the secret if another user may have read it", e.Path, e.Mode.Perm())
+	return fmt.Sprintf("other users can access %s (mode %04o); run 'chmod 600 %[1]s', and replace the secret if another user may have read it",
+		e.Path, e.Mode.Perm())
 }
 
 // CheckSecretFile returns an [ExposedError] if other users can read or change the file at path.

@@ -74,7 +74,9 @@ func (n *Node) answerBootstraps(id memberfile.File, h *peerHandler) (loop func(c
 
 // newBootstrapper returns a Bootstrapper that responds to the queries of other processes. Its
 // initial state is the stored bootstrap record, after the callback adapt has adjusted it.
-func (n *Node) newBootstrapper(store *bootstrapStore, adapt func(bootstrap.Record) bootstrap.Record, h *peerHandler) (*bootstrap.Bootstrapper, error) {
+func (n *Node) newBootstrapper(
+	store *bootstrapStore, adapt func(bootstrap.Record) bootstrap.Record, h *peerHandler,
+) (*bootstrap.Bootstrapper, error) {
 	record, err := loadRecord(store.file)
 	if err != nil {
 		return nil, err
@@ -164,7 +166,8 @@ func loadRecord(f memberfile.File) (bootstrap.Record, error) {
 		}
 	}
 	if r.ID != f.ID {
-		return r, kv.Errorf(kv.DataLoss, "%s contains the bootstrap record of member %x, but the data directory belongs to member %x: restore the correct file, or restore a backup", memberfile.Name, r.ID, f.ID)
+		return r, kv.Errorf(kv.DataLoss, "%s contains the bootstrap record of member %x, but the data directory belongs to member %x: "+
+			"restore the correct file, or restore a backup", memberfile.Name, r.ID, f.ID)
 	}
 	return r, nil
 }

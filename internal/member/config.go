@@ -123,17 +123,20 @@ func (c *Config) validate() error {
 		return kv.Errorf(kv.InvalidArgument, "invalid heartbeat interval %v: must be at least 1ms", c.Heartbeat)
 	}
 	if c.ElectionTimeout < 5*c.Heartbeat {
-		return kv.Errorf(kv.InvalidArgument, "invalid election timeout %v: must be at least five heartbeat intervals of %v", c.ElectionTimeout, c.Heartbeat)
+		return kv.Errorf(kv.InvalidArgument, "invalid election timeout %v: must be at least five heartbeat intervals of %v",
+			c.ElectionTimeout, c.Heartbeat)
 	}
 	c.Limits = c.Limits.WithDefaults()
 	if c.Limits.KeyBytes < 1 || c.Limits.KeyBytes > 64<<10 {
 		return kv.Errorf(kv.InvalidArgument, "invalid maximum key size of %d bytes: must be 1 to 65536", c.Limits.KeyBytes)
 	}
 	if c.Limits.Depth < 1 || c.Limits.Depth > machine.MaxDepth {
-		return kv.Errorf(kv.InvalidArgument, "invalid maximum nesting depth %d of transactions: must be 1 to %d", c.Limits.Depth, machine.MaxDepth)
+		return kv.Errorf(kv.InvalidArgument, "invalid maximum nesting depth %d of transactions: must be 1 to %d",
+			c.Limits.Depth, machine.MaxDepth)
 	}
 	if c.MemoryLimit != 0 && c.MemoryLimit < memlimit.Min {
-		return kv.Errorf(kv.InvalidArgument, "invalid memory limit of %d bytes: must be at least %d MiB, or 0 for no limit", c.MemoryLimit, memlimit.Min>>20)
+		return kv.Errorf(kv.InvalidArgument, "invalid memory limit of %d bytes: must be at least %d MiB, or 0 for no limit",
+			c.MemoryLimit, memlimit.Min>>20)
 	}
 	if c.Ballast < 0 {
 		return kv.Errorf(kv.InvalidArgument, "invalid ballast of %d bytes: must not be negative", c.Ballast)
@@ -188,9 +191,11 @@ func (c *Config) validateCluster() error {
 	case c.Peers != nil:
 		return kv.Errorf(kv.InvalidArgument, "both a cluster name and a list of peers are set: use one of them")
 	case c.OperatorManaged:
-		return kv.Errorf(kv.InvalidArgument, "a cluster that discovers its members cannot use manual member management: use a list of peers instead of a cluster name")
+		return kv.Errorf(kv.InvalidArgument, "a cluster that discovers its members cannot use manual member management: "+
+			"use a list of peers instead of a cluster name")
 	case g.Secret == "" && g.SecretFile == "":
-		return kv.Errorf(kv.InvalidArgument, "cluster %q has no secret, so any process could join it: create a secret with 'concord secret' and use it on all members", g.Name)
+		return kv.Errorf(kv.InvalidArgument, "cluster %q has no secret, so any process could join it: "+
+			"create a secret with 'concord secret' and use it on all members", g.Name)
 	case g.Size < 1 || g.Size > maxSize:
 		return kv.Errorf(kv.InvalidArgument, "invalid cluster size %d: must be 1 to %d, 3 or 5 are recommended", g.Size, maxSize)
 	case strings.ContainsFunc(g.Name, func(r rune) bool { return r <= ' ' || r == '/' || r == 0x7f }) || len(g.Name) > 100:
@@ -206,7 +211,8 @@ func (c *Config) validateCluster() error {
 
 func (c *Config) validatePeers() error {
 	if c.Rejoin && c.KeepData {
-		return kv.Errorf(kv.InvalidArgument, "both Rejoin and KeepData are set: use KeepData for the member whose data is needed, and Rejoin for the others")
+		return kv.Errorf(kv.InvalidArgument,
+			"both Rejoin and KeepData are set: use KeepData for the member whose data is needed, and Rejoin for the others")
 	}
 	if c.Peers == nil {
 		if c.Rejoin && c.Cluster.Name == "" {
@@ -215,10 +221,12 @@ func (c *Config) validatePeers() error {
 		return nil
 	}
 	if c.JoinExisting && len(c.Peers) < 2 {
-		return kv.Errorf(kv.InvalidArgument, "to join an existing cluster, a member needs the addresses of the other members: add them to the list of peers")
+		return kv.Errorf(kv.InvalidArgument, "to join an existing cluster, a member needs the addresses of the other members: "+
+			"add them to the list of peers")
 	}
 	if _, ok := c.Peers[c.Name]; !ok {
-		return kv.Errorf(kv.InvalidArgument, "member %q is missing in the list of peers: the list must contain all members, including this one", c.Name)
+		return kv.Errorf(kv.InvalidArgument, "member %q is missing in the list of peers: the list must contain all members, including this one",
+			c.Name)
 	}
 	names := map[string]string{}
 	for name, addr := range c.Peers {

@@ -20,7 +20,8 @@ import (
 // ErrClusterConflict means that another cluster has the same name and secret, but other data.
 var ErrClusterConflict = kv.Errorf(kv.FailedPrecondition, "another cluster has the same name and secret, but other data")
 
-const resolveConflict = "start the members whose data is not needed again with --rejoin (option Rejoin); if the remaining member still rejects writes, start it again with --keep-data (option KeepData)"
+const resolveConflict = "start the members whose data is not needed again with --rejoin (option Rejoin); " +
+	"if the remaining member still rejects writes, start it again with --keep-data (option KeepData)"
 
 // conflictSearch is how long Open searches for a conflicting cluster before a member that is the only voter
 // accepts writes. Processes on a local network respond within milliseconds.
@@ -130,7 +131,8 @@ func (n *Node) conflictError() error {
 	if !reject {
 		return nil
 	}
-	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%w, so writes are rejected: %s; %s", ErrClusterConflict, reason, resolveConflict), resolveConflict)
+	rejected := kv.Errorf(kv.FailedPrecondition, "%w, so writes are rejected: %s; %s", ErrClusterConflict, reason, resolveConflict)
+	return kv.WithNextStep(rejected, resolveConflict)
 }
 
 func (n *Node) conflictCondition() kv.Condition {

@@ -117,7 +117,8 @@ func (d *peerDiscovery) ForeignFound(p discovery.ForeignProcess) {
 	if p.Reason == discovery.OtherSecret {
 		level = slog.LevelWarn
 	}
-	d.log.Log(context.Background(), level, "ignored a process that does not belong to this cluster", "its-cluster", p.Cluster, "reason", p.Reason, "address", p.Addr, "source", p.Source)
+	d.log.Log(context.Background(), level, "ignored a process that does not belong to this cluster",
+		"its-cluster", p.Cluster, "reason", p.Reason, "address", p.Addr, "source", p.Source)
 }
 
 func (d *peerDiscovery) announcement() ([]byte, error) {
@@ -231,7 +232,8 @@ func discoveryResult(r *discovery.ScanResult) (out DiscoveryResult) {
 		out.Processes = append(out.Processes, DiscoveredProcess{Cluster: p.Cluster, Stranger: string(p.Reason), From: p.Addr, Source: p.Source})
 	}
 	for _, c := range r.Conflicts {
-		out.Problems = append(out.Problems, fmt.Sprintf("%s: %s (%v) and %s (%v)", c.Kind, c.A.Name, kv.ClusterID(c.A.ClusterID), c.B.Name, kv.ClusterID(c.B.ClusterID)))
+		out.Problems = append(out.Problems,
+			fmt.Sprintf("%s: %s (%v) and %s (%v)", c.Kind, c.A.Name, kv.ClusterID(c.A.ClusterID), c.B.Name, kv.ClusterID(c.B.ClusterID)))
 	}
 	for _, p := range r.Problems {
 		source, reason := p.Source, p.Err.Error()

@@ -19,7 +19,10 @@ func (n *Node) Conditions() []kv.Condition {
 	if s.DiskStalled {
 		diskWrites.Reason = fmt.Sprintf("a disk write has not finished for more than %v", n.cfg.ElectionTimeout)
 	}
-	diskSpace := kv.Condition{Name: "disk_space", Minor: true, Next: "free space on the disk of the data directory; deletes and compaction continue"}
+	diskSpace := kv.Condition{
+		Name: "disk_space", Minor: true,
+		Next: "free space on the disk of the data directory; deletes and compaction continue",
+	}
 	if n.wal.DiskFull() {
 		diskSpace.Reason = "the disk is full, and puts are rejected"
 	}
@@ -35,7 +38,10 @@ func (n *Node) Conditions() []kv.Condition {
 }
 
 func (n *Node) leaderCondition(now time.Time) kv.Condition {
-	c := kv.Condition{Name: "leader", Next: "a majority of the voters must run and be connected; 'concord cluster status' shows the missing members"}
+	c := kv.Condition{
+		Name: "leader",
+		Next: "a majority of the voters must run and be connected; 'concord cluster status' shows the missing members",
+	}
 	s := n.replica.Status()
 	if s.Leader != 0 {
 		return c
@@ -94,7 +100,10 @@ const (
 // the last 10 to 20 seconds. Over a longer time, many earlier fast writes would hide a few recent
 // slow ones.
 func diskLatencyCondition(writes kv.DurationHistogram) kv.Condition {
-	c := kv.Condition{Name: "disk_latency", Minor: true, Next: "use a separate disk with fast fsync for the data directory; every write waits for a majority of the disks"}
+	c := kv.Condition{
+		Name: "disk_latency", Minor: true,
+		Next: "use a separate disk with fast fsync for the data directory; every write waits for a majority of the disks",
+	}
 	slow := uint64(0)
 	for _, count := range writes.Counts[kv.DurationBucket(slowWrite)+1:] {
 		slow += count

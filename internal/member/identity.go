@@ -56,9 +56,11 @@ func (n *Node) checkClusterName(f *memberfile.File) error {
 	case f.ClusterName == "" || f.ClusterID == 0:
 		f.ClusterName = name
 	case name == "" && n.cfg.Peers == nil:
-		return kv.Errorf(kv.FailedPrecondition, "%s belongs to a member of cluster %q: set the name and the secret of that cluster", n.cfg.Dir, f.ClusterName)
+		return kv.Errorf(kv.FailedPrecondition, "%s belongs to a member of cluster %q: set the name and the secret of that cluster",
+			n.cfg.Dir, f.ClusterName)
 	case name != "":
-		return kv.Errorf(kv.FailedPrecondition, "%s belongs to a member of cluster %q, not %q: use another data directory", n.cfg.Dir, f.ClusterName, name)
+		return kv.Errorf(kv.FailedPrecondition, "%s belongs to a member of cluster %q, not %q: use another data directory",
+			n.cfg.Dir, f.ClusterName, name)
 	}
 	return nil
 }
@@ -70,7 +72,8 @@ func (n *Node) checkMemberName(f *memberfile.File) error {
 	if f.Name == n.cfg.Name || n.cfg.Peers[f.Name] == "" || f.StartCount == 0 || f.ClusterID == 0 || n.cfg.OperatorManaged {
 		return nil
 	}
-	return kv.Errorf(kv.FailedPrecondition, "%s is the data directory of member %q, not of %q: start each member with its own directory; for a new member, use an empty one", n.cfg.Dir, f.Name, n.cfg.Name)
+	return kv.Errorf(kv.FailedPrecondition, "%s is the data directory of member %q, not of %q: start each member with its own directory; "+
+		"for a new member, use an empty one", n.cfg.Dir, f.Name, n.cfg.Name)
 }
 
 // checkNoData returns an error if the data directory contains data but no member.json. Otherwise the member
@@ -82,7 +85,8 @@ func (n *Node) checkNoData() error {
 	}
 	for _, name := range names {
 		if name == "wal" || name == "snap" {
-			return kv.Errorf(kv.DataLoss, "%s contains a directory %s, but no %s: restore that file or a backup, or use an empty data directory", n.cfg.Dir, name, memberfile.Name)
+			return kv.Errorf(kv.DataLoss, "%s contains a directory %s, but no %s: restore that file or a backup, or use an empty data directory",
+				n.cfg.Dir, name, memberfile.Name)
 		}
 	}
 	return nil

@@ -116,7 +116,8 @@ func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberf
 		id.ClusterID, id.Bootstrap = uint64(response.Cluster), nil
 		if response.Cluster == 0 {
 			if len(response.Members) != 1 || response.Members[0].ID == 0 {
-				return id, nil, kv.Errorf(kv.Internal, "invalid response with %d members to the request for the member ID of %s: run the same version on all members", len(response.Members), self.PeerAddrs[0])
+				return id, nil, kv.Errorf(kv.Internal, "invalid response with %d members to the request for the member ID of %s: "+
+					"run the same version on all members", len(response.Members), self.PeerAddrs[0])
 			}
 			id.ID = uint64(response.Members[0].ID)
 		}
@@ -161,11 +162,13 @@ func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersRespons
 		case other.Name == "":
 			return membersResponse{Members: []kv.Member{other}}, nil
 		default:
-			return membersResponse{}, kv.Errorf(kv.FailedPrecondition, "member %v has already been bootstrapped with another data directory: if that directory is lost, remove the member and add it again", other.ID)
+			return membersResponse{}, kv.Errorf(kv.FailedPrecondition, "member %v has already been bootstrapped with another data directory: "+
+				"if that directory is lost, remove the member and add it again", other.ID)
 		}
 		return membersResponse{n.machine.Cluster(), members}, nil
 	}
-	return membersResponse{}, kv.Errorf(kv.FailedPrecondition, "no member was added for the peer address %q: add it first ('etcdctl member add')", m.PeerAddrs)
+	return membersResponse{}, kv.Errorf(kv.FailedPrecondition,
+		"no member was added for the peer address %q: add it first ('etcdctl member add')", m.PeerAddrs)
 }
 
 // findPeers returns a function that repeatedly requests the member list from other members. This is

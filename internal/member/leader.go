@@ -44,7 +44,9 @@ func (l leader) ProposeAsLeader(ctx context.Context, term kv.Term, command []byt
 // the state by commands in the log, as clients do.
 func (n *Node) leaderTasks() []func(context.Context) error {
 	l := leader{n}
-	expire := expiry.New(expiry.Config{Leader: l, Deadlines: n.machine, InitialDelay: n.cfg.ElectionTimeout, Activity: n.counters.Activity.Next, Logger: n.log})
+	expire := expiry.New(expiry.Config{
+		Leader: l, Deadlines: n.machine, InitialDelay: n.cfg.ElectionTimeout, Activity: n.counters.Activity.Next, Logger: n.log,
+	})
 	loops := []func(context.Context) error{expire.Run, n.raiseClusterLevel}
 	if compact := n.compactor(l); compact != nil {
 		loops = append(loops, compact.Run)

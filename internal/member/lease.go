@@ -82,7 +82,9 @@ func (n *Node) keepAliveMany(ctx context.Context, ids []kv.LeaseID) ([]kv.LeaseR
 	return results, err
 }
 
-func (n *Node) leaseCall(ctx context.Context, op observe.Op, delay time.Duration, encode func([]byte) []byte) (res kv.LeaseResult, err error) {
+func (n *Node) leaseCall(
+	ctx context.Context, op observe.Op, delay time.Duration, encode func([]byte) []byte,
+) (res kv.LeaseResult, err error) {
 	c := n.events.Begin(ctx, new(events.Call), op)
 	result, err := n.proposeDelayed(ctx, c, delay, encode)
 	if r, ok := result.(*kv.LeaseResult); ok {

@@ -27,7 +27,8 @@ func (n *Node) peerListener() (_ net.Listener, err error) {
 	}
 	if err != nil {
 		n.cfg.PeerListener = nil
-		return nil, fmt.Errorf("cannot listen for connections from other members: %w; use an address of this machine that no other process uses", err)
+		return nil, fmt.Errorf("cannot listen for connections from other members: %w; use an address of this machine that no other process uses",
+			err)
 	}
 	return n.cfg.PeerListener, nil
 }

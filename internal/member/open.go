@@ -109,10 +109,12 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.openState(id); err != nil {
 		return nil, err
 	}
-	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }) {
+	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
+	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}
-	loops := append(n.leaderTasks(), n.runReplica, n.sampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory, n.publishMember, n.followSettings,
+	loops := append(n.leaderTasks(), n.runReplica, n.sampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
+		n.publishMember, n.followSettings,
 		n.watchAlarms, n.reportStatus, n.watches.Run)
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
@@ -260,7 +262,8 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	}
 	n.events.OnTiming(n.replica.SetTiming)
 	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
-		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: one of them was copied from another directory", cluster, id.ClusterID)
+		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+
+			"one of them was copied from another directory", cluster, id.ClusterID)
 	}
 	return nil
 }
@@ -297,7 +300,9 @@ func (n *Node) corruptionError(err error) error {
 }
 
 func (n *Node) dataLossError(err error) error {
-	next := "restore a backup with 'concord backup restore FILE --data-dir NEW-DIRECTORY', or recover what is readable with 'concord cluster recover DIRECTORY'; if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them"
+	next := "restore a backup with 'concord backup restore FILE --data-dir NEW-DIRECTORY', " +
+		"or recover what is readable with 'concord cluster recover DIRECTORY'; " +
+		"if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them"
 	if n.cfg.hasPeers() {
 		next = "start this member with --rejoin: it renames its data directory and copies the data from the other members"
 	}

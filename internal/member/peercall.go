@@ -122,7 +122,9 @@ var peerMethods = []struct {
 	})},
 }
 
-func handler[Request, Response any](f func(*Node, context.Context, Request) (Response, error)) func(context.Context, *Node, []byte) (any, error) {
+func handler[Request, Response any](
+	f func(*Node, context.Context, Request) (Response, error),
+) func(context.Context, *Node, []byte) (any, error) {
 	return func(ctx context.Context, n *Node, data []byte) (any, error) {
 		var r Request
 		if err := json.Unmarshal(data, &r); err != nil {
@@ -194,7 +196,9 @@ var errNoAddr = errors.New("the member has no known address")
 // callMember sends a request to all addresses of the member m at the same time, because some
 // addresses can be outdated. It returns the first response that comes from m. To check this, it
 // calls the callback, which returns the member ID in a response.
-func callMember[Response any](ctx context.Context, n *Node, m kv.Member, request any, member func(*Response) kv.MemberID) (*Response, error) {
+func callMember[Response any](
+	ctx context.Context, n *Node, m kv.Member, request any, member func(*Response) kv.MemberID,
+) (*Response, error) {
 	addrs := slices.Compact(n.peerAddrs(m))
 	if len(addrs) == 0 || n.transport == nil {
 		return nil, errNoAddr

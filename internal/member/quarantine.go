@@ -134,7 +134,8 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 		switch quarantined := n.service.quarantined.Load(); {
 		case raised && !quarantined:
 			n.stopServing(true)
-			n.log.Error("data mismatch: the data of this member differs from the data of a majority, so it does not serve requests; start it with --rejoin to copy the data from the other members")
+			n.log.Error("data mismatch: the data of this member differs from the data of a majority, so it does not serve requests; " +
+				"start it with --rejoin to copy the data from the other members")
 		case !raised && quarantined:
 			n.service.resume()
 			n.log.Warn("data mismatch alarm cleared; this member serves requests again")

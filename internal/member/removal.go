@@ -22,7 +22,8 @@ func (n *Node) endWhenRemoved(ctx context.Context) error {
 		switch {
 		case !n.isRemoved():
 		case n.cfg.OperatorManaged:
-			return kv.Errorf(kv.FailedPrecondition, "%w; the old data directory of this member cannot be used any more: to add the member again, start it with an empty data directory", ErrRemoved)
+			return kv.Errorf(kv.FailedPrecondition, "%w; the old data directory of this member cannot be used any more: "+
+				"to add the member again, start it with an empty data directory", ErrRemoved)
 		default:
 			if err := n.updateMemberFile(func(f *memberfile.File) { f.Left = true }); err != nil {
 				return err

@@ -67,7 +67,8 @@ func (n *Node) ReadRules(ctx context.Context) (kv.ReadRules, error) {
 
 func (n *Node) ChangeReadRules(ctx context.Context, c kv.ReadChange) error {
 	if n.cfg.Compaction != nil && (c.History != nil || c.HistoryBytes != nil) {
-		return kv.Errorf(kv.FailedPrecondition, "the history retention of this cluster is set on the command line of each member: change it there, on all members")
+		return kv.Errorf(kv.FailedPrecondition, "the history retention of this cluster is set on the command line of each member: "+
+			"change it there, on all members")
 	}
 	var age time.Duration
 	var bytes int64
@@ -96,7 +97,8 @@ func validateHistory(age time.Duration, bytes int64) error {
 // validateAutopilot checks the autopilot settings and replaces a deadAfter of 0 by the default.
 func validateAutopilot(voters int, deadAfter *time.Duration) error {
 	if voters < 0 || voters > machine.MaxVoters || voters%2 == 0 && voters != 0 {
-		return kv.Errorf(kv.InvalidArgument, "invalid number of voters %d: must be odd and at most %d, or 0 for the default; 3 or 5 are recommended, because 4 voters tolerate no more failures than 3", voters, machine.MaxVoters)
+		return kv.Errorf(kv.InvalidArgument, "invalid number of voters %d: must be odd and at most %d, or 0 for the default; "+
+			"3 or 5 are recommended, because 4 voters tolerate no more failures than 3", voters, machine.MaxVoters)
 	}
 	*deadAfter = cmp.Or(*deadAfter, machine.DefaultSettings().DeadAfter)
 	if *deadAfter < time.Second || *deadAfter > kv.MaxTTL {

@@ -21,7 +21,8 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 		return nil
 	}
 	if n.wal.DiskFull() {
-		return kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written; free some disk space: %w", kv.ErrNoSpace)
+		return kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written; "+
+			"free some disk space: %w", kv.ErrNoSpace)
 	}
 	if size > machine.DirectBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
 		return nil
@@ -64,7 +65,8 @@ func (n *Node) watchDiskSpace(ctx context.Context) error {
 		}
 		if !was {
 			n.events.Disk(observe.DiskFull)
-			n.log.Error("the disk of the data directory is full; writes that increase the data are rejected until it has space", "dir", n.cfg.Dir, "error", n.wal.AllocationError())
+			n.log.Error("the disk of the data directory is full; writes that increase the data are rejected until it has space",
+				"dir", n.cfg.Dir, "error", n.wal.AllocationError())
 		}
 		n.wal.RetryAllocation()
 		if s := n.replica.Status(); s.Role != replica.Leader || len(s.Voters) == 1 {

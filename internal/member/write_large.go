@@ -99,7 +99,8 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 	defer cancel()
 	if rev := n.machine.RevisionWithin(retain); rev > n.machine.CompactRevision() {
 		// Ignore ErrCompacted: another client has already compacted to a later revision.
-		if _, failed := n.propose(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeCompact(dst, rev) }); failed != nil && !errors.Is(failed, kv.ErrCompacted) {
+		compact := func(dst []byte) []byte { return machine.EncodeCompact(dst, rev) }
+		if _, failed := n.propose(kv.WithoutCaller(ctx), nil, compact); failed != nil && !errors.Is(failed, kv.ErrCompacted) {
 			return err
 		}
 	}

@@ -100,7 +100,9 @@ func (h *Hasher) Check(ctx context.Context, hash, password string) (match bool, 
 		}
 		p, valid := parseArgon(hash)
 		if !valid {
-			p = argonHash{memory: argonMemory, passes: argonPasses, threads: argonThreads, salt: make([]byte, argonSalt), key: make([]byte, argonKey)}
+			p = argonHash{
+				memory: argonMemory, passes: argonPasses, threads: argonThreads, salt: make([]byte, argonSalt), key: make([]byte, argonKey),
+			}
 		}
 		key := argon2.IDKey([]byte(password), p.salt, p.passes, p.memory, p.threads, uint32(len(p.key)))
 		match = subtle.ConstantTimeCompare(key, p.key) == 1 && valid
@@ -116,7 +118,8 @@ func CheckFormat(hash string) error {
 	if _, ok := parseArgon(hash); ok {
 		return nil
 	}
-	return kv.Errorf(kv.InvalidArgument, "invalid password hash: must be a bcrypt string with a cost of at most %d, or an argon2id string with at most %d MiB and %d passes",
+	return kv.Errorf(kv.InvalidArgument,
+		"invalid password hash: must be a bcrypt string with a cost of at most %d, or an argon2id string with at most %d MiB and %d passes",
 		maxBcryptCost, maxArgonMemory>>10, maxArgonPasses)
 }
 

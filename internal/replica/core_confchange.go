@@ -144,7 +144,9 @@ func changerFor(cs *raftpb.ConfState) (confchange.Changer, error) {
 }
 
 func (c *Core) requestChange(id uint64, change *ConfChange) {
-	types := [...]raftpb.ConfChangeType{AddVoter: raftpb.ConfChangeAddNode, AddLearner: raftpb.ConfChangeAddLearnerNode, RemoveMember: raftpb.ConfChangeRemoveNode}
+	types := [...]raftpb.ConfChangeType{
+		AddVoter: raftpb.ConfChangeAddNode, AddLearner: raftpb.ConfChangeAddLearnerNode, RemoveMember: raftpb.ConfChangeRemoveNode,
+	}
 	cc := &raftpb.ConfChangeV2{Context: change.Context}
 	for _, m := range change.Members {
 		if int(m.Kind) >= len(types) || m.ID == raft.None || raft.IsLocalMsgTarget(m.ID) {
@@ -172,7 +174,8 @@ func (c *Core) requestChange(id uint64, change *ConfChange) {
 			return
 		}
 		c.conf.local = append(c.conf.local, localChange{id: id, term: c.state.Term})
-		c.sendPeerMessage(c.state.Leader, transport.Append, peerMessage{kind: wireChange, fields: [5]uint64{c.state.Term, c.incarnation, id}, rest: data})
+		change := peerMessage{kind: wireChange, fields: [5]uint64{c.state.Term, c.incarnation, id}, rest: data}
+		c.sendPeerMessage(c.state.Leader, transport.Append, change)
 	}
 }
 

@@ -55,7 +55,8 @@ func (c *Core) removeAppliedGroups(seqs []uint64) {
 			continue
 		}
 		if q.sent == 0 || q.groups[0].Seq != seq {
-			panic(fmt.Sprintf("replica: group %d was applied out of order: %d groups are waiting, of which %d were sent", seq, len(q.groups), q.sent))
+			panic(fmt.Sprintf("replica: group %d was applied out of order: %d groups are waiting, of which %d were sent",
+				seq, len(q.groups), q.sent))
 		}
 		c.out.AppliedGroups = append(c.out.AppliedGroups, q.groups[0])
 		q.groups[0] = nil

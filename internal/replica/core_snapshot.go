@@ -37,7 +37,8 @@ const maxReceived = 8
 // logWrites.maxCommit explains why that must not happen.
 func (c *Core) snapshotDue() bool {
 	s := &c.snapshots
-	if s.taking || c.writes.removal != 0 || s.newBytes <= max(c.options.SnapshotBytes, s.lastSize) && !s.requested && !c.storage.snapshotRequested {
+	if s.taking || c.writes.removal != 0 ||
+		s.newBytes <= max(c.options.SnapshotBytes, s.lastSize) && !s.requested && !c.storage.snapshotRequested {
 		return false
 	}
 	s.taking, s.requested, c.storage.snapshotRequested, s.newBytes = true, false, false, 0
@@ -54,7 +55,8 @@ func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 	}
 	c.storage.snapshot = s
 	c.snapshots.lastSize, c.snapshots.oldest = s.Size, oldest
-	c.startWrite(pendingWrite{started: c.now, truncates: true}, Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
+	c.startWrite(pendingWrite{started: c.now, truncates: true},
+		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
 // snapshotsRemoved is called after all snapshots before index were deleted. It removes the log
@@ -152,11 +154,14 @@ func (c *Core) snapshotReceived(from uint64, header []byte, s SnapshotInfo) erro
 	md := m.GetSnapshot().GetMetadata()
 	switch {
 	case pm.kind != wireRaft || m.GetType() != raftpb.MsgSnap || m.GetFrom() != from || m.GetTo() != c.id:
-		return fmt.Errorf("%w: the snapshot header of type %v names the sender %x and the receiver %x, but it was received from member %x", errInvalidMessage, m.GetType(), m.GetFrom(), m.GetTo(), from)
+		return fmt.Errorf("%w: the snapshot header of type %v names the sender %x and the receiver %x, but it was received from member %x",
+			errInvalidMessage, m.GetType(), m.GetFrom(), m.GetTo(), from)
 	case s.Index == 0 || s.Term == 0 || md.GetIndex() != s.Index || md.GetTerm() != s.Term:
-		return fmt.Errorf("%w: the snapshot with index %d and term %d has a header for index %d and term %d", errInvalidMessage, s.Index, s.Term, md.GetIndex(), md.GetTerm())
+		return fmt.Errorf("%w: the snapshot with index %d and term %d has a header for index %d and term %d",
+			errInvalidMessage, s.Index, s.Term, md.GetIndex(), md.GetTerm())
 	case m.GetTerm() < s.Term || m.GetTerm() > maxNumber || s.Index > maxNumber || len(m.GetEntries())+len(m.GetResponses()) > 0:
-		return fmt.Errorf("%w: the snapshot with index %d and term %d has an invalid header (term of the sender: %d)", errInvalidMessage, s.Index, s.Term, m.GetTerm())
+		return fmt.Errorf("%w: the snapshot with index %d and term %d has an invalid header (term of the sender: %d)",
+			errInvalidMessage, s.Index, s.Term, m.GetTerm())
 	}
 	if err := checkConfState(s.ConfState); err != nil {
 		return fmt.Errorf("%w: snapshot %d: %w", errInvalidMessage, s.Index, err)

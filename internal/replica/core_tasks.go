@@ -114,7 +114,9 @@ func (c *Core) taskDone(done *Applied) {
 		c.localChangesApplied(done.Changes, last.GetTerm())
 		c.requeueLostGroups(last.GetTerm())
 		c.state.Applied = done.Index
-		_ = c.node.Step(&raftpb.Message{Type: raftpb.MsgStorageApplyResp.Enum(), To: new(c.id), From: new(raft.LocalApplyThread), Entries: task.Entries})
+		_ = c.node.Step(&raftpb.Message{
+			Type: raftpb.MsgStorageApplyResp.Enum(), To: new(c.id), From: new(raft.LocalApplyThread), Entries: task.Entries,
+		})
 	}
 	if replaying && !c.replaying() {
 		c.replayDone()

@@ -18,7 +18,8 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 		return fmt.Errorf("%w: %w", errInvalidMessage, err)
 	}
 	if m.GetFrom() != from || m.GetTo() != c.id || from == c.id || from == raft.None || raft.IsLocalMsgTarget(from) {
-		return fmt.Errorf("%w: the connection is from member %x to member %x, but the message names the sender %x and the receiver %x", errInvalidMessage, from, c.id, m.GetFrom(), m.GetTo())
+		return fmt.Errorf("%w: the connection is from member %x to member %x, but the message names the sender %x and the receiver %x",
+			errInvalidMessage, from, c.id, m.GetFrom(), m.GetTo())
 	}
 	switch t := m.GetType(); {
 	case (t == raftpb.MsgHeartbeat) != (pm.kind == wireHeartbeat), (t == raftpb.MsgHeartbeatResp) != (pm.kind == wireHeartbeatResp):
@@ -45,7 +46,8 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 			// The commit index in a heartbeat never exceeds the last index that this
 			// member has acknowledged, so its log must contain that entry.
 			if m.GetCommit() > c.writes.lastIndex {
-				return fmt.Errorf("%w: this member has acknowledged entry %d, but its log ends at entry %d", ErrLostEntries, m.GetCommit(), c.writes.lastIndex)
+				return fmt.Errorf("%w: this member has acknowledged entry %d, but its log ends at entry %d",
+					ErrLostEntries, m.GetCommit(), c.writes.lastIndex)
 			}
 			c.heartbeatReceived(m, pm)
 		}

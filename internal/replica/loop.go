@@ -205,7 +205,8 @@ func (r *Replica) publishState(s State) {
 		r.cfg.Logger.Warn("no leader: writes and linearizable reads are rejected until a leader is elected", "term", s.Term)
 	}
 	if s.DiskStalled && !old.DiskStalled {
-		r.cfg.Logger.Warn("disk stalled: a log write is taking longer than the election timeout; if this member is the leader, it transfers the leadership", "role", s.Role.String())
+		r.cfg.Logger.Warn("disk stalled: a log write is taking longer than the election timeout; "+
+			"if this member is the leader, it transfers the leadership", "role", s.Role.String())
 	}
 	if s.SlowWrite != 0 && old.SlowWrite == 0 {
 		r.cfg.Logger.Warn("disk too slow: leadership is transferred to a voter with a much faster disk", "write", s.SlowWrite)

@@ -75,14 +75,17 @@ func (o Options) withDefaults() (Options, error) {
 	o.SnapshotBytes = cmp.Or(o.SnapshotBytes, 64<<20)
 	switch {
 	case o.TickInterval <= 0 || o.HeartbeatInterval < o.TickInterval:
-		return o, fmt.Errorf("replica: invalid tick interval %v: must be positive and at most the heartbeat interval, %v", o.TickInterval, o.HeartbeatInterval)
+		return o, fmt.Errorf("replica: invalid tick interval %v: must be positive and at most the heartbeat interval, %v",
+			o.TickInterval, o.HeartbeatInterval)
 	case o.ElectionTimeout < 5*o.HeartbeatInterval:
-		return o, fmt.Errorf("replica: invalid election timeout %v: must be at least 5 heartbeat intervals of %v", o.ElectionTimeout, o.HeartbeatInterval)
+		return o, fmt.Errorf("replica: invalid election timeout %v: must be at least 5 heartbeat intervals of %v",
+			o.ElectionTimeout, o.HeartbeatInterval)
 	case min(o.MaxPending, o.MaxCommandBytes, o.MaxEntryBytes, o.MaxMessageBytes) < 0,
 		min(o.MaxPendingBytes, o.CacheBytes, o.SnapshotBytes, o.CatchUpBytes) < 0:
 		return o, fmt.Errorf("replica: invalid options: limits must not be negative: %+v", o)
 	case o.MaxInflightBytes < int64(o.MaxMessageBytes):
-		return o, fmt.Errorf("replica: invalid limit of %d bytes in flight: must be at least the message size limit, %d", o.MaxInflightBytes, o.MaxMessageBytes)
+		return o, fmt.Errorf("replica: invalid limit of %d bytes in flight: must be at least the message size limit, %d",
+			o.MaxInflightBytes, o.MaxMessageBytes)
 	}
 	return o, nil
 }

@@ -80,7 +80,8 @@ func parseGroup(data []byte) (g encodedGroup, rest []byte, err error) {
 	seq, count, length := header[0], header[1], header[2]
 	// A command takes at least one byte.
 	if length > uint64(len(data)) || count > length || count == 0 {
-		return g, nil, fmt.Errorf("%w: invalid header of a group of commands: it specifies %d commands in %d bytes, and %d bytes follow", errInvalidEntry, count, length, len(data))
+		return g, nil, fmt.Errorf("%w: invalid header of a group of commands: it specifies %d commands in %d bytes, and %d bytes follow",
+			errInvalidEntry, count, length, len(data))
 	}
 	g.seq, g.count = seq, int(count)
 	g.data, rest = data[:length:length], data[length:]

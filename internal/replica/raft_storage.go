@@ -49,7 +49,8 @@ func newStorage(log LogReader, s SnapshotInfo, cacheBytes int64) (*raftStorage, 
 	first, last := log.FirstIndex(), log.LastIndex()
 	switch {
 	case first > s.Index+1 || last < s.Index:
-		return nil, fmt.Errorf("replica: log and snapshot do not match: the log has entries %d to %d, the snapshot has index %d", first, last, s.Index)
+		return nil, fmt.Errorf("replica: log and snapshot do not match: the log has entries %d to %d, the snapshot has index %d",
+			first, last, s.Index)
 	case first == s.Index+1:
 		st.first, st.prevTerm = first, s.Term
 	default: // of the entry at first, only the term is used

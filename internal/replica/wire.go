@@ -34,7 +34,10 @@ const (
 )
 
 // fieldCounts contains the number of u64 fields in each kind of message.
-var fieldCounts = [...]int{wireRaft: 0, wireHeartbeat: 2, wireHeartbeatResp: 1, wireForward: 5, wireForwardStatus: 3, wireChange: 3, wireChangeRejected: 3, wireTransfer: 2}
+var fieldCounts = [...]int{
+	wireRaft: 0, wireHeartbeat: 2, wireHeartbeatResp: 1, wireForward: 5, wireForwardStatus: 3,
+	wireChange: 3, wireChangeRejected: 3, wireTransfer: 2,
+}
 
 var errInvalidMessage = errors.New("replica: invalid message")
 

@@ -80,7 +80,8 @@ func (a *tokenEnv) create(n kv.NewAccessToken) (context.Context, kv.TokenID) {
 	if n.TTL != 0 {
 		want.Expires = h.Time.Add(n.TTL)
 	}
-	if got.ID != want.ID || got.Name != want.Name || got.Created != want.Created || got.Expires != want.Expires || !slices.Equal(got.Roles, slices.Sorted(slices.Values(n.Roles))) {
+	if got.ID != want.ID || got.Name != want.Name || got.Created != want.Created || got.Expires != want.Expires ||
+		!slices.Equal(got.Roles, slices.Sorted(slices.Values(n.Roles))) {
 		a.Errorf("the created access token %+v does not match the request %+v", got, n)
 	}
 	return kv.WithTokenID(a.ctx, id), id
@@ -133,8 +134,10 @@ func accessRights(a *tokenEnv) {
 		"write":            {kv.NewAccessToken{Permissions: permission(kv.WriteAccess, "w/", "w0")}, "w/1", "", false, true},
 		"read and write":   {kv.NewAccessToken{Permissions: permission(kv.ReadWriteAccess, "w/", "w0")}, "w/1", "", true, true},
 		"no upper bound":   {kv.NewAccessToken{Permissions: permission(kv.ReadWriteAccess, "w", "\x00")}, "w/1", "\x00", true, true},
-		"combined":         {kv.NewAccessToken{Roles: []string{"reader"}, Permissions: permission(kv.ReadWriteAccess, "r0", "s")}, "r/", "s", true, false},
-		"root":             {kv.NewAccessToken{Roles: []string{kv.RootName}}, "w/1", "\x00", true, true},
+		"combined": {
+			kv.NewAccessToken{Roles: []string{"reader"}, Permissions: permission(kv.ReadWriteAccess, "r0", "s")}, "r/", "s", true, false,
+		},
+		"root": {kv.NewAccessToken{Roles: []string{kv.RootName}}, "w/1", "\x00", true, true},
 	} {
 		ctx, id := a.create(c.token)
 		reads, writes := a.tryAccess(ctx, c.key, c.end)

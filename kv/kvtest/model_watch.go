@@ -81,7 +81,9 @@ func (m *Model) openWatch(ctx context.Context, w *kv.WatchRequest) (next, first 
 // nextBatch returns the first batch that has events for the watch w and a revision >= next. If
 // there is no such batch, it returns an empty batch with the current revision. The returned channel
 // is closed when the store changes again.
-func (m *Model) nextBatch(ctx context.Context, w *kv.WatchRequest, next kv.Revision) (batch kv.WatchBatch, changed <-chan struct{}, err error) {
+func (m *Model) nextBatch(
+	ctx context.Context, w *kv.WatchRequest, next kv.Revision,
+) (batch kv.WatchBatch, changed <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := ctx.Err(); err != nil {

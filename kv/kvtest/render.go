@@ -138,7 +138,8 @@ func renderOps(ops []kv.Op) string {
 		fmt.Fprintf(&b, " %v", op.Kind)
 		switch op.Kind {
 		case kv.OpPut:
-			fmt.Fprintf(&b, "(%q=%q lease=%d ttl=%v prev=%v ignore=%v,%v)", op.Key, shorten(op.Value), op.Lease, op.TTL, op.PrevKV, op.IgnoreValue, op.IgnoreLease)
+			fmt.Fprintf(&b, "(%q=%q lease=%d ttl=%v prev=%v ignore=%v,%v)",
+				op.Key, shorten(op.Value), op.Lease, op.TTL, op.PrevKV, op.IgnoreValue, op.IgnoreLease)
 		case kv.OpDelete:
 			fmt.Fprintf(&b, "([%q,%q) prev=%v)", op.Key, op.End, op.PrevKV)
 		case kv.OpRange:

@@ -273,7 +273,8 @@ func concurrentRevisions(e *testEnv) {
 			seen[res.Revision] = true
 			mu.Unlock()
 			if again || res.Revision <= last {
-				return fmt.Errorf("a write has revision %d, want a unique revision higher than revision %d of the client's previous write (duplicate: %v)", res.Revision, last, again)
+				return fmt.Errorf("a write has revision %d, "+
+					"want a unique revision higher than revision %d of the client's previous write (duplicate: %v)", res.Revision, last, again)
 			}
 			last = res.Revision
 		}

@@ -75,9 +75,11 @@ func (s *Settings) check() error {
 	status := Status{Version: version, ClusterName: s.ClusterName, Name: s.Name, Names: slices.Sorted(maps.Keys(s.Peers)), Expect: s.Expect,
 		PeerAddrs: s.ownAddrs(), ClientAddrs: s.ClientAddrs, Record: Record{ID: 1}}
 	if err := status.check(); s.Peers == nil && (err != nil || len(s.Addrs) == 0) {
-		return fmt.Errorf("bootstrap: invalid settings: the cluster size must be 1 to %d, not %d; a process needs a name and 1 to %d addresses", MaxMembers, s.Expect, maxAddrs)
+		return fmt.Errorf("bootstrap: invalid settings: the cluster size must be 1 to %d, not %d; a process needs a name and 1 to %d addresses",
+			MaxMembers, s.Expect, maxAddrs)
 	} else if err != nil {
-		return fmt.Errorf("bootstrap: invalid member list: it can have at most %d members, it must contain %q, and the cluster size must not be set as well", MaxMembers, s.Name)
+		return fmt.Errorf("bootstrap: invalid member list: "+
+			"it can have at most %d members, it must contain %q, and the cluster size must not be set as well", MaxMembers, s.Name)
 	}
 	for name, addrs := range s.Peers { // the order does not matter: any error will do
 		if !validStrings(addrs, maxAddrs) || len(addrs) == 0 && name != s.Name {
@@ -101,7 +103,8 @@ type ClusterExistsError struct {
 
 // Error names the cluster and the next step.
 func (e *ClusterExistsError) Error() string {
-	return fmt.Sprintf("cluster already exists: member %q belongs to cluster %x, which does not include this data directory; add this member to that cluster instead of bootstrapping a new one", e.Name, e.Cluster)
+	return fmt.Sprintf("cluster already exists: member %q belongs to cluster %x, which does not include this data directory; "+
+		"add this member to that cluster instead of bootstrapping a new one", e.Name, e.Cluster)
 }
 
 // DuplicateCluster describes another cluster with the same name as the cluster of this process.

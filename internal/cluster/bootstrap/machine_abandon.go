@@ -53,7 +53,8 @@ func (m *Machine) abandon() bool {
 // silent for longer than the timeout Settings.Lost.
 func (m *Machine) proposerReplaced(p *Proposal) bool {
 	o := m.findMember(p.member(p.Proposer))
-	return o != nil && o.status != nil && o.status.Record.ID != p.Proposer && m.reachable(o) && o.respondedAt-m.proposerSeenAt > m.settings.Lost
+	return o != nil && o.status != nil && o.status.Record.ID != p.Proposer && m.reachable(o) &&
+		o.respondedAt-m.proposerSeenAt > m.settings.Lost
 }
 
 func (m *Machine) knownFormed(p *Proposal) bool {

@@ -23,7 +23,8 @@ func (m *Machine) key(id uint64, name string) string {
 func (m *Machine) receive(in Input, out *Output) {
 	s := in.Received
 	if r := &s.Record; m.rec.Phase == Formed {
-		if r.Phase == Formed && !s.Leaderless && s.ClusterName == m.settings.ClusterName && slices.Equal(s.Names, m.names) && r.Proposal.Cluster != m.rec.Proposal.Cluster {
+		if r.Phase == Formed && !s.Leaderless && s.ClusterName == m.settings.ClusterName && slices.Equal(s.Names, m.names) &&
+			r.Proposal.Cluster != m.rec.Proposal.Cluster {
 			out.Duplicate = &DuplicateCluster{
 				Cluster: m.rec.Proposal.Cluster, Addrs: m.settings.ownAddrs(),
 				Other: r.Proposal.Cluster, Name: s.Name, OtherAddrs: s.PeerAddrs, OtherKeep: s.Keep,
@@ -50,7 +51,8 @@ func (m *Machine) receive(in Input, out *Output) {
 	if o.problem = m.checkPeer(s, in); o.problem != nil {
 		return
 	}
-	if old := o.status; old != nil && old.Record.ID == s.Record.ID && (old.Record.Phase == Formed || !s.Record.newerThan(old.Record.Seq) && s.Record.Seq != old.Record.Seq) {
+	if old := o.status; old != nil && old.Record.ID == s.Record.ID &&
+		(old.Record.Phase == Formed || !s.Record.newerThan(old.Record.Seq) && s.Record.Seq != old.Record.Seq) {
 		return // older than the known status
 	} else if old != nil && old.Record.ID != s.Record.ID {
 		o.responded = false
@@ -85,26 +87,35 @@ func (m *Machine) peer(key, name string) *peer {
 func (m *Machine) checkPeer(s *Status, in Input) error {
 	switch {
 	case s.ClusterName != m.settings.ClusterName:
-		return fmt.Errorf("the other process belongs to cluster %q, but this member belongs to cluster %q; set the same cluster name on all members", s.ClusterName, m.settings.ClusterName)
+		return fmt.Errorf("the other process belongs to cluster %q, but this member belongs to cluster %q; "+
+			"set the same cluster name on all members", s.ClusterName, m.settings.ClusterName)
 	case in.Target != "" && s.Name != in.Target:
-		return fmt.Errorf("the process at this address has the name %q, but the member list specifies a different name for this address; correct the member list", s.Name)
+		return fmt.Errorf("the process at this address has the name %q, but the member list specifies a different name for this address; "+
+			"correct the member list", s.Name)
 	case s.Record.ID == m.rec.ID:
-		return fmt.Errorf("the process at this address has the same ID as this member: the address belongs to this member itself, or one data directory is a copy of the other")
+		return fmt.Errorf("the process at this address has the same ID as this member: " +
+			"the address belongs to this member itself, or one data directory is a copy of the other")
 	case s.Name == m.settings.Name:
 		if in.IsResponse || !overlap(s.PeerAddrs, m.settings.ownAddrs()) { // otherwise it is an earlier process with this data
 			m.conflictAt, m.conflictSeen = m.now, true
 		}
-		return fmt.Errorf("another process has the same name as this member; the other process is at %q, this member is at %q; set a unique name for each member", s.PeerAddrs, m.settings.ownAddrs())
+		return fmt.Errorf("another process has the same name as this member; the other process is at %q, this member is at %q; "+
+			"set a unique name for each member", s.PeerAddrs, m.settings.ownAddrs())
 	case s.Record.Phase == Formed:
 		return nil // the settings no longer matter
 	case m.names == nil && len(s.Names) > 0:
-		return fmt.Errorf("the other process was started with the member list %q, but this member was started without a list and with the cluster size %d; use the same settings on all members", s.Names, m.settings.Expect)
+		return fmt.Errorf("the other process was started with the member list %q, "+
+			"but this member was started without a list and with the cluster size %d; use the same settings on all members",
+			s.Names, m.settings.Expect)
 	case m.names != nil && s.Expect > 0:
-		return fmt.Errorf("the other process was started without a member list and with the cluster size %d, but this member was started with the list %q; use the same settings on all members", s.Expect, m.names)
+		return fmt.Errorf("the other process was started without a member list and with the cluster size %d, "+
+			"but this member was started with the list %q; use the same settings on all members", s.Expect, m.names)
 	case m.names == nil && s.Expect != m.settings.Expect:
-		return fmt.Errorf("the other process is configured for a cluster of %d members, but this member is configured for %d members; use the same cluster size on all members", s.Expect, m.settings.Expect)
+		return fmt.Errorf("the other process is configured for a cluster of %d members, but this member is configured for %d members; "+
+			"use the same cluster size on all members", s.Expect, m.settings.Expect)
 	case m.names != nil && !slices.Equal(s.Names, m.names):
-		return fmt.Errorf("the other process has the member list %q, but this member has the list %q; use the same list on all members", s.Names, m.names)
+		return fmt.Errorf("the other process has the member list %q, but this member has the list %q; use the same list on all members",
+			s.Names, m.names)
 	}
 	return nil
 }
@@ -120,14 +131,16 @@ func (m *Machine) checkPeerConflicts(key string, o *peer) {
 		}
 		switch {
 		case x.status.Record.ID == o.status.Record.ID:
-			o.problem = fmt.Errorf("the process at this address has the same ID as member %q, because one data directory is a copy of the other; use an empty directory for one of these two members", x.name)
+			o.problem = fmt.Errorf("the process at this address has the same ID as member %q, because one data directory is a copy of the other; "+
+				"use an empty directory for one of these two members", x.name)
 		case x.name != o.name:
 		case overlap(x.status.PeerAddrs, o.status.PeerAddrs):
 			if o.responded {
 				delete(m.peers, k)
 			}
 		default:
-			o.problem = fmt.Errorf("two processes have the same name; they are at %q and %q; set a unique name for each member", o.status.PeerAddrs, x.status.PeerAddrs)
+			o.problem = fmt.Errorf("two processes have the same name; they are at %q and %q; set a unique name for each member",
+				o.status.PeerAddrs, x.status.PeerAddrs)
 			x.problem = o.problem
 		}
 	}

@@ -27,7 +27,8 @@ func (m *Machine) checkExistingCluster(out *Output) bool {
 		}
 		exists := &ClusterExistsError{Name: o.name, Cluster: p.Cluster, Addrs: append(slices.Clone(o.status.PeerAddrs), p.memberAddrs()...)}
 		if m.rec.Phase == Promised {
-			o.problem = fmt.Errorf("%w; this member already takes part in another attempt to form a cluster, and must wait until that attempt ends", exists)
+			o.problem = fmt.Errorf("%w; this member already takes part in another attempt to form a cluster, and must wait until that attempt ends",
+				exists)
 			continue
 		}
 		out.Err = exists
@@ -54,9 +55,11 @@ func (m *Machine) promise() bool {
 		if m.matchesSettings(p) {
 			best = p
 		} else if m.names != nil {
-			o.problem = fmt.Errorf("another process proposes a cluster of the members %q, but the member list of this member is %q; use the same list on all members", p.memberNames(), m.names)
+			o.problem = fmt.Errorf("another process proposes a cluster of the members %q, but the member list of this member is %q; "+
+				"use the same list on all members", p.memberNames(), m.names)
 		} else {
-			o.problem = fmt.Errorf("another process proposes a cluster of the members %q, but with outdated addresses of this member; the other process will repeat the proposal", p.memberNames())
+			o.problem = fmt.Errorf("another process proposes a cluster of the members %q, but with outdated addresses of this member; "+
+				"the other process will repeat the proposal", p.memberNames())
 		}
 	}
 	if best == nil {
@@ -162,10 +165,12 @@ func (m *Machine) resolvePromise() bool {
 	x := p.member(p.Proposer)
 	switch o := m.findMember(x); {
 	case o != nil && o.status != nil && o.status.Record.ID != x.ID:
-		o.problem = fmt.Errorf("the other process has lost its data and now has the member ID %x, but this member has promised to form a cluster with its earlier member ID %x. %s", o.status.Record.ID, x.ID, nextStep)
+		o.problem = fmt.Errorf("the other process has lost its data and now has the member ID %x, "+
+			"but this member has promised to form a cluster with its earlier member ID %x. %s", o.status.Record.ID, x.ID, nextStep)
 	case m.now-m.startedAt > m.settings.Lost && (o == nil || !m.reachable(o)):
 		if o = m.peer(m.key(x.ID, x.Name), x.Name); o != nil {
-			o.problem = fmt.Errorf("the other process does not respond, and this member has promised to form a cluster with it: start the other process again at %q. %s", x.PeerAddrs, nextStep)
+			o.problem = fmt.Errorf("the other process does not respond, and this member has promised to form a cluster with it: "+
+				"start the other process again at %q. %s", x.PeerAddrs, nextStep)
 		}
 	}
 	return false

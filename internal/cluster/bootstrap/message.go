@@ -157,7 +157,8 @@ type VersionError struct{ Version int }
 
 // Error names both versions.
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("the process uses version %d of the bootstrap protocol, but this member version %d; run the same Concord version on all members until the cluster exists", e.Version, version)
+	return fmt.Sprintf("the process uses version %d of the bootstrap protocol, but this member version %d; "+
+		"run the same Concord version on all members until the cluster exists", e.Version, version)
 }
 
 // errBadMessage is wrapped by every error about an invalid message or record.
@@ -230,9 +231,11 @@ func (r *Record) Check() error {
 	case p.Cluster == 0 || len(p.Members) == 0 || len(p.Members) > MaxMembers:
 		return fmt.Errorf("%w: invalid proposal", errBadMessage)
 	case !p.includes(r.ID) || !p.includes(p.Proposer):
-		return fmt.Errorf("%w: the process that sent the message, or the process that made the proposal, is not a member of the proposed cluster", errBadMessage)
+		return fmt.Errorf("%w: the process that sent the message, or the process that made the proposal, is not a member of the proposed cluster",
+			errBadMessage)
 	case (r.ID == p.Proposer) != (r.Phase == Proposed) && r.Phase != Formed:
-		return fmt.Errorf("%w: process %x is in phase %s, which is not a valid phase for it if the proposer is process %x", errBadMessage, r.ID, r.Phase, p.Proposer)
+		return fmt.Errorf("%w: process %x is in phase %s, which is not a valid phase for it if the proposer is process %x",
+			errBadMessage, r.ID, r.Phase, p.Proposer)
 	case r.ID == p.Proposer && r.Seq < p.Seq:
 		return fmt.Errorf("%w: the proposal is newer than the state of its sender", errBadMessage)
 	}

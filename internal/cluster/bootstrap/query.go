@@ -143,7 +143,8 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	if found := max(1, b.machine.Status().Available); b.cfg.Peers == nil && found < b.cfg.Expect {
 		reason = fmt.Sprintf("waiting for more members: found %d of the %d that form the cluster", found, b.cfg.Expect)
 		if found == 1 {
-			reason += "; start the others with the same cluster name and secret; if the network has no multicast, also with the address of a member (--join)"
+			reason += "; start the others with the same cluster name and secret; " +
+				"if the network has no multicast, also with the address of a member (--join)"
 		}
 	} else if b.cfg.Peers == nil {
 		reason = "searching for the cluster before forming a new one"
@@ -172,6 +173,7 @@ func (b *Bootstrapper) logProblem(name string, err error, level slog.Level) {
 	last, now := b.logged[name], time.Now()
 	if text := err.Error(); text != last.text && (level > last.level || now.Sub(last.at) >= logInterval) {
 		b.logged[name] = loggedProblem{text, level, now}
-		b.cfg.Logger.Log(context.Background(), level, "bootstrap is waiting for a member", "waits-for", name, "address", b.cfg.Peers[name], "reason", text)
+		b.cfg.Logger.Log(context.Background(), level, "bootstrap is waiting for a member",
+			"waits-for", name, "address", b.cfg.Peers[name], "reason", text)
 	}
 }

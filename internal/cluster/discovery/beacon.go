@@ -78,7 +78,8 @@ func (p beacon) encode(key cipher.AEAD, body []byte) []byte {
 
 // decodeBeacon decodes the header of a packet. The result shares memory with b.
 func decodeBeacon(b []byte) (beacon, error) {
-	if len(b) > maxBeaconSize || len(b) <= beaconNameOffset || !bytes.HasPrefix(b, []byte(beaconMagic)) || b[len(beaconMagic)] != beaconFormat {
+	if len(b) > maxBeaconSize || len(b) <= beaconNameOffset || !bytes.HasPrefix(b, []byte(beaconMagic)) ||
+		b[len(beaconMagic)] != beaconFormat {
 		return beacon{}, errNotBeacon
 	}
 	p := beacon{kind: beaconKind(b[len(beaconMagic)+1]), instance: binary.LittleEndian.Uint64(b[len(beaconMagic)+2:])}

@@ -263,7 +263,10 @@ func (l debugWriter) Write(p []byte) (int, error) {
 // maintain starts gossip with all known processes and sends them changed announcements,
 // until ctx ends. It returns errAddressChanged if addr no longer belongs to this machine.
 func (g *gossip) maintain(ctx context.Context, list *memberlist.Memberlist, transport *boundedTransport, addr netip.AddrPort) error {
-	j := joiner{list: list, problems: g.problems, ended: func() bool { return transport.ctx.Err() != nil }, retries: map[string]retry{}, running: make(chan struct{}, maxJoins)}
+	j := joiner{
+		list: list, problems: g.problems, ended: func() bool { return transport.ctx.Err() != nil },
+		retries: map[string]retry{}, running: make(chan struct{}, maxJoins),
+	}
 	defer j.wg.Wait()
 	defer transport.interrupt()
 	ticker := time.NewTicker(joinInterval)

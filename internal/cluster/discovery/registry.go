@@ -79,7 +79,8 @@ func newRegistry(cfg Config, complain func(error)) *registry {
 	return &registry{
 		reportInvalid: complain,
 		cluster:       cfg.Cluster, readSelf: cfg.Self, handler: cfg.Handler, changed: make(chan struct{}, 1),
-		processes: map[uint64]Process{}, foreign: map[foreignKey]ForeignProcess{}, conflicts: map[conflictKey]Conflict{}, pending: newPendingEvents(),
+		processes: map[uint64]Process{}, foreign: map[foreignKey]ForeignProcess{}, conflicts: map[conflictKey]Conflict{},
+		pending: newPendingEvents(),
 	}
 }
 

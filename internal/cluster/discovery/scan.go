@@ -29,7 +29,8 @@ func Scan(ctx context.Context, cfg Config, d time.Duration) (ScanResult, error) 
 		return ScanResult{}, fmt.Errorf("invalid cluster name %q: must be at most %d bytes of printable text", cfg.Cluster, MaxName)
 	}
 	if (cfg.Cluster == "") != (cfg.BeaconKey == nil) {
-		return ScanResult{}, errors.New("to search for clusters in the network, set both the cluster name and the cluster secret, or neither of them")
+		return ScanResult{}, errors.New("to search for clusters in the network, set both the cluster name and the cluster secret, " +
+			"or neither of them")
 	}
 	cfg.Self, cfg.Handler = nil, nil
 	found, err := newDiscovery(cfg, multicastSources, seedSources)

@@ -96,9 +96,11 @@ type RejectedError struct {
 func (e *RejectedError) Error() string {
 	switch e.Reason {
 	case WrongCluster:
-		return fmt.Sprintf("%s belongs to cluster %x, but this member to cluster %x; check the address and the data directory of that process", e.Addr, e.Cluster, e.WantCluster)
+		return fmt.Sprintf("%s belongs to cluster %x, but this member to cluster %x; check the address and the data directory of that process",
+			e.Addr, e.Cluster, e.WantCluster)
 	case UnknownVersion:
-		return fmt.Sprintf("%s uses version %d of the peer protocol, but this member version %d; use compatible Concord versions", e.Addr, e.Version, version)
+		return fmt.Sprintf("%s uses version %d of the peer protocol, but this member version %d; use compatible Concord versions",
+			e.Addr, e.Version, version)
 	case WrongMember:
 		return fmt.Sprintf("%s is member %x, not %x; check the addresses of both members", e.Addr, e.ID, e.WantID)
 	case Self:
@@ -116,8 +118,9 @@ func (e *RejectedError) Error() string {
 }
 
 var (
-	errNotPeerProtocol = errors.New("transport: the other process does not use the peer protocol: check the address and port; use the same secret or certificates on all members, or none")
-	errBadHandshake    = errors.New("transport: invalid handshake message")
+	errNotPeerProtocol = errors.New("transport: the other process does not use the peer protocol: check the address and port; " +
+		"use the same secret or certificates on all members, or none")
+	errBadHandshake = errors.New("transport: invalid handshake message")
 )
 
 func (h hello) encode() []byte {

@@ -114,7 +114,8 @@ func (t *Transport) acceptHandshake(conn net.Conn) (h hello, l *inboundLink, err
 	_, err = conn.Write(w.encode())
 	if err == nil && reason != 0 {
 		err = fmt.Errorf("%w: %s", errRejected, reason)
-		t.cfg.Logger.Log(context.Background(), t.rejectionLogLevel(h, reason), "peer rejected", "peer", fmt.Sprintf("%x", h.from), "cluster", fmt.Sprintf("%x", h.cluster),
+		t.cfg.Logger.Log(context.Background(), t.rejectionLogLevel(h, reason), "peer rejected", "peer", fmt.Sprintf("%x", h.from),
+			"cluster", fmt.Sprintf("%x", h.cluster),
 			"address", conn.RemoteAddr().String(), "reason", reason.String())
 	}
 	if err == nil {
@@ -237,7 +238,10 @@ func (t *Transport) joinLink(conn net.Conn, h hello) (*inboundLink, RejectReason
 	if l == nil && len(t.inbound) >= t.cfg.MaxPeers && (*t.peers.Load())[h.from] == nil {
 		return nil, Busy
 	}
-	next := &inboundLink{t: t, from: h.from, incarnation: h.incarnation, number: h.link, opened: t.lastLink.Add(1), active: 1, done: make(chan struct{})}
+	next := &inboundLink{
+		t: t, from: h.from, incarnation: h.incarnation, number: h.link,
+		opened: t.lastLink.Add(1), active: 1, done: make(chan struct{}),
+	}
 	next.conns[h.purpose] = conn
 	if l != nil {
 		if next.previous = l.incarnation; l.incarnation == h.incarnation {
@@ -292,8 +296,10 @@ func (l *inboundLink) serve(conn net.Conn, ch Channel) error {
 		<-l.previousDone
 	}
 	if ch == Control && l.copied {
-		l.t.cfg.Logger.Log(context.Background(), l.t.logLevel(fmt.Sprint("copy", l.from)), "two processes use the same member ID, because one data directory is a copy of the other; "+
-			"stop one of the processes, and start it with an empty data directory", "peer", fmt.Sprintf("%x", l.from), "address", conn.RemoteAddr().String())
+		l.t.cfg.Logger.Log(context.Background(), l.t.logLevel(fmt.Sprint("copy", l.from)),
+			"two processes use the same member ID, because one data directory is a copy of the other; "+
+				"stop one of the processes, and start it with an empty data directory",
+			"peer", fmt.Sprintf("%x", l.from), "address", conn.RemoteAddr().String())
 	}
 	if ch == Control {
 		if p := (*l.t.peers.Load())[l.from]; p != nil {

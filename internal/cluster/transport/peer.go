@@ -74,7 +74,10 @@ func (p *peer) retry() {
 }
 
 func (p *peer) status() PeerStatus {
-	s := PeerStatus{ID: p.id, RoundTrip: time.Duration(p.rtt.Load()), Dropped: p.dropped.Load(), DroppedControl: p.droppedControl.Load(), Sent: p.sent.Load(), Received: p.received.Load()}
+	s := PeerStatus{
+		ID: p.id, RoundTrip: time.Duration(p.rtt.Load()), Dropped: p.dropped.Load(), DroppedControl: p.droppedControl.Load(),
+		Sent: p.sent.Load(), Received: p.received.Load(),
+	}
 	s.Silent = max(0, p.t.now()-time.Duration(p.lastPong.Load()))
 	if l := p.link.Load(); l != nil {
 		s.Connected = true

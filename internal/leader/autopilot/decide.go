@@ -84,7 +84,8 @@ func Decide(v View) Decision {
 		d.explain("only %d of %d voters respond: without a majority, no change is possible", c.votersInContact, len(c.voters))
 		return d
 	}
-	for _, rule := range [...]func(*Decision) *Action{c.restoreVote, c.removeExtraVoters, c.replaceDeadVoter, c.promoteLearners, c.removeDeadLearner} {
+	rules := [...]func(*Decision) *Action{c.restoreVote, c.removeExtraVoters, c.replaceDeadVoter, c.promoteLearners, c.removeDeadLearner}
+	for _, rule := range rules {
 		if action := rule(&d); action != nil && c.keepsFaultTolerance(action) {
 			d.Action = action
 			d.Explanation = append([]string{action.Reason}, d.Explanation...)
@@ -202,7 +203,8 @@ func (c *cluster) removeExtraVoters(*Decision) *Action {
 		return nil
 	}
 	removed := c.deadVoters[:count]
-	return &Action{Remove: ids(removed...), Reason: fmt.Sprintf("%s: removed, because the cluster has %d voters and needs %d", formatSilence(removed), n, c.TargetVoters)}
+	reason := fmt.Sprintf("%s: removed, because the cluster has %d voters and needs %d", formatSilence(removed), n, c.TargetVoters)
+	return &Action{Remove: ids(removed...), Reason: reason}
 }
 
 func (c *cluster) replaceDeadVoter(d *Decision) *Action {
@@ -221,7 +223,8 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	case len(dead) == 0:
 		return nil
 	case len(c.promotable) == 0:
-		d.explain("%s, and there is no learner that has caught up and can replace it: restart it, or start another member", formatSilence(dead[:1]))
+		d.explain("%s, and there is no learner that has caught up and can replace it: restart it, or start another member",
+			formatSilence(dead[:1]))
 		return nil
 	}
 	return &Action{
@@ -239,7 +242,9 @@ func (c *cluster) promoteLearners(d *Decision) *Action {
 	count := 1 + n%2
 	if len(c.promotable) >= count {
 		promoted := c.promotable[:count]
-		return &Action{Promote: ids(promoted...), Reason: fmt.Sprintf("%s caught up: promoted, so that the cluster has %d of %d voters", labels(promoted, "has", "have"), n+count, c.TargetVoters)}
+		reason := fmt.Sprintf("%s caught up: promoted, so that the cluster has %d of %d voters",
+			labels(promoted, "has", "have"), n+count, c.TargetVoters)
+		return &Action{Promote: ids(promoted...), Reason: reason}
 	}
 	for _, m := range c.learners {
 		if c.inContact(m) && !m.CaughtUp && c.oldIdentity(m) == nil {
@@ -247,7 +252,8 @@ func (c *cluster) promoteLearners(d *Decision) *Action {
 		}
 	}
 	if len(c.promotable) > 0 {
-		d.explain("%s caught up, and will be promoted together with one more learner, because an even number of voters does not tolerate more failures", labels(c.promotable, "has", "have"))
+		d.explain("%s caught up, and will be promoted together with one more learner, "+
+			"because an even number of voters does not tolerate more failures", labels(c.promotable, "has", "have"))
 	} else {
 		d.explain("the cluster has %d voters and needs %d: start another member", n, c.TargetVoters)
 	}

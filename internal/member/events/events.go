@@ -47,7 +47,8 @@ func New(log *slog.Logger, observers []observe.Observer, slowThreshold time.Dura
 	e := &Events{log: log, Times: new(replica.EntryTimes)}
 	e.calls.slowThreshold, e.calls.epoch = slowThreshold, time.Now()
 	e.Hub.OnPanic(func(name string, panicked any) {
-		log.Error("a function that observes events panicked; further panics of observers are not logged", "event", name, "panic", panicked, "stack", string(debug.Stack()))
+		log.Error("a function that observes events panicked; further panics of observers are not logged",
+			"event", name, "panic", panicked, "stack", string(debug.Stack()))
 	})
 	for _, o := range observers {
 		e.Hub.Add(o)

@@ -195,7 +195,8 @@ func (m *Monitor) Condition() kv.Condition {
 		for _, id := range slices.Sorted(maps.Keys(m.fullPeers)) {
 			ids = append(ids, id.String())
 		}
-		c.Reason = fmt.Sprintf("the memory limit of member %s is reached, and writes that increase the data are rejected", strings.Join(ids, " and of member "))
+		c.Reason = fmt.Sprintf("the memory limit of member %s is reached, and writes that increase the data are rejected",
+			strings.Join(ids, " and of member "))
 	}
 	return c
 }

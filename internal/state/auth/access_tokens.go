@@ -128,7 +128,8 @@ func (t *Tables) CreateAccessToken(n *kv.AccessToken) (*Tables, error) {
 		permissions = grant(permissions, clonePermission(*p))
 	}
 	if count := len(roles) + len(n.Permissions); count > kv.MaxTokenRights || size > kv.MaxTokenBytes {
-		return nil, kv.Errorf(kv.InvalidArgument, "access token has %d roles and permissions with a total size of %d bytes, but the limits are %d and %d bytes; add a role with these permissions instead",
+		return nil, kv.Errorf(kv.InvalidArgument, "access token has %d roles and permissions with a total size of %d bytes, "+
+			"but the limits are %d and %d bytes; add a role with these permissions instead",
 			count, size, kv.MaxTokenRights, kv.MaxTokenBytes)
 	}
 	a := newAccessToken(n, roles, permissions)
@@ -169,8 +170,10 @@ func (t *Tables) labelExists(name string) bool {
 
 // checkLabel rejects names that cannot be printed on one line.
 func checkLabel(name string) error {
-	if len(name) > kv.MaxTokenName || !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-		return kv.Errorf(kv.InvalidArgument, "invalid access token name: must be at most %d bytes of UTF-8 without control characters", kv.MaxTokenName)
+	if len(name) > kv.MaxTokenName || !utf8.ValidString(name) ||
+		strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+		return kv.Errorf(kv.InvalidArgument, "invalid access token name: must be at most %d bytes of UTF-8 without control characters",
+			kv.MaxTokenName)
 	}
 	return nil
 }

@@ -36,7 +36,8 @@ func (t *Tables) Explain(q *kv.AccessQuery) kv.AccessDecision {
 			return kv.AccessDecision{Because: kv.ReasonNoPermission, Missing: missing, MissingAccess: access}
 		}
 		for _, r := range rules {
-			if !slices.ContainsFunc(d.Rules, func(other kv.Rule) bool { return other.Role == r.Role && sameRange(&other.Permission, &r.Permission) }) {
+			same := func(other kv.Rule) bool { return other.Role == r.Role && sameRange(&other.Permission, &r.Permission) }
+			if !slices.ContainsFunc(d.Rules, same) {
 				d.Rules = append(d.Rules, r)
 			}
 		}

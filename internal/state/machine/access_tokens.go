@@ -100,7 +100,8 @@ func (d *decoder) newAccessToken(n *kv.AccessToken) {
 // tables. Only root may create or revoke a token with the role root: a caller with
 // [kv.ManageAuth] could otherwise gain root rights.
 func (m *Machine) changeAccessTokens(old *auth.Tables, op byte, n *kv.AccessToken) (*auth.Tables, error) {
-	affectsRoot := op == accessTokenCreate && slices.Contains(n.Roles, kv.RootName) || op == accessTokenRevoke && old.AccessTokenIsRoot(n.ID) ||
+	affectsRoot := op == accessTokenCreate && slices.Contains(n.Roles, kv.RootName) ||
+		op == accessTokenRevoke && old.AccessTokenIsRoot(n.ID) ||
 		op == accessTokenBootstrap || op == accessTokenEnsureRoot
 	if affectsRoot && !m.access.caller.IsRoot() {
 		return nil, kv.ErrPermissionDenied

@@ -102,5 +102,6 @@ type CommandError struct {
 }
 
 func (e *CommandError) Error() string {
-	return fmt.Sprintf("cannot apply the command of kind %d in entry %d: %s; use the concord version of the other members", e.Kind, e.Index, e.Reason)
+	return fmt.Sprintf("cannot apply the command of kind %d in entry %d: %s; use the concord version of the other members",
+		e.Kind, e.Index, e.Reason)
 }

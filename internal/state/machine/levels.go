@@ -26,7 +26,8 @@ var kindLevels = [256]uint8{
 type LevelError struct{ Cluster, Program uint32 }
 
 func (e *LevelError) Error() string {
-	return fmt.Sprintf("the cluster has feature level %d, but this program supports at most level %d; use the concord version of the other members", e.Cluster, e.Program)
+	return fmt.Sprintf("the cluster has feature level %d, but this program supports at most level %d; "+
+		"use the concord version of the other members", e.Cluster, e.Program)
 }
 
 // Unwrap returns [kv.ErrUnsupported].
@@ -42,7 +43,9 @@ func (m *Machine) CheckProposable(command []byte) error {
 	if needs != 0 && uint32(needs) <= level {
 		return nil
 	}
-	return kv.Errorf(kv.FailedPrecondition, "not all members support this command (%s, kind %d): it needs cluster level %d, but the cluster has level %d; nothing was done; upgrade all members to the same version ('concord cluster members' lists the versions): %w",
+	return kv.Errorf(kv.FailedPrecondition,
+		"not all members support this command (%s, kind %d): it needs cluster level %d, but the cluster has level %d; nothing was done; "+
+			"upgrade all members to the same version ('concord cluster members' lists the versions): %w",
 		KindName(command), command[0], needs, level, kv.ErrUnsupported)
 }
 

@@ -211,7 +211,8 @@ func (m *Machine) prefetch(commands [][]byte) {
 // more, it returns nil.
 func putKey(command []byte) []byte {
 	const header = 4 // kind, flags, op bits and key length
-	if len(command) < header || kind(command[0]) != kindPut || command[1]&^(callerFlags|flagTrace) != 0 || command[3] >= 0x80 || len(command)-header < int(command[3]) {
+	if len(command) < header || kind(command[0]) != kindPut || command[1]&^(callerFlags|flagTrace) != 0 || command[3] >= 0x80 ||
+		len(command)-header < int(command[3]) {
 		return nil
 	}
 	return command[header:][:command[3]]

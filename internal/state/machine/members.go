@@ -171,7 +171,8 @@ func (s *membership) apply(changes []MemberChange, level uint32, updatesOnly boo
 	for i := range changes {
 		c := &changes[i]
 		if updatesOnly && c.Op != UpdateMember {
-			return kv.Errorf(kv.InvalidArgument, "invalid kind %d of a member change: members are added, promoted and removed only by Raft configuration changes", c.Op)
+			return kv.Errorf(kv.InvalidArgument, "invalid kind %d of a member change: "+
+				"members are added, promoted and removed only by Raft configuration changes", c.Op)
 		}
 		if err := cmp.Or(checkLevel(&c.Member, level), s.change(c)); err != nil {
 			return err
@@ -247,7 +248,8 @@ func (s *membership) add(at int, exists bool, m *kv.Member) error {
 
 func checkMemberSize(m *kv.Member) error {
 	if n := len(appendMember(nil, m)); n > maxMemberBytes {
-		return kv.Errorf(kv.InvalidArgument, "name and addresses of member %v are too long: %d bytes, at most %d are allowed", m.ID, n, maxMemberBytes)
+		return kv.Errorf(kv.InvalidArgument, "name and addresses of member %v are too long: %d bytes, at most %d are allowed",
+			m.ID, n, maxMemberBytes)
 	}
 	return nil
 }

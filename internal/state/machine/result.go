@@ -99,7 +99,8 @@ func decodeResult(data string) (*kv.TxnResult, error) {
 	case formTooLarge:
 		rev := d.uint()
 		if d.end() == nil {
-			return nil, kv.Errorf(kv.FailedPrecondition, "the request was already applied at revision %d, but its result was too large to retain: %w", rev, kv.ErrRequestTooOld)
+			return nil, kv.Errorf(kv.FailedPrecondition,
+				"the request was already applied at revision %d, but its result was too large to retain: %w", rev, kv.ErrRequestTooOld)
 		}
 	default:
 		d.fail(errUnknown)

@@ -165,9 +165,12 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 		return nil, kv.Errorf(kv.DataLoss, "the data is not a Concord snapshot: %w", kv.ErrCorrupt)
 	}
 	if s.version = s.byte(); s.err == nil && (s.version < oldestSnapshot || s.version > snapshotVersion) {
-		return nil, kv.Errorf(kv.Unsupported, "unsupported snapshot format version %d: this program supports versions %d to %d; use a newer version of concord: %w", s.version, oldestSnapshot, snapshotVersion, kv.ErrUnsupported)
+		return nil, kv.Errorf(kv.Unsupported, "unsupported snapshot format version %d: this program supports versions %d to %d; "+
+			"use a newer version of concord: %w", s.version, oldestSnapshot, snapshotVersion, kv.ErrUnsupported)
 	}
-	c := &stateSnapshot{config: &config{}, requests: newRequestResults(), access: &publishedAccess{tables: auth.New(), tokens: auth.NewLoginTokens()}}
+	c := &stateSnapshot{
+		config: &config{}, requests: newRequestResults(), access: &publishedAccess{tables: auth.New(), tokens: auth.NewLoginTokens()},
+	}
 	for _, section := range [...]struct {
 		tag  byte
 		read func(*sectionReader)

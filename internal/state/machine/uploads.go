@@ -32,7 +32,10 @@ func EncodeDiscard(dst []byte, id UploadID) []byte { return EncodeUploadTxn(dst,
 
 // ErrUploadIncomplete is the result of a transaction whose upload lacks data. Uploads
 // expire after a minute without a new piece.
-var ErrUploadIncomplete = &kv.Error{Code: kv.Unavailable, Message: "the upload of a large value is incomplete or has timed out; nothing was done, try again"}
+var ErrUploadIncomplete = &kv.Error{
+	Code:    kv.Unavailable,
+	Message: "the upload of a large value is incomplete or has timed out; nothing was done, try again",
+}
 
 // UploadID identifies an upload. The member that receives the request chooses it at random.
 type UploadID [16]byte
@@ -134,7 +137,9 @@ func (s *uploads) find(id UploadID) int {
 // add adds a piece to an upload. A repeated piece only restarts the timeout of the upload.
 func (s *uploads) add(id UploadID, piece span, total uint64, now kv.Time) error {
 	if len(piece.data) == 0 || total > MaxUploadBytes || piece.offset > total || uint64(len(piece.data)) > total-piece.offset {
-		return kv.Errorf(kv.InvalidArgument, "invalid upload piece of %d bytes at offset %d (upload size %d): a piece must be non-empty and inside the upload, and an upload can have at most %d bytes", len(piece.data), piece.offset, total, MaxUploadBytes)
+		return kv.Errorf(kv.InvalidArgument, "invalid upload piece of %d bytes at offset %d (upload size %d): "+
+			"a piece must be non-empty and inside the upload, and an upload can have at most %d bytes",
+			len(piece.data), piece.offset, total, MaxUploadBytes)
 	}
 	i := s.find(id)
 	if i < 0 {

@@ -54,7 +54,9 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 }
 
 // Changes yields the events in the revisions [from, to] that match w; see [mvcc.View.Changes].
-func (v View) Changes(from, to kv.Revision, w *kv.WatchRequest, limit mvcc.ChangeLimit, yield func(rev kv.Revision, ev kv.Event) bool) error {
+func (v View) Changes(
+	from, to kv.Revision, w *kv.WatchRequest, limit mvcc.ChangeLimit, yield func(rev kv.Revision, ev kv.Event) bool,
+) error {
 	if err := v.AuthorizeWatch(w); err != nil {
 		return err
 	}

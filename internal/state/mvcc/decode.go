@@ -140,7 +140,8 @@ func (d *decoder) decodeVersions(r ref) (newest ref) {
 		case d.err != nil:
 			return 0
 		case mod < 1 || mod >= before:
-			d.fail("key %.64q has a version at revision %d, which must be at least 1 and below %d (stream revision %d)", d.key, mod, before, d.loader.rev)
+			d.fail("key %.64q has a version at revision %d, which must be at least 1 and below %d (stream revision %d)",
+				d.key, mod, before, d.loader.rev)
 			return 0
 		case mod < d.loader.compacted && flags&wireTombstone != 0, mod <= d.loader.compacted && more:
 			d.fail("key %.64q has a version at revision %d, although it was compacted at revision %d", d.key, mod, d.loader.compacted)

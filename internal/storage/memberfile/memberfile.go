@@ -67,14 +67,16 @@ type FormatError struct {
 }
 
 func (e *FormatError) Error() string {
-	return fmt.Sprintf("%s has data format %d, but this release supports only formats up to %d; start the release that wrote it, or a newer one", e.File, e.Format, Format)
+	return fmt.Sprintf("%s has data format %d, but this release supports only formats up to %d; "+
+		"start the release that wrote it, or a newer one", e.File, e.Format, Format)
 }
 
 // CorruptError means that the file is damaged.
 type CorruptError struct{ File, Reason string }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("%s is damaged: %s; restore this member from a backup, or start it with --rejoin to add it to its cluster as a new member", e.File, e.Reason)
+	return fmt.Sprintf("%s is damaged: %s; "+
+		"restore this member from a backup, or start it with --rejoin to add it to its cluster as a new member", e.File, e.Reason)
 }
 
 // ClusterError means that a data directory contains data of two clusters.
@@ -87,7 +89,8 @@ type ClusterError struct {
 
 // Error returns both cluster IDs and the next step.
 func (e *ClusterError) Error() string {
-	return fmt.Sprintf("%s belongs to cluster %x, but %s to cluster %x; check the data directory: one of them was copied from a different directory", e.File, e.Has, e.Source, e.Want)
+	return fmt.Sprintf("%s belongs to cluster %x, but %s to cluster %x; "+
+		"check the data directory: one of them was copied from a different directory", e.File, e.Has, e.Source, e.Want)
 }
 
 // Load reads the file in dir. The error is fs.ErrNotExist if the file is missing, a

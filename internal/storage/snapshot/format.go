@@ -82,7 +82,8 @@ func readHeader(r io.Reader, name string) (l fileHeader, raw []byte, err error) 
 		if name == "" {
 			name = "the snapshot stream"
 		}
-		return fileHeader{}, nil, fmt.Errorf("%w: %s has snapshot format %d, and this program supports format %d; use the program version that wrote it, or a newer one",
+		return fileHeader{}, nil, fmt.Errorf("%w: %s has snapshot format %d, and this program supports format %d; "+
+			"use the program version that wrote it, or a newer one",
 			ErrFormat, name, v, version)
 	}
 	if size < fixedHeaderSize+crcSize || le.Uint32(raw[fixedHeaderSize-4:]) != size-fixedHeaderSize-crcSize {

@@ -41,12 +41,14 @@ func NewReader(f vfs.File, name string) (*Reader, error) {
 	}
 	t, ok := parseEnd(l.crc, b[:])
 	if !ok {
-		return nil, &CorruptError{File: name, Offset: at, Reason: "the end record does not match its checksum: the file is truncated, extended or damaged"}
+		const reason = "the end record does not match its checksum: the file is truncated, extended or damaged"
+		return nil, &CorruptError{File: name, Offset: at, Reason: reason}
 	}
 	// Check t.bytes and t.chunks first, so that the sum in the last condition cannot overflow.
 	chunk := uint64(l.chunkSize)
 	if t.bytes > uint64(at) || t.chunks != (t.bytes+chunk-1)/chunk || l.length+int64(t.chunks*chunkHeaderSize+t.bytes) != at {
-		return nil, &CorruptError{File: name, Offset: at, Reason: fmt.Sprintf("the end record states %d chunks and %d bytes, which does not match the file size", t.chunks, t.bytes)}
+		reason := fmt.Sprintf("the end record states %d chunks and %d bytes, which does not match the file size", t.chunks, t.bytes)
+		return nil, &CorruptError{File: name, Offset: at, Reason: reason}
 	}
 	l.meta.Size = int64(t.bytes)
 	return &Reader{name: name, header: l, totals: t, file: f}, nil

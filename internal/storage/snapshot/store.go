@@ -95,7 +95,8 @@ func (s *Store) inspect(path string, index uint64) error {
 		f.meta = r.Meta()
 		err = r.Close()
 		if f.meta.Index != index {
-			err = &CorruptError{File: path, Reason: fmt.Sprintf("the file contains the snapshot of index %d, which does not match its name", f.meta.Index)}
+			reason := fmt.Sprintf("the file contains the snapshot of index %d, which does not match its name", f.meta.Index)
+			err = &CorruptError{File: path, Reason: reason}
 			f.meta.Index = index
 		}
 	}

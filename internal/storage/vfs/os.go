@@ -52,7 +52,8 @@ func (o osFS) MkdirAll(dir string) error {
 		return err
 	}
 	if target, err := os.Readlink(dir); err == nil {
-		return fmt.Errorf("%s is a symbolic link to %s, which does not exist; create that directory, or mount its file system: %w", dir, target, os.ErrNotExist)
+		return fmt.Errorf("%s is a symbolic link to %s, which does not exist; create that directory, or mount its file system: %w",
+			dir, target, os.ErrNotExist)
 	}
 	parent := filepath.Dir(filepath.Clean(dir))
 	if parent != dir {

@@ -143,7 +143,8 @@ func decodeHeader(sector []byte, path string) (header, error) {
 	}
 	le := binary.LittleEndian
 	if v := le.Uint32(sector[12:]); v != version {
-		return header{}, fmt.Errorf("%w: %s has log format %d, and this program supports format %d; use the program version that wrote the log, or a newer one",
+		return header{}, fmt.Errorf("%w: %s has log format %d, and this program supports format %d; "+
+			"use the program version that wrote the log, or a newer one",
 			ErrFormat, path, v, version)
 	}
 	return header{number: le.Uint64(sector[16:]), log: le.Uint64(sector[24:]), key: le.Uint64(sector[32:])}, nil

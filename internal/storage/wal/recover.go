@@ -60,7 +60,8 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 		}
 		f.segments = append(f.segments, seg)
 		if seg.header.number != n {
-			return f, &CorruptError{File: seg.path, Reason: fmt.Sprintf("the file contains segment %d, but its name is that of segment %d", seg.header.number, n)}
+			reason := fmt.Sprintf("the file contains segment %d, but its name is that of segment %d", seg.header.number, n)
+			return f, &CorruptError{File: seg.path, Reason: reason}
 		}
 		if seg.header.log != f.segments[0].header.log {
 			return f, &CorruptError{File: seg.path, Reason: "the segment belongs to a different log than the previous segment"}

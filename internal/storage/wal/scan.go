@@ -266,7 +266,8 @@ func (w *writeChecker) add(r record, ops []op) ([]op, error) {
 		}
 		if w.discontinuous || w.lastLocation < 0 || r.offset-w.lastLocation >= locationSpacing {
 			ops = append(ops, op{kind: kindEntry, location: entryLocation{
-				index: w.nextIndex, term: w.nextTerm, segment: s.segment, offset: r.offset, seq: s.seq, discontinuous: w.discontinuous || w.lastLocation < 0}})
+				index: w.nextIndex, term: w.nextTerm, segment: s.segment, offset: r.offset, seq: s.seq,
+				discontinuous: w.discontinuous || w.lastLocation < 0}})
 			w.lastLocation = r.offset
 		}
 		if w.highest == 0 || w.nextIndex < w.lowest {

@@ -160,7 +160,8 @@ var grpcFamilies = []Family{
 		},
 	},
 	{
-		Name: "grpc_server_msg_received_total", Help: "Total number of RPC stream messages received on the server.", Labels: methodLabels, Topic: topicEtcd,
+		Name: "grpc_server_msg_received_total", Labels: methodLabels, Topic: topicEtcd,
+		Help: "Total number of RPC stream messages received on the server.",
 		values: perMethod(func(c *methodCounts) uint64 {
 			if c.kind == unary {
 				return c.startedCalls
@@ -169,7 +170,8 @@ var grpcFamilies = []Family{
 		}),
 	},
 	{
-		Name: "grpc_server_msg_sent_total", Help: "Total number of gRPC stream messages sent by the server.", Labels: methodLabels, Topic: topicEtcd,
+		Name: "grpc_server_msg_sent_total", Labels: methodLabels, Topic: topicEtcd,
+		Help: "Total number of gRPC stream messages sent by the server.",
 		values: perMethod(func(c *methodCounts) uint64 {
 			if c.kind == unary {
 				return c.endedCalls[codes.OK]

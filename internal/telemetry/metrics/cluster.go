@@ -24,14 +24,16 @@ const (
 
 var clusterFamilies = []Family{
 	{
-		Name: "concord_info", Help: "Always 1. The labels contain the version, name and ID of the member, and the cluster ID.", Kind: Gauge, Topic: topicCluster,
+		Name: "concord_info", Kind: Gauge, Topic: topicCluster,
+		Help:   "Always 1. The labels contain the version, name and ID of the member, and the cluster ID.",
 		Labels: []string{"version", "name", "member", "cluster"},
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			put(1, s.status.Version, s.member.Name, s.status.Member.String(), s.status.Cluster.String())
 		},
 	},
 	{
-		Name: "concord_role", Help: "1 for the current Raft role of the member, 0 for all other roles.", Kind: Gauge, Topic: topicCluster, Labels: []string{"role"},
+		Name: "concord_role", Kind: Gauge, Topic: topicCluster, Labels: []string{"role"},
+		Help: "1 for the current Raft role of the member, 0 for all other roles.",
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			for r := kv.Follower; r <= kv.LearnerRole; r++ {
 				put(oneIf(s.status.Role == r), r.String())
@@ -55,7 +57,8 @@ var clusterFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.status.Term) },
 	},
 	{
-		Name: "concord_committed_index", Help: "Index of the last log entry that the member knows to be committed.", Kind: Gauge, Topic: topicCluster,
+		Name: "concord_committed_index", Kind: Gauge, Topic: topicCluster,
+		Help:  "Index of the last log entry that the member knows to be committed.",
 		value: func(s *sample) float64 { return float64(s.status.Committed) },
 	},
 	{
@@ -67,11 +70,13 @@ var clusterFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.status.Revision) },
 	},
 	{
-		Name: "concord_cluster_time_seconds", Help: "Cluster time, which determines when leases and TTLs expire. It does not advance without a leader or without writes.", Kind: Gauge, Topic: topicCluster,
+		Name: "concord_cluster_time_seconds", Kind: Gauge, Topic: topicCluster,
+		Help:  "Cluster time, which determines when leases and TTLs expire. It does not advance without a leader or without writes.",
 		value: func(s *sample) float64 { return float64(s.status.Time) / 1000 },
 	},
 	{
-		Name: "concord_clock_seconds", Help: "System clock of the machine, as Unix time. Only certificates and JSON Web Tokens depend on it.", Kind: Gauge, Topic: topicCluster,
+		Name: "concord_clock_seconds", Kind: Gauge, Topic: topicCluster,
+		Help:  "System clock of the machine, as Unix time. Only certificates and JSON Web Tokens depend on it.",
 		value: func(s *sample) float64 { return float64(s.now.UnixNano()) / 1e9 },
 	},
 	{
@@ -79,7 +84,8 @@ var clusterFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Members.Voters) },
 	},
 	{
-		Name: "concord_voters_connected", Help: "Number of voters that this member is connected to. A voter also counts itself.", Kind: Gauge, Topic: topicCluster,
+		Name: "concord_voters_connected", Kind: Gauge, Topic: topicCluster,
+		Help:  "Number of voters that this member is connected to. A voter also counts itself.",
 		value: func(s *sample) float64 { return float64(s.member.Members.Reached) },
 	},
 	{
@@ -87,11 +93,13 @@ var clusterFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Members.Learners) },
 	},
 	{
-		Name: "concord_membership_changes_total", Help: "Membership changes that this member applied, by type.", Topic: topicCluster, Labels: []string{"change"},
+		Name: "concord_membership_changes_total", Topic: topicCluster, Labels: []string{"change"},
+		Help:   "Membership changes that this member applied, by type.",
 		values: labeledCounters(membersAdded, "added", "promoted", "removed", "updated"),
 	},
 	{
-		Name: "concord_alarm", Help: "Number of members for which an alarm is active, by alarm.", Kind: Gauge, Topic: topicCluster, Labels: []string{"alarm"},
+		Name: "concord_alarm", Kind: Gauge, Topic: topicCluster, Labels: []string{"alarm"},
+		Help: "Number of members for which an alarm is active, by alarm.",
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			for _, t := range [...]kv.AlarmType{kv.AlarmNoSpace, kv.AlarmCorrupt, kv.AlarmDataMismatch} {
 				n := 0.0
@@ -103,7 +111,9 @@ var clusterFamilies = []Family{
 		},
 	},
 	{
-		Name: "concord_discovery_processes", Help: "Results of discovery: processes of this cluster (known), processes of other clusters or without a cluster (stranger), and discovery methods that currently fail (problem).",
+		Name: "concord_discovery_processes",
+		Help: "Results of discovery: processes of this cluster (known), processes of other clusters or without a cluster (stranger), " +
+			"and discovery methods that currently fail (problem).",
 		Kind: Gauge, Topic: topicCluster, Labels: []string{"kind"},
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			m := &s.member.Members
@@ -114,15 +124,18 @@ var clusterFamilies = []Family{
 	},
 
 	{
-		Name: "concord_peer_connected", Help: "1 if this member is connected to the peer, otherwise 0.", Kind: Gauge, Topic: topicPeers, Labels: peerLabel,
+		Name: "concord_peer_connected", Kind: Gauge, Topic: topicPeers, Labels: peerLabel,
+		Help:   "1 if this member is connected to the peer, otherwise 0.",
 		values: peerValues(func(p *kv.PeerStats) float64 { return oneIf(p.Connected) }),
 	},
 	{
-		Name: "concord_peer_silent_seconds", Help: "Time since the last message from the peer.", Kind: Gauge, Topic: topicPeers, Labels: peerLabel,
+		Name: "concord_peer_silent_seconds", Kind: Gauge, Topic: topicPeers, Labels: peerLabel,
+		Help:   "Time since the last message from the peer.",
 		values: peerValues(func(p *kv.PeerStats) float64 { return p.Silent.Seconds() }),
 	},
 	{
-		Name: "concord_peer_round_trip_seconds", Help: "Round-trip time of pings to the peer.", Kind: Histogram, Topic: topicPeers, Labels: peerLabel,
+		Name: "concord_peer_round_trip_seconds", Kind: Histogram, Topic: topicPeers, Labels: peerLabel,
+		Help: "Round-trip time of pings to the peer.",
 		histograms: func(s *sample, put func(d *kv.DurationHistogram, labels ...string)) {
 			for i := range s.member.Peers {
 				put(&s.member.Peers[i].RoundTrips, peerName(&s.member.Peers[i]))
@@ -142,11 +155,13 @@ var clusterFamilies = []Family{
 		values: peerValues(func(p *kv.PeerStats) float64 { return float64(p.Queued) }),
 	},
 	{
-		Name: "concord_peer_dropped_messages_total", Help: "Messages to the peer that were dropped because the peer was not connected or the send queue was full.", Topic: topicPeers, Labels: peerLabel,
+		Name: "concord_peer_dropped_messages_total", Topic: topicPeers, Labels: peerLabel,
+		Help:   "Messages to the peer that were dropped because the peer was not connected or the send queue was full.",
 		values: peerValues(func(p *kv.PeerStats) float64 { return float64(p.Dropped) }),
 	},
 	{
-		Name: "concord_peer_lag_entries", Help: "Committed log entries that the peer has not acknowledged. Only the leader exports this metric.", Kind: Gauge, Topic: topicPeers, Labels: peerLabel,
+		Name: "concord_peer_lag_entries", Kind: Gauge, Topic: topicPeers, Labels: peerLabel,
+		Help: "Committed log entries that the peer has not acknowledged. Only the leader exports this metric.",
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			for i := range s.member.Peers {
 				if p := &s.member.Peers[i]; p.Lag >= 0 {
@@ -164,7 +179,8 @@ var clusterFamilies = []Family{
 	},
 
 	{
-		Name: "concord_api_calls_total", Help: "Finished calls to the member, by operation and result. Calls from gRPC, HTTP and the embedding program are included.", Topic: topicCalls, Labels: []string{"operation", "result"},
+		Name: "concord_api_calls_total", Topic: topicCalls, Labels: []string{"operation", "result"},
+		Help: "Finished calls to the member, by operation and result. Calls from gRPC, HTTP and the embedding program are included.",
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			for op := 1; op <= observe.OpCount; op++ {
 				results := &s.events.operations[op].results
@@ -177,7 +193,8 @@ var clusterFamilies = []Family{
 		},
 	},
 	{
-		Name: "concord_api_seconds", Help: "Duration of calls to the member, by operation. For a watch, the time until it was created.", Kind: Histogram, Topic: topicCalls, Labels: []string{"operation"},
+		Name: "concord_api_seconds", Kind: Histogram, Topic: topicCalls, Labels: []string{"operation"},
+		Help: "Duration of calls to the member, by operation. For a watch, the time until it was created.",
 		histograms: func(s *sample, put func(d *kv.DurationHistogram, labels ...string)) {
 			for op := 1; op <= observe.OpCount; op++ {
 				if d := s.events.operations[op].durations.Load(); d.Count() > 0 {
@@ -187,7 +204,9 @@ var clusterFamilies = []Family{
 		},
 	},
 	{
-		Name: "concord_write_phase_seconds", Help: "Duration of each phase of a write: queue (until the write is in a log entry), log (until the entry is durable on this member), replicate (until a majority stored it), apply (until it is applied), answer (until the caller has the result).",
+		Name: "concord_write_phase_seconds",
+		Help: "Duration of each phase of a write: queue (until the write is in a log entry), log (until the entry is durable on this member), " +
+			"replicate (until a majority stored it), apply (until it is applied), answer (until the caller has the result).",
 		Kind: Histogram, Topic: topicCalls, Labels: []string{"phase"},
 		histograms: func(s *sample, put func(d *kv.DurationHistogram, labels ...string)) {
 			for i, name := range phaseNames {
@@ -201,11 +220,14 @@ var clusterFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Proposals.Waiting) },
 	},
 	{
-		Name: "concord_proposals_waiting_bytes", Help: "Total size of the writes received by this member that are not yet committed.", Kind: Gauge, Topic: topicCalls,
+		Name: "concord_proposals_waiting_bytes", Kind: Gauge, Topic: topicCalls,
+		Help:  "Total size of the writes received by this member that are not yet committed.",
 		value: func(s *sample) float64 { return float64(s.member.Proposals.WaitingBytes) },
 	},
 	{
-		Name: "concord_proposals_failed_total", Help: "Writes that failed because of a missing leader, a timeout, a cancellation or a resource limit. Some of them may still have taken effect.", Topic: topicCalls,
+		Name: "concord_proposals_failed_total", Topic: topicCalls,
+		Help: "Writes that failed because of a missing leader, a timeout, a cancellation or a resource limit. " +
+			"Some of them may still have taken effect.",
 		value: func(s *sample) float64 { return float64(s.events.failedProposals.Load()) },
 	},
 	{

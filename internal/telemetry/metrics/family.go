@@ -47,7 +47,8 @@ type Family struct {
 func Families() []Family { return slices.Clone(families) }
 
 // families contains all metrics of this package.
-var families = append(append(append(append(append(append(append([]Family{}, clusterFamilies...), stateFamilies...), serviceFamilies...), httpFamilies...), etcdFamilies...), etcdRequestFamilies...), etcdUnusedFamilies...)
+var families = slices.Concat(clusterFamilies, stateFamilies, serviceFamilies, httpFamilies,
+	etcdFamilies, grpcFamilies, etcdRequestFamilies, etcdUnusedFamilies)
 
 func (f *Family) collect(s *sample, desc *prometheus.Desc, to chan<- prometheus.Metric) {
 	kind := prometheus.CounterValue

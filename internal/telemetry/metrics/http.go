@@ -38,7 +38,8 @@ var httpFamilies = []Family{
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			for i := range s.routes {
 				c := &s.routes[i]
-				for code, result := range map[codes.Code]string{codes.OK: "ok", codes.InvalidArgument: "invalid", codes.Unavailable: "failed"} { // the order does not matter: each value has its own labels
+				results := map[codes.Code]string{codes.OK: "ok", codes.InvalidArgument: "invalid", codes.Unavailable: "failed"}
+				for code, result := range results { // the order does not matter: each value has its own labels
 					if n := c.endedCalls[code]; n > 0 {
 						put(float64(n), c.name, result)
 					}
@@ -47,7 +48,8 @@ var httpFamilies = []Family{
 		},
 	},
 	{
-		Name: "concord_http_request_seconds", Kind: Histogram, Help: "Duration of requests to Concord's HTTP API, by route. For an event stream, the time until it started.",
+		Name: "concord_http_request_seconds", Kind: Histogram,
+		Help:   "Duration of requests to Concord's HTTP API, by route. For an event stream, the time until it started.",
 		Labels: []string{"route"}, Topic: topicServer,
 		histograms: func(s *sample, put func(d *kv.DurationHistogram, labels ...string)) {
 			for i := range s.routes {

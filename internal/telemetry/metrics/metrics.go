@@ -70,7 +70,8 @@ func New(source Source) *Metrics {
 		m.descs = append(m.descs, prometheus.NewDesc(f.Name, f.Help, f.Labels, nil))
 	}
 	m.registry.MustRegister(m, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	m.handler = promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{EnableOpenMetrics: true, CoalesceGather: true}))
+	options := promhttp.HandlerOpts{EnableOpenMetrics: true, CoalesceGather: true}
+	m.handler = promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(m.registry, options))
 	return m
 }
 

@@ -6,7 +6,8 @@ var serviceFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Watches.Open) },
 	},
 	{
-		Name: "concord_watches_behind", Help: "Open watches with events that their clients have not received yet.", Kind: Gauge, Topic: topicWatches,
+		Name: "concord_watches_behind", Kind: Gauge, Topic: topicWatches,
+		Help:  "Open watches with events that their clients have not received yet.",
 		value: func(s *sample) float64 { return float64(s.member.Watches.Behind) },
 	},
 	{
@@ -23,7 +24,9 @@ var serviceFamilies = []Family{
 		Name: "concord_watch_events_total", Help: "Events delivered to watches.", Topic: topicWatches, value: counter(watchEvents),
 	},
 	{
-		Name: "concord_watch_lagging_total", Help: "Number of times that a watch had more pending events than fit in one batch.", Topic: topicWatches, value: counter(watchesLagging),
+		Name: "concord_watch_lagging_total", Topic: topicWatches,
+		Help:  "Number of times that a watch had more pending events than fit in one batch.",
+		value: counter(watchesLagging),
 	},
 
 	{
@@ -39,11 +42,14 @@ var serviceFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Leases.TTLs) },
 	},
 	{
-		Name: "concord_lease_events_total", Help: "Changes of leases, by type. Every member counts all changes of the cluster.", Topic: topicLeases, Labels: []string{"event"},
+		Name: "concord_lease_events_total", Topic: topicLeases, Labels: []string{"event"},
+		Help:   "Changes of leases, by type. Every member counts all changes of the cluster.",
 		values: labeledCounters(leasesGranted, "granted", "renewed", "revoked", "expired"),
 	},
 	{
-		Name: "concord_ttl_expired_keys_total", Help: "Keys that expired because of their own TTL.", Topic: topicLeases, value: counter(keysExpired),
+		Name: "concord_ttl_expired_keys_total", Topic: topicLeases,
+		Help:  "Keys that expired because of their own TTL.",
+		value: counter(keysExpired),
 	},
 
 	{
@@ -59,7 +65,9 @@ var serviceFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Access.Roles) },
 	},
 	{
-		Name: "concord_auth_decisions_total", Help: "Results of authentication and authorization: successful logins (login), failed logins (login_failed), calls without the required permission (denied), and invalid tokens or certificates (unknown).",
+		Name: "concord_auth_decisions_total",
+		Help: "Results of authentication and authorization: successful logins (login), failed logins (login_failed), " +
+			"calls without the required permission (denied), and invalid tokens or certificates (unknown).",
 		Topic: topicAccess, Labels: []string{"decision"},
 		values: labeledCounters(loginsSucceeded, "login", "login_failed", "denied", "unknown"),
 	},
@@ -73,11 +81,13 @@ var serviceFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.server.Connections) },
 	},
 	{
-		Name: "concord_limit_hits_total", Help: "Number of times that a limit was reached, by name of the limit. Most limits reject a request or a connection.", Topic: topicServer, Labels: []string{"limit"},
+		Name: "concord_limit_hits_total", Topic: topicServer, Labels: []string{"limit"},
+		Help:   "Number of times that a limit was reached, by name of the limit. Most limits reject a request or a connection.",
 		values: limitHitsByName,
 	},
 	{
-		Name: "concord_certificate_expiry_timestamp_seconds", Help: "Unix time when the server certificate for clients expires. Not exported without TLS.", Kind: Gauge, Topic: topicServer,
+		Name: "concord_certificate_expiry_timestamp_seconds", Kind: Gauge, Topic: topicServer,
+		Help: "Unix time when the server certificate for clients expires. Not exported without TLS.",
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			if ends := s.server.CertificateExpiry; !ends.IsZero() {
 				put(float64(ends.Unix()))

@@ -4,7 +4,8 @@ import "github.com/concord-kv/concord/kv"
 
 var stateFamilies = []Family{
 	{
-		Name: "concord_log_write_seconds", Help: "Duration of log writes, until the data is durable. One write can contain many entries.", Kind: Histogram, Topic: topicLog,
+		Name: "concord_log_write_seconds", Kind: Histogram, Topic: topicLog,
+		Help:       "Duration of log writes, until the data is durable. One write can contain many entries.",
 		histograms: singleHistogram(func(s *sample) *kv.DurationHistogram { return &s.member.Log.Writes }),
 	},
 	{
@@ -23,11 +24,13 @@ var stateFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Log.Size) },
 	},
 	{
-		Name: "concord_log_kept_entries", Help: "Entries in the log, including entries that a snapshot already contains.", Kind: Gauge, Topic: topicLog,
+		Name: "concord_log_kept_entries", Kind: Gauge, Topic: topicLog,
+		Help:  "Entries in the log, including entries that a snapshot already contains.",
 		value: func(s *sample) float64 { return float64(s.member.Log.Last + 1 - s.member.Log.First) },
 	},
 	{
-		Name: "concord_disk_free_bytes", Help: "Disk space available to the data directory. NaN if the operating system does not report it.", Kind: Gauge, Topic: topicLog,
+		Name: "concord_disk_free_bytes", Kind: Gauge, Topic: topicLog,
+		Help:  "Disk space available to the data directory. NaN if the operating system does not report it.",
 		value: func(s *sample) float64 { return nanIfNegative(s.member.Log.DiskFree) },
 	},
 	{
@@ -35,11 +38,14 @@ var stateFamilies = []Family{
 		value: func(s *sample) float64 { return oneIf(s.member.Log.Full) },
 	},
 	{
-		Name: "concord_disk_stalled", Help: "1 while a log write has been running for longer than the election timeout, otherwise 0.", Kind: Gauge, Topic: topicLog,
+		Name: "concord_disk_stalled", Kind: Gauge, Topic: topicLog,
+		Help:  "1 while a log write has been running for longer than the election timeout, otherwise 0.",
 		value: func(s *sample) float64 { return oneIf(s.member.Log.Stalled) },
 	},
 	{
-		Name: "concord_disk_stalls_total", Help: "Log writes that took longer than the election timeout.", Topic: topicLog, value: counter(diskStalls),
+		Name: "concord_disk_stalls_total", Topic: topicLog,
+		Help:  "Log writes that took longer than the election timeout.",
+		value: counter(diskStalls),
 	},
 
 	{
@@ -59,14 +65,17 @@ var stateFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.State.Versions) },
 	},
 	{
-		Name: "concord_data_bytes", Help: "Size of keys and values: current versions (live), and replaced or deleted versions that can still be read (history).", Kind: Gauge, Topic: topicState, Labels: []string{"kind"},
+		Name: "concord_data_bytes", Kind: Gauge, Topic: topicState, Labels: []string{"kind"},
+		Help: "Size of keys and values: current versions (live), and replaced or deleted versions that can still be read (history).",
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			put(float64(s.status.LiveBytes), "live")
 			put(float64(s.status.HistoryBytes), "history")
 		},
 	},
 	{
-		Name: "concord_state_memory_bytes", Help: "Memory of the state machine outside the Go heap, by content: keys, records (versions with their values), tree and hash (the two key indexes), revisions (the revision index) and other.",
+		Name: "concord_state_memory_bytes",
+		Help: "Memory of the state machine outside the Go heap, by content: " +
+			"keys, records (versions with their values), tree and hash (the two key indexes), revisions (the revision index) and other.",
 		Kind: Gauge, Topic: topicState, Labels: []string{"kind"},
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			m := &s.member.State
@@ -79,7 +88,8 @@ var stateFamilies = []Family{
 		},
 	},
 	{
-		Name: "concord_state_pinned_bytes", Help: "Part of the state machine memory that only running reads and copies still use.", Kind: Gauge, Topic: topicState,
+		Name: "concord_state_pinned_bytes", Kind: Gauge, Topic: topicState,
+		Help:  "Part of the state machine memory that only running reads and copies still use.",
 		value: func(s *sample) float64 { return float64(s.member.State.Pinned) },
 	},
 	{
@@ -87,18 +97,22 @@ var stateFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Memory.Limit) },
 	},
 	{
-		Name: "concord_memory_used_bytes", Help: "Memory that counts towards the memory limit. 0 without a limit.", Kind: Gauge, Topic: topicState,
+		Name: "concord_memory_used_bytes", Kind: Gauge, Topic: topicState,
+		Help:  "Memory that counts towards the memory limit. 0 without a limit.",
 		value: func(s *sample) float64 { return float64(s.member.Memory.Used) },
 	},
 	{
-		Name: "concord_memory_full", Help: "1 while the memory limit is reached and the member rejects writes that need more memory, otherwise 0.", Kind: Gauge, Topic: topicState,
+		Name: "concord_memory_full", Kind: Gauge, Topic: topicState,
+		Help:  "1 while the memory limit is reached and the member rejects writes that need more memory, otherwise 0.",
 		value: func(s *sample) float64 { return oneIf(s.member.Memory.Full) },
 	},
 	{
 		Name: "concord_compactions_total", Help: "Compactions that this member applied.", Topic: topicState, value: counter(compactions),
 	},
 	{
-		Name: "concord_compacted_revisions_total", Help: "Revisions removed by compactions.", Topic: topicState, value: counter(compactedRevisions),
+		Name: "concord_compacted_revisions_total", Topic: topicState,
+		Help:  "Revisions removed by compactions.",
+		value: counter(compactedRevisions),
 	},
 	{
 		Name: "concord_compact_revision", Help: "Oldest revision that can be read.", Kind: Gauge, Topic: topicState,
@@ -118,7 +132,9 @@ var stateFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Snapshots.Bytes) },
 	},
 	{
-		Name: "concord_snapshot_installed_total", Help: "Snapshots that this member installed because its log was too far behind.", Topic: topicSnapshots, value: counter(snapshotsInstalled),
+		Name: "concord_snapshot_installed_total", Topic: topicSnapshots,
+		Help:  "Snapshots that this member installed because its log was too far behind.",
+		value: counter(snapshotsInstalled),
 	},
 	{
 		Name: "concord_snapshot_send_seconds", Help: "Time to send a snapshot to a peer.", Kind: Histogram, Topic: topicSnapshots,
@@ -132,7 +148,8 @@ var stateFamilies = []Family{
 		Name: "concord_backup_errors_total", Help: "Failed backups from this member.", Topic: topicSnapshots, value: counter(backupErrors),
 	},
 	{
-		Name: "concord_backup_last_timestamp_seconds", Help: "Unix time of the last successful backup from this member since it started. 0 if there was none.", Kind: Gauge, Topic: topicSnapshots,
+		Name: "concord_backup_last_timestamp_seconds", Kind: Gauge, Topic: topicSnapshots,
+		Help:  "Unix time of the last successful backup from this member since it started. 0 if there was none.",
 		value: timestamp(lastBackup),
 	},
 }

@@ -52,8 +52,11 @@ func extractParent(ctx context.Context, headers propagation.TextMapCarrier) trac
 
 // startServerSpan starts the span of a request. The returned context contains the trace, to
 // which the member adds its own spans.
-func (t *Tracer) startServerSpan(ctx context.Context, parent trace.SpanContext, name string, attributes ...attribute.KeyValue) (context.Context, trace.Span) {
-	ctx, span := t.tracer.Start(trace.ContextWithSpanContext(ctx, parent), name, trace.WithSpanKind(trace.SpanKindServer), trace.WithAttributes(attributes...))
+func (t *Tracer) startServerSpan(
+	ctx context.Context, parent trace.SpanContext, name string, attributes ...attribute.KeyValue,
+) (context.Context, trace.Span) {
+	ctx, span := t.tracer.Start(trace.ContextWithSpanContext(ctx, parent), name, trace.WithSpanKind(trace.SpanKindServer),
+		trace.WithAttributes(attributes...))
 	return observe.WithTrace(ctx, pack(span.SpanContext())), span
 }
 

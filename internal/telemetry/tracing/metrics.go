@@ -40,7 +40,8 @@ func SendMetrics(ctx context.Context, cfg Config, interval time.Duration, source
 		return nil, err
 	}
 	cfg.setErrorHandler()
-	reader := metric.NewPeriodicReader(exporter, metric.WithInterval(interval), metric.WithProducer(&gathererProducer{source, cfg.Version, time.Now()}))
+	producer := &gathererProducer{source, cfg.Version, time.Now()}
+	reader := metric.NewPeriodicReader(exporter, metric.WithInterval(interval), metric.WithProducer(producer))
 	return &MetricExporter{metric.NewMeterProvider(metric.WithReader(reader), metric.WithResource(attributes))}, nil
 }
 
@@ -76,7 +77,8 @@ func (c Config) SendsMetrics() bool {
 
 // enabled reports whether an endpoint is set for a signal, which is TRACES or METRICS.
 func (c Config) enabled(signal string) bool {
-	return !sdkDisabled() && cmp.Or(c.Endpoint, os.Getenv("OTEL_EXPORTER_OTLP_"+signal+"_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT")) != ""
+	return !sdkDisabled() &&
+		cmp.Or(c.Endpoint, os.Getenv("OTEL_EXPORTER_OTLP_"+signal+"_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT")) != ""
 }
 
 // protocolOf returns the protocol for a signal (TRACES or METRICS): http or grpc.
@@ -148,12 +150,15 @@ func (r converter) data(family *dto.MetricFamily) metricdata.Aggregation {
 	const since = metricdata.CumulativeTemporality
 	switch list := family.GetMetric(); family.GetType() {
 	case dto.MetricType_COUNTER:
-		return metricdata.Sum[float64]{Temporality: since, IsMonotonic: true, DataPoints: convertAll(list, func(m *dto.Metric) metricdata.DataPoint[float64] {
+		points := convertAll(list, func(m *dto.Metric) metricdata.DataPoint[float64] {
 			return metricdata.DataPoint[float64]{Attributes: labelAttributes(m), StartTime: r.start, Time: r.now, Value: m.GetCounter().GetValue()}
-		})}
+		})
+		return metricdata.Sum[float64]{Temporality: since, IsMonotonic: true, DataPoints: points}
 	case dto.MetricType_GAUGE, dto.MetricType_UNTYPED:
 		return metricdata.Gauge[float64]{DataPoints: convertAll(list, func(m *dto.Metric) metricdata.DataPoint[float64] {
-			return metricdata.DataPoint[float64]{Attributes: labelAttributes(m), Time: r.now, Value: m.GetGauge().GetValue() + m.GetUntyped().GetValue()}
+			return metricdata.DataPoint[float64]{
+				Attributes: labelAttributes(m), Time: r.now, Value: m.GetGauge().GetValue() + m.GetUntyped().GetValue(),
+			}
 		})}
 	case dto.MetricType_HISTOGRAM:
 		return metricdata.Histogram[float64]{Temporality: since, DataPoints: convertAll(list, r.histogram)}
@@ -201,7 +206,9 @@ func (r converter) histogram(m *dto.Metric) metricdata.HistogramDataPoint[float6
 
 func (r converter) summary(m *dto.Metric) metricdata.SummaryDataPoint {
 	s := m.GetSummary()
-	p := metricdata.SummaryDataPoint{Attributes: labelAttributes(m), StartTime: r.start, Time: r.now, Count: s.GetSampleCount(), Sum: s.GetSampleSum()}
+	p := metricdata.SummaryDataPoint{
+		Attributes: labelAttributes(m), StartTime: r.start, Time: r.now, Count: s.GetSampleCount(), Sum: s.GetSampleSum(),
+	}
 	for _, q := range s.GetQuantile() {
 		p.QuantileValues = append(p.QuantileValues, metricdata.QuantileValue{Quantile: q.GetQuantile(), Value: q.GetValue()})
 	}

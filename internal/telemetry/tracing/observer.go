@@ -83,7 +83,9 @@ func (t *Tracer) recordProposal(e observe.Proposal) {
 	}
 }
 
-func (t *Tracer) record(ctx context.Context, name string, start time.Time, duration time.Duration, attributes ...attribute.KeyValue) context.Context {
+func (t *Tracer) record(
+	ctx context.Context, name string, start time.Time, duration time.Duration, attributes ...attribute.KeyValue,
+) context.Context {
 	ctx, span := t.tracer.Start(ctx, name, trace.WithTimestamp(start), trace.WithAttributes(attributes...))
 	span.End(trace.WithTimestamp(start.Add(max(0, duration))))
 	return ctx

@@ -117,7 +117,8 @@ func (c Config) sampling() sampling {
 		return sampling{}
 	case "", "parentbased_traceidratio":
 	default:
-		c.logger().Warn("ignoring invalid OTEL_TRACES_SAMPLER: must be parentbased_traceidratio, traceidratio, always_on, always_off, parentbased_always_on or parentbased_always_off", "value", kind)
+		c.logger().Warn("ignoring invalid OTEL_TRACES_SAMPLER: "+
+			"must be parentbased_traceidratio, traceidratio, always_on, always_off, parentbased_always_on or parentbased_always_off", "value", kind)
 	}
 	return sampling{ratio: share}
 }
@@ -152,7 +153,8 @@ func New(ctx context.Context, cfg Config) (*Tracer, error) {
 	rules := cfg.sampling()
 	cfg.setErrorHandler()
 	// The SDK samples all spans, because shouldSample has already selected the requests.
-	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(attributes), sdktrace.WithSampler(sdktrace.AlwaysSample()))
+	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(attributes),
+		sdktrace.WithSampler(sdktrace.AlwaysSample()))
 	return &Tracer{
 		provider: provider, tracer: provider.Tracer(scopeName, trace.WithInstrumentationVersion(cfg.Version)),
 		threshold: uint64(rules.ratio * (1 << 63)), ignoreParent: rules.ignoreParent,
