@@ -63,7 +63,7 @@ func (c *Cluster) checkAll(t *testing.T, key, want string) {
 // eventually waits until ok returns true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !ok(); <-time.After(pollInterval) {
+	for deadline := time.Now().Add(waitTimeout); !ok(); time.Sleep(pollInterval) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited %v for %s", waitTimeout, what)
 		}

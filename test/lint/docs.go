@@ -3,6 +3,7 @@ package lint
 import (
 	"go/ast"
 	"go/token"
+	"regexp"
 	"strings"
 )
 
@@ -26,7 +27,8 @@ func checkPackageDocs(t *tree) []finding {
 }
 
 // checkDocs reports exported names without a comment. A comment on a group of declarations
-// applies to the whole group.
+// applies to the whole group. A method that implements an interface needs no comment, because
+// the interface describes it.
 func checkDocs(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {
@@ -36,7 +38,7 @@ func checkDocs(t *tree) []finding {
 		for _, decl := range f.syntax.Decls {
 			switch decl := decl.(type) {
 			case *ast.FuncDecl:
-				if decl.Doc == nil && decl.Name.IsExported() && exportedReceiver(decl) {
+				if decl.Doc == nil && t.needsComment(f, decl) {
 					out = append(out, t.at(f, decl, "exported %s has no comment", decl.Name.Name))
 				}
 			case *ast.GenDecl:
@@ -47,11 +49,33 @@ func checkDocs(t *tree) []finding {
 	return out
 }
 
-// exportedReceiver reports whether fn has no receiver, or is a method of an exported type.
-func exportedReceiver(fn *ast.FuncDecl) bool {
+func (t *tree) needsComment(f *file, fn *ast.FuncDecl) bool {
 	if fn.Recv == nil {
-		return true
+		return fn.Name.IsExported()
 	}
+	receiver := receiverName(fn)
+	return fn.Name.IsExported() && ast.IsExported(receiver) && !t.implementations[f.dir+"."+receiver+"."+fn.Name.Name]
+}
+
+// onlyImplements matches a comment that only names one or more interfaces.
+var onlyImplements = regexp.MustCompile(`^\w+ implements (the )?(interface )?[\w.\[\]]+((,| and|, and) [\w.\[\]]+)*( interface\.?)?$`)
+
+// checkEmptyComments reports comments of methods that only name an interface.
+func checkEmptyComments(t *tree) []finding {
+	var out []finding
+	for _, f := range t.files {
+		for _, decl := range f.syntax.Decls {
+			fn, ok := decl.(*ast.FuncDecl)
+			if ok && fn.Recv != nil && !f.generated && onlyImplements.MatchString(strings.Join(strings.Fields(fn.Doc.Text()), " ")) {
+				out = append(out, t.at(f, fn.Doc, "the comment of %s only names an interface: delete it", fn.Name.Name))
+			}
+		}
+	}
+	return out
+}
+
+// receiverName returns the name of the type of a method.
+func receiverName(fn *ast.FuncDecl) string {
 	typ := fn.Recv.List[0].Type
 	for {
 		switch x := typ.(type) {
@@ -62,9 +86,9 @@ func exportedReceiver(fn *ast.FuncDecl) bool {
 		case *ast.IndexListExpr:
 			typ = x.X
 		case *ast.Ident:
-			return x.IsExported()
+			return x.Name
 		default:
-			return false
+			return ""
 		}
 	}
 }

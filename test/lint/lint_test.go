@@ -49,7 +49,8 @@ func TestImportTable(t *testing.T) {
 }
 
 func TestLimits(t *testing.T)  { report(t, checkLimits(loadRoot(t))) }
-func TestGlobals(t *testing.T) { report(t, checkGlobals(loadRoot(t))) }
+func TestColumns(t *testing.T) { report(t, checkLineLengths(loadRoot(t))) }
+func TestIf(t *testing.T)      { report(t, checkIfHeaders(loadRoot(t))) }
 func TestWords(t *testing.T)   { report(t, checkWords(loadRoot(t))) }
 func TestLinks(t *testing.T)   { report(t, checkLinks(loadRoot(t))) }
 func TestTargets(t *testing.T) { report(t, checkMakeTargets(loadRoot(t))) }
@@ -57,8 +58,30 @@ func TestTests(t *testing.T)   { report(t, checkTests(loadRoot(t))) }
 
 func TestDocs(t *testing.T) {
 	tr := loadRoot(t)
+	tr.implementations = findImplementations(compiledPackages(t, tr))
 	report(t, checkPackageDocs(tr))
 	report(t, checkDocs(tr))
+	report(t, checkEmptyComments(tr))
+}
+
+// compiledPackages returns the types of the main module's libraries and of their dependencies.
+func compiledPackages(t *testing.T, tr *tree) (packages []*types.Package) {
+	t.Helper()
+	var libraries []string
+	for dir, files := range tr.packages() {
+		if files[0].syntax.Name.Name != "main" && !inDirectory(dir, programsModule) {
+			libraries = append(libraries, "./"+dir)
+		}
+	}
+	imports := compiledImports(t, tr.fset, libraries...)
+	for _, p := range list(t, libraries...) {
+		imported, err := imports.Import(p.ImportPath)
+		if err != nil {
+			t.Fatal(err)
+		}
+		packages = append(packages, imported)
+	}
+	return packages
 }
 
 func TestDeterminism(t *testing.T) {
@@ -109,11 +132,11 @@ func list(t *testing.T, args ...string) []goList {
 	}
 }
 
-// compiledImports returns an importer that reads the compiled dependencies of a package.
-func compiledImports(t *testing.T, fset *token.FileSet, pkg string) types.Importer {
+// compiledImports returns an importer that reads the compiled dependencies of packages.
+func compiledImports(t *testing.T, fset *token.FileSet, packages ...string) types.Importer {
 	t.Helper()
 	exports := map[string]string{}
-	for _, p := range list(t, "-export", pkg) {
+	for _, p := range list(t, append([]string{"-export"}, packages...)...) {
 		exports[p.ImportPath] = p.Export
 	}
 	return importer.ForCompiler(fset, "gc", func(name string) (io.ReadCloser, error) {

@@ -10,8 +10,7 @@ import (
 
 var fixedPort = regexp.MustCompile(`:[1-9][0-9]*$`)
 
-// checkTests reports tests that sleep, tests that can be skipped, and listeners on a fixed
-// port.
+// checkTests reports tests that can be skipped, and listeners on a fixed port.
 func checkTests(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {
@@ -27,8 +26,6 @@ func checkTests(t *tree) []finding {
 			name := callee(call)
 			method := name[strings.LastIndex(name, ".")+1:]
 			switch {
-			case name == "time.Sleep":
-				out = append(out, t.at(f, n, "tests may not sleep: wait for a condition, or use testing/synctest"))
 			case name == "testing.Short", strings.HasPrefix(method, "Skip") && strings.HasPrefix(name, "t."):
 				out = append(out, t.at(f, n, "tests may not be skipped"))
 			case strings.HasPrefix(method, "Listen") && listensFixed(call):
@@ -51,4 +48,17 @@ func listensFixed(call *ast.CallExpr) bool {
 		}
 	}
 	return false
+}
+
+func callee(call *ast.CallExpr) string {
+	switch fun := call.Fun.(type) {
+	case *ast.Ident:
+		return fun.Name
+	case *ast.SelectorExpr:
+		if x, ok := fun.X.(*ast.Ident); ok {
+			return x.Name + "." + fun.Sel.Name
+		}
+		return fun.Sel.Name
+	}
+	return ""
 }

@@ -25,6 +25,9 @@ type tree struct {
 	fset  *token.FileSet
 	files []*file
 	texts []text
+
+	// implementations contains the methods that implement an interface, as DIRECTORY.TYPE.METHOD.
+	implementations map[string]bool
 }
 
 // file is a parsed Go file.
@@ -34,6 +37,7 @@ type file struct {
 	test      bool
 	generated bool
 	syntax    *ast.File
+	source    []byte
 	lines     int
 }
 
@@ -106,7 +110,7 @@ func (t *tree) add(fsys fs.FS, name string, nested bool) error {
 	}
 	t.files = append(t.files, &file{
 		path: name, dir: path.Dir(name), test: strings.HasSuffix(name, "_test.go"),
-		generated: ast.IsGenerated(syntax), syntax: syntax, lines: bytes.Count(data, []byte("\n")),
+		generated: ast.IsGenerated(syntax), syntax: syntax, source: data, lines: bytes.Count(data, []byte("\n")),
 	})
 	return nil
 }

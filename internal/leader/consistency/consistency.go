@@ -128,7 +128,10 @@ func (c *Checker) check(ctx context.Context) {
 	}
 	if !noMajority {
 		c.noMajority = 0
-	} else if c.noMajority++; c.noMajority >= maxNoMajority {
+		return
+	}
+	c.noMajority++
+	if c.noMajority >= maxNoMajority {
 		c.setAlarm(ctx, NoMajorityAlarm(), true)
 	}
 }

@@ -96,7 +96,8 @@ func parseFlags(args []string) (o options) {
 	flag.DurationVar(&o.duration, "duration", 2*time.Minute, "duration of the part faults")
 	flag.DurationVar(&o.ttl, "ttl", 3*time.Second, "TTL of the instances")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the faults")
-	if _ = flag.CommandLine.Parse(args); *quick { // Parse exits after an error
+	_ = flag.CommandLine.Parse(args) // Parse exits after an error
+	if *quick {
 		*names, o.duration = quickParts, 12*time.Second
 		_ = flag.CommandLine.Parse(args) // explicit flags replace these defaults
 	}
