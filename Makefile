@@ -38,9 +38,12 @@ lint: ## check formatting, go vet, staticcheck and the rules of this project
 fuzz: ## run every fuzz test for FUZZ_TIME (2s)
 	.ci/run fuzz
 
-.PHONY: proto
+.PHONY: generate proto
+generate: proto ## write all generated files
+	go generate ./...
+
 proto: ## generate the Go code and descriptors from api/*.proto
-	cd tools && go run ./protogen
+	go -C tools generate ./protogen
 
 # Fuzz tests of the decoders that process unauthenticated input; see docs/SECURITY.md.
 UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection ./internal/api/gate:FuzzJWT ./internal/api/etcdapi:FuzzExtensions \
@@ -264,7 +267,7 @@ telemetry: ## check and test the alert rules (installs Debian's prometheus, whic
 	command -v promtool >/dev/null || apt-get install -y --no-install-recommends prometheus
 	promtool check rules deploy/prometheus/alerts.yaml
 	promtool test rules deploy/prometheus/alerts_test.yaml
-	go test ./internal/telemetry/metrics -count=1
+	go test ./internal/telemetry/metrics ./internal/telemetry/docgen -count=1
 
 .PHONY: telemetry-faults
 telemetry-faults: ## test whether alerts, /readyz, cluster status and top report the faults of real processes (needs root and Debian's prometheus)

@@ -2,6 +2,8 @@
 // and the descriptors of the other files. Run it with 'make proto'.
 package main
 
+//go:generate go -C .. run ./protogen
+
 import (
 	"bytes"
 	"context"
