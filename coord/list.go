@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -9,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -42,32 +42,20 @@ type LockInfo struct {
 	Value string `json:"value,omitempty"`
 }
 
-const listPage = 10_000
-
 // List returns the holders and waiters of all locks and elections whose name starts with prefix.
 // An empty prefix selects all. The result is sorted by name, and then in the order in which the
 // clients acquire the lock. List reads all keys that start with prefix.
 func List(ctx context.Context, s kv.KV, prefix string) ([]LockInfo, error) {
-	r := kv.Range{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Limit: listPage, NoCount: true}
-	if prefix == "" {
-		r.Key = []byte{0}
-	}
 	queues := map[string][]kv.KeyValue{}
-	for {
-		res, err := s.Range(ctx, r)
+	for page, err := range pager.Pages(ctx, s, pager.Prefix(prefix)) {
 		if err != nil {
 			return nil, err
 		}
-		for _, k := range res.KVs {
+		for _, k := range page.KVs {
 			if name, ok := lockOf(&k); ok && len(name) >= len(prefix) {
 				queues[name] = append(queues[name], k.Clone())
 			}
 		}
-		if !res.More {
-			break
-		}
-		r.Revision = cmp.Or(r.Revision, res.Revision)
-		r.Key = append(bytes.Clone(res.KVs[len(res.KVs)-1].Key), 0)
 	}
 	var all []LockInfo
 	for name, queue := range queues { // sorted below

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -91,11 +92,11 @@ func (c *Copier) Run(ctx context.Context) error {
 }
 
 func (c *Copier) merge(ctx context.Context) error {
-	from := newCursor(c.key, c.end, c.plan.From.Page)
-	to := newCursor(c.key, c.end, func(ctx context.Context, r *kv.Range) ([]kv.KeyValue, bool, error) {
-		res, err := c.plan.To.Range(ctx, *r)
-		return res.KVs, res.More, err
-	})
+	from := newCursor(pager.ReaderFunc(c.plan.From.Page), c.key, c.end)
+	to := newCursor(pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+		r.Revision = 0 // the copy writes to the target, which can compact the revision of the first page
+		return c.plan.To.Range(ctx, r)
+	}), c.key, c.end)
 	for {
 		s, err := from.peek(ctx)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/concord-kv/concord/internal/migrate/etcdfile"
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,8 +19,8 @@ type Source interface {
 	Revision() kv.Revision
 	// Count returns the number of keys in a range.
 	Count(ctx context.Context, key, end []byte) (int64, error)
-	// Page returns the first r.Limit keys of a range, and reports whether the range has more keys.
-	Page(ctx context.Context, r *kv.Range) (kvs []kv.KeyValue, more bool, err error)
+	// Page returns the first r.Limit keys of a range, at the revision of the source.
+	Page(ctx context.Context, r kv.Range) (kv.RangeResult, error)
 	// Leases returns the current leases, ordered by ID.
 	Leases(ctx context.Context) ([]kv.LeaseResult, error)
 }
@@ -46,14 +47,14 @@ func (l *storeSource) Count(ctx context.Context, key, end []byte) (int64, error)
 	return res.Count, err
 }
 
-func (l *storeSource) Page(ctx context.Context, r *kv.Range) ([]kv.KeyValue, bool, error) {
-	q := *r
-	q.Revision = l.rev
-	res, err := l.Range(ctx, q)
+func (l *storeSource) Page(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	r.Revision = l.rev
+	res, err := l.Range(ctx, r)
 	if errors.Is(err, kv.ErrCompacted) {
-		err = kv.Errorf(kv.OutOfRange, "the source compacted revision %d during the copy; start the copy again, it will continue with the remaining keys: %w", l.rev, err)
+		err = kv.Errorf(kv.OutOfRange, "the source compacted revision %d during the copy; "+
+			"start the copy again, it will continue with the remaining keys: %w", l.rev, err)
 	}
-	return res.KVs, res.More, err
+	return res, err
 }
 
 // maxParallelCalls is the maximum number of concurrent calls to read, create or renew leases.
@@ -103,38 +104,31 @@ func (f fileSource) Count(_ context.Context, key, end []byte) (int64, error) {
 	return int64(to - from), nil
 }
 
-func (f fileSource) Page(_ context.Context, r *kv.Range) (kvs []kv.KeyValue, more bool, err error) {
+func (f fileSource) Page(_ context.Context, r kv.Range) (res kv.RangeResult, err error) {
 	from, to := f.bounds(r.Key, r.End)
 	until := min(to, from+int(r.Limit))
 	for i := from; i < until; i++ {
 		k, err := f.Key(i)
 		if err != nil {
-			return nil, false, err
+			return kv.RangeResult{}, err
 		}
-		kvs = append(kvs, k)
+		res.KVs = append(res.KVs, k)
 	}
-	return kvs, until < to, nil
+	res.More = until < to
+	return res, nil
 }
 
 func (f fileSource) Leases(context.Context) ([]kv.LeaseResult, error) { return f.File.Leases, nil }
 
-// cursor iterates over the keys of a range. It reads about 1 MiB at a time.
+// cursor iterates over the keys of a range.
 type cursor struct {
-	page     func(context.Context, *kv.Range) ([]kv.KeyValue, bool, error)
-	next     kv.Range
+	pages    pager.Pager
 	buffered []kv.KeyValue
 	ended    bool
 }
 
-// Page sizes.
-const (
-	pageBytes = 1 << 20
-	pageKeys  = 1000
-	firstPage = 64
-)
-
-func newCursor(key, end []byte, page func(context.Context, *kv.Range) ([]kv.KeyValue, bool, error)) *cursor {
-	return &cursor{page: page, next: kv.Range{Key: key, End: end, Limit: firstPage}}
+func newCursor(s pager.Reader, key, end []byte) *cursor {
+	return &cursor{pages: pager.Pager{Store: s, Rest: kv.Range{Key: key, End: end}}}
 }
 
 // peek returns the next key without removing it, or nil at the end of the range.
@@ -143,19 +137,11 @@ func (c *cursor) peek(ctx context.Context) (*kv.KeyValue, error) {
 		if c.ended {
 			return nil, nil
 		}
-		kvs, more, err := c.page(ctx, &c.next)
+		page, err := c.pages.Next(ctx, 0)
 		if err != nil {
 			return nil, err
 		}
-		c.buffered, c.ended = kvs, !more
-		if n := int64(len(kvs)); n > 0 {
-			size := int64(1)
-			for i := range kvs {
-				size += int64(len(kvs[i].Key) + len(kvs[i].Value))
-			}
-			c.next.Key = append(bytes.Clone(kvs[n-1].Key), 0)
-			c.next.Limit = max(1, min(pageKeys, 2*n, pageBytes*n/size))
-		}
+		c.buffered, c.ended = page.KVs, !page.More
 	}
 	return &c.buffered[0], nil
 }

@@ -2,18 +2,23 @@ package keysapi
 
 import (
 	"bytes"
+	"context"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/filter"
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
 // list is a request for the keys with a prefix.
 type list struct {
-	pager
+	pager.Pager
+	ctx       context.Context
+	store     httpapi.Store
 	prefix    []byte
 	after     []byte // the list starts after this key or level; empty means at the start
 	delimiter []byte
@@ -26,24 +31,27 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	if p.Has("key") {
 		for _, name := range []string{"prefix", "limit", "delimiter", "keys-only", "where", "start-after"} {
 			if p.Has(name) {
-				return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters \"key\" and %q cannot be combined", name), "use prefix to list keys")
+				err := kv.Errorf(kv.InvalidArgument, "the parameters \"key\" and %q cannot be combined", name)
+				return kv.WithNextStep(err, "use prefix to list keys")
 			}
 		}
 		return a.get(w, r)
 	}
 	l := list{
-		pager: pager{ctx: r.Context(), store: r.Store, read: kv.Range{KeysOnly: p.Flag("keys-only"), NoCount: true}}, prefix: []byte(p.Text("prefix")), after: []byte(p.Text("start-after")),
+		Pager: pager.Pager{Store: r.Store, OneMember: true, Rest: kv.Range{KeysOnly: p.Flag("keys-only"), NoCount: true}},
+		ctx:   r.Context(), store: r.Store, prefix: []byte(p.Text("prefix")), after: []byte(p.Text("start-after")),
 		delimiter: []byte(p.Text("delimiter")), limit: p.Number("limit"), where: p.Text("where"),
 	}
 	var err error
-	if l.read.Revision, l.read.Level, err = a.readParams(r.Context(), p); err != nil {
+	if l.Rest.Revision, l.Rest.Level, err = a.readParams(r.Context(), p); err != nil {
 		return err
 	}
 	l.setRange()
 	out := &listWriter{w: w, list: &l}
 	switch {
 	case l.where != "" && len(l.delimiter) > 0:
-		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters \"where\" and \"delimiter\" cannot be combined"), "set one of them")
+		err := kv.Errorf(kv.InvalidArgument, "the parameters \"where\" and \"delimiter\" cannot be combined")
+		return kv.WithNextStep(err, "set one of them")
 	case l.where != "":
 		f, err := a.filters.Compile(l.where)
 		if err != nil {
@@ -53,24 +61,25 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	case len(l.delimiter) > 0:
 		return out.finish(l.levels(out))
 	}
-	return out.finish(l.keys(out, l.read.End))
+	return out.finish(l.keys(out))
 }
 
 // setRange sets the range of the first read.
 func (l *list) setRange() {
-	l.read.Key, l.read.End = firstOf(l.prefix), kv.Prefix(l.prefix)
+	l.Rest.Key, l.Rest.End = firstOf(l.prefix), kv.Prefix(l.prefix)
 	if bytes.Compare(l.after, l.prefix) >= 0 && len(l.after) > 0 {
-		l.read.Key = append(bytes.Clone(l.after), 0)
+		l.Rest.Key = append(bytes.Clone(l.after), 0)
 	}
 }
 
-// keys writes the keys up to end.
-func (l *list) keys(out *listWriter, end []byte) error {
-	for size := int64(firstPageKeys); ; size = min(4*size, maxPageKeys) {
+// keys writes the keys of the range.
+func (l *list) keys(out *listWriter) error {
+	for {
+		most := int64(0)
 		if l.limit > 0 {
-			size = min(size-1, l.limit-out.items) + 1 // one more, to set more
+			most = min(l.limit-out.items, math.MaxInt64-1) + 1 // one more, to set more
 		}
-		res, err := l.next(size, end)
+		res, err := l.Next(l.ctx, most)
 		if err != nil {
 			return err
 		}
@@ -89,9 +98,9 @@ func (l *list) keys(out *listWriter, end []byte) error {
 // prefix belongs to a group, like a file in a subdirectory. For each group, it reads only one key,
 // and writes the common prefix and the number of keys.
 func (l *list) levels(out *listWriter) error {
-	end := l.read.End
+	end := l.Rest.End
 	for {
-		res, err := l.next(1, end)
+		res, err := l.Next(l.ctx, 1)
 		if err != nil || len(res.KVs) == 0 || out.failed {
 			return err
 		}
@@ -109,7 +118,7 @@ func (l *list) levels(out *listWriter) error {
 			if out.isFull() {
 				return nil
 			}
-			count, err := l.store.Range(l.ctx, kv.Range{Key: level, End: last, Revision: l.read.Revision, Level: kv.Eventual, CountOnly: true})
+			count, err := l.store.Range(l.ctx, kv.Range{Key: level, End: last, Revision: l.Rest.Revision, Level: kv.Eventual, CountOnly: true})
 			if err != nil {
 				return err
 			}
@@ -118,7 +127,7 @@ func (l *list) levels(out *listWriter) error {
 		if kv.FromKey(last) || !kv.FromKey(end) && bytes.Compare(last, end) >= 0 {
 			return nil
 		}
-		l.read.Key = last
+		l.Rest.Key = last
 	}
 }
 
@@ -165,7 +174,7 @@ func (o *listWriter) key(k *kv.KeyValue) bool {
 		return false
 	}
 	o.begin()
-	o.buf = sendKey(o.send, o.buf, k, o.list.header.Time, !o.list.read.KeysOnly)
+	o.buf = sendKey(o.send, o.buf, k, o.list.Header.Time, !o.list.Rest.KeysOnly)
 	o.last = k.Key
 	return !o.failed
 }
@@ -209,7 +218,7 @@ func (o *listWriter) finish(err error) error {
 	if o.hint != "" {
 		o.buf = httpapi.AppendString(append(o.buf, `,"hint":`...), []byte(o.hint))
 	}
-	o.buf = appendRevision(o.buf, o.list.header.Revision)
+	o.buf = appendRevision(o.buf, o.list.Header.Revision)
 	if !o.sent {
 		httpapi.WriteJSONText(o.w, http.StatusOK, o.buf)
 		return nil
@@ -231,8 +240,8 @@ func (l *list) nextPage(last []byte) string {
 	set("where", l.where)
 	set("start-after", string(last))
 	set("limit", strconv.FormatInt(l.limit, 10))
-	set("rev", strconv.FormatInt(int64(l.read.Revision), 10))
-	if l.read.KeysOnly {
+	set("rev", strconv.FormatInt(int64(l.Rest.Revision), 10))
+	if l.Rest.KeysOnly {
 		q.Set("keys-only", "true")
 	}
 	return "?" + q.Encode()
@@ -241,14 +250,15 @@ func (l *list) nextPage(last []byte) string {
 // filtered writes the keys that match f.
 func (o *listWriter) filtered(f *filter.Filter) error {
 	l := o.list
-	read := l.read
+	read := l.Rest
 	read.Limit, read.Reserve = l.limit, l.store.Reserve
 	res, err := filter.Find(l.ctx, l.store, read, f)
 	if err != nil {
 		return err
 	}
-	if l.header = res.Header; l.read.Revision == 0 {
-		l.read.Revision = res.Revision
+	l.Header = res.Header
+	if l.Rest.Revision == 0 {
+		l.Rest.Revision = res.Revision
 	}
 	for i := range res.KVs {
 		if !o.key(&res.KVs[i]) {

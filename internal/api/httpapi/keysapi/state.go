@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -11,12 +12,12 @@ import (
 // first of these events sets the JSON field "reset", so that the client discards its old keys. Each
 // of these events except the last sets the JSON field "more" and has no ID. The caller holds mu.
 func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange) error {
-	p := pager{ctx: r.Context(), store: r.Store, read: kv.Range{NoCount: true}}
-	started := false
+	p := pager.Pager{Store: r.Store, OneMember: true}
+	ctx, started := r.Context(), false
 	for i, x := range ranges {
-		p.read.Key = x.key
-		for size, more := int64(firstPageKeys), true; more; size = min(4*size, maxPageKeys) {
-			res, err := p.next(size, x.end)
+		p.Rest.Key, p.Rest.End = x.key, x.end
+		for more := true; more; {
+			res, err := p.Next(ctx, 0)
 			if err != nil && started {
 				ws.stream.Fail(err)
 				return nil
@@ -25,20 +26,19 @@ func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, range
 				return err
 			}
 			more = res.More
-			res.Revision = p.read.Revision // all pages are at this revision
 			reset := !started
 			if !started {
 				if err := ws.stream.Start(w); err != nil {
 					return err
 				}
-				started, p.ctx = true, ws.stream.Context()
+				started, ctx = true, ws.stream.Context()
 			}
 			if ws.sendState(&res, reset, more || i < len(ranges)-1) != nil {
 				return nil // the client has disconnected
 			}
 		}
 	}
-	if err := ws.follow(r, ranges, p.read.Revision+1); err != nil {
+	if err := ws.follow(r, ranges, p.Rest.Revision+1); err != nil {
 		ws.stream.Fail(err)
 	}
 	return nil

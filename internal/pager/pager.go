@@ -1,0 +1,131 @@
+// Package pager reads a range of keys in pages of limited size, all at one revision.
+package pager
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// MaxBytes is the limit of a page, unless it has only one key. A member enforces the limit before it copies a page.
+// Over the network, the limit is an estimate from the size of the previous page.
+const MaxBytes = 1 << 20
+
+const (
+	firstKeys = 100
+	maxKeys   = 10_000
+	// factor limits how fast the number of keys per page grows, and is how fast it shrinks after a page was too large.
+	factor = 8
+	// keyOverhead is the approximate memory of a [kv.KeyValue] without its key and value.
+	keyOverhead = 100
+)
+
+var errLargePage = errors.New("page is too large")
+
+// Reader is the part of [kv.KV] that reads a page.
+type Reader interface {
+	Range(ctx context.Context, r kv.Range) (kv.RangeResult, error)
+}
+
+// ReaderFunc is a function that reads a page.
+type ReaderFunc func(ctx context.Context, r kv.Range) (kv.RangeResult, error)
+
+func (f ReaderFunc) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) { return f(ctx, r) }
+
+// Prefix returns the range of the keys that start with prefix. An empty prefix selects all keys.
+func Prefix[K kv.Bytes](prefix K) kv.Range {
+	if len(prefix) == 0 {
+		return kv.Range{Key: []byte{0}, End: []byte{0}}
+	}
+	return kv.Range{Key: []byte(prefix), End: kv.Prefix([]byte(prefix))}
+}
+
+// Pages yields the pages of r, see [Pager]. It yields at least one page, which can be empty, and ends after an error.
+func Pages(ctx context.Context, s Reader, r kv.Range) iter.Seq2[kv.RangeResult, error] {
+	return func(yield func(kv.RangeResult, error) bool) {
+		p := Pager{Store: s, Rest: r}
+		for {
+			page, err := p.Next(ctx, 0)
+			if !yield(page, err) || err != nil || !page.More {
+				return
+			}
+		}
+	}
+}
+
+// Pager reads one page per call. It is for callers that skip keys or read several ranges; others use [Pages].
+type Pager struct {
+	Store Reader
+	// Rest is the part of the range that was not read yet, in key order. Its Limit is the number of keys of the next page;
+	// 0 means 100. If its Revision is 0, the first page sets it. The caller may change Key and End between pages.
+	Rest kv.Range
+	// OneMember is true if the same member serves all reads. Only the first page then needs a quorum.
+	OneMember bool
+	// Header is the header of the first response.
+	Header kv.Header
+}
+
+// Next reads the next page. If most is positive, the page has at most that many keys. The revision of the result is the
+// revision of its keys, and More is false for the last page.
+func (p *Pager) Next(ctx context.Context, most int64) (kv.RangeResult, error) {
+	r := p.Rest
+	r.Limit, r.NoCount = cmp.Or(r.Limit, firstKeys), true
+	if most > 0 {
+		r.Limit = min(r.Limit, most)
+	}
+	page, err := p.read(ctx, r)
+	if err != nil {
+		return kv.RangeResult{}, err
+	}
+	if p.Header.Revision == 0 {
+		p.Header = page.Header
+		p.Rest.Revision = cmp.Or(p.Rest.Revision, page.Revision)
+		if p.OneMember {
+			p.Rest.Level = kv.Eventual
+		}
+	}
+	page.Header = kv.Header{Revision: p.Rest.Revision, Time: p.Header.Time}
+	if len(page.KVs) == 0 {
+		page.More = false
+		return page, nil
+	}
+	p.Rest.Key = append(bytes.Clone(page.KVs[len(page.KVs)-1].Key), 0)
+	p.Rest.Limit = nextLimit(page.KVs)
+	return page, nil
+}
+
+// read repeats r with fewer keys until the result is small enough.
+func (p *Pager) read(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	r.Reserve = func(size int64) error {
+		switch {
+		case size > MaxBytes && r.Limit > 1:
+			return errLargePage
+		case p.Rest.Reserve != nil:
+			return p.Rest.Reserve(size)
+		}
+		return nil
+	}
+	for {
+		page, err := p.Store.Range(ctx, r)
+		// A server refuses a result that exceeds its memory limit.
+		refused := err != nil && kv.CodeOf(err) == kv.ResourceExhausted && !retry.Temporary(err)
+		if r.Limit == 1 || !refused && !errors.Is(err, errLargePage) {
+			return page, err
+		}
+		r.Limit = max(1, r.Limit/factor)
+	}
+}
+
+// nextLimit returns how many keys of the same average size fill three quarters of a page.
+func nextLimit(page []kv.KeyValue) int64 {
+	n, size := int64(len(page)), int64(0)
+	for i := range page {
+		size += int64(len(page[i].Key)+len(page[i].Value)) + keyOverhead
+	}
+	return max(1, min(n*(MaxBytes*3/4)/size, max(factor*n, firstKeys), maxKeys))
+}
