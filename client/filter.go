@@ -59,9 +59,10 @@ func (c *Client) Find(ctx context.Context, r kv.Range, where string) (FindResult
 func (c *Client) find(ctx context.Context, r *kv.Range, where string) (res FindResult, filtered bool, err error) {
 	req := fromRange(r)
 	extension.Set(req, &extension.ReadRequest{Wanted: true, Level: proto.Uint64(uint64(r.Level)), Where: where})
-	resp, err := call(ctx, c, alwaysRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.RangeResponse, error) {
+	send := func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.RangeResponse, error) {
 		return pb.NewKVClient(conn).Range(ctx, req, opts...)
-	})
+	}
+	resp, err := call(ctx, c, alwaysRetry, send)
 	if err != nil {
 		return FindResult{}, false, err
 	}
@@ -100,7 +101,7 @@ const filterProgress = 10 * time.Second
 // A compaction can delete changes that the watch has not yet received, for example while the connection is
 // interrupted. Without Initial, the watch then ends with [kv.ErrCompacted]. With Initial, it reads the keys
 // again, yields one event without Prev for each key that differs, and continues. For this purpose, the watch
-// stores the names of all matching keys.
+// stores the names of all matching keys. The same applies if the cluster is restored or created again.
 func (c *Client) WatchFiltered(ctx context.Context, w FilteredWatch) iter.Seq2[kv.WatchBatch, error] {
 	return func(yield func(kv.WatchBatch, error) bool) {
 		f := &eventFilter{where: w.Where, prev: w.PrevKV, selection: filter.Selection{Changed: w.Changed}}

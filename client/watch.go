@@ -17,13 +17,17 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
-// Watch implements [kv.Watcher]. If the connection or the member fails, the watch continues at
+// Watch yields changes as [kv.Watcher] describes. If the connection or the member fails, the watch continues at
 // another endpoint after the last yielded revision. Each change is yielded exactly once. Each watch
 // has its own stream, so a slow watch does not block others.
+//
+// If the cluster is restored or created again, the revisions of the watch have no meaning in the new
+// cluster. The watch then ends with an error that matches [kv.ErrCompacted]: read the keys again.
 func (c *Client) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	return c.watch(ctx, w, nil)
 }
@@ -57,9 +61,11 @@ type watch struct {
 	filter *eventFilter // nil without a filter
 	yield  func(kv.WatchBatch, error) bool
 
-	// Only the goroutine that iterates over the watch uses the following five fields.
+	// Only the goroutine that iterates over the watch uses the following fields.
 	next         kv.Revision // next revision to request; 0 means the next revision of the store
 	lastRevision kv.Revision // highest yielded revision
+	seen         kv.Revision // highest revision that the cluster is known to have reached
+	cluster      uint64      // ID of the cluster that has created the first stream
 	opened       bool        // the first batch was yielded
 	stopped      bool        // the loop has ended
 	parts        []kv.Event  // fragments of one response
@@ -110,7 +116,8 @@ func (f *watch) run(ctx context.Context) error {
 	return nil
 }
 
-// resumable reports whether a failed watch can continue later or at another endpoint.
+// resumable reports whether a failed watch can continue later or at another endpoint. Unlike
+// [retry.Temporary], it includes a closed member, because there are others, and leaves limits to the caller.
 func resumable(err error) bool {
 	return errors.Is(err, io.EOF) || kv.CodeOf(err) == kv.Unavailable || kv.CodeOf(err) == kv.Canceled
 }
@@ -149,10 +156,30 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 			return err
 		}
 		answered()
+		if r.Created && !r.Canceled {
+			if err := f.checkCluster(ctx, r.Header); err != nil {
+				return err
+			}
+		}
 		if err := f.receive(r); err != nil {
 			return err
 		}
 	}
+}
+
+// checkCluster returns an error if a new stream does not continue the history of the earlier streams. The cluster ID
+// is not sufficient: a restore can retain it, and etcd derives it from the configuration.
+func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
+	switch id := h.GetClusterId(); {
+	case f.cluster == 0:
+		f.cluster = id
+	case id != 0 && id != f.cluster:
+		return kv.Errorf(kv.OutOfRange, "%w: its ID has changed from %v to %v", follow.ErrReplaced, kv.ClusterID(f.cluster), kv.ClusterID(id))
+	}
+	if kv.Revision(h.GetRevision()) < f.seen {
+		return retry.Do(ctx, retry.Backoff{}, func() error { return follow.CheckRevision(ctx, f.client, f.req.Key, f.seen) })
+	}
+	return nil
 }
 
 func (f *watch) start(stream pb.Watch_WatchClient) error {
@@ -226,7 +253,7 @@ func (f *watch) receive(r *pb.WatchResponse) error {
 					return err
 				}
 			}
-			f.next = rev + 1
+			f.next, f.seen = rev+1, rev
 		}
 		events = events[n:]
 	}
@@ -269,7 +296,7 @@ func (f *watch) yieldBatch(b kv.WatchBatch) error {
 	case f.yielded <- struct{}{}:
 	default:
 	}
-	f.lastRevision = b.Revision
+	f.lastRevision, f.seen = b.Revision, max(f.seen, b.Revision)
 	if !f.yield(b, nil) {
 		f.stopped = true
 		return errStopped

@@ -8,7 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/config"
+	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
@@ -41,31 +42,31 @@ func List(ctx context.Context, s kv.KV, level ...kv.ReadLevel) ([]Service, error
 	return all, nil
 }
 
-// readPage is the maximum number of keys that one request reads.
-const readPage = 5000
+// firstPage is the number of keys of the first read. Instances are small, so most lookups need one request.
+const firstPage = 5000
+
+// levelOf returns the optional read level of a call.
+func levelOf(level []kv.ReadLevel) kv.ReadLevel {
+	if len(level) > 0 {
+		return level[0]
+	}
+	return kv.Strong
+}
 
 // read reads the keys with a prefix at one revision. After an error, the catalog is empty.
 func read(ctx context.Context, s kv.KV, prefix string, level []kv.ReadLevel) (*Catalog, error) {
 	c := new(Catalog)
-	r := kv.Range{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Limit: readPage, NoCount: true}
-	if len(level) > 0 {
-		r.Level = level[0]
-	}
-	for {
-		res, err := s.Range(ctx, r)
+	r := pager.Prefix(prefix)
+	r.Limit, r.Level = firstPage, levelOf(level)
+	for page, err := range pager.Pages(ctx, s, r) {
 		if err != nil {
 			return new(Catalog), err
 		}
-		for _, k := range res.KVs {
+		for _, k := range page.KVs {
 			c.Put(k)
 		}
-		if !res.More || len(res.KVs) == 0 {
-			return c, nil
-		}
-		if r.Key = append(slices.Clone(res.KVs[len(res.KVs)-1].Key), 0); r.Revision == 0 {
-			r.Revision = res.Revision
-		}
 	}
+	return c, nil
 }
 
 const (
@@ -87,9 +88,6 @@ const (
 //
 // With the read level [kv.Eventual], Watch also works without a quorum, but can yield outdated instances.
 func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) iter.Seq2[Service, error] {
-	if len(level) > 0 && level[0] == kv.Eventual {
-		s = layout.LocalStore{Store: s}
-	}
 	return func(yield func(Service, error) bool) {
 		name, err := ParseName(name)
 		if err != nil {
@@ -101,7 +99,7 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 		var following sync.WaitGroup
 		defer following.Wait()
 		defer cancel()
-		following.Go(func() { w.follow(ctx, s) })
+		following.Go(func() { w.follow(ctx, s, levelOf(level)) })
 		var last Service
 		for range w.changed {
 			next := w.service()
@@ -111,7 +109,8 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 			if reflect.DeepEqual(last, next) {
 				continue
 			}
-			if last = next; ctx.Err() != nil || !yield(last.clone(), nil) {
+			last = next
+			if ctx.Err() != nil || !yield(last.clone(), nil) {
 				return
 			}
 			retry.Sleep(ctx, time.Duration(len(last.Instances))*pausePerInstance)
@@ -150,11 +149,12 @@ func (w *watcher) service() Service {
 	return w.catalog.Service(w.name)
 }
 
-func (w *watcher) follow(ctx context.Context, s kv.Store) {
+func (w *watcher) follow(ctx context.Context, s kv.Store, level kv.ReadLevel) {
 	defer close(w.changed)
 	prefix := layout.ServicePrefix(w.name)
-	for view, err := range config.Follow(ctx, s, prefix) {
-		if w.err = err; err != nil {
+	for view, err := range follow.Views(ctx, s, prefix, follow.Prefix(prefix, level)) {
+		if err != nil {
+			w.err = err
 			return
 		}
 		w.mu.Lock()

@@ -17,8 +17,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/config"
 	"github.com/concord-kv/concord/internal/api/dnsapi"
+	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
@@ -187,13 +187,18 @@ const retryPause = 200 * time.Millisecond
 
 // follow updates the mirror until ctx ends.
 func (r *Registry) follow(ctx context.Context) {
+	keys := follow.Prefix(layout.Root, kv.Eventual)
+	keys.Watch.Progress = 0 // the watch of the own member is not resumed, so an idle member need not wake up
 	for logged := false; ; logged = true {
 		first := true
-		for view, err := range config.Follow(ctx, layout.LocalStore{Store: r.member}, layout.Root) {
+		for view, err := range follow.Views(ctx, r.member, layout.Root, keys) {
 			if err == nil {
 				r.mirror.apply(view, first)
 				first = false
-			} else if r.mirror.loaded.Store(false); !logged && !errors.Is(err, kv.ErrClosed) {
+				continue
+			}
+			r.mirror.loaded.Store(false)
+			if !logged && !errors.Is(err, kv.ErrClosed) {
 				r.log.Error("cannot read the service registry; retrying", "error", err)
 			}
 		}
