@@ -208,3 +208,23 @@ func TestSplitWindowFrames(t *testing.T) {
 		}
 	}
 }
+
+// A large request for which memory is reserved must not also count as an incomplete message.
+func TestLargeBodyCountsOnce(t *testing.T) {
+	s, _ := startLimited(t, 1<<20)
+	for _, c := range []struct{ method, path, body string }{
+		{http.MethodPut, "/v1/keys/a", strings.Repeat("A", 1<<20)},
+		{http.MethodPost, "/v3/kv/put", `{"key":"YQ==","value":"` + strings.Repeat("A", 1<<20) + `"}`},
+	} {
+		r, err := http.NewRequestWithContext(t.Context(), c.method, "http://"+s.Addrs()[0].String()+c.path, strings.NewReader(c.body))
+		must(t, err)
+		r.Close = true
+		resp, err := http.DefaultClient.Do(r)
+		must(t, err)
+		text, _ := io.ReadAll(resp.Body)
+		_ = resp.Body.Close()
+		if resp.StatusCode >= http.StatusMultipleChoices {
+			t.Errorf("%s: %s %s", c.path, resp.Status, text)
+		}
+	}
+}

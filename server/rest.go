@@ -141,7 +141,9 @@ func (p *routes) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 // r. The caller must call release when the request has ended.
 func (p *routes) limitBody(w http.ResponseWriter, r *http.Request) (release func()) {
 	c := http.NewResponseController(w)
+	large, _ := r.Body.(*largeBody)
 	held := p.incomplete.newBody(newMinRateBody(r, c), func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })
+	held.large = large
 	r.Body = held
 	return held.source.release
 }
