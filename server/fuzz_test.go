@@ -197,7 +197,7 @@ func (x *fuzzTarget) call(t *testing.T, method string, message []byte, token str
 // FuzzHTTP sends random requests to the HTTP pages and the JSON gateway.
 func FuzzHTTP(f *testing.F) {
 	x := newFuzzTarget(f)
-	for pattern := range x.pages.requirements {
+	for pattern := range x.router.Requirements() {
 		method, path, ok := strings.Cut(pattern, " ")
 		if !ok {
 			method, path = http.MethodGet, pattern
@@ -264,10 +264,10 @@ func FuzzConnection(f *testing.F) {
 func (x *fuzzTarget) waitNoConnections(t *testing.T) {
 	t.Helper()
 	deadline := time.After(time.Minute)
-	for x.split.connections.Load() > 0 {
+	for x.limits.Usage().Connections > 0 {
 		select {
 		case <-deadline:
-			t.Fatalf("%d connections are still open after a minute", x.split.connections.Load())
+			t.Fatalf("%d connections are still open after a minute", x.limits.Usage().Connections)
 		case <-time.After(100 * time.Microsecond):
 		}
 	}

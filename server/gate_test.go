@@ -76,7 +76,7 @@ func TestCallerIsCheckedFirst(t *testing.T) {
 				t.Errorf("%s with the token %q: rejected with %q, want %q", path, token, got, want)
 			}
 		}
-		for _, route := range p.pages.apiRoutes {
+		for _, route := range p.router.APIRoutes() {
 			path, _, wildcard := strings.Cut(route.Path, "{")
 			if wildcard {
 				path += "name"

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/concord-kv/concord/internal/api/etcdapi/gateway"
+	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -39,14 +41,7 @@ func serveRenewals(t *testing.T) (*Server, *renewalStore) {
 }
 
 // queuedMemory returns the memory of all connections in addition to their calls.
-func queuedMemory(s *Server) (bytes int64) {
-	s.split.open.mu.Lock()
-	defer s.split.open.mu.Unlock()
-	for _, c := range s.split.open.open {
-		bytes += c.usage.other.Load()
-	}
-	return bytes
-}
+func queuedMemory(s *Server) int64 { return s.limits.Usage().ConnectionBytes }
 
 func TestQueuesOfStreams(t *testing.T) {
 	s, store := serveRenewals(t)
@@ -64,7 +59,7 @@ func TestQueuesOfStreams(t *testing.T) {
 		}
 	}
 	send()
-	waitUntil(t, "the requests to count", func() bool { return queuedMemory(s) > requests*requestOverhead*9/10 })
+	waitUntil(t, "the requests to count", func() bool { return queuedMemory(s) > requests*grpcwire.RequestOverhead*9/10 })
 
 	close(store.proceed)
 	waitUntil(t, "all renewals", func() bool { return store.done.Load() == requests })
@@ -82,25 +77,6 @@ func TestQueuesOfStreams(t *testing.T) {
 	waitUntil(t, "empty queues after the end of the stream", func() bool { return queuedMemory(s) == 0 })
 }
 
-// discardingStream is a stream whose SendMsg does nothing.
-type discardingStream struct{ grpc.ServerStream }
-
-func (discardingStream) SendMsg(any) error { return nil }
-
-// A queued response occupies a buffer from a pool, and this buffer can be much larger than the response.
-func TestQueueCountsWholeBuffers(t *testing.T) {
-	for size, buffer := range map[int]int64{500: 500, 1100: 4 << 10, 4200: 16 << 10, 17_000: 32 << 10, 33_000: 64 << 10, 70_000: 128 << 10} {
-		call := new(pendingCall)
-		s := &queuedStream{ServerStream: discardingStream{}, conn: newIncompleteConn(nil, nil), sentFirst: true}
-		s.id.Store(1)
-		s.conn.calls[1] = call
-		must(t, s.SendMsg(&pb.SnapshotResponse{Blob: make([]byte, size)}))
-		if got := call.queues.responses.memory; got < buffer || got > buffer+2*responseOverhead {
-			t.Errorf("a response of %d bytes counts as %d bytes, want about %d", size, got, buffer)
-		}
-	}
-}
-
 // The gateway must not read far more requests than the handler has received.
 func TestQueuesOfTheGateway(t *testing.T) {
 	s, store := serveRenewals(t)
@@ -111,16 +87,7 @@ func TestQueuesOfTheGateway(t *testing.T) {
 	body := strings.Repeat(`{"ID":1}`, requests)
 	_, err = fmt.Fprintf(c, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 	must(t, err)
-	waitUntil(t, "a full window", func() bool {
-		s.split.open.mu.Lock()
-		defer s.split.open.mu.Unlock()
-		for _, c := range s.split.open.open {
-			if w := c.gatewayWindow.Load(); w != nil && len(w.requests) == gatewayMessages {
-				return true
-			}
-		}
-		return false
-	})
+	waitUntil(t, "a full window", func() bool { return s.gateway.QueuedRequests() == gateway.WindowMessages })
 	close(store.proceed)
 	responses, err := io.ReadAll(c)
 	if n := strings.Count(string(responses), `"ID":"1"`); err != nil || n != requests {

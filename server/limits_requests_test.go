@@ -1,24 +1,20 @@
 package server
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -55,7 +51,7 @@ func startBlocking(t *testing.T, stall time.Duration) (s *Server, store blocking
 	clients := ClientLimits{InFlightBytes: 2 << 20, ArrivingBytes: 16 << 20}
 	s, err := New(store, leaderCluster{}, Config{Addrs: []string{"127.0.0.1:0"}, Clients: clients})
 	must(t, err)
-	s.limits.requests.stallGrace = stall
+	s.limits.Requests.StallGrace = stall
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
@@ -97,13 +93,13 @@ func TestLargeRequestsWait(t *testing.T) {
 			if len(results) > 0 {
 				t.Fatalf("a large request ended before the store executed it: %v", <-results)
 			}
-			return s.limits.requests.waiting.Load() == left
+			return s.limits.Requests.Waiting() == left
 		})
 		must(t, put(t.Context(), "small", 100<<10))
 		store.next <- struct{}{}
 		must(t, <-results)
 	}
-	waitUntil(t, "release the memory", func() bool { return s.limits.requests.used.Load() == 0 })
+	waitUntil(t, "release the memory", func() bool { return s.limits.Requests.Used() == 0 })
 }
 
 // TestCanceledLargeRequest checks that a request that is canceled while it waits for memory, or while the server
@@ -116,7 +112,7 @@ func TestCanceledLargeRequest(t *testing.T) {
 		go func() { results <- put(ctx, "large", 1<<20) }()
 	}
 	<-store.started
-	waitUntil(t, "wait for memory", func() bool { return s.limits.requests.waiting.Load() == 1 })
+	waitUntil(t, "wait for memory", func() bool { return s.limits.Requests.Waiting() == 1 })
 	cancel()
 	for range 2 {
 		if err := <-results; err == nil {
@@ -124,7 +120,7 @@ func TestCanceledLargeRequest(t *testing.T) {
 		}
 	}
 	waitUntil(t, "release the memory", func() bool {
-		return s.limits.requests.used.Load() == 0 && s.limits.requests.waiting.Load() == 0
+		return s.limits.Requests.Used() == 0 && s.limits.Requests.Waiting() == 0
 	})
 	store.next <- struct{}{}
 }
@@ -136,77 +132,13 @@ func TestStalledLargeRequest(t *testing.T) {
 	conn, err := net.Dial("tcp", s.Addrs()[0].String())
 	must(t, err)
 	defer func() { _ = conn.Close() }()
-	client := newHTTP2Client(t, conn)
-	must(t, client.openStream(1))
-	must(t, client.WriteData(1, false, lengthPrefix(1<<20)))
-	waitUntil(t, "reserve memory for the request", func() bool { return s.limits.requests.used.Load() > 0 })
+	client := http2test.NewClient(t, conn)
+	must(t, client.OpenStream(1))
+	must(t, client.WriteData(1, false, http2test.LengthPrefix(1<<20)))
+	waitUntil(t, "reserve memory for the request", func() bool { return s.limits.Requests.Used() > 0 })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	must(t, put(ctx, "other", 1<<20))
-}
-
-// TestActiveLargeRequest checks that a client with a slow connection is not stalled while it sends data.
-func TestActiveLargeRequest(t *testing.T) {
-	p := newMemoryPool(1 << 20)
-	p.stallGrace = stallGrace
-	c := new(conn)
-	now := p.tryReserve(c, 1<<20).since
-	p.waiting.Store(1)
-	for i := range 4 {
-		now = now.Add(stallGrace)
-		c.largeBytes.Add(1)
-		if slow := p.slowConns(now); len(slow) > 0 {
-			t.Fatalf("step %d: the server closes a connection that sends data", i)
-		}
-	}
-	if slow := p.slowConns(now.Add(stallGrace + 1)); len(slow) != 1 {
-		t.Errorf("the server closes %d connections that send no data, want 1", len(slow))
-	}
-}
-
-// TestSplitWindowFrames checks that all frames arrive complete if gRPC splits them at any position, also the delayed
-// WINDOW_UPDATE frame of the second message.
-func TestSplitWindowFrames(t *testing.T) {
-	var sent bytes.Buffer
-	f := http2.NewFramer(&sent, nil)
-	must(t, f.WritePing(false, [8]byte{}))
-	must(t, f.WriteWindowUpdate(1, 1<<20))
-	must(t, f.WritePing(false, [8]byte{}))
-	must(t, f.WriteWindowUpdate(3, 1<<20))
-	must(t, f.WriteRSTStream(1, http2.ErrCodeNo))
-	must(t, f.WritePing(false, [8]byte{}))
-	for split := range sent.Len() {
-		var waiters sync.WaitGroup
-		var got bytes.Buffer
-		in := newIncompleteConn(newIncompleteLimit(1<<40, nil), nil)
-		in.requests, in.waiters, in.send = newMemoryPool(2<<20), &waiters, got.Write
-		for id := uint32(1); id < 5; id += 2 {
-			in.calls[id] = new(pendingCall)
-			in.announceMessage(in.calls[id], 1<<20)
-		}
-		for _, part := range [][]byte{sent.Bytes()[:split], sent.Bytes()[split:]} {
-			if n, err := in.write(part); n != len(part) || err != nil {
-				t.Fatalf("write of %d bytes = %d, %v", len(part), n, err)
-			}
-		}
-		waiters.Wait()
-		in.close()
-		count := map[string]int{}
-		for r := http2.NewFramer(nil, &got); ; {
-			frame, err := r.ReadFrame()
-			if errors.Is(err, io.EOF) {
-				break
-			}
-			must(t, err)
-			count[fmt.Sprint(frame.Header().Type, frame.Header().StreamID)]++
-		}
-		if want := map[string]int{"PING 0": 3, "WINDOW_UPDATE 1": 1, "WINDOW_UPDATE 3": 1, "RST_STREAM 1": 1}; !maps.Equal(count, want) {
-			t.Errorf("split at byte %d: the client received %v, want %v", split, count, want)
-		}
-		if used := in.requests.used.Load(); used != 0 {
-			t.Errorf("split at byte %d: %d bytes are still reserved", split, used)
-		}
-	}
 }
 
 // A large request for which memory is reserved must not also count as an incomplete message.

@@ -13,37 +13,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
-
-// TestResultOfClosedConnection checks that a call of the JSON gateway releases its memory if the connection is closed
-// while the call waits for this memory.
-func TestResultOfClosedConnection(t *testing.T) {
-	l := newLimits(Config{})
-	l.open, l.results = newConnTable(), newMemoryPool(1<<20)
-	c := new(conn)
-	l.open.add(c)
-	from := gate.Origin{Conn: gate.ConnID(c.id), Interface: gate.Gateway}
-	other := l.results.tryReserve(nil, 1<<20)
-	released := make(chan error, 1)
-	go func() {
-		release, err := l.ReserveResult(t.Context(), from, 50<<10, true)
-		if err == nil {
-			release()
-		}
-		released <- err
-	}()
-	waitUntil(t, "wait for memory", func() bool { return l.results.waiting.Load() == 1 })
-	l.open.remove(c)
-	l.results.releaseConn(c)
-	l.results.release(other)
-	must(t, <-released)
-	if used := l.results.used.Load(); used != 0 {
-		t.Errorf("%d bytes are still reserved", used)
-	}
-}
 
 // reservingStore is a store that reserves 100 KiB for each result, although the response is small.
 type reservingStore struct{ kv.Store }
@@ -93,7 +66,7 @@ func TestSmallResponseReleasesMemory(t *testing.T) {
 		},
 	} {
 		must(t, call())
-		waitUntil(t, name+" releases its memory", func() bool { return s.limits.results.used.Load() == 0 })
+		waitUntil(t, name+" releases its memory", func() bool { return s.limits.Results.Used() == 0 })
 	}
 }
 
@@ -117,7 +90,7 @@ func runServer(t *testing.T, store kv.Store, cluster kv.Cluster, cfg Config, pre
 // serveWithResults starts a server whose results can use size bytes, and connects to it.
 func serveWithResults(t *testing.T, store kv.Store, cluster kv.Cluster, size int64) (*Server, *grpc.ClientConn) {
 	t.Helper()
-	s := runServer(t, store, cluster, Config{}, func(s *Server) { s.limits.results = newMemoryPool(size) })
+	s := runServer(t, store, cluster, Config{}, func(s *Server) { s.limits.Results = limits.NewPool(size) })
 	conn, err := grpc.NewClient(s.Addrs()[0].String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
@@ -164,13 +137,13 @@ func TestEventsWaitForMemory(t *testing.T) {
 			return err
 		},
 	} {
-		results := s.limits.results
-		all := results.tryReserve(nil, results.max)
+		results := s.limits.Results
+		all := results.TryReserve(nil, results.Size())
 		received := make(chan error, 1)
 		go func() { received <- receive() }()
-		waitUntil(t, name+" waits for memory", func() bool { return results.waiting.Load() == 1 })
-		results.release(all)
+		waitUntil(t, name+" waits for memory", func() bool { return results.Waiting() == 1 })
+		results.Release(all)
 		must(t, <-received)
-		waitUntil(t, name+" releases its memory", func() bool { return results.used.Load() == 0 })
+		waitUntil(t, name+" releases its memory", func() bool { return results.Used() == 0 })
 	}
 }

@@ -70,7 +70,7 @@ func TestOpenAPI(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	served := m.pages.apiRoutes
+	served := m.router.APIRoutes()
 	served = append(served, httpapi.Route{Method: "GET", Path: "/v1/openapi.yaml"})
 	for _, r := range served {
 		name := r.Method + " " + strings.ReplaceAll(r.Path, "...}", "}")

@@ -183,8 +183,8 @@ type page struct {
 // invalidBody is rejected only after the rights have been checked.
 const invalidBody = `{"no such field":1}`
 
-// pages contains every HTTP route except those of the gateway.
-var pages = map[string]page{
+// pageRows contains every HTTP route except those of the gateway.
+var pageRows = map[string]page{
 	"/":             {need: nothing, open: true},
 	"/version":      {need: nothing, open: true},
 	"/health":       {need: nothing, open: true},

@@ -392,7 +392,7 @@ func (f *rightsCluster) checkAll(p *memberServer, all []credential, when string,
 // checkPages requests every page with one credential.
 func (f *rightsCluster) checkPages(p *memberServer, c *credential, when string) (n int) {
 	codes := map[string]int{nobody: http.StatusUnauthorized, badToken: http.StatusUnauthorized, denied: http.StatusForbidden}
-	for pattern := range p.pages.requirements {
+	for pattern := range p.router.Requirements() {
 		page, _ := pageOf(pattern)
 		want := c.want(page.need)
 		if page.once && want == "" {
@@ -416,7 +416,7 @@ func (f *rightsCluster) checkPages(p *memberServer, c *credential, when string) 
 
 // pageOf returns the need of a route, if it is defined.
 func pageOf(pattern string) (page, bool) {
-	if pg, ok := pages[pattern]; ok {
+	if pg, ok := pageRows[pattern]; ok {
 		return pg, true
 	}
 	for part, pg := range pagePrefixes {
@@ -444,13 +444,13 @@ func (f *rightsCluster) checkCoverage() {
 	if len(asked) > 0 || len(served) < 54 {
 		f.t.Errorf("%d methods are served, want at least 54; rows without a method: %v", len(served), asked)
 	}
-	for pattern, asks := range p.pages.requirements {
+	for pattern, asks := range p.router.Requirements() {
 		if _, ok := pageOf(pattern); !ok && asks != "method" {
 			f.t.Errorf("%s has no row with its need", pattern)
 		}
 	}
-	for pattern := range pages {
-		if p.pages.requirements[pattern] == "" {
+	for pattern := range pageRows {
+		if p.router.Requirements()[pattern] == "" {
 			f.t.Errorf("the page %s has a row, but is not served", pattern)
 		}
 	}

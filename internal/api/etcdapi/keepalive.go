@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/concord-kv/concord/internal/api/extension"
-	"github.com/concord-kv/concord/internal/api/flat"
+	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
 	"github.com/concord-kv/concord/kv"
 )
 

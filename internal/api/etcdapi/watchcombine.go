@@ -3,7 +3,7 @@ package etcdapi
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/concord-kv/concord/internal/api/flat"
+	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
 	"github.com/concord-kv/concord/kv"
 )
 

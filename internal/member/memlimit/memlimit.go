@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/memshare"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -31,11 +32,10 @@ const (
 	// A member that has reached its memory limit accepts writes again when its memory use is at
 	// least 1/resumeShare of the limit below [Monitor.Usable].
 	resumeShare = 16
-	// Package server always allows its clients to use 1/clientShare of the limit; its constant with
-	// the same name must have the same value. Clients can fill this memory faster than a compaction
-	// frees memory. If too little memory is free for them (see Monitor.isTight), the history of
-	// revisions is therefore limited to 1/tightHistory of the limit.
-	clientShare, tightHistory = 8, 16
+	// Clients can fill their memory (see [memshare.Clients]) faster than a compaction frees memory.
+	// If too little memory is free for them (see Monitor.isTight), the history of revisions is
+	// therefore limited to 1/tightHistory of the limit.
+	tightHistory = 16
 	// During a forced garbage collection, clients can write up to 1/collectShare of the limit.
 	collectShare = 32
 	// While writes are rejected, the history of revisions is compacted completely if it exceeds both
@@ -235,7 +235,7 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 // isTight reports whether new connections of clients could raise the memory use above the value at
 // which a full member accepts writes again. mu must be held.
 func (m *Monitor) isTight() bool {
-	return m.used+m.limit/clientShare >= m.Usable()-m.limit/resumeShare
+	return m.used+m.limit/memshare.Clients >= m.Usable()-m.limit/resumeShare
 }
 
 // MinHistory returns the size in bytes of the history that is retained while memory is scarce.

@@ -29,7 +29,8 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/concord-kv/concord/internal/api/flat"
+	"github.com/concord-kv/concord/internal/server/grpcwire"
+	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
 )
 
 func main() {
@@ -198,7 +199,7 @@ func respondInBatches(ctx context.Context, waiting <-chan renewal) {
 			}
 			r = <-waiting
 		}
-		_ = batch.Send(ctx) // after an error, Recv also fails
+		_ = grpcwire.SendBatch(ctx, batch) // after an error, Recv also fails
 		batch.Reset()
 	}
 }

@@ -6,7 +6,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/concord-kv/concord/internal/api/flat"
+	"github.com/concord-kv/concord/internal/server/grpcwire"
+	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
 )
 
 // watchStreams contains the open watch streams. It sends the event of each put to all watches, even
@@ -107,7 +108,7 @@ func sendEvents(stream pb.Watch_WatchServer, h *pb.ResponseHeader, watches int64
 		}
 		batch.Add(flat.Response{Header: h, ID: uint64(id), Encoded: events})
 		if batch.IsFull() || id == watches-1 {
-			err = batch.Send(stream.Context())
+			err = grpcwire.SendBatch(stream.Context(), batch)
 			batch.Reset()
 		}
 	}

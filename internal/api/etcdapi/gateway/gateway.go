@@ -1,0 +1,242 @@
+// Package gateway serves the gRPC methods as JSON over HTTP and websockets, in the format of etcd's
+// gateway. It calls them through an in-process gRPC connection, so that all checks and limits apply.
+package gateway
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"net"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
+	"github.com/concord-kv/concord/internal/api/gate"
+)
+
+const (
+	// pipeBytes is the buffer size of the in-process connection from the gateway to gRPC.
+	pipeBytes = 256 << 10
+	// jsonGrowth is the maximum size of a JSON request relative to its protobuf message. Base64
+	// encodes 3 bytes as 4, and numbers grow more.
+	jsonGrowth = 2
+	// jsonElementsPerOp is the maximum number of opening braces and commas per operation
+	// of a JSON transaction. A range request with all fields has 16.
+	jsonElementsPerOp = 16
+)
+
+// Prefix is the start of all paths of the gateway.
+const Prefix = "/v3/"
+
+// Limits limits the memory of requests and responses. Its methods are safe for concurrent use.
+type Limits interface {
+	// LimitBody replaces the body of a request that contains one message of at most maxBytes.
+	LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int64) (release func())
+	// LimitStreamBody replaces the body of a request that contains many messages. The new body has
+	// a method MessageComplete. abort ends the request.
+	LimitStreamBody(r *http.Request, abort func()) (release func())
+	// ResponseSentFunc returns a function to call after each response of a stream on the connection.
+	ResponseSentFunc(gate.ConnID) func()
+}
+
+// Gateway is the [http.Handler] for the paths below [Prefix].
+type Gateway struct {
+	// Set by New, then read only.
+	pipe   *bufconn.Listener
+	conn   *grpc.ClientConn
+	mux    *runtime.ServeMux
+	limit  int64 // bytes per request body, or per message of a stream
+	limits Limits
+
+	// stopping ends when websockets must stop reading requests, and killed when they must close.
+	stopping, killed  context.Context
+	stopReading, kill context.CancelFunc
+
+	// Safe for concurrent use.
+	websockets sync.WaitGroup
+	windows    sync.Map // from the gate.ConnID of a client to the *window of its stream
+}
+
+// New returns a gateway. The caller must serve gRPC on its [Gateway.Listener]. limit is the maximum
+// size of a protobuf request, and elements the maximum number of comparisons and operations in a
+// transaction and its nested transactions.
+func New(limit int64, elements int, limits Limits) (*Gateway, error) {
+	g := &Gateway{pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, limits: limits}
+	g.stopping, g.stopReading = context.WithCancel(context.Background())
+	g.killed, g.kill = context.WithCancel(context.Background())
+	var err error
+	g.conn, err = grpc.NewClient("passthrough:///gateway",
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return g.pipe.DialContext(ctx) }),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithStreamInterceptor(g.openStream),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)))
+	if err != nil {
+		return nil, err
+	}
+	marshaler, err := newJSONMarshaler(g.limit, elements)
+	if err != nil {
+		return nil, err
+	}
+	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler), runtime.WithMetadata(connMetadata))
+	return g, errors.Join(g.register(), g.registerLockAndElection())
+}
+
+// Listener returns the in-process listener on which the gateway calls the gRPC methods.
+func (g *Gateway) Listener() net.Listener { return g.pipe }
+
+// connMetadata tells the gRPC method on which connection the request has arrived.
+func connMetadata(_ context.Context, r *http.Request) metadata.MD {
+	return metadata.Pairs(etcdapi.ConnHeader, strconv.FormatUint(uint64(gate.ConnOfRequest(r.Context())), 10))
+}
+
+func (g *Gateway) register() error {
+	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
+		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler,
+		gw.RegisterClusterHandler, gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler,
+	} {
+		if err := register(context.Background(), g.mux, g.conn); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (g *Gateway) registerLockAndElection() error {
+	schema := lockpb.New()
+	for _, service := range []protoreflect.ServiceDescriptor{schema.Lock, schema.Election} {
+		for i := range service.Methods().Len() {
+			m := service.Methods().Get(i)
+			serve := g.unary
+			if m.IsStreamingServer() {
+				serve = g.stream
+			}
+			err := g.mux.HandlePath(http.MethodPost, lockpb.Route(m), func(w http.ResponseWriter, r *http.Request, _ map[string]string) {
+				g.serveDynamic(w, r, m, serve)
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+type httpResponse struct {
+	w   http.ResponseWriter
+	r   *http.Request
+	out runtime.Marshaler
+}
+
+type dynamicCall func(context.Context, protoreflect.MethodDescriptor, proto.Message, httpResponse) error
+
+// serveDynamic decodes a request for the gRPC method m and calls serve, as the
+// generated code does for the other services.
+func (g *Gateway) serveDynamic(w http.ResponseWriter, r *http.Request, m protoreflect.MethodDescriptor, serve dynamicCall) {
+	in, out := runtime.MarshalerForRequest(g.mux, r)
+	ctx, err := runtime.AnnotateContext(r.Context(), g.mux, r, lockpb.FullMethod(m), runtime.WithHTTPPathPattern(lockpb.Route(m)))
+	if err == nil {
+		request := lockpb.NewMessage(m.Input()).Interface()
+		if err = in.NewDecoder(r.Body).Decode(request); err != nil && !errors.Is(err, io.EOF) {
+			err = status.Error(codes.InvalidArgument, err.Error())
+		} else {
+			err = serve(ctx, m, request, httpResponse{w, r, out})
+		}
+	}
+	if err != nil {
+		runtime.HTTPError(ctx, g.mux, out, w, r, err)
+	}
+}
+
+func (g *Gateway) unary(ctx context.Context, m protoreflect.MethodDescriptor, request proto.Message, a httpResponse) error {
+	var md runtime.ServerMetadata
+	resp := lockpb.NewMessage(m.Output()).Interface()
+	err := g.conn.Invoke(ctx, lockpb.FullMethod(m), request, resp, grpc.Header(&md.HeaderMD), grpc.Trailer(&md.TrailerMD))
+	if err != nil {
+		return err
+	}
+	runtime.ForwardResponseMessage(runtime.NewServerMetadataContext(ctx, md), g.mux, a.out, a.w, a.r, resp)
+	return nil
+}
+
+func (g *Gateway) stream(ctx context.Context, m protoreflect.MethodDescriptor, request proto.Message, a httpResponse) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := g.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, lockpb.FullMethod(m))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(stream.SendMsg(request), stream.CloseSend()); err != nil {
+		return err
+	}
+	header, err := stream.Header()
+	if err != nil {
+		return err
+	}
+	ctx = runtime.NewServerMetadataContext(ctx, runtime.ServerMetadata{HeaderMD: header})
+	runtime.ForwardResponseStream(ctx, g.mux, a.out, a.w, a.r, func() (proto.Message, error) {
+		resp := lockpb.NewMessage(m.Output()).Interface()
+		return resp, stream.RecvMsg(resp)
+	})
+	return nil
+}
+
+// bidirectional contains the paths of the streams on which a client may send any number of
+// requests. The body of such a stream has no size limit, but each message in it has one.
+var bidirectional = map[string]bool{"/v3/watch": true, "/v3/lease/keepalive": true}
+
+// IsStream reports whether the body of r can contain any number of messages.
+func IsStream(r *http.Request) bool { return bidirectional[r.URL.Path] || IsWebsocket(r) }
+
+// ServeHTTP serves one HTTP request or websocket.
+func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if IsWebsocket(r) {
+		g.serveWebsocket(w, r)
+		return
+	}
+	if bidirectional[r.URL.Path] {
+		// The stream may stay open, so it has no read deadline. SetReadDeadline fails only if the
+		// connection does not support deadlines, which is harmless.
+		c := http.NewResponseController(w)
+		_ = c.SetReadDeadline(time.Time{})
+		_ = c.EnableFullDuplex()
+		defer g.limits.LimitStreamBody(r, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })()
+	} else {
+		defer g.limits.LimitBody(w, r, g.limit)()
+	}
+	g.mux.ServeHTTP(w, r)
+}
+
+// StopReading makes the websockets discard further requests.
+func (g *Gateway) StopReading() { g.stopReading() }
+
+// Close waits until all websockets have ended. If ctx ends first, it closes the remaining ones. The
+// caller must call StopReading first.
+func (g *Gateway) Close(ctx context.Context) {
+	left := make(chan struct{})
+	go func() {
+		g.websockets.Wait()
+		close(left)
+	}()
+	select {
+	case <-left:
+	case <-ctx.Done():
+	}
+	g.kill()
+	<-left
+	_ = g.conn.Close()
+}

@@ -1,0 +1,112 @@
+package gateway
+
+import (
+	"context"
+	"io"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
+)
+
+// WindowMessages is the maximum number of messages in transit between the JSON gateway and a gRPC
+// handler, per stream and direction. Without this limit, gRPC's flow control would allow tens of
+// thousands of small messages in transit.
+const WindowMessages = 4
+
+// window is the flow control of one stream of the JSON gateway. Each channel is a semaphore
+// that counts the messages in transit.
+type window struct{ requests, responses chan struct{} }
+
+// enter waits until another message can be sent. It returns false if ctx ends first.
+func enter(ctx context.Context, messages chan struct{}) bool {
+	select {
+	case messages <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// leave records that a message was received.
+func leave(messages chan struct{}) {
+	select {
+	case <-messages:
+	default:
+	}
+}
+
+type clientStream struct {
+	grpc.ClientStream
+	responseSent func()
+	window       *window
+}
+
+func (g *Gateway) openStream(
+	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	id := gate.ConnOfRequest(ctx)
+	if id == 0 {
+		return open(ctx, desc, cc, method, opts...)
+	}
+	w := &window{make(chan struct{}, WindowMessages), make(chan struct{}, WindowMessages)}
+	g.windows.Store(id, w) // an HTTP/1 connection has one request at a time
+	context.AfterFunc(ctx, func() { g.windows.CompareAndDelete(id, w) })
+	s, err := open(ctx, desc, cc, method, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return clientStream{s, g.limits.ResponseSentFunc(id), w}, nil
+}
+
+// LimitQueues limits the messages in transit if the gateway has opened stream. The server must call
+// it for each stream, and pass the result to the handler.
+func (g *Gateway) LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
+	if from := etcdapi.OriginOf(stream.Context()); from.Interface == gate.Gateway {
+		if w, ok := g.windows.Load(from.Conn); ok {
+			return handlerStream{stream, w.(*window)}
+		}
+	}
+	return stream
+}
+
+// QueuedRequests returns the number of messages that are in transit to the handlers of all streams.
+func (g *Gateway) QueuedRequests() (n int) {
+	for _, w := range g.windows.Range {
+		n += len(w.(*window).requests)
+	}
+	return n
+}
+
+func (s clientStream) SendMsg(m any) error {
+	if !enter(s.Context(), s.window.requests) {
+		return io.EOF // RecvMsg returns the status
+	}
+	return s.ClientStream.SendMsg(m)
+}
+
+// RecvMsg implements [grpc.ClientStream]. The gateway calls it after it has sent the previous response to the client.
+func (s clientStream) RecvMsg(m any) error {
+	s.responseSent()
+	defer leave(s.window.responses)
+	return s.ClientStream.RecvMsg(m)
+}
+
+type handlerStream struct {
+	grpc.ServerStream
+	window *window
+}
+
+func (s handlerStream) SendMsg(m any) error {
+	if !enter(s.Context(), s.window.responses) {
+		return status.FromContextError(s.Context().Err()).Err()
+	}
+	return s.ServerStream.SendMsg(m)
+}
+
+func (s handlerStream) RecvMsg(m any) error {
+	defer leave(s.window.requests)
+	return s.ServerStream.RecvMsg(m)
+}

@@ -1,0 +1,154 @@
+// Package kvstream serves the gRPC service KVStream (api/kvstream.proto). It passes each request to
+// the handler of the matching unary etcd method, including its rate limit, permission check, metrics
+// and tracing.
+package kvstream
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/internal/api/extension"
+)
+
+// MinStreams is the lowest limit of streams per connection with which a server should offer the
+// service. Open streams of the service count towards that limit. With a low limit, other calls on
+// the same connection might have to wait for a free stream.
+const MinStreams = 256
+
+// Limits applies the limits of the server to the streams.
+type Limits interface {
+	// ServeCalls admits a stream, sends its header and calls serve. Both arguments of serve wrap
+	// stream. The context of responses ends if the client does not read.
+	ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error
+	// Go runs f in a goroutine for which the server waits when it stops.
+	Go(f func())
+}
+
+type kvStreams struct {
+	next     grpc.ServiceRegistrar
+	codec    encoding.CodecV2
+	limits   Limits
+	stopping context.Context
+}
+
+// Add returns a registrar that registers services with s. With the service KV, it also registers
+// KVStream, whose streams end when stopping ends. codec must be the codec of the server. It must not
+// decode a message with a method KeepEncoded, but pass the data to this method.
+func Add(stopping context.Context, s grpc.ServiceRegistrar, codec encoding.CodecV2, l Limits) grpc.ServiceRegistrar {
+	return &kvStreams{s, codec, l, stopping}
+}
+
+func (k *kvStreams) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	k.next.RegisterService(desc, impl)
+	streams := grpc.ServiceDesc{ServiceName: extension.KVStream, HandlerType: desc.HandlerType, Metadata: "kvstream.proto"}
+	for _, m := range desc.Methods {
+		if name, ok := extension.KVStreamMethods["/"+desc.ServiceName+"/"+m.MethodName]; ok {
+			streams.Streams = append(streams.Streams, grpc.StreamDesc{
+				StreamName: m.MethodName, ClientStreams: true, ServerStreams: true,
+				Handler: func(srv any, stream grpc.ServerStream) error { return k.serve(name, srv, m.Handler, stream) },
+			})
+		}
+	}
+	if len(streams.Streams) > 0 {
+		k.next.RegisterService(&streams, impl)
+	}
+}
+
+func (k *kvStreams) serve(name string, srv any, handle grpc.MethodHandler, stream grpc.ServerStream) error {
+	return k.limits.ServeCalls(name, stream, func(requests, responses grpc.ServerStream) error {
+		s := &kvStream{kvStreams: k, srv: srv, handle: handle, requests: requests, responses: responses}
+		done := make(chan error, 1)
+		k.limits.Go(func() { done <- s.answerAll() })
+		select {
+		case err := <-done:
+			return err
+		case <-responses.Context().Done():
+			return status.FromContextError(responses.Context().Err()).Err()
+		case <-k.stopping.Done():
+			return s.stop()
+		}
+	})
+}
+
+type kvStream struct {
+	*kvStreams
+	srv                 any
+	handle              grpc.MethodHandler
+	requests, responses grpc.ServerStream
+
+	// busy guards end, and is locked while a request is executed and answered.
+	busy sync.Mutex
+	// end is the final status of the stream. After it is set, no request is executed.
+	end error
+}
+
+func (s *kvStream) answerAll() error {
+	var request encodedMessage
+	decode := func(v any) error {
+		defer request.free() // a large request needs no second copy while it waits
+		if err := s.codec.Unmarshal(request.data, v); err != nil {
+			return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+		}
+		return nil
+	}
+	for {
+		// Receive the request before the handler starts. The latency metrics of the handler must
+		// not include the time in which the server waits for the next request.
+		if err := s.requests.RecvMsg(&request); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		err := s.answer(decode)
+		request.free()
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (s *kvStream) answer(decode func(any) error) error {
+	s.busy.Lock()
+	defer s.busy.Unlock()
+	if s.end != nil {
+		return s.end
+	}
+	var response any
+	if response, s.end = s.handle(s.srv, s.responses.Context(), decode, nil); s.end == nil {
+		s.end = s.responses.SendMsg(response)
+	}
+	return s.end
+}
+
+// stop waits for the request in progress and returns the status of the stream. With the status
+// ErrGRPCStopped, a client knows that its last request was not executed.
+func (s *kvStream) stop() error {
+	s.busy.Lock()
+	defer s.busy.Unlock()
+	if s.end == nil {
+		s.end = rpctypes.ErrGRPCStopped
+	}
+	return s.end
+}
+
+// encodedMessage is a received message that is decoded later. The receiver must call free.
+type encodedMessage struct{ data mem.BufferSlice }
+
+func (m *encodedMessage) free() {
+	m.data.Free()
+	m.data = nil
+}
+
+func (m *encodedMessage) KeepEncoded(data mem.BufferSlice) {
+	data.Ref()
+	m.data = data
+}

@@ -1,0 +1,108 @@
+// Package conn accepts the client connections of a server. It does the TLS handshake, detects
+// whether a client uses gRPC or HTTP/1, and reports the traffic of each connection to package limits.
+package conn
+
+import (
+	"crypto/tls"
+	"net"
+	"net/http"
+	"sync"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/server/grpcwire"
+	"github.com/concord-kv/concord/internal/server/limits"
+)
+
+// HeaderBytes is the maximum size of the headers of a request. Tokens are the largest headers.
+const HeaderBytes = 64 << 10
+
+type conn struct {
+	net.Conn
+	// peeked contains the bytes that were read to detect the protocol. The next Read returns them.
+	peeked    []byte
+	tls       *tls.ConnectionState // nil without TLS
+	serving   Serving
+	account   *limits.Account
+	closeOnce sync.Once
+	// traffic and parser are nil for HTTP/1. They are set before several goroutines use the connection.
+	traffic *traffic
+	parser  *grpcwire.Parser
+}
+
+// Read returns the peeked bytes first.
+func (c *conn) Read(p []byte) (int, error) {
+	if len(c.peeked) > 0 {
+		n := copy(p, c.peeked)
+		c.peeked = c.peeked[n:]
+		return n, nil
+	}
+	n, err := c.Conn.Read(p)
+	if c.parser == nil {
+		c.account.ReceivedHTTP(int64(n))
+		return n, err
+	}
+	c.traffic.received.Add(uint64(n))
+	c.parser.OnRead(p[:n])
+	return n, err
+}
+
+// Write closes the connection if the client does not read the data in time.
+func (c *conn) Write(p []byte) (n int, err error) {
+	if c.parser != nil {
+		return c.parser.Write(p)
+	}
+	return c.account.Write(c.Conn, p)
+}
+
+// send writes the frames that the parser has passed.
+func (c *conn) send(p []byte) (int, error) {
+	n, err := c.account.Write(c.Conn, p)
+	c.traffic.sent.Add(uint64(n))
+	return n, err
+}
+
+// Close closes the connection, which then no longer counts for the connection limits.
+func (c *conn) Close() error {
+	c.closeOnce.Do(func() {
+		if c.parser != nil {
+			c.parser.Close()
+		}
+		c.account.Release()
+	})
+	return c.Conn.Close()
+}
+
+func (c *conn) LocalAddr() net.Addr { return localAddr{c.Conn.LocalAddr(), c} }
+
+// localAddr is a local address that refers to its connection; see [gate.ConnOf].
+type localAddr struct {
+	net.Addr
+	conn *conn
+}
+
+func (a localAddr) ConnID() gate.ConnID { return a.conn.account.ID() }
+
+func (a localAddr) Parser() *grpcwire.Parser { return a.conn.parser }
+
+// TrackHTTP records whether a connection has a request in progress; see [http.Server.ConnState].
+func TrackHTTP(raw net.Conn, state http.ConnState) {
+	c, ok := raw.(*conn)
+	if !ok {
+		return
+	}
+	switch state {
+	case http.StateActive:
+		c.account.RequestStarted()
+	case http.StateIdle:
+		c.account.RequestEnded()
+	}
+}
+
+// Describe returns the TLS state of the connection of r, or nil, and what its listener serves.
+// [http.Request.TLS] is unset, because the TLS handshake ends before net/http receives the connection.
+func Describe(r *http.Request) (*tls.ConnectionState, Serving) {
+	if a, ok := r.Context().Value(http.LocalAddrContextKey).(localAddr); ok {
+		return a.conn.tls, a.conn.serving
+	}
+	return nil, Everything
+}

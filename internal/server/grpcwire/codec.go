@@ -1,0 +1,191 @@
+package grpcwire
+
+import (
+	"context"
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/grpc/encoding"
+	_ "google.golang.org/grpc/encoding/proto" // registers the codec that boundedCodec wraps
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
+	"github.com/concord-kv/concord/internal/server/limits"
+)
+
+// These constants limit the memory for decoding gRPC messages. The server decodes a message before
+// it authenticates the caller, and the decoded message can be much larger: an empty transaction
+// operation has 2 bytes when encoded, and more than 100 bytes when decoded. The server therefore
+// checks large messages before it decodes them.
+const (
+	// maxListMessage is the maximum size of a watch request. The limit is necessary because the
+	// request contains a list of filters, which becomes ten times as large when it is decoded. By
+	// default, etcd applies the same limit to all messages.
+	maxListMessage = 2 << 20
+	// maxNestedOps is the maximum number of comparisons and operations in all nested transactions
+	// together. The outer transaction has its own limit for them, see [kv.Limits.Ops].
+	maxNestedOps = 100_000
+)
+
+// boundedCodec rejects messages that would use far more memory than their encoded size.
+type boundedCodec struct {
+	encoding.CodecV2
+	ops int // kv.Limits.Ops
+	// The semaphore decoding limits the total number of operations in the large transactions that
+	// are decoded at the same time.
+	decoding *semaphore.Weighted
+	// releaseFunc returns a function that releases the memory reserved for a response, or nil if
+	// none is reserved. The returned function must be called after the response was sent.
+	releaseFunc func(response any) func()
+}
+
+// NewCodec returns the codec of a server. ops is [kv.Limits.Ops]. For each response, the codec calls
+// releaseFunc. If the result is not nil, it is called after gRPC has sent the response.
+func NewCodec(ops int, releaseFunc func(response any) func()) encoding.CodecV2 {
+	c := newBoundedCodec(ops)
+	c.CodecV2, c.releaseFunc = &largeCodec{CodecV2: c.CodecV2}, releaseFunc
+	return c
+}
+
+func newBoundedCodec(ops int) *boundedCodec {
+	return &boundedCodec{
+		CodecV2: encoding.GetCodecV2("proto"), ops: ops, decoding: semaphore.NewWeighted(int64(MaxElements(ops))),
+		releaseFunc: func(any) func() { return nil },
+	}
+}
+
+func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
+	data, err := c.marshal(v)
+	// Memory can be reserved even for a small encoded response, because the result in memory can be
+	// larger than its encoding.
+	release := c.releaseFunc(v)
+	switch {
+	case release == nil:
+	case err != nil:
+		release()
+	default:
+		// gRPC frees the buffers after it has sent them.
+		data = append(data, mem.NewBuffer(new(make([]byte, 0, 2<<10)), releasePool(release)))
+	}
+	return data, err
+}
+
+func (c *boundedCodec) marshal(v any) (mem.BufferSlice, error) {
+	if f, ok := flat.Of(v); ok {
+		return f.Marshal(), nil
+	}
+	return c.CodecV2.Marshal(v)
+}
+
+// releasePool is a [mem.BufferPool] that calls a function when its buffer is freed.
+type releasePool func()
+
+// Get implements [mem.BufferPool]. It is never called.
+func (releasePool) Get(n int) *[]byte { return new(make([]byte, n)) }
+
+func (release releasePool) Put(*[]byte) { release() }
+
+// encodedKeeper is a message that its receiver decodes later.
+type encodedKeeper interface{ KeepEncoded(mem.BufferSlice) }
+
+func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	if m, ok := v.(encodedKeeper); ok {
+		m.KeepEncoded(data)
+		return nil
+	}
+	if size := data.Len(); size > limits.SmallMessage {
+		if size > StreamWindow { // a pool would retain the copy of a large message during two garbage collections
+			joined := data.MaterializeToBuffer(mem.NopBufferPool{})
+			defer joined.Free()
+			data = mem.BufferSlice{joined}
+		}
+		switch r := v.(type) {
+		case *pb.TxnRequest:
+			joined := data.MaterializeToBuffer(mem.DefaultBufferPool())
+			defer joined.Free()
+			most := MaxElements(c.ops)
+			n := countElements(joined.ReadOnlyData(), most, 0)
+			if n > most {
+				// The request has too many operations. Replace it with a request that has exactly
+				// one operation too many, so that the API returns its usual error for this case.
+				r.Success = make([]*pb.RequestOp, c.ops+1)
+				return nil
+			}
+			_ = c.decoding.Acquire(context.Background(), int64(n)) // fails only if the context ends
+			defer c.decoding.Release(int64(n))
+			return c.CodecV2.Unmarshal(mem.BufferSlice{joined}, v)
+		case *pb.WatchRequest:
+			if size > maxListMessage {
+				return fmt.Errorf("watch request of %d bytes is too large: the maximum is %d bytes", size, maxListMessage)
+			}
+		}
+	}
+	return c.CodecV2.Unmarshal(data, v)
+}
+
+// MaxElements returns the maximum total number of comparisons and operations in a transaction and
+// its nested transactions. ops is the maximum length of each list (Compare, Success and Failure).
+func MaxElements(ops int) int { return 3*ops + maxNestedOps }
+
+// Field numbers of etcdserverpb.TxnRequest and RequestOp.
+const (
+	fieldCompare, fieldSuccess, fieldFailure protowire.Number = 1, 2, 3
+	fieldNested                              protowire.Number = 4
+	// maxDepth is the maximum nesting depth that the protobuf decoder accepts.
+	maxDepth = protowire.DefaultRecursionLimit
+)
+
+// countElements counts the comparisons and operations of an encoded transaction. It stops counting
+// above the given maximum, or at malformed data, which the decoder reports later.
+func countElements(txn []byte, most, depth int) (n int) {
+	if depth > maxDepth {
+		return 0 // the decoder rejects the message
+	}
+	for len(txn) > 0 && n <= most {
+		var num protowire.Number
+		var op []byte
+		if num, op, txn = consumeField(txn); op == nil || num < fieldCompare || num > fieldFailure {
+			continue
+		}
+		n++
+		for num != fieldCompare && len(op) > 0 && n <= most {
+			var kind protowire.Number
+			var inner []byte
+			if kind, inner, op = consumeField(op); kind == fieldNested {
+				n += countElements(inner, most-n, depth+1)
+			}
+		}
+	}
+	return n
+}
+
+// consumeField reads the first protobuf field of b. value is nil if the field is not
+// length-delimited. rest is nil if b has no valid field.
+func consumeField(b []byte) (num protowire.Number, value, rest []byte) {
+	num, typ, n := protowire.ConsumeTag(b)
+	if n < 0 {
+		return 0, nil, nil
+	}
+	if b = b[n:]; typ == protowire.BytesType {
+		if value, n = protowire.ConsumeBytes(b); n < 0 {
+			return 0, nil, nil
+		}
+		return num, value, b[n:]
+	}
+	if n = protowire.ConsumeFieldValue(num, typ, b); n < 0 {
+		return 0, nil, nil
+	}
+	return num, nil, b[n:]
+}
+
+// encodedSize returns the size in bytes of the encoded response v.
+func encodedSize(v any) int {
+	if f, ok := flat.Of(v); ok {
+		return f.Size()
+	}
+	message, _ := v.(proto.Message)
+	return proto.Size(message)
+}

@@ -1,0 +1,110 @@
+package grpcwire
+
+import (
+	"math/bits"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+)
+
+const (
+	// A messagePool provides buffers that are larger than 1<<minPooledBits bytes and at most
+	// 1<<maxPooledBits bytes large. For each message in this range, gRPC's own pool would fill a
+	// buffer of 1 MiB with zeros.
+	minPooledBits, maxPooledBits = 15, 20
+	// minSharedValue is the minimum size of values that are sent without a copy.
+	minSharedValue = 8 << 10
+)
+
+// largeCodec is a codec for large messages that avoids the cost of zeroing their buffers.
+type largeCodec struct {
+	encoding.CodecV2 // for other messages
+	pool             messagePool
+}
+
+func isPooledSize(n int) bool { return n > 1<<minPooledBits && n <= 1<<maxPooledBits }
+
+func (c *largeCodec) Marshal(v any) (mem.BufferSlice, error) {
+	if r, ok := v.(*pb.RangeResponse); ok && hasLargeValues(r) {
+		return marshalSharingValues(r)
+	}
+	m, ok := v.(proto.Message)
+	if !ok {
+		return c.CodecV2.Marshal(v)
+	}
+	size, options := proto.Size(m), proto.MarshalOptions{UseCachedSize: true}
+	if mem.IsBelowBufferPoolingThreshold(size) {
+		data, err := options.Marshal(m)
+		return mem.BufferSlice{mem.SliceBuffer(data)}, err
+	}
+	pool := mem.DefaultBufferPool()
+	if isPooledSize(size) {
+		pool = &c.pool
+	}
+	data := pool.Get(size)
+	if _, err := options.MarshalAppend((*data)[:0], m); err != nil {
+		pool.Put(data)
+		return nil, err
+	}
+	return mem.BufferSlice{mem.NewBuffer(data, pool)}, nil
+}
+
+func hasLargeValues(r *pb.RangeResponse) bool {
+	for _, pair := range r.GetKvs() {
+		if len(pair.GetValue()) < minSharedValue {
+			return false
+		}
+	}
+	return len(r.GetKvs()) > 0
+}
+
+// Field numbers of etcdserverpb.RangeResponse and mvccpb.KeyValue.
+const fieldKvs, fieldValue protowire.Number = 2, 5
+
+// marshalSharingValues encodes r without copying its values, so the values must not change
+// afterwards. It encodes the key-value pairs after the other fields of r, and each value after the
+// other fields of its pair. This is valid because protobuf allows any order of fields.
+func marshalSharingValues(r *pb.RangeResponse) (data mem.BufferSlice, err error) {
+	pairs := r.Kvs
+	r.Kvs = nil
+	head, err := proto.Marshal(r)
+	r.Kvs = pairs
+	for i := 0; i < len(pairs) && err == nil; i++ {
+		pair, value := pairs[i], pairs[i].Value
+		head = protowire.AppendVarint(protowire.AppendTag(head, fieldKvs, protowire.BytesType), uint64(proto.Size(pair)))
+		pair.Value = nil
+		head, err = proto.MarshalOptions{}.MarshalAppend(head, pair)
+		pair.Value = value
+		head = protowire.AppendVarint(protowire.AppendTag(head, fieldValue, protowire.BytesType), uint64(len(value)))
+		data, head = append(data, mem.SliceBuffer(head), mem.SliceBuffer(value)), nil
+	}
+	return data, err
+}
+
+func (c *largeCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	if len(data) == 1 || !isPooledSize(data.Len()) {
+		return c.CodecV2.Unmarshal(data, v)
+	}
+	flat := data.MaterializeToBuffer(&c.pool)
+	defer flat.Free()
+	return c.CodecV2.Unmarshal(mem.BufferSlice{flat}, v)
+}
+
+// messagePool is a [mem.BufferPool] for the sizes that isPooledSize accepts. It does not clear buffers: the caller
+// must overwrite all bytes.
+type messagePool [maxPooledBits - minPooledBits]sync.Pool
+
+func (p *messagePool) Get(n int) *[]byte {
+	exponent := bits.Len(uint(n - 1))
+	if b, ok := p[exponent-minPooledBits-1].Get().(*[]byte); ok {
+		*b = (*b)[:n]
+		return b
+	}
+	return new(make([]byte, n, 1<<exponent))
+}
+
+func (p *messagePool) Put(b *[]byte) { p[bits.Len(uint(cap(*b)-1))-minPooledBits-1].Put(b) }

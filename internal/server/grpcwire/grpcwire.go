@@ -1,0 +1,36 @@
+// Package grpcwire contains all code that depends on how grpc-go uses a connection: a parser of
+// HTTP/2 frames that measures and limits gRPC's buffers, the codec, and batches of responses. See
+// the design decisions 13 and 14 in docs/adr.
+package grpcwire
+
+import (
+	"context"
+
+	"google.golang.org/grpc/peer"
+
+	"github.com/concord-kv/concord/internal/server/limits"
+)
+
+// StreamWindow and ConnWindow are the sizes of the HTTP/2 flow control windows. gRPC still enlarges
+// the window of a stream for a large message. The server does not use gRPC's dynamic window sizes,
+// because gRPC would then send a ping for nearly every request. That would cost two additional
+// packets per call.
+const (
+	StreamWindow = limits.LargeMessage
+	ConnWindow   = 16 << 20
+)
+
+// Preface is the start of the HTTP/2 connection preface (RFC 9113, section 3.4). No HTTP/1 request
+// starts with it.
+const Preface = "PRI "
+
+// parserOf returns the parser for the connection of a call, or nil. The local address of a client
+// connection has a method Parser.
+func parserOf(ctx context.Context) *Parser {
+	if p, ok := peer.FromContext(ctx); ok {
+		if a, ok := p.LocalAddr.(interface{ Parser() *Parser }); ok {
+			return a.Parser()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,296 @@
+package grpcwire
+
+import (
+	"encoding/binary"
+	"math/bits"
+	"sync"
+	"sync/atomic"
+
+	"github.com/concord-kv/concord/internal/server/limits"
+)
+
+// Constants of HTTP/2 (RFC 9113, sections 3.4, 4.1 and 6) and of gRPC's
+// Length-Prefixed-Message ("gRPC over HTTP2").
+const (
+	frameHeader   = 9
+	prefaceRest   = 24 - len(Preface) // length of the connection preface after Preface
+	messagePrefix = 5
+
+	frameData, frameHeaders, frameReset = 0, 1, 3
+	flagEndStream, flagPadded           = 1, 8
+)
+
+// These constants estimate the memory that gRPC uses for incomplete messages. PendingCallMemory is
+// for the goroutine and the headers of a call whose first message is incomplete. frameOverhead is
+// for the list entries of one DATA frame. Each frame also needs a buffer. Source: grpc-go 1.85,
+// framer.readDataFrame.
+const (
+	PendingCallMemory = 4 << 10
+	frameOverhead     = 128
+)
+
+// FrameMemory returns the memory that gRPC uses for a DATA frame of n bytes.
+func FrameMemory(n int) int64 {
+	if n == 0 {
+		return 0
+	}
+	return bufferSize(int64(n)) + frameOverhead
+}
+
+// bufferSize returns the size of the buffer for a frame or a response of n bytes. Buffers above
+// 1 KiB come from pools that have only a few sizes: gRPC's pool (grpc-go 1.85,
+// mem.defaultBufferPoolSizeExponents) and messagePool.
+func bufferSize(n int64) int64 {
+	switch {
+	case n <= 1<<10:
+		return n
+	case n <= 4<<10:
+		return 4 << 10
+	}
+	return max(16<<10, int64(1)<<bits.Len64(uint64(n-1)))
+}
+
+// frameReader finds the boundaries of HTTP/2 frames in one direction of a connection.
+// Only the goroutine that reads (or writes) the connection uses the frameReader.
+type frameReader struct {
+	header      [frameHeader]byte
+	headerRead  int // bytes of header
+	payloadLeft int // bytes that follow of the current frame's payload
+}
+
+// next consumes either payload bytes or bytes of a frame header from the start of b. piece contains
+// the consumed payload bytes, and rest the remaining bytes. header is true if f.header has become
+// complete.
+func (f *frameReader) next(b []byte) (piece, rest []byte, header bool) {
+	if f.payloadLeft > 0 {
+		n := min(f.payloadLeft, len(b))
+		f.payloadLeft -= n
+		return b[:n], b[n:], false
+	}
+	n := copy(f.header[f.headerRead:], b)
+	f.headerRead += n
+	if f.headerRead < frameHeader {
+		return nil, b[n:], false
+	}
+	f.headerRead, f.payloadLeft = 0, f.length()
+	return nil, b[n:], true
+}
+
+func (f *frameReader) length() int {
+	return int(f.header[0])<<16 | int(f.header[1])<<8 | int(f.header[2])
+}
+func (f *frameReader) frameType() byte  { return f.header[3] }
+func (f *frameReader) endsStream() bool { return f.header[4]&flagEndStream != 0 }
+func (f *frameReader) isPadded() bool   { return f.header[4]&flagPadded != 0 }
+func (f *frameReader) streamID() uint32 { return binary.BigEndian.Uint32(f.header[5:]) &^ (1 << 31) }
+
+// Parser counts the memory that gRPC uses for the incomplete messages of one connection. It
+// parses the HTTP/2 frames in both directions, because gRPC has no limit or hook for this memory.
+// All frames pass immediately, except the WINDOW_UPDATE frames of large messages.
+type Parser struct {
+	// Set by NewParser, then read only.
+	limits  *limits.Limits
+	account *limits.Account
+	source  *limits.Source
+	send    func(p []byte) (int, error)
+
+	fromClient, fromServer frameReader
+	registered             bool // only used by the goroutine that reads the connection
+	// hasStreams becomes true when a queuedStream first reports a change of its queues.
+	hasStreams atomic.Bool
+
+	large atomic.Int64 // number of calls with a large message
+	// writing is locked while frames are sent. It guards fromServer and windows.
+	writing sync.Mutex
+	windows []byte // WINDOW_UPDATE frames to send after the current frame
+
+	mu     sync.Mutex              // guards the fields below
+	calls  map[uint32]*pendingCall // calls in progress, by stream ID
+	spare  *pendingCall            // an ended call, for reuse
+	memory int64
+	// current is the call whose DATA frame is being read, or nil if this call has ended.
+	current *pendingCall
+	// padding is the length of the frame's padding. It is -1 until the Pad Length has been read.
+	padding int
+}
+
+type pendingCall struct {
+	complete    bool // the client sends no more messages
+	memory      int64
+	messageLeft int64 // bytes that are missing of the current message, without its prefix
+	messageSize uint32
+	prefixRead  int           // bytes of the message prefix
+	large       *largeMessage // nil unless the current message is large
+
+	messageBytes int64 // size of the current message
+	hasRequest   bool  // the first message is complete
+	queues       callQueues
+}
+
+// NewParser returns the parser for a connection from which [Preface] has been read. send writes to
+// the client. The caller must pass all further data to OnRead and Write, and call Close at the end.
+func NewParser(l *limits.Limits, account *limits.Account, send func(p []byte) (int, error)) *Parser {
+	return &Parser{
+		limits: l, account: account, source: account.NewSource(), send: send,
+		fromClient: frameReader{payloadLeft: prefaceRest}, calls: map[uint32]*pendingCall{},
+	}
+}
+
+// OnRead reads the HTTP/2 frames that the client sent. Only one goroutine may call OnRead.
+func (i *Parser) OnRead(b []byte) {
+	i.mu.Lock()
+	for len(b) > 0 {
+		var piece []byte
+		var header bool
+		if piece, b, header = i.fromClient.next(b); header {
+			i.frameStart()
+		} else if i.current != nil {
+			i.payload(piece)
+		}
+		if i.fromClient.payloadLeft == 0 && i.fromClient.headerRead == 0 {
+			i.frameEnd()
+		}
+	}
+	full, holds := i.source.Count(i.memory), i.memory > 0
+	i.mu.Unlock()
+	if holds && !i.registered {
+		i.registered = true
+		i.source.Register()
+	}
+	if full {
+		i.source.Enforce()
+	}
+}
+
+func (i *Parser) frameStart() {
+	f := &i.fromClient
+	switch f.frameType() {
+	case frameHeaders:
+		if i.calls[f.streamID()] == nil {
+			c := i.spare
+			if i.spare = nil; c == nil {
+				c = new(pendingCall)
+			}
+			i.calls[f.streamID()] = c
+			i.account.SetCalls(len(i.calls), true)
+			i.charge(c, PendingCallMemory+int64(f.length()))
+		}
+	case frameData:
+		if i.current = i.calls[f.streamID()]; i.current != nil && i.current.complete {
+			i.current = nil
+		}
+		if c := i.current; c != nil && (c.large == nil || c.large.reservation == nil) {
+			i.charge(c, FrameMemory(f.length()))
+		}
+		if i.padding = 0; f.isPadded() {
+			i.padding = -1
+		}
+	}
+}
+
+func (i *Parser) frameEnd() {
+	i.current = nil
+	switch kind := i.fromClient.frameType(); {
+	case kind == frameReset:
+		i.endCall(i.fromClient.streamID())
+	case i.fromClient.endsStream() && (kind == frameData || kind == frameHeaders):
+		if c := i.calls[i.fromClient.streamID()]; c != nil {
+			i.charge(c, -c.memory)
+			c.complete = true
+		}
+	}
+}
+
+func (i *Parser) charge(c *pendingCall, n int64) {
+	c.memory += n
+	i.memory += n
+}
+
+func (i *Parser) endCall(stream uint32) {
+	if c := i.calls[stream]; c != nil {
+		i.endLarge(c)
+		i.memory -= c.memory
+		if c.queues.counted != 0 {
+			i.account.AddQueued(-c.queues.counted)
+		}
+		delete(i.calls, stream)
+		i.account.SetCalls(len(i.calls), false)
+		*c = pendingCall{}
+		i.spare = c
+	}
+}
+
+// The method payload finds the boundaries of gRPC messages in the argument piece, which is a part
+// of the payload of a DATA frame.
+func (i *Parser) payload(piece []byte) {
+	if i.padding < 0 {
+		i.padding, piece = int(piece[0]), piece[1:]
+	}
+	// Remove the frame's trailing padding from piece.
+	if more := i.padding - i.fromClient.payloadLeft; more > 0 {
+		piece = piece[:max(0, len(piece)-more)]
+	}
+	c := i.current
+	for len(piece) > 0 {
+		if c.messageLeft == 0 {
+			if c.prefixRead > 0 { // the first byte is the compression flag
+				c.messageSize = c.messageSize<<8 | uint32(piece[0])
+			}
+			c.prefixRead++
+			if piece = piece[1:]; c.prefixRead < messagePrefix {
+				continue
+			}
+			c.messageLeft, c.prefixRead, c.messageSize = int64(c.messageSize), 0, 0
+			c.messageBytes = c.messageLeft
+			i.announceMessage(c, c.messageLeft)
+		} else {
+			n := min(c.messageLeft, int64(len(piece)))
+			c.messageLeft -= n
+			piece = piece[n:]
+			if c.large != nil {
+				i.account.ReceivedLarge(n)
+			}
+		}
+		if c.messageLeft == 0 { // the message is complete
+			i.charge(c, -c.memory)
+			i.requestArrived(c)
+			if c.large != nil && c.large.reservation != nil {
+				c.large.reservation.Transferred()
+			}
+			if len(piece) > 0 || i.fromClient.payloadLeft > i.padding {
+				i.charge(c, FrameMemory(i.fromClient.length())) // this frame also contains the start of the next message
+			}
+		}
+	}
+}
+
+// onWrite parses the HTTP/2 frames that the server sent. It removes the calls that have ended, and
+// releases the memory of a large request when its response starts. Only one goroutine may call it.
+func (i *Parser) onWrite(b []byte) {
+	for len(b) > 0 {
+		var header bool
+		if _, b, header = i.fromServer.next(b); !header {
+			continue
+		}
+		kind := i.fromServer.frameType()
+		if kind == frameData && i.hasStreams.Load() {
+			i.responseWritten(i.fromServer.streamID(), i.fromServer.length())
+		}
+		if kind == frameData && i.large.Load() > 0 {
+			i.mu.Lock()
+			if c := i.calls[i.fromServer.streamID()]; c != nil {
+				i.endLarge(c)
+			}
+			i.mu.Unlock()
+		}
+		if kind == frameReset || i.fromServer.endsStream() && (kind == frameHeaders || kind == frameData) {
+			i.mu.Lock()
+			if c := i.calls[i.fromServer.streamID()]; c != nil && c == i.current {
+				i.current = nil // gRPC discards the rest of this frame
+			}
+			i.endCall(i.fromServer.streamID())
+			i.source.Count(i.memory)
+			i.mu.Unlock()
+		}
+	}
+}

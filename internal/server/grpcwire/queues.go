@@ -1,0 +1,146 @@
+package grpcwire
+
+import (
+	"context"
+	"reflect"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
+	"github.com/concord-kv/concord/internal/server/limits"
+)
+
+// gRPC has two queues per stream: requests that the handler has not received yet, and responses that flow control
+// delays. gRPC limits only their bytes per stream. If a client does not read the responses of many streams, the queues
+// can need gigabytes. Therefore they count towards the memory of the connection.
+
+const (
+	// Approximate memory of a queued message, in addition to its bytes.
+	RequestOverhead, responseOverhead = 64, 256
+	// uncountedQueues is the number of queued bytes per call that are not added to the memory use
+	// of the connection. The estimate [limits.CallMemory] already includes them.
+	uncountedQueues = limits.CallMemory
+)
+
+// messageQueue estimates the memory of one message queue of gRPC. The field length counts messages
+// in a request queue, and bytes in a response queue.
+type messageQueue struct{ length, memory int64 }
+
+func (q *messageQueue) add(length, memory int64) {
+	q.length += length
+	q.memory += memory
+}
+
+func (q *messageQueue) remove(length int64) {
+	if length >= q.length {
+		*q = messageQueue{}
+		return
+	}
+	q.memory -= q.memory * length / q.length
+	q.length -= length
+}
+
+type callQueues struct {
+	requests  messageQueue // in messages, without the first one
+	responses messageQueue // in bytes
+	counted   int64        // memory that was added to the connection
+}
+
+// countQueues updates the counted memory use of the connection after the message queues of the call
+// c have changed. The caller holds i.mu.
+func (i *Parser) countQueues(c *pendingCall) {
+	q := &c.queues
+	if change := max(q.requests.memory+q.responses.memory-uncountedQueues, 0) - q.counted; change != 0 {
+		q.counted += change
+		i.account.AddQueued(change)
+	}
+}
+
+// requestArrived adds a complete request to the queue of c. The caller holds i.mu.
+func (i *Parser) requestArrived(c *pendingCall) {
+	if !c.hasRequest {
+		c.hasRequest = true
+		return
+	}
+	c.queues.requests.add(1, min(c.messageBytes, StreamWindow)+RequestOverhead)
+	i.countQueues(c)
+}
+
+// responseWritten subtracts sent bytes from the response queue of a stream.
+func (i *Parser) responseWritten(stream uint32, bytes int) {
+	i.changeQueues(stream, func(q *callQueues) { q.responses.remove(int64(bytes)) })
+}
+
+func (i *Parser) changeQueues(stream uint32, change func(*callQueues)) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if c := i.calls[stream]; c != nil {
+		change(&c.queues)
+		i.countQueues(c)
+	}
+}
+
+// LimitQueues returns a stream whose queued messages count towards the memory of its connection. It
+// returns stream itself if the connection has no [Parser].
+func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
+	if p := parserOf(stream.Context()); p != nil {
+		return &queuedStream{ServerStream: stream, conn: p}
+	}
+	return stream
+}
+
+// queuedStream is a stream that updates the recorded queue sizes of its call after each message. To
+// save work, it does not record the first request, nor the first response if that is small. Many
+// streams have no other messages.
+type queuedStream struct {
+	grpc.ServerStream
+	conn                     *Parser
+	id                       atomic.Uint32 // 0 until the first report
+	receivedFirst, sentFirst bool
+}
+
+func (s *queuedStream) report(change func(*callQueues)) {
+	if s.id.Load() == 0 {
+		s.id.Store(streamID(s.Context()))
+		s.conn.hasStreams.Store(true)
+	}
+	s.conn.changeQueues(s.id.Load(), change)
+}
+
+// streamID returns the HTTP/2 stream ID of a call, or 0. gRPC does not export this ID, so streamID
+// reads an unexported field by reflection. TestQueuesOfStreams fails if a new version of gRPC
+// renames that field.
+func streamID(ctx context.Context) uint32 {
+	if s := reflect.Indirect(reflect.ValueOf(grpc.ServerTransportStreamFromContext(ctx))); s.Kind() == reflect.Struct {
+		if id := s.FieldByName("id"); id.CanUint() {
+			return uint32(id.Uint())
+		}
+	}
+	return 0
+}
+
+func (s *queuedStream) RecvMsg(m any) error {
+	err := s.ServerStream.RecvMsg(m)
+	if err == nil && s.receivedFirst {
+		s.report(func(q *callQueues) { q.requests.remove(1) })
+	}
+	s.receivedFirst = true
+	return err
+}
+
+func (s *queuedStream) SendMsg(m any) error {
+	if batch, ok := m.(*flat.Batch); ok {
+		size := int64(batch.Size())
+		s.report(func(q *callQueues) { q.responses.add(size, responseOverhead+size) })
+	} else if size := int64(encodedSize(m)); s.sentFirst || size > uncountedQueues {
+		memory := int64(responseOverhead)
+		if _, events := m.(*pb.WatchResponse); !events { // many watches share the bytes of an event
+			memory += bufferSize(min(size, StreamWindow)) // larger results have reserved their memory
+		}
+		s.report(func(q *callQueues) { q.responses.add(messagePrefix+size, memory) })
+	}
+	s.sentFirst = true
+	return s.ServerStream.SendMsg(m)
+}

@@ -1,0 +1,138 @@
+package limits
+
+import (
+	"context"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+)
+
+// Conn is a client connection. If it also implements [syscall.Conn], the limits notice when file
+// descriptors are scarce.
+type Conn interface {
+	// Close must interrupt blocked reads and writes. It can be called several times, from any goroutine.
+	Close() error
+	RemoteAddr() net.Addr
+}
+
+// Account records the resources of one client connection. Its methods are safe for concurrent use.
+type Account struct {
+	// Set by Admit, then read only.
+	conn    Conn
+	limits  *Limits
+	table   *connTable
+	id      uint64 // in table
+	address uint64 // key of the client's address
+	opened  time.Time
+	forget  func() // ends the monitoring of pendingWrite
+
+	usage   connUsage
+	aborted atomic.Bool // closed because of a limit
+	// largeBytes is the number of bytes that the client has sent for large requests.
+	largeBytes atomic.Int64
+	// headerBytes is the size of the header of the current HTTP/1 request.
+	headerBytes atomic.Int64
+	// writes is the number of completed writes to the client.
+	writes atomic.Int64
+	// afterResponse contains the functions that release the memory of responses of the JSON gateway.
+	afterResponse deferredCalls
+	// pendingWrite tracks the current write. The connection is closed if it blocks for too long.
+	pendingWrite pendingWrite
+}
+
+// Admit checks the connection limits for a new connection. It closes c and returns nil if a limit
+// is reached. Otherwise the caller must call [Account.Release] when the connection ends.
+func (l *Limits) Admit(c Conn) *Account {
+	key := l.callers.addressKey(addressOfPeer(c.RemoteAddr()))
+	n, most := l.connections.Add(1), int64(l.opts.Connections)
+	if most != 0 && n > most || !l.open.makeRoom(c) || !l.addresses.acquire(key) {
+		l.connections.Add(-1)
+		_ = c.Close()
+		l.connectionRejected(c)
+		return nil
+	}
+	a := &Account{conn: c, limits: l, opened: time.Now(), address: key}
+	a.pendingWrite.abort = func() { _ = c.Close() } // a blocked write returns an error
+	a.forget = l.slowReaders.add(&a.pendingWrite)
+	l.open.add(a)
+	return a
+}
+
+// WaitForClosing blocks while many connections that were closed because of a limit still use memory.
+func (l *Limits) WaitForClosing(ctx context.Context) { l.open.waitForClosing(ctx) }
+
+// Release releases all resources of the connection. It must be called only once.
+func (c *Account) Release() {
+	l := c.limits
+	c.forget()
+	l.open.remove(c)
+	l.Results.releaseConn(c) // after remove, see ReserveResult
+	c.afterResponse.run(true)
+	l.addresses.release(c.address)
+	l.connections.Add(-1)
+}
+
+// ID returns the ID of the connection.
+func (c *Account) ID() gate.ConnID { return gate.ConnID(c.id) }
+
+// A client must read at least maxWrite bytes of a blocked write within Config.SlowReader.
+const maxWrite = 256 << 10
+
+// Write writes p to w, which must send it on the connection. If the client does not read the data in
+// time, Write closes the connection.
+func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
+	for part := p; err == nil && (len(part) > 0 || n == 0); part = p[n:] {
+		var wrote int
+		c.limits.slowReaders.begin(&c.pendingWrite)
+		wrote, err = w.Write(part[:min(len(part), maxWrite)])
+		c.pendingWrite.end()
+		c.writes.Add(1)
+		n += wrote
+		if len(p) == 0 {
+			break
+		}
+	}
+	return n, err
+}
+
+// SetCalls sets the number of gRPC calls in progress. started is true if a call has just started.
+func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }
+
+// AddQueued adds bytes, which can be negative, to the memory of the queued messages.
+func (c *Account) AddQueued(bytes int64) { c.table.addUsed(c, bytes) }
+
+// ReceivedLarge records that the client has sent further bytes of a large request.
+func (c *Account) ReceivedLarge(bytes int64) { c.largeBytes.Add(bytes) }
+
+// ReceivedHTTP records that the client has sent bytes on an HTTP/1 connection.
+func (c *Account) ReceivedHTTP(bytes int64) {
+	if c.usage.calls.Load() == 0 {
+		c.countHeader(bytes)
+	}
+}
+
+// RequestStarted records that the header of an HTTP/1 request is complete.
+func (c *Account) RequestStarted() { c.usage.setCalls(1, true) }
+
+// RequestEnded releases the memory of an HTTP/1 request after its response was sent.
+func (c *Account) RequestEnded() {
+	c.countHeader(-c.headerBytes.Load())
+	c.usage.setCalls(0, false)
+	c.limits.Results.releaseConn(c)
+	c.afterResponse.run(false)
+}
+
+// The estimate connMemory already includes the first smallHeader bytes of an HTTP/1 header. Each
+// further byte is counted headerCopies times until the request ends, because the server stores both
+// the text of the header and its parsed form.
+const smallHeader, headerCopies = 4 << 10, 2
+
+func (c *Account) countHeader(bytes int64) {
+	size := c.headerBytes.Add(bytes)
+	if change := max(size, smallHeader) - max(size-bytes, smallHeader); change != 0 {
+		c.table.addUsed(c, headerCopies*change)
+	}
+}

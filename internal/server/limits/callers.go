@@ -1,0 +1,138 @@
+package limits
+
+import (
+	"hash/maphash"
+	"sync"
+	"time"
+)
+
+// A callerTable is a set-associative cache. It has a fixed size, so its memory does not grow with
+// the number of callers. The table is divided into shards with one lock each, and each shard
+// contains sets of entries. In its set, a new caller evicts the entry whose field value is lowest.
+// A seeded hash selects the set, so that a client cannot choose which entry is evicted.
+const (
+	tableShards = 64
+	tableSets   = 64
+	tableWays   = 8
+)
+
+// callerEntry is the state of one caller. See rateLimiter and loginLimiter for its fields.
+type callerEntry struct {
+	key   uint64
+	value int64
+	extra int64
+}
+
+type callerTable struct {
+	seed   maphash.Seed
+	shards [tableShards]struct {
+		mu     sync.Mutex
+		places [tableSets][tableWays]callerEntry
+		_      [40]byte
+	}
+}
+
+func newCallerTable() *callerTable { return &callerTable{seed: maphash.MakeSeed()} }
+
+// lock locks and returns the table entry for key. A missing entry is created by evicting another
+// entry. The returned mutex must be unlocked after use.
+func (t *callerTable) lock(key uint64) (p *callerEntry, unlock *sync.Mutex) {
+	shard := &t.shards[key%tableShards]
+	set := &shard.places[key/tableShards%tableSets]
+	shard.mu.Lock()
+	oldest := &set[0]
+	for i := range set {
+		if p := &set[i]; p.key == key {
+			return p, &shard.mu
+		} else if p.value < oldest.value {
+			oldest = p
+		}
+	}
+	*oldest = callerEntry{key: key}
+	return oldest, &shard.mu
+}
+
+// The method key returns a number that identifies a caller, never 0. kind is 'u' for a
+// user, 't' for a token, 'a' for an address that is not an IP address.
+func (t *callerTable) key(kind byte, name string) uint64 {
+	var h maphash.Hash
+	h.SetSeed(t.seed)
+	_ = h.WriteByte(kind)
+	_, _ = h.WriteString(name)
+	return max(1, h.Sum64())
+}
+
+func (t *callerTable) addressKey(a address) uint64 {
+	if !a.ip.IsValid() {
+		return t.key('a', a.name)
+	}
+	bytes := a.ip.As16()
+	return max(1, maphash.Bytes(t.seed, bytes[:]))
+}
+
+// rateLimiter limits the request rate per caller with the generic cell rate algorithm (ITU-T I.371,
+// annex A, virtual scheduling). The field callerEntry.value stores what this algorithm calls the
+// "theoretical arrival time" of the next request.
+type rateLimiter struct {
+	*callerTable
+	epoch           time.Time
+	interval, burst time.Duration
+}
+
+// newRateLimiter returns a limiter that admits perSecond requests per second
+// from each caller on average, and burst requests at once.
+func newRateLimiter(perSecond float64, burst int) *rateLimiter {
+	interval := max(1, time.Duration(float64(time.Second)/perSecond))
+	return &rateLimiter{callerTable: newCallerTable(), epoch: time.Now(), interval: interval, burst: interval * time.Duration(burst)}
+}
+
+// take admits one request of the caller with this key and returns 0. If the caller has reached
+// the limit, take returns how long the caller must wait, and does not admit the request.
+func (r *rateLimiter) take(key uint64) (wait time.Duration) {
+	now := int64(time.Since(r.epoch))
+	p, lock := r.lock(key)
+	done := max(p.value, now) + int64(r.interval)
+	if wait = time.Duration(done-now) - r.burst; wait > 0 {
+		lock.Unlock()
+		return wait
+	}
+	p.value = done
+	lock.Unlock()
+	return 0
+}
+
+// keyedCounter limits the number of open streams, watches or connections of each client to max. If
+// max is 0, there is no limit.
+type keyedCounter struct {
+	max    int
+	mu     sync.Mutex
+	counts map[uint64]int
+}
+
+func (t *keyedCounter) acquire(key uint64) bool {
+	if t.max == 0 {
+		return true
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.counts[key] >= t.max {
+		return false
+	}
+	if t.counts == nil {
+		t.counts = map[uint64]int{}
+	}
+	t.counts[key]++
+	return true
+}
+
+func (t *keyedCounter) release(key uint64) {
+	if t.max == 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.counts[key]--
+	if t.counts[key] == 0 {
+		delete(t.counts, key)
+	}
+}

@@ -1,0 +1,162 @@
+package limits
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/handlers"
+	"github.com/concord-kv/concord/kv"
+)
+
+// waitForRate blocks until the rate limit admits the next message of a caller on a stream.
+func (l *Limits) waitForRate(ctx context.Context, key uint64) error {
+	for l.requestRate != nil {
+		wait := l.requestRate.take(key)
+		if wait <= 0 {
+			break
+		}
+		timer := time.NewTimer(wait)
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			timer.Stop()
+			return etcdapi.StatusOf(context.Cause(ctx))
+		}
+	}
+	return nil
+}
+
+// unlimitedServices have no rate limit: monitoring must work when the member is overloaded.
+var unlimitedServices = map[string]bool{"grpc.health.v1.Health": true}
+
+// LimitCalls returns a registrar that registers services with s, and applies the limits to their calls.
+func (l *Limits) LimitCalls(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
+	return handlers.Wrap(s, l.limitUnary, l.limitStream)
+}
+
+func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
+	if l.requestRate == nil || unlimitedServices[service] {
+		return
+	}
+	handle := m.Handler
+	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
+		if _, err := l.TakeRate(ctx, etcdapi.ClientOf(ctx)); err != nil {
+			return nil, etcdapi.StatusOf(err)
+		}
+		return handle(srv, ctx, decode, by)
+	}
+}
+
+func (l *Limits) limitStream(service string, m *grpc.StreamDesc) {
+	handle, name := m.Handler, "/"+service+"/"+m.StreamName
+	m.Handler = func(srv any, stream grpc.ServerStream) error {
+		return l.openStream(name, func(s grpc.ServerStream) error { return handle(srv, s) }, stream)
+	}
+}
+
+func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream) error {
+	client := etcdapi.ClientOf(stream.Context())
+	key := l.callerKey(stream.Context(), client)
+	if l.requestRate != nil {
+		if wait := l.requestRate.take(key); wait > 0 {
+			return etcdapi.StatusOf(l.rateError(wait))
+		}
+	}
+	if !l.open.admit(l.open.get(client.Conn)) || !l.streams.acquire(key) {
+		l.limitReached("streams", int64(l.cfg.Streams))
+		return etcdapi.StatusOf(kv.ErrTooManyStreams)
+	}
+	defer l.streams.release(key)
+	return l.serveStream(name, serve, l.LimitQueues(stream), key)
+}
+
+// ServeCalls serves a stream on which a client sends unary calls. Such a stream does not count
+// towards Config.Streams. The arguments of serve wrap the same stream. Only responses detects a slow
+// reader, and requests has no rate limit, because the handler of each call applies it.
+func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
+	if !l.open.admit(l.open.get(etcdapi.OriginOf(stream.Context()).Conn)) {
+		return etcdapi.StatusOf(kv.ErrTooManyStreams)
+	}
+	if err := stream.SendHeader(nil); err != nil {
+		return err
+	}
+	stream = l.LimitQueues(stream)
+	return l.serveStream(name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, 0)
+}
+
+// endsWithContext lists the gRPC methods whose handler returns when the context of the stream ends.
+// The handlers of other methods can block in SendMsg until the stream itself ends. serveStream
+// therefore does not wait for those handlers after the context has ended.
+var endsWithContext = map[string]bool{
+	"/etcdserverpb.Watch/Watch":          true,
+	"/etcdserverpb.Lease/LeaseKeepAlive": true,
+	"/concord.KVStream/Range":            true,
+	"/concord.KVStream/Put":              true,
+	"/concord.KVStream/DeleteRange":      true,
+	"/concord.KVStream/Txn":              true,
+}
+
+// serveStream runs the handler of a stream, and cancels it if the client stops reading responses.
+func (l *Limits) serveStream(name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream, key uint64) error {
+	ctx, cancel := context.WithCancelCause(stream.Context())
+	defer cancel(nil)
+	s := &limitedStream{ServerStream: stream, ctx: ctx, limits: l, key: key}
+	s.pendingWrite.abort = func() { cancel(kv.ErrSlowReader) }
+	defer l.slowReaders.add(&s.pendingWrite)()
+	var err error
+	if endsWithContext[name] {
+		err = serve(s)
+	} else {
+		done := make(chan error, 1)
+		l.streamHandlers.Go(func() { done <- serve(s) })
+		select {
+		case err = <-done:
+		case <-ctx.Done():
+			if context.Cause(ctx) != error(kv.ErrSlowReader) {
+				err = <-done // the client ended the stream, so every send fails
+			}
+		}
+	}
+	if context.Cause(ctx) == error(kv.ErrSlowReader) {
+		l.limitReached("slow reader", int64(l.cfg.SlowReader))
+		l.log.Info("closed a response stream: the client does not read the responses",
+			"method", name, "remote", addressOfPeer(etcdapi.OriginOf(ctx).Addr))
+		return etcdapi.StatusOf(kv.ErrSlowReader)
+	}
+	return err
+}
+
+type limitedStream struct {
+	grpc.ServerStream
+	ctx           context.Context
+	limits        *Limits
+	key           uint64
+	pendingWrite  pendingWrite
+	receivedFirst bool // the first message arrived, which belongs to the call itself
+}
+
+// Context returns the context of the stream, which also ends if the client does not read the responses.
+func (s *limitedStream) Context() context.Context { return s.ctx }
+
+func (s *limitedStream) SendMsg(m any) error {
+	s.limits.slowReaders.begin(&s.pendingWrite)
+	err := s.ServerStream.SendMsg(m)
+	s.pendingWrite.end()
+	return err
+}
+
+// RecvMsg implements [grpc.ServerStream]. It delays messages above the rate
+// limit, because each message on a stream is a request.
+func (s *limitedStream) RecvMsg(m any) error {
+	if err := s.ServerStream.RecvMsg(m); err != nil {
+		return err
+	}
+	if !s.receivedFirst {
+		s.receivedFirst = true
+		return nil
+	}
+	return s.limits.waitForRate(s.ctx, s.key)
+}

@@ -1,0 +1,86 @@
+package limits
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/align"
+	"github.com/concord-kv/concord/internal/memshare"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// These constants define the memory budget that all clients share. The budget is 13/16 of the
+	// memory limit, minus the size of the stored data, minus processMemory. It is never less than
+	// 1/memshare.Clients of the memory limit. The fraction 13/16 is below 7/8, where the member starts
+	// to reject writes.
+	processMemory = 48 << 20
+)
+
+// memoryCheckInterval is the normal time between two checks of the memory that clients use.
+// idleCheckInterval applies instead while there are no connections, and minCheckInterval applies
+// while clients use too much memory.
+const memoryCheckInterval, idleCheckInterval, minCheckInterval = 250 * time.Millisecond, 2 * time.Second, 5 * time.Millisecond
+
+// watchMemory limits the memory of client connections, so that enough memory remains for writes. It
+// also closes the connections of clients that transfer data too slowly. It does this even if the
+// member has no memory limit, because a slow client can block the memory pool that all large
+// requests share.
+func (l *Limits) watchMemory(ctx context.Context) {
+	limited := l.opts.Stats != nil
+	for {
+		limited = limited && l.limitClientMemory()
+		l.closeSlowTransfers()
+		interval := memoryCheckInterval
+		if l.connections.Load() == 0 {
+			interval = idleCheckInterval
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-align.After(interval):
+		case <-l.open.exceeded:
+			time.Sleep(minCheckInterval)
+		}
+	}
+}
+
+// limitClientMemory closes client connections that use too much memory. It returns false if the member has no memory
+// limit.
+func (l *Limits) limitClientMemory() bool {
+	memory := l.memoryUsage()
+	if memory.Limit == 0 {
+		return false
+	}
+	budget := memory.Limit / memshare.Clients
+	if !memory.Full {
+		budget = max(budget, memory.Limit-memory.Limit*3/16-processMemory-l.opts.Cluster.Status().MemoryBytes)
+	}
+	if n := l.open.limitMemory(budget); n > 0 {
+		l.limitReached("memory", budget)
+		l.log.Warn("closed client connections: clients use too much memory", "closed", n, "limit", budget)
+	}
+	l.Results.largest.Store(memory.Limit + memory.Limit/singleShare - memory.Used)
+	return true
+}
+
+func (l *Limits) memoryUsage() kv.MemoryStats {
+	if m, ok := l.opts.Stats.(kv.MemoryReporter); ok {
+		return m.MemoryUsage()
+	}
+	return l.opts.Stats.Figures().Memory
+}
+
+// closeSlowTransfers closes the connections of clients that transfer large requests or results too slowly, while
+// other calls wait for their memory.
+func (l *Limits) closeSlowTransfers() {
+	now := time.Now()
+	for _, c := range slices.Concat(l.Results.slowConns(now), l.Requests.slowConns(now), l.elements.slowConns(now)) {
+		if l.open.abort(c) {
+			l.limitReached("slow reader", minTransferRate)
+			l.log.Warn("closed a connection: the client transfers a large request or result too slowly while other calls wait for memory",
+				"remote", c.conn.RemoteAddr())
+		}
+	}
+}

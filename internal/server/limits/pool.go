@@ -1,0 +1,219 @@
+package limits
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+)
+
+// While other calls wait for memory, a client has a time limit to transfer its request or result.
+// The limit is transferGrace, plus one second for every minTransferRate bytes. After this time, the
+// server closes the connection.
+const (
+	transferGrace   = 10 * time.Second
+	minTransferRate = 4 << 20
+	// While other calls wait for memory, the server closes a connection whose large request or result
+	// makes no progress for the duration stallGrace.
+	stallGrace = 2 * time.Second
+)
+
+// Pool is a memory budget that large requests or results share. Each client address has a
+// FIFO queue for its calls that wait for memory. The pool serves these queues round robin. A call
+// that needs more memory than the pool has waits until it can reserve the whole pool.
+type Pool struct {
+	// The field max is the size of the pool in bytes; 0 means no limit. The fields max and free are
+	// set only once.
+	max  int64
+	free *semaphore.Weighted
+	// StallGrace is how long a client may pause during a request, or 0 for no limit. It must not
+	// change while the pool is in use.
+	StallGrace time.Duration
+
+	// The field used is the number of reserved bytes. The field waiting is the number of calls that
+	// wait for memory. The field largest is the maximum size of a single reservation that exceeds
+	// the size of the pool.
+	used, waiting, largest atomic.Int64
+
+	mu   sync.Mutex
+	held map[*Reservation]struct{}
+	// turns contains the waiting calls, in one queue per client address.
+	turns map[uint64]*turn
+}
+
+// A turn is the queue of the waiting calls of one client address. Only the first call in the queue
+// waits for memory from the pool. The other calls wait until they are first.
+type turn struct {
+	first *semaphore.Weighted
+	calls int // guarded by the mutex of the pool
+}
+
+// Reservation is the memory of one call.
+type Reservation struct {
+	conn  *Account // nil if it is unknown
+	size  int64
+	since time.Time
+	// The field transferred is true after the whole request has arrived.
+	transferred atomic.Bool
+	// The field received is the last observed value of conn.largeBytes. receivedAt is the time at
+	// which this value last changed. Only the method slowConns updates these fields.
+	received   int64
+	receivedAt time.Time
+	// blockedAt is the time at which the method slowConns first saw that the current write is
+	// blocked, or zero. The field writes is the value of conn.writes at that time, which identifies
+	// the write. Only slowConns uses these fields.
+	writes    int64
+	blockedAt time.Time
+}
+
+// NewPool returns a pool with the given size in bytes; 0 means no limit.
+func NewPool(most int64) *Pool {
+	return &Pool{max: most, free: semaphore.NewWeighted(most), held: map[*Reservation]struct{}{}, turns: map[uint64]*turn{}}
+}
+
+// Size returns the size of the pool in bytes.
+func (p *Pool) Size() int64 { return p.max }
+
+// Used returns the number of reserved bytes.
+func (p *Pool) Used() int64 { return p.used.Load() }
+
+// Waiting returns the number of calls that wait for memory.
+func (p *Pool) Waiting() int64 { return p.waiting.Load() }
+
+// Transferred records that the whole request has arrived, so that its client is not slow.
+func (r *Reservation) Transferred() { r.transferred.Store(true) }
+
+// TryReserve reserves memory for a call on c, which may be nil. It returns nil if too little memory is free.
+func (p *Pool) TryReserve(c *Account, size int64) *Reservation {
+	if !p.free.TryAcquire(min(size, p.max)) {
+		return nil
+	}
+	return p.add(c, size)
+}
+
+// Reserve is like TryReserve, but waits for the memory until ctx ends.
+func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservation, error) {
+	p.waiting.Add(1)
+	defer p.waiting.Add(-1)
+	var address uint64
+	if c != nil {
+		address = c.address
+	}
+	first, leave := p.joinQueue(address)
+	defer leave()
+	if err := first.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer first.Release(1)
+	if err := p.free.Acquire(ctx, min(size, p.max)); err != nil {
+		return nil, err
+	}
+	return p.add(c, size), nil
+}
+
+// joinQueue adds a call to the queue of a client address, until leave is called. The call must
+// acquire the returned semaphore before it waits for memory.
+func (p *Pool) joinQueue(address uint64) (first *semaphore.Weighted, leave func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	t := p.turns[address]
+	if t == nil {
+		t = &turn{first: semaphore.NewWeighted(1)}
+		p.turns[address] = t
+	}
+	t.calls++
+	return t.first, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		t.calls--
+		if t.calls == 0 {
+			delete(p.turns, address)
+		}
+	}
+}
+
+func (p *Pool) add(c *Account, size int64) *Reservation {
+	now := time.Now()
+	r := &Reservation{conn: c, size: size, since: now, receivedAt: now}
+	if c != nil {
+		r.received = c.largeBytes.Load()
+	}
+	p.used.Add(size)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.held[r] = struct{}{}
+	return r
+}
+
+// Release releases the memory of r, unless it was already released.
+func (p *Pool) Release(r *Reservation) {
+	p.mu.Lock()
+	_, held := p.held[r]
+	delete(p.held, r)
+	p.mu.Unlock()
+	if held {
+		p.used.Add(-r.size)
+		p.free.Release(min(r.size, p.max))
+	}
+}
+
+// releaseConn releases the memory of all calls of the connection c, when c or its HTTP request ends.
+func (p *Pool) releaseConn(c *Account) {
+	for _, r := range p.list() {
+		if r.conn == c {
+			p.Release(r)
+		}
+	}
+}
+
+func (p *Pool) list() (all []*Reservation) {
+	if p.used.Load() == 0 {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for r := range p.held {
+		all = append(all, r)
+	}
+	return all
+}
+
+// slowConns returns the connections whose clients transfer their data too slowly, while other calls wait for
+// memory. Only one goroutine may call slowConns.
+func (p *Pool) slowConns(now time.Time) (slow []*Account) {
+	if p.waiting.Load() == 0 {
+		return nil
+	}
+	for _, r := range p.list() {
+		if r.conn == nil || r.transferred.Load() {
+			continue
+		}
+		if p.isStalled(r, now) || r.isBlocked(now) || now.Sub(r.since) > transferGrace+time.Duration(r.size)*time.Second/minTransferRate {
+			slow = append(slow, r.conn)
+		}
+	}
+	return slow
+}
+
+// isStalled reports whether the client of r has sent no data of large requests for longer than p.StallGrace.
+func (p *Pool) isStalled(r *Reservation, now time.Time) bool {
+	if n := r.conn.largeBytes.Load(); n != r.received {
+		r.received, r.receivedAt = n, now
+	}
+	return p.StallGrace > 0 && now.Sub(r.receivedAt) > p.StallGrace
+}
+
+// isBlocked reports whether one write to the client of r has been blocked for longer than stallGrace.
+func (r *Reservation) isBlocked(now time.Time) bool {
+	switch n := r.conn.writes.Load(); {
+	case r.conn.pendingWrite.since.Load() == 0:
+		r.blockedAt = time.Time{}
+	case r.blockedAt.IsZero() || n != r.writes:
+		r.writes, r.blockedAt = n, now
+	default:
+		return now.Sub(r.blockedAt) > stallGrace
+	}
+	return false
+}

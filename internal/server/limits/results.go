@@ -1,0 +1,135 @@
+package limits
+
+import (
+	"context"
+	"sync"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// The results of all calls together may use 1/resultShare of the memory limit. A single result
+	// may be larger than this. With such a result, the process may exceed its memory limit by at
+	// most 1/singleShare of the limit.
+	resultShare, singleShare = 2, 4
+	// A result needs resultCopies times its size in memory, because the server holds both the
+	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
+	// is higher, because the gateway decodes the response and converts it to JSON.
+	resultCopies     = 2
+	resultCopiesJSON = 10
+)
+
+// clientMemory is the memory of the calls of one client connection. It implements [gate.StreamMemory].
+type clientMemory struct {
+	limits  *Limits
+	conn    *Account // nil if it is unknown
+	gateway bool     // the calls come from the JSON gateway
+}
+
+func (l *Limits) memoryOf(from gate.Origin) clientMemory {
+	return clientMemory{l, l.open.get(from.Conn), from.Interface == gate.Gateway}
+}
+
+func (l *Limits) StreamMemory(from gate.Origin) gate.StreamMemory { return l.memoryOf(from) }
+
+func (l *Limits) ReserveResult(ctx context.Context, from gate.Origin, bytes int64, wait bool) (release func(), err error) {
+	if l.Results.max == 0 {
+		return func() {}, nil
+	}
+	m := l.memoryOf(from)
+	release, err = m.reserve(ctx, bytes, wait, "read fewer keys per request, for example with a limit, or raise --memory-limit")
+	// For the JSON gateway, Pool.releaseConn releases the memory after the HTTP response. If the
+	// connection is already closed, the caller must release the memory.
+	if err == nil && m.gateway && m.conn != nil && l.open.contains(m.conn) {
+		return func() {}, nil
+	}
+	return release, err
+}
+
+func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release func(), err error) {
+	if m.limits.Results.max == 0 {
+		return func() {}, nil
+	}
+	return m.reserve(ctx, bytes, true, "watch fewer keys, watch without previous values, or raise --memory-limit")
+}
+
+// reserve reserves memory for a result. The argument next is advice for the client. It is added to
+// the error if the result is too large.
+func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
+	p := m.limits.Results
+	size := bytes * resultCopies
+	if m.gateway {
+		size = bytes * resultCopiesJSON
+	}
+	if size > max(p.max, p.largest.Load()) {
+		m.limits.limitReached("results", p.max)
+		return nil, kv.WithNextStep(
+			kv.Errorf(kv.ResourceExhausted, "the result of %d MiB is too large for the memory limit of this member", bytes>>20), next)
+	}
+	r := p.TryReserve(m.conn, size)
+	switch {
+	case r != nil:
+	case !wait:
+		return nil, kv.ErrOverloaded
+	default:
+		if r, err = p.Reserve(ctx, m.conn, size); err != nil {
+			return nil, err
+		}
+	}
+	return func() { p.Release(r) }, nil
+}
+
+func (m clientMemory) Add(bytes int64) (remove func(), err error) {
+	if remove = m.limits.open.addMemory(m.conn, bytes); remove == nil {
+		m.limits.limitReached("memory", m.limits.open.budget.Load())
+		return nil, kv.ErrTooManyWatches
+	}
+	return remove, nil
+}
+
+// AfterDelivery implements [gate.StreamMemory]. For a call from the JSON gateway, it delays f
+// until the gateway has sent the response to the HTTP client.
+func (m clientMemory) AfterDelivery(f func()) {
+	if !m.gateway || m.conn == nil || !m.conn.afterResponse.add(f) {
+		f()
+	}
+}
+
+// ResponseSentFunc returns a function that releases the memory of the responses that the JSON gateway
+// has sent on a connection so far.
+func (l *Limits) ResponseSentFunc(id gate.ConnID) func() {
+	c := l.open.get(id)
+	if c == nil {
+		return func() {}
+	}
+	return func() { c.afterResponse.run(false) }
+}
+
+type deferredCalls struct {
+	mu    sync.Mutex
+	calls []func()
+	ended bool
+}
+
+// add stores f, so that the method run calls it later. After the last call of run (with last set to
+// true), add does not store f and returns false.
+func (d *deferredCalls) add(f func()) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.ended {
+		d.calls = append(d.calls, f)
+	}
+	return !d.ended
+}
+
+// run calls and removes all functions.
+func (d *deferredCalls) run(last bool) {
+	d.mu.Lock()
+	calls := d.calls
+	d.calls, d.ended = nil, d.ended || last
+	d.mu.Unlock()
+	for _, f := range calls {
+		f()
+	}
+}

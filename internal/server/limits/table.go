@@ -1,0 +1,363 @@
+package limits
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/descriptors"
+)
+
+// Estimated memory in bytes of each connection, of each call in progress, and of each watch.
+const (
+	connMemory  = 56 << 10
+	CallMemory  = 12 << 10
+	watchMemory = 512
+)
+
+// connTable contains the open client connections. While memory or file descriptors are scarce, it
+// closes connections without calls, or the connection that uses the most memory.
+type connTable struct {
+	clock atomic.Uint64 // number of connections so far, which orders the calls of idle connections
+	// changed is true if the memory use of a connection may have changed since the last call of
+	// limitMemory. Otherwise limitMemory skips the connections, which keeps an idle member idle.
+	changed atomic.Bool
+
+	// The field closing is the number of connections that were closed because of a limit, but still
+	// use memory.
+	closing atomic.Int64
+
+	mu   sync.Mutex
+	open map[uint64]*Account // by ID
+	// File descriptors with a number >= descriptors are reserved for files and for connections to
+	// other members. If descriptors is 0, none are reserved.
+	descriptors int
+
+	// The field budget is the number of bytes that all clients together may use, or 0 for no limit.
+	// The field used is the number of bytes that they currently use. While memory is scarce, the
+	// field largest is the highest memory use of one connection; otherwise it is 0. The method
+	// limitMemory updates these fields.
+	budget, used, largest atomic.Int64
+	// The channel exceeded wakes up the method watchMemory when clients use more memory than the
+	// budget.
+	exceeded chan struct{}
+}
+
+// reservedDescriptors is the number of file descriptors that client connections may not use. At
+// most a quarter of the file descriptor limit of the process is reserved.
+const reservedDescriptors = 256
+
+// closeBatch is the number of connections that the server closes at once to admit a new connection.
+const closeBatch = 16
+
+func newConnTable() *connTable {
+	limit := descriptors.Limit()
+	return &connTable{open: map[uint64]*Account{}, descriptors: limit - min(reservedDescriptors, limit/4), exceeded: make(chan struct{}, 1)}
+}
+
+// add adds c to the table and assigns its ID.
+func (t *connTable) add(c *Account) {
+	c.table, c.id = t, t.clock.Add(1)
+	c.usage.table = t
+	c.usage.lastCall.Store(c.id)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.open[c.id] = c
+	t.markChanged()
+}
+
+func (t *connTable) remove(c *Account) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c.aborted.Load() {
+		t.closing.Add(-1)
+	}
+	delete(t.open, c.id)
+	t.markChanged()
+}
+
+func (t *connTable) contains(c *Account) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.open[c.id] == c
+}
+
+type connUsage struct {
+	calls    atomic.Int64 // calls and streams in progress
+	watches  atomic.Int64
+	other    atomic.Int64  // bytes, see connTable.addMemory
+	lastCall atomic.Uint64 // value of clock at the start of the last call
+	table    *connTable
+}
+
+// setCalls sets the number of calls in progress. started is true if a call has just started.
+func (u *connUsage) setCalls(n int, started bool) {
+	u.calls.Store(int64(n))
+	if started {
+		u.lastCall.Store(u.table.clock.Load())
+	}
+	u.table.markChanged()
+}
+
+// add adds n to u.watches or u.other.
+func (u *connUsage) add(counter *atomic.Int64, n int64) {
+	counter.Add(n)
+	u.table.markChanged()
+}
+
+func (t *connTable) markChanged() {
+	if !t.changed.Load() { // a write by every call would move the variable between CPU caches
+		t.changed.Store(true)
+	}
+}
+
+func (u *connUsage) bytes() int64 {
+	return connMemory + u.calls.Load()*CallMemory + u.watches.Load()*watchMemory + u.other.Load()
+}
+
+// needsDescriptor reports whether c uses a file descriptor that is reserved for other purposes.
+func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
+	s, ok := c.(syscall.Conn)
+	if !ok || t.descriptors <= 0 {
+		return false
+	}
+	if raw, err := s.SyscallConn(); err == nil {
+		// The kernel assigns the lowest free number.
+		_ = raw.Control(func(fd uintptr) { scarce = int(fd) >= t.descriptors }) // an error means that c is closed
+	}
+	return scarce
+}
+
+// closeIdle closes idle connections, which have no calls in progress, until size bytes of memory are free
+// or no idle connection remains. It begins with the client address that has the most idle connections.
+// Of one address, it first closes the connection that has been idle for the longest time.
+//
+// A new connection is idle until its first call arrives. While there are fewer new connections than one address has
+// connections with calls, closeIdle does not close the new connections.
+func (t *connTable) closeIdle(size int64) (closed int) {
+	busy := len(t.busiestAddress())
+	t.mu.Lock()
+	var idle []*Account
+	perAddress := map[uint64]int{}
+	for _, c := range t.open {
+		if c.usage.calls.Load() == 0 && !c.aborted.Load() {
+			idle = append(idle, c)
+			perAddress[c.address]++
+		}
+	}
+	t.mu.Unlock()
+	if old := slices.DeleteFunc(slices.Clone(idle), (*Account).isNew); len(idle)-len(old) < busy {
+		idle = old
+	}
+	slices.SortFunc(idle, func(a, b *Account) int {
+		return cmp.Or(cmp.Compare(perAddress[b.address], perAddress[a.address]),
+			cmp.Compare(a.usage.lastCall.Load(), b.usage.lastCall.Load()))
+	})
+	return t.closeFirst(idle, size)
+}
+
+// A connection counts as new for the duration newConnTime after it was opened. This time is long
+// enough for a short request.
+const newConnTime = time.Second
+
+func (c *Account) isNew() bool { return time.Since(c.opened) < newConnTime }
+
+// busiestAddress finds the client address that has the most busy connections, and returns these
+// connections. A connection is busy if it has a call in progress. The result is nil if no address
+// has more than closeBatch busy connections.
+func (t *connTable) busiestAddress() (conns []*Account) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	perAddress := map[uint64][]*Account{}
+	for _, c := range t.open {
+		if c.usage.calls.Load() > 0 && !c.aborted.Load() {
+			all := append(perAddress[c.address], c)
+			if perAddress[c.address] = all; len(all) > max(len(conns), closeBatch) {
+				conns = all
+			}
+		}
+	}
+	return conns
+}
+
+// closeBusy closes connections from conns until it has freed the given number of bytes. It starts
+// with the newest connection, so that the older clients of a host remain connected. But it does not
+// close connections that have existed for less than newConnTime.
+func (t *connTable) closeBusy(conns []*Account, size int64) (closed int) {
+	conns = slices.DeleteFunc(conns, (*Account).isNew)
+	slices.SortFunc(conns, func(a, b *Account) int { return cmp.Compare(b.id, a.id) })
+	return t.closeFirst(conns, size)
+}
+
+func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
+	for _, c := range conns {
+		if size <= 0 {
+			break
+		}
+		if t.abort(c) {
+			size -= c.usage.bytes()
+			closed++
+		}
+	}
+	return closed
+}
+
+// sum adds up the memory use of the connections. The result total is for all connections, and the
+// result idle is for those without a call in progress. Among the other connections, largest is the
+// one that uses the most memory, or nil if there is none.
+func (t *connTable) sum() (largest *Account, total, idle int64) {
+	size := int64(0)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.open {
+		if c.aborted.Load() {
+			continue
+		}
+		n := c.usage.bytes()
+		total += n
+		if c.usage.calls.Load() == 0 {
+			idle += n
+		} else if n > size {
+			largest, size = c, n
+		}
+	}
+	return largest, total, idle
+}
+
+// limitMemory sets budget as the number of bytes that all clients together may use. If they use
+// more, it closes connections.
+func (t *connTable) limitMemory(budget int64) (closed int) {
+	if !t.changed.Swap(false) && t.largest.Load() == 0 && !isScarce(t.used.Load(), budget) {
+		t.budget.Store(budget)
+		return 0
+	}
+	largest, total, idle := t.sum()
+	size := int64(0)
+	if largest != nil {
+		size = largest.usage.bytes()
+	}
+	t.budget.Store(budget)
+	t.used.Store(total)
+	t.largest.Store(0)
+	if isScarce(total, budget) {
+		t.largest.Store(size)
+	}
+	if total <= budget {
+		return 0
+	}
+	if idle >= size {
+		if closed = t.closeIdle(min(total-budget, idle-size+1)); closed > 0 || largest == nil {
+			return closed
+		}
+	}
+	if busy := t.busiestAddress(); int64(len(busy))*connMemory > size { // many small connections of one address
+		return t.closeBusy(busy, total-budget)
+	}
+	t.abort(largest)
+	return 1
+}
+
+// abort closes c because of a limit, unless c is already closed. The server of c's protocol then
+// releases the memory.
+func (t *connTable) abort(c *Account) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c.aborted.Load() || t.open[c.id] != c {
+		return false
+	}
+	c.aborted.Store(true)
+	t.closing.Add(1)
+	t.markChanged()
+	c.pendingWrite.abort()
+	return true
+}
+
+func (t *connTable) waitForClosing(ctx context.Context) {
+	for t.closing.Load() > closeBatch && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// makeRoom reports whether the server can accept the new connection c. If memory or file
+// descriptors are scarce, it first closes idle connections. If no connection is idle, it finds the
+// client address that has the most busy connections, and closes some of them.
+func (t *connTable) makeRoom(c Conn) bool {
+	defer t.markChanged()
+	if budget := t.budget.Load(); (budget == 0 || t.used.Add(connMemory) <= budget) && !t.needsDescriptor(c) {
+		return true
+	}
+	n := t.closeIdle(closeBatch * connMemory)
+	if n == 0 {
+		n = t.closeBusy(t.busiestAddress(), closeBatch*connMemory)
+	}
+	t.used.Add(int64(-n) * connMemory)
+	return n > 0
+}
+
+// admit reports whether the client may open another stream or watch on c. While memory is scarce, it
+// returns false for the connections that use the most memory.
+func (t *connTable) admit(c *Account) bool {
+	if c == nil {
+		return true
+	}
+	if largest := t.largest.Load(); largest != 0 {
+		return c.usage.bytes() < largest/2
+	}
+	// A fast client can fill the budget before limitMemory has found the largest connection.
+	used := t.used.Load()
+	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
+}
+
+// isScarce reports whether clients use more than 7/8 of their budget. A budget of 0 means no limit.
+func isScarce(used, budget int64) bool { return budget > 0 && used > budget-budget/8 }
+
+// addWatches counts the memory of n new watches for the connection c and for all clients together.
+// A negative n means that watches have ended. If c is nil, addWatches does nothing.
+func (t *connTable) addWatches(c *Account, n int64) {
+	if c != nil {
+		c.usage.add(&c.usage.watches, n)
+		t.used.Add(n * watchMemory)
+	}
+}
+
+// addMemory adds bytes to the memory use of the connection c, and returns a function that subtracts
+// them again. It returns nil instead if the bytes would exceed the memory budget of all clients. If
+// c is nil, nothing is counted.
+func (t *connTable) addMemory(c *Account, bytes int64) (remove func()) {
+	if c == nil {
+		return func() {}
+	}
+	if budget := t.budget.Load(); t.used.Add(bytes) > budget && budget > 0 {
+		t.used.Add(-bytes)
+		return nil
+	}
+	c.usage.add(&c.usage.other, bytes)
+	return func() {
+		c.usage.add(&c.usage.other, -bytes)
+		t.used.Add(-bytes)
+	}
+}
+
+// addUsed adds bytes, which can be negative, to the memory use of the connection c. If this exceeds
+// the memory budget of all clients, watchMemory wakes up early.
+func (t *connTable) addUsed(c *Account, bytes int64) {
+	c.usage.add(&c.usage.other, bytes)
+	if budget := t.budget.Load(); t.used.Add(bytes) > budget && budget > 0 && bytes > 0 {
+		select {
+		case t.exceeded <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// get returns an open connection, or nil.
+func (t *connTable) get(id gate.ConnID) *Account {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.open[uint64(id)]
+}

@@ -1,0 +1,190 @@
+package pages
+
+import (
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi/gateway"
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/server/conn"
+	"github.com/concord-kv/concord/internal/server/router"
+)
+
+// FilterConfig configures [NewFilter].
+type FilterConfig struct {
+	// Origins, Hosts and Names are the fields of the type HTTPConfig of package server.
+	Origins, Hosts, Names []string
+	// AuthEnabled reports whether requests need credentials.
+	AuthEnabled func() bool
+	// IsEventPath reports whether a path belongs to an event stream of the HTTP API. The filter
+	// treats requests to these paths like websocket requests.
+	IsEventPath func(path string) bool
+}
+
+type requestFilter struct {
+	cfg       FilterConfig
+	hostnames []string
+	next      http.Handler
+}
+
+// NewFilter returns a handler that checks the headers Host and Origin of each request, and translates
+// old gateway paths. etcd does the same in server/embed/serve.go. On a listener that serves only
+// health and metrics, the handler returns the status 404 for all other pages.
+func NewFilter(cfg FilterConfig, next http.Handler) http.Handler {
+	a := &requestFilter{cfg: cfg, next: next}
+	if host, err := os.Hostname(); err == nil { // without a hostname, the list is shorter
+		short, _, _ := strings.Cut(host, ".")
+		a.hostnames = []string{host, short}
+	}
+	return a
+}
+
+// oldGatewayPrefixes are the gateway paths of older etcd versions.
+var oldGatewayPrefixes = []string{"/v3alpha/", "/v3beta/"}
+
+func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	state, serving := conn.Describe(r)
+	healthOnly := serving == conn.OnlyHealth
+	if healthOnly && !isHealthPage(r.URL.Path) {
+		http.NotFound(w, r)
+		return
+	}
+	for _, name := range oldGatewayPrefixes {
+		if rest, ok := strings.CutPrefix(r.URL.Path, name); ok {
+			r.URL.Path, r.URL.RawPath = gateway.Prefix+rest, ""
+		}
+	}
+	r.TLS = state
+	// Health pages are public, and monitoring uses many host names.
+	if host := requestHost(r); r.TLS == nil && !healthOnly && !a.allowsHost(r, host) {
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		http.Error(w, fmt.Sprintf(hostRejectedText, host), http.StatusMisdirectedRequest)
+		return
+	}
+	if r.TLS != nil && a.hasOnlyCertificate(r) {
+		http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
+		return
+	}
+	if origin := r.Header.Get("Origin"); slices.Contains(a.cfg.Origins, "*") {
+		allowOrigin(w.Header(), r.URL.Path, "*")
+	} else if origin != "" && slices.Contains(a.cfg.Origins, origin) {
+		allowOrigin(w.Header(), r.URL.Path, origin)
+		if a.cfg.IsEventPath(r.URL.Path) {
+			w.Header().Set("Access-Control-Allow-Credentials", "true") // the cookie with the login token
+		}
+	} else if a.isCrossSite(r) {
+		http.Error(w, fmt.Sprintf(originRejectedText, origin), http.StatusForbidden)
+		return
+	}
+	if r.Method == http.MethodOptions {
+		return
+	}
+	a.next.ServeHTTP(w, r)
+}
+
+func isHealthPage(path string) bool {
+	page, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	return page == "metrics" || page == "health" || page == "livez" || page == "readyz"
+}
+
+// hostRejectedText is the response to a request whose host name is not allowed. etcd's response
+// says the same.
+const hostRejectedText = `
+The host name %[1]q in the Host header is not allowed.
+
+Use the IP address of this server, or add the name to the list of hosts:
+--allowed-hosts %[1]s (concord etcd: --host-whitelist). With TLS or
+authentication all names are allowed. The list protects against DNS rebinding
+(CVE-2018-5702).
+`
+
+// originRejectedText is the response to a request that a browser sent for a
+// page of another site. It explains the status 403.
+const originRejectedText = `
+Web pages of other sites (Origin %[1]q) may not write or open websockets.
+
+To allow this page, add its origin: --allowed-origins %[1]s (concord etcd: --cors).
+`
+
+// allowsHost reports whether a request without TLS may use this host name.
+func (a *requestFilter) allowsHost(r *http.Request, host string) bool {
+	if addr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok && addr.Network() == "unix" {
+		return true // browsers cannot use unix sockets
+	}
+	if len(a.cfg.Hosts) == 0 && a.cfg.AuthEnabled() {
+		return true
+	}
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	// Names below localhost are addresses of this machine (RFC 6761, section 6.3).
+	if host == "" || host == "localhost" || strings.HasSuffix(host, ".localhost") {
+		return true
+	}
+	if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
+		return true // DNS rebinding needs a name
+	}
+	for _, list := range [][]string{a.cfg.Hosts, a.cfg.Names, a.hostnames} {
+		if slices.ContainsFunc(list, func(name string) bool { return matchesHost(strings.ToLower(name), host) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// matchesHost reports whether host matches name, which may be * or start with "*.".
+func matchesHost(name, host string) bool {
+	if parent, ok := strings.CutPrefix(name, "*"); ok && (parent == "" || parent[0] == '.') {
+		return strings.HasSuffix(host, parent)
+	}
+	return name == host
+}
+
+// isCrossSite reports whether a browser sent r for a page of another site, and r may change data or
+// use the login cookie.
+func (a *requestFilter) isCrossSite(r *http.Request) bool {
+	switch r.Method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions:
+		return (gateway.IsWebsocket(r) || a.cfg.IsEventPath(r.URL.Path)) && router.IsFromOtherSite(r)
+	}
+	return router.IsFromOtherSite(r)
+}
+
+// hasOnlyCertificate reports whether authentication is on and r is a request to the JSON gateway
+// that has a client certificate but no token. Such a request would be anonymous, because the
+// gateway does not accept the name in a certificate as a login (CVE-2018-16886). etcd is stricter:
+// it rejects a gateway request with a client certificate even if the request has a token.
+func (a *requestFilter) hasOnlyCertificate(r *http.Request) bool {
+	if !strings.HasPrefix(r.URL.Path, gateway.Prefix) || !a.cfg.AuthEnabled() || r.Header.Get("Authorization") != "" {
+		return false
+	}
+	return slices.ContainsFunc(r.TLS.VerifiedChains, func(chain []*x509.Certificate) bool {
+		return len(chain) > 0 && chain[0].Subject.CommonName != ""
+	})
+}
+
+func requestHost(r *http.Request) string {
+	if host, _, err := net.SplitHostPort(r.Host); err == nil {
+		return host
+	}
+	return r.Host
+}
+
+func allowOrigin(h http.Header, path, origin string) {
+	if origin != "*" {
+		h.Add("Vary", "Origin")
+	}
+	methods, headers := "POST, GET, OPTIONS, PUT, DELETE", "accept, content-type, authorization" // as in etcd
+	if strings.HasPrefix(path, httpapi.Prefix) {
+		methods += ", HEAD, PATCH"
+		headers += ", if-match, if-none-match, last-event-id"
+		h.Add("Access-Control-Expose-Headers", "ETag")
+	}
+	h.Add("Access-Control-Allow-Methods", methods)
+	h.Add("Access-Control-Allow-Origin", origin)
+	h.Add("Access-Control-Allow-Headers", headers)
+}

@@ -1,0 +1,158 @@
+package pages
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/net/netutil"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/server/conn"
+	"github.com/concord-kv/concord/kv"
+)
+
+// startingConns is the maximum number of client connections per listener while the member is
+// starting. This limit ensures that the member has enough free file descriptors.
+const startingConns = 256
+
+// StartingConfig contains the settings of package server that [Starting] uses, with their defaults.
+type StartingConfig struct {
+	Listeners []net.Listener
+	TLS       *tls.Config
+	Handshake time.Duration
+	Origins   []string
+	Logger    *slog.Logger
+}
+
+// Starting responds to clients until the member is open. Only /livez and /version succeed.
+type Starting struct {
+	reason    atomic.Pointer[string]
+	http      *http.Server
+	grpc      *grpc.Server
+	listeners []*startingListener
+	running   sync.WaitGroup
+}
+
+// NewStarting serves the listeners in cfg.Listeners.
+func NewStarting(cfg StartingConfig) *Starting {
+	s := new(Starting)
+	s.SetReason("the member is starting")
+	s.grpc = grpc.NewServer(grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
+		return s.unavailable()
+	}))
+	alive := health.NewServer()
+	alive.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
+	alive.SetServingStatus(healthpb.Health_ServiceDesc.ServiceName, healthpb.HealthCheckResponse_SERVING)
+	healthpb.RegisterHealthServer(s.grpc, alive)
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true)
+	protocols.SetHTTP2(true)
+	protocols.SetUnencryptedHTTP2(true) // gRPC without TLS
+	s.http = &http.Server{
+		Handler: s.pages(cfg.Origins), Protocols: protocols, MaxHeaderBytes: conn.HeaderBytes,
+		ReadHeaderTimeout: cfg.Handshake, ReadTimeout: cfg.Handshake, IdleTimeout: cfg.Handshake,
+		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
+	}
+	for _, l := range cfg.Listeners {
+		s.serve(l, cfg.TLS)
+	}
+	return s
+}
+
+// SetReason sets the reason that clients receive, for example "waiting for n2".
+func (s *Starting) SetReason(reason string) { s.reason.Store(&reason) }
+
+// Reason returns the reason that clients receive.
+func (s *Starting) Reason() string { return *s.reason.Load() }
+
+func (s *Starting) text() string {
+	return "the member does not serve requests yet: " + *s.reason.Load()
+}
+
+// unavailable returns the error for all gRPC calls while the member is starting. The error details
+// contain the reason "STARTING", which makes Concord's clients retry the call.
+func (s *Starting) unavailable() error {
+	st := status.New(codes.Unavailable, s.text())
+	detailed, err := st.WithDetails(&errdetails.ErrorInfo{
+		Domain: "concord", Reason: "STARTING", Metadata: map[string]string{"message": s.text()},
+	})
+	if err != nil {
+		return st.Err()
+	}
+	return detailed.Err()
+}
+
+func (s *Starting) pages(origins []string) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/version", getOnly(serveVersion))
+	mux.HandleFunc("/livez", getOnly(func(w http.ResponseWriter, r *http.Request) { serveChecks(w, r, nil) }))
+	ready := getOnly(func(w http.ResponseWriter, r *http.Request) {
+		serveChecks(w, r, []check{{"started", func(context.Context) checkResult { return checkResult{reason: *s.reason.Load()} }}})
+	})
+	mux.HandleFunc("/readyz", ready)
+	mux.HandleFunc("/readyz/", ready)
+	mux.HandleFunc("/health", getOnly(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, s.text()) }))
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+			s.grpc.ServeHTTP(w, r)
+			return
+		}
+		if origin := r.Header.Get("Origin"); slices.Contains(origins, origin) || slices.Contains(origins, "*") {
+			allowOrigin(w.Header(), r.URL.Path, origin) // otherwise a browser does not reconnect an event stream
+			w.Header().Set("Access-Control-Allow-Credentials", "true")
+		}
+		httpapi.WriteStreamError(w, r, kv.WithNextStep(kv.Errorf(kv.Unavailable, "%s", s.text()),
+			"start the members that this member waits for, or try again later"))
+	})
+	return mux
+}
+
+// serve serves the listener l in the background. It does nothing if l has no method SetDeadline,
+// because [Starting.Stop] uses a deadline to interrupt the listener's Accept call.
+func (s *Starting) serve(l net.Listener, cfg *tls.Config) {
+	l, cfg = conn.Unwrap(l, cfg)
+	deadline, ok := l.(interface{ SetDeadline(t time.Time) error })
+	if !ok {
+		return
+	}
+	wrapped := &startingListener{l, deadline.SetDeadline}
+	s.listeners = append(s.listeners, wrapped)
+	l = netutil.LimitListener(wrapped, startingConns)
+	if cfg != nil {
+		l = tls.NewListener(l, cfg)
+	}
+	s.running.Go(func() { _ = s.http.Serve(l) }) // the final server reports the error of a failed listener
+}
+
+// Stop closes all connections, but not the listeners.
+func (s *Starting) Stop() {
+	_ = s.http.Close() // the final server reports the error of a failed listener
+	s.running.Wait()
+	s.grpc.Stop()
+	for _, l := range s.listeners {
+		_ = l.setDeadline(time.Time{})
+	}
+}
+
+// startingListener is a listener that remains usable after Close.
+type startingListener struct {
+	net.Listener
+	setDeadline func(time.Time) error
+}
+
+// Close interrupts Accept.
+func (l *startingListener) Close() error { return l.setDeadline(time.Unix(1, 0)) }

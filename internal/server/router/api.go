@@ -1,0 +1,157 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/api"
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
+	"github.com/concord-kv/concord/internal/server/limits"
+	"github.com/concord-kv/concord/internal/telemetry/metrics"
+	"github.com/concord-kv/concord/kv"
+)
+
+// AddAPI adds Concord's own API for the member behind the gate, and the routes in more.
+func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
+	cfg := p.gate.Config()
+	all := slices.Concat(
+		adminapi.Routes(cfg.Cluster, cfg.Capabilities),
+		adminapi.TokenRoutes(cfg.Capabilities),
+		keysapi.Routes(keysapi.Config{
+			Store: store, Capabilities: cfg.Capabilities, Limits: cfg.Limits, RequireLeader: p.gate.RequireLeader,
+		}),
+		locksapi.Routes(p.gate.Stopping()),
+		servicesapi.Routes(servicesapi.Config{
+			Store: p.gate.Renewing(store), Members: cfg.Cluster.Members, RequireLeader: p.gate.RequireLeader,
+			EventMemory: func(request context.Context) func(context.Context, int64) (func(), error) {
+				return p.streamMemory(request).ReserveEvents
+			},
+		}),
+		more,
+	)
+	p.apiRoutes = all
+	for i := range all {
+		p.handleREST(&all[i])
+	}
+	p.Public("GET "+httpapi.Prefix+"openapi.yaml", serveOpenAPI)
+	p.Public(httpapi.Prefix, httpapi.NoRoute(all))
+}
+
+func serveOpenAPI(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/yaml")
+	_, _ = w.Write(api.OpenAPI) // the client may have closed the connection
+}
+
+// restRoutes maps HTTP methods to the handlers of a route that ends with a multi-segment parameter,
+// such as a key. These routes bypass the ServeMux, which redirects paths that contain // or "..".
+type restRoutes map[string]http.HandlerFunc
+
+func (m restRoutes) serveOtherMethod(w http.ResponseWriter, r *http.Request) {
+	var allowed []string
+	for _, method := range []string{http.MethodGet, http.MethodPut, http.MethodPost, http.MethodPatch, http.MethodDelete} {
+		if m[method] != nil {
+			allowed = append(allowed, method)
+		}
+	}
+	httpapi.WriteMethodNotAllowed(w, r, allowed)
+}
+
+func (p *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	for prefix, methods := range p.rest { // no prefix contains another one
+		if !strings.HasPrefix(r.URL.Path, prefix) {
+			continue
+		}
+		method := r.Method
+		if method == http.MethodHead {
+			method = http.MethodGet
+		}
+		if serve := methods[method]; serve != nil {
+			serve(w, r)
+		} else {
+			methods.serveOtherMethod(w, r)
+		}
+		return
+	}
+	p.mux.ServeHTTP(w, r)
+}
+
+// handleREST registers a route. Its handler authorizes the caller and adds it to the context.
+func (p *Router) handleREST(route *httpapi.Route) {
+	pattern := route.Method + " " + route.Path
+	if p.requirements[pattern] = "right"; route.Right == kv.AnyUser {
+		p.requirements[pattern] = "user"
+	}
+	if route.Events {
+		p.eventPaths[route.Path] = true
+	}
+	serve := p.countREST(route, pattern)
+	at := strings.LastIndexByte(route.Path, '{')
+	if !route.TakesRest() {
+		name := ""
+		if at >= 0 {
+			name = strings.Trim(route.Path[at:], "{}")
+		}
+		p.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { serve(w, r, r.PathValue(name)) })
+		return
+	}
+	prefix := route.Path[:at]
+	if p.rest[prefix] == nil {
+		p.rest[prefix] = restRoutes{}
+	}
+	p.rest[prefix][route.Method] = func(w http.ResponseWriter, r *http.Request) {
+		r.Pattern = pattern
+		serve(w, r, r.URL.Path[len(prefix):])
+	}
+}
+
+func (p *Router) countREST(route *httpapi.Route, pattern string) func(w http.ResponseWriter, r *http.Request, name string) {
+	counts := p.metrics.AddRoute(pattern)
+	return func(w http.ResponseWriter, r *http.Request, name string) {
+		began := counts.Begin()
+		status := http.StatusInternalServerError // if the handler panics
+		defer func() { counts.End(began, metrics.HTTPCode(status)) }()
+		status = p.serveREST(route, w, r, name)
+	}
+}
+
+func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.Request, name string) (status int) {
+	ctx, err := p.authorizeREST(route, r)
+	if err != nil {
+		return route.WriteError(w, r, err)
+	}
+	if r.ContentLength > limits.SmallMessage || r.ContentLength < 0 && route.Body > limits.SmallMessage {
+		defer p.limits.LimitBody(w, r, 0)()
+	}
+	store := p.gate.RequestStore(ctx, httpOrigin(r))
+	defer store.Release()
+	request := httpapi.NewRequest(ctx, r, store, p.streams)
+	request.Name = name
+	return route.Handle(w, request)
+}
+
+// authorizeREST returns a context with the caller, or an error if the caller lacks the right that the
+// route needs.
+func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.Context, error) {
+	ctx, err := p.gate.Authorize(r.Context(), routeCredentials(route, r), route.Right)
+	if err == nil && route.Events && !p.gate.IsCurrent(ctx) { // see gate.Gate.Renewing
+		err = kv.ErrAuthOldRevision
+	}
+	if errors.Is(err, kv.ErrUserNotFound) { // valid credentials with a name that is not a user
+		err = kv.WithNextStep(kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", err),
+			"add the user, or use a token")
+	}
+	return ctx, err
+}
+
+// streamMemory returns the memory of an event stream. request is the context of its HTTP request.
+func (p *Router) streamMemory(request context.Context) gate.StreamMemory {
+	return p.limits.StreamMemory(gate.Origin{Conn: gate.ConnOfRequest(request), Interface: gate.HTTP})
+}

@@ -1,0 +1,60 @@
+package router
+
+import (
+	"crypto/tls"
+	"net/http"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/httpapi"
+)
+
+// routeCredentials returns the token of a request or, without a token, its client certificate.
+func routeCredentials(route *httpapi.Route, r *http.Request) gate.Credentials {
+	if c := headerCredentials(r); c.HasToken {
+		return c
+	}
+	if route.Events {
+		if cookie, err := r.Cookie("token"); err == nil { // as for websockets
+			return gate.Credentials{Token: cookie.Value, HasToken: true}
+		}
+	}
+	return gate.CertificateCredentials(restClientTLS(route, r))
+}
+
+// headerCredentials returns the token in the header Authorization, if any.
+func headerCredentials(r *http.Request) gate.Credentials {
+	if values := r.Header["Authorization"]; len(values) > 0 {
+		return gate.TokenCredentials(values[0])
+	}
+	return gate.Credentials{}
+}
+
+// restClientTLS returns the TLS state of a request if the client certificate may identify the
+// caller, otherwise nil. The certificate alone is not always sufficient, because a browser also
+// sends it with requests from pages of other sites. A JSON request is safe: before such a page can
+// send it, a CORS preflight request must succeed, and browsers send that without a certificate.
+func restClientTLS(route *httpapi.Route, r *http.Request) *tls.ConnectionState {
+	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !route.Lenient && !IsFromOtherSite(r) {
+		return r.TLS
+	}
+	return nil
+}
+
+func httpOrigin(r *http.Request) gate.Origin {
+	return gate.Origin{Addr: gate.TextAddr(r.RemoteAddr), Conn: gate.ConnOfRequest(r.Context()), Interface: gate.HTTP}
+}
+
+// httpClient returns the client whose limits apply to r. It ignores cookies and certificates,
+// because a page of another site could otherwise use up the limits of the browser's user.
+func httpClient(r *http.Request) gate.Client {
+	return gate.Client{Credentials: headerCredentials(r), Origin: httpOrigin(r)}
+}
+
+// IsFromOtherSite reports whether a browser sent r for a page of another site. It detects this by
+// headers that the browser adds. It cannot detect a GET request to a remote server without TLS,
+// because browsers do not add the headers to such a request.
+func IsFromOtherSite(r *http.Request) bool {
+	var check http.CrossOriginProtection
+	return check.Check(&http.Request{Method: http.MethodPost, Header: r.Header, Host: r.Host, URL: r.URL}) != nil
+}

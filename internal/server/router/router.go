@@ -1,0 +1,120 @@
+// Package router passes HTTP requests to the pages of a member and to the routes of its HTTP API.
+// A request passes the gate before its parameters are parsed or its body is read.
+package router
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/server/limits"
+	"github.com/concord-kv/concord/internal/telemetry/metrics"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Router is the [http.Handler] for all pages and routes of a member. Each one is registered with the
+// right that its callers need while authentication is on. Register them before the first request.
+type Router struct {
+	gate    *gate.Gate
+	limits  *limits.Limits
+	metrics *metrics.Metrics
+	streams *httpapi.Streams
+	mux     *http.ServeMux
+	// rest contains the routes that end with a parameter, such as a key, by the path before this parameter.
+	rest map[string]restRoutes
+	// eventPaths contains the paths of event streams, which accept the login token in a cookie.
+	eventPaths   map[string]bool
+	requirements map[string]string
+	apiRoutes    []httpapi.Route
+}
+
+// New returns a router without routes.
+func New(g *gate.Gate, l *limits.Limits, m *metrics.Metrics) *Router {
+	p := &Router{
+		gate: g, limits: l, metrics: m, mux: http.NewServeMux(),
+		rest: map[string]restRoutes{}, eventPaths: map[string]bool{}, requirements: map[string]string{},
+	}
+	p.streams = &httpapi.Streams{
+		Admit:     func(r *httpapi.Request) (func(), error) { return l.OpenEvents(r.Context(), httpClient(r.Request)) },
+		AddMemory: func(ctx context.Context, bytes int64) (func(), error) { return p.streamMemory(ctx).Add(bytes) },
+	}
+	return p
+}
+
+// Close ends all event streams, and waits until their connections are closed.
+func (p *Router) Close() { p.streams.Close() }
+
+// Requirements maps each registered pattern to its access rule: "nothing", "user", "right" or
+// "method" (the gRPC method checks the rights). Tests use it to find all patterns.
+func (p *Router) Requirements() map[string]string { return p.requirements }
+
+// APIRoutes returns the routes of Concord's own API.
+func (p *Router) APIRoutes() []httpapi.Route { return p.apiRoutes }
+
+// Public serves a page to all clients.
+func (p *Router) Public(pattern string, h http.HandlerFunc) {
+	p.requirements[strings.TrimSuffix(pattern, "{$}")] = "nothing"
+	p.mux.HandleFunc(pattern, h)
+}
+
+// RequireMethodRights registers a handler that forwards requests to gRPC methods. These methods
+// check the rights of the caller.
+func (p *Router) RequireMethodRights(pattern string, h http.Handler) {
+	p.requirements[pattern] = "method"
+	p.mux.Handle(pattern, h)
+}
+
+// RequireRight registers an HTTP handler that only callers with the given right may use.
+func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
+	p.requirements[pattern] = "right"
+	p.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+		switch _, err := p.gate.Authorize(r.Context(), headerCredentials(r), need); {
+		case err == nil:
+			h.ServeHTTP(w, r)
+		case kv.CodeOf(err) == kv.Unauthenticated:
+			w.Header().Set("WWW-Authenticate", "Bearer")
+			http.Error(w, err.Error(), http.StatusUnauthorized)
+		case errors.Is(err, kv.ErrPermissionDenied), errors.Is(err, kv.ErrUserNotFound): // valid credentials with a name that is not a user
+			http.Error(w, err.Error(), http.StatusForbidden)
+		default:
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
+	})
+}
+
+// LimitRate applies the rate limit to HTTP requests, except health checks. Requests to the JSON
+// gateway are limited later, as gRPC calls.
+func (p *Router) LimitRate(next http.Handler) http.Handler {
+	if !p.limits.HasRate() {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		page, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+		switch page {
+		case "health", "livez", "readyz", "v3", "v3alpha", "v3beta": // gateway requests are counted as gRPC calls
+			next.ServeHTTP(w, r)
+			return
+		}
+		if wait, err := p.limits.TakeRate(r.Context(), httpClient(r)); err != nil {
+			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
+			httpapi.WriteError(w, err)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// IsEventPath reports whether path belongs to an event stream of the HTTP API.
+func (p *Router) IsEventPath(path string) bool {
+	for pattern := range p.eventPaths { // the order has no effect
+		if prefix, _, wildcard := strings.Cut(pattern, "{"); path == pattern || wildcard && strings.HasPrefix(path, prefix) {
+			return true
+		}
+	}
+	return false
+}

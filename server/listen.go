@@ -1,0 +1,35 @@
+package server
+
+import (
+	"crypto/tls"
+	"net"
+
+	"github.com/concord-kv/concord/internal/server/conn"
+)
+
+// Serving selects the protocols and pages that a listener serves.
+type Serving = conn.Serving
+
+// The values of Serving.
+const (
+	// Everything serves gRPC and HTTP. It is the default.
+	Everything = conn.Everything
+	// OnlyGRPC serves gRPC, but no HTTP pages.
+	OnlyGRPC = conn.OnlyGRPC
+	// OnlyHTTP serves all HTTP pages, but not gRPC.
+	OnlyHTTP = conn.OnlyHTTP
+	// OnlyHealth serves HTTP with only /metrics, /health, /livez and /readyz.
+	OnlyHealth = conn.OnlyHealth
+)
+
+// Listen returns a listener for Config.Listeners that has its own TLS configuration and [Serving].
+// cfg replaces Config.TLS; nil means no TLS. One server can thus have ports with and without TLS,
+// and a separate port for metrics.
+func Listen(l net.Listener, cfg *tls.Config, what Serving) net.Listener {
+	return conn.NewListener(l, cfg, what, false)
+}
+
+// ListenOptionalTLS is like [Listen], but clients can also connect without TLS.
+func ListenOptionalTLS(l net.Listener, cfg *tls.Config, what Serving) net.Listener {
+	return conn.NewListener(l, cfg, what, true)
+}
