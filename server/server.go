@@ -95,7 +95,10 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	s.limits = limits.New(limits.Options{
 		Clients: limits.Config(cfg.Clients), Connections: cfg.Connections, Logger: cfg.Logger, Stats: m.Caps.Stats, Cluster: cluster,
 	})
-	s.split = conn.NewSplitter(conn.Config{TLS: cfg.TLS, Handshake: cfg.Handshake, Limits: s.limits, Logger: cfg.Logger}, s.listeners[0].Addr())
+	s.split = conn.NewSplitter(conn.Config{
+		TLS: cfg.TLS, Handshake: cfg.Handshake, Limits: s.limits, Logger: cfg.Logger,
+		Internals: grpcwire.NewInternals(grpc.Version, cfg.Logger),
+	}, s.listeners[0].Addr())
 	s.gate = gate.New(store, gate.Config{
 		Cluster: cluster, Capabilities: m.Caps, Limits: cfg.Limits, InFlightBytes: cfg.Clients.InFlightBytes, Quota: cfg.Etcd.Quota,
 		Tokens: tokens, AuthRequired: cfg.Auth.Required, CallerLimits: s.limits,

@@ -23,6 +23,7 @@ type Config struct {
 	// Handshake is the timeout for the TLS handshake and the first bytes of a connection.
 	Handshake time.Duration
 	Limits    *limits.Limits
+	Internals *grpcwire.Internals
 	Logger    *slog.Logger
 }
 
@@ -179,7 +180,7 @@ func (s *Splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 	if grpc {
 		detectLostClient(raw)
 		c.traffic = &s.traffic
-		c.parser = grpcwire.NewParser(s.cfg.Limits, c.account, c.send)
+		c.parser = s.cfg.Internals.NewParser(s.cfg.Limits, c.account, c.send)
 		return s.grpc.put(ctx, c)
 	}
 	return s.http.put(ctx, c)

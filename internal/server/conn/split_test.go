@@ -32,9 +32,10 @@ func identity(t testing.TB, name string) (server, client *tls.Config) {
 }
 
 func testConfig(secure *tls.Config) Config {
+	log := slog.New(slog.DiscardHandler)
 	return Config{
 		TLS: WithProtocols(secure, Everything), Handshake: 5 * time.Second,
-		Limits: limits.New(limits.Options{}), Logger: slog.New(slog.DiscardHandler),
+		Limits: limits.New(limits.Options{}), Internals: grpcwire.NewInternals(grpc.Version, log), Logger: log,
 	}
 }
 

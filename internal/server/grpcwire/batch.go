@@ -13,7 +13,10 @@ import (
 
 // AcceptsBatches reports whether [Send] accepts a [flat.Batch] for the stream with the context ctx. A
 // stream of the JSON gateway accepts no batches, because its flow control counts single messages.
-func AcceptsBatches(ctx context.Context) bool { return parserOf(ctx) != nil && canSend(ctx) }
+func AcceptsBatches(ctx context.Context) bool {
+	p := parserOf(ctx)
+	return p != nil && p.internals.tested && canSend(ctx)
+}
 
 // Send is like stream.SendMsg, but also accepts a [flat.Batch]. It returns the number of responses
 // in m. stream must be gRPC's own stream, or a wrapper that does not need to see the responses.

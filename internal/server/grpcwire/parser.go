@@ -89,10 +89,11 @@ func (f *frameReader) streamID() uint32 { return binary.BigEndian.Uint32(f.heade
 // All frames pass immediately, except the WINDOW_UPDATE frames of large messages.
 type Parser struct {
 	// Set by NewParser, then read only.
-	limits  *limits.Limits
-	account *limits.Account
-	source  *limits.Source
-	send    func(p []byte) (int, error)
+	internals *Internals
+	limits    *limits.Limits
+	account   *limits.Account
+	source    *limits.Source
+	send      func(p []byte) (int, error)
 
 	fromClient, fromServer frameReader
 	registered             bool // only used by the goroutine that reads the connection
@@ -129,9 +130,9 @@ type pendingCall struct {
 
 // NewParser returns the parser for a connection from which [Preface] has been read. send writes to
 // the client. The caller must pass all further data to OnRead and Write, and call Close at the end.
-func NewParser(l *limits.Limits, account *limits.Account, send func(p []byte) (int, error)) *Parser {
+func (in *Internals) NewParser(l *limits.Limits, account *limits.Account, send func(p []byte) (int, error)) *Parser {
 	return &Parser{
-		limits: l, account: account, source: account.NewSource(), send: send,
+		internals: in, limits: l, account: account, source: account.NewSource(), send: send,
 		fromClient: frameReader{payloadLeft: prefaceRest}, calls: map[uint32]*pendingCall{},
 	}
 }

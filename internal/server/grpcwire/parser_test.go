@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net"
@@ -25,7 +26,7 @@ func newTestParser(t testing.TB, w io.Writer) *Parser {
 	l := limits.New(limits.Options{Clients: limits.Config{InFlightBytes: 2 << 20, ArrivingBytes: 1 << 40}})
 	l.Report = func(hit observe.Limit) { t.Errorf("the limit %s was reached", hit.Limit) }
 	c, _ := net.Pipe()
-	return NewParser(l, l.Admit(c), w.Write)
+	return NewInternals(grpc.Version, slog.New(slog.DiscardHandler)).NewParser(l, l.Admit(c), w.Write)
 }
 
 func must(t *testing.T, err error) {

@@ -1,8 +1,6 @@
 package grpcwire
 
 import (
-	"context"
-	"reflect"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -64,8 +62,10 @@ func (i *Parser) requestArrived(c *pendingCall) {
 		c.hasRequest = true
 		return
 	}
-	c.queues.requests.add(1, min(c.messageBytes, StreamWindow)+RequestOverhead)
-	i.countQueues(c)
+	if i.internals.countsQueues() { // otherwise nothing would remove the request
+		c.queues.requests.add(1, min(c.messageBytes, StreamWindow)+RequestOverhead)
+		i.countQueues(c)
+	}
 }
 
 // responseWritten subtracts sent bytes from the response queue of a stream.
@@ -83,9 +83,9 @@ func (i *Parser) changeQueues(stream uint32, change func(*callQueues)) {
 }
 
 // LimitQueues returns a stream whose queued messages count towards the memory of its connection. It
-// returns stream itself if the connection has no [Parser].
+// returns stream itself if the connection has no [Parser], or if the queues cannot be counted.
 func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
-	if p := parserOf(stream.Context()); p != nil {
+	if p := parserOf(stream.Context()); p != nil && p.internals.countsQueues() {
 		return &queuedStream{ServerStream: stream, conn: p}
 	}
 	return stream
@@ -103,22 +103,10 @@ type queuedStream struct {
 
 func (s *queuedStream) report(change func(*callQueues)) {
 	if s.id.Load() == 0 {
-		s.id.Store(streamID(s.Context()))
+		s.id.Store(s.conn.internals.streamID(s.Context()))
 		s.conn.hasStreams.Store(true)
 	}
 	s.conn.changeQueues(s.id.Load(), change)
-}
-
-// streamID returns the HTTP/2 stream ID of a call, or 0. gRPC does not export this ID, so streamID
-// reads an unexported field by reflection. TestQueuesOfStreams fails if a new version of gRPC
-// renames that field.
-func streamID(ctx context.Context) uint32 {
-	if s := reflect.Indirect(reflect.ValueOf(grpc.ServerTransportStreamFromContext(ctx))); s.Kind() == reflect.Struct {
-		if id := s.FieldByName("id"); id.CanUint() {
-			return uint32(id.Uint())
-		}
-	}
-	return 0
 }
 
 func (s *queuedStream) RecvMsg(m any) error {
