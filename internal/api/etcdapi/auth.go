@@ -46,7 +46,9 @@ func (s *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest
 	return &pb.AuthenticateResponse{Header: s.header(h, x.GetWanted()), Token: token}, nil
 }
 
-func (s *authServer) change(ctx context.Context, r protoreflect.ProtoMessage, do func(context.Context, kv.AuthStore) (kv.Header, error)) (*pb.ResponseHeader, error) {
+func (s *authServer) change(
+	ctx context.Context, r protoreflect.ProtoMessage, do func(context.Context, kv.AuthStore) (kv.Header, error),
+) (*pb.ResponseHeader, error) {
 	x, err := fieldsOf[extension.Request](r)
 	if err != nil {
 		return nil, err
@@ -122,7 +124,9 @@ func (s *authServer) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest
 	return &pb.AuthUserDeleteResponse{Header: h}, err
 }
 
-func (s *authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) (*pb.AuthUserChangePasswordResponse, error) {
+func (s *authServer) UserChangePassword(
+	ctx context.Context, r *pb.AuthUserChangePasswordRequest,
+) (*pb.AuthUserChangePasswordResponse, error) {
 	h, err := s.change(ctx, r, func(ctx context.Context, a kv.AuthStore) (kv.Header, error) {
 		return a.SetPassword(ctx, r.Name, r.Password)
 	})
@@ -177,7 +181,9 @@ func (s *authServer) RoleDelete(ctx context.Context, r *pb.AuthRoleDeleteRequest
 	return &pb.AuthRoleDeleteResponse{Header: h}, err
 }
 
-func (s *authServer) RoleGrantPermission(ctx context.Context, r *pb.AuthRoleGrantPermissionRequest) (*pb.AuthRoleGrantPermissionResponse, error) {
+func (s *authServer) RoleGrantPermission(
+	ctx context.Context, r *pb.AuthRoleGrantPermissionRequest,
+) (*pb.AuthRoleGrantPermissionResponse, error) {
 	h, err := s.change(ctx, r, func(ctx context.Context, a kv.AuthStore) (kv.Header, error) {
 		if r.Perm == nil { // check the right first, as for a valid request
 			if err := a.Authorize(ctx, kv.ManageAuth); err != nil {
@@ -192,7 +198,9 @@ func (s *authServer) RoleGrantPermission(ctx context.Context, r *pb.AuthRoleGran
 	return &pb.AuthRoleGrantPermissionResponse{Header: h}, err
 }
 
-func (s *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRevokePermissionRequest) (*pb.AuthRoleRevokePermissionResponse, error) {
+func (s *authServer) RoleRevokePermission(
+	ctx context.Context, r *pb.AuthRoleRevokePermissionRequest,
+) (*pb.AuthRoleRevokePermissionResponse, error) {
 	h, err := s.change(ctx, r, func(ctx context.Context, a kv.AuthStore) (kv.Header, error) {
 		return a.RevokePermission(ctx, r.Role, r.Key, r.RangeEnd)
 	})

@@ -23,10 +23,10 @@ const (
 // be delayed and batched; see [kv.AllowDelay]. The zero value is ready for use.
 type renewingConns struct {
 	mu sync.Mutex
-	// These two sets contain the connections that renewed a lease in the current period and in the
-	// previous period. The field since is the start of the current period.
+	// current and previous contain the connections that renewed a lease in the current period and in the
+	// previous period.
 	current, previous map[netip.AddrPort]struct{}
-	since             time.Time
+	since             time.Time // start of the current period
 }
 
 // add records a lease renewal on conn, and reports whether the renewal may be delayed to share a

@@ -82,9 +82,9 @@ type candidate struct {
 	created     kv.Revision
 	// oldest is true if no candidate has an older key: this key owns the lock or leads the election.
 	oldest bool
-	// The field at is the header of the transaction that found or created the key. The field old is
-	// the key that the transaction found, or nil if the transaction created the key.
-	at  kv.Header
+	// at is the header of the transaction that found or created the key.
+	at kv.Header
+	// old is the key that the transaction found, or nil if it created the key.
 	old *kv.KeyValue
 }
 

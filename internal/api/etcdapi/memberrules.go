@@ -55,8 +55,7 @@ func (s *clusterServer) checkAdd(ctx context.Context, all []*pb.Member, learner 
 }
 
 // checkQuorum returns an error if the healthy voters would not form a quorum after a member change.
-// The argument gone is the member to remove, or 0. The argument more is the number of voters to
-// add; they count as unhealthy.
+// gone is the member to remove, or 0. more is the number of voters to add; they count as unhealthy.
 //
 // For the same check, etcd counts a voter as healthy only after it has been connected for five
 // seconds (server/etcdserver/server.go, mayAddMember and mayRemoveMember).

@@ -40,7 +40,9 @@ func (s *maintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenanc
 		return rpctypes.ErrGRPCNotCapable
 	}
 	if st := s.cluster.Status(); st.Leader == 0 && st.Logged > st.Applied {
-		return toStatus(kv.Errorf(kv.FailedPrecondition, "the snapshot could lack acknowledged changes: this member has no leader, and it has not applied %d log entries that may be committed; retry when the cluster has a majority, or stop the member and run 'concord cluster recover'", st.Logged-st.Applied))
+		return toStatus(kv.Errorf(kv.FailedPrecondition, "the snapshot could lack acknowledged changes: "+
+			"this member has no leader, and it has not applied %d log entries that may be committed; "+
+			"retry when the cluster has a majority, or stop the member and run 'concord cluster recover'", st.Logged-st.Applied))
 	}
 	f, err := s.etcdFile(stream.Context())
 	if err != nil {

@@ -349,7 +349,7 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 }
 
 // deliverEvents sends the given events of the watch w, which are all its events up to the revision
-// in the argument last. While a progress request is pending, events after progress.minRevision are
+// last. While a progress request is pending, events after progress.minRevision are
 // sent only after the progress response. deliverEvents returns false if w has ended. The caller
 // holds mu.
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {

@@ -23,7 +23,7 @@ const (
 
 // watchMemory limits the memory of a watchStream.
 type watchMemory struct {
-	// Set by the method init, then read only.
+	// Set by init, then read only.
 	limits  gate.StreamMemory
 	reserve func(context.Context, int64) (func(), error) // reserveEvents, shared by all watches
 

@@ -22,7 +22,7 @@ type quotaStore struct {
 	max  int64
 
 	// unchecked is the number of bytes that this member may write before it checks the quota again.
-	// A check sets the field to only 1/8 of the free quota, because other members also write.
+	// A check sets it to only 1/8 of the free quota, because other members also write.
 	unchecked atomic.Int64
 }
 

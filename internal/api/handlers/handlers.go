@@ -11,7 +11,9 @@ import (
 // Wrap returns a registrar for s. Before it registers a service, it calls unary with a
 // copy of each method's description, and stream with a copy of each stream's
 // description. Both functions may replace the field Handler.
-func Wrap(s grpc.ServiceRegistrar, unary func(service string, m *grpc.MethodDesc), stream func(service string, m *grpc.StreamDesc)) grpc.ServiceRegistrar {
+func Wrap(
+	s grpc.ServiceRegistrar, unary func(service string, m *grpc.MethodDesc), stream func(service string, m *grpc.StreamDesc),
+) grpc.ServiceRegistrar {
 	return &registrar{s, unary, stream}
 }
 

@@ -21,7 +21,7 @@ type listener struct {
 	net.Listener
 	tls     *tls.Config
 	serving Serving
-	// The field plain is true if the listener accepts connections both with and without TLS.
+	// plain is true if the listener accepts connections both with and without TLS.
 	plain bool
 }
 

@@ -30,9 +30,9 @@ func Send(stream grpc.ServerStream, m any) (responses int, err error) {
 // canSend reports whether [SendBatch] works for the gRPC stream with the context ctx.
 func canSend(ctx context.Context) bool { return writeMethod(ctx).IsValid() }
 
-// SendBatch sends a copy of the responses in b on the gRPC stream with the context ctx, for which
-// canSend must return true. Like SendMsg, it blocks while the client does not read, and must not be called
-// concurrently with other sends on the stream.
+// SendBatch sends a copy of the responses in b on the gRPC stream with the context ctx. The stream
+// must accept batches; see [AcceptsBatches]. Like SendMsg, it blocks while the client does not read,
+// and must not be called concurrently with other sends on the stream.
 func SendBatch(ctx context.Context, b *flat.Batch) error {
 	write := writeMethod(ctx)
 	data := bytes.Clone(b.Bytes()) // gRPC sends the data after the call has returned

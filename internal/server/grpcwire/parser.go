@@ -221,8 +221,7 @@ func (i *Parser) endCall(stream uint32) {
 	}
 }
 
-// The method payload finds the boundaries of gRPC messages in the argument piece, which is a part
-// of the payload of a DATA frame.
+// payload finds the boundaries of gRPC messages in a piece of the payload of a DATA frame.
 func (i *Parser) payload(piece []byte) {
 	if i.padding < 0 {
 		i.padding, piece = int(piece[0]), piece[1:]

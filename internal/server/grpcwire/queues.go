@@ -22,7 +22,7 @@ const (
 	uncountedQueues = limits.CallMemory
 )
 
-// messageQueue estimates the memory of one message queue of gRPC. The field length counts messages
+// messageQueue estimates the memory of one message queue of gRPC. length counts messages
 // in a request queue, and bytes in a response queue.
 type messageQueue struct{ length, memory int64 }
 

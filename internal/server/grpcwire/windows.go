@@ -88,7 +88,7 @@ func (i *Parser) announceMessage(c *pendingCall, size int64) {
 }
 
 // admitMessage reserves memory for a message of the given size. If there is not enough memory, it
-// returns false and waits for the memory in the background. The argument window is the
+// returns false and waits for the memory in the background. window is the
 // WINDOW_UPDATE frame for the message; it is then sent after the memory has been reserved.
 func (i *Parser) admitMessage(stream uint32, size int64, window []byte) bool {
 	i.mu.Lock()

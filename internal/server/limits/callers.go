@@ -8,7 +8,7 @@ import (
 
 // A callerTable is a set-associative cache. It has a fixed size, so its memory does not grow with
 // the number of callers. The table is divided into shards with one lock each, and each shard
-// contains sets of entries. In its set, a new caller evicts the entry whose field value is lowest.
+// contains sets of entries. In its set, a new caller evicts the entry with the lowest value.
 // A seeded hash selects the set, so that a client cannot choose which entry is evicted.
 const (
 	tableShards = 64
@@ -52,7 +52,7 @@ func (t *callerTable) lock(key uint64) (p *callerEntry, unlock *sync.Mutex) {
 	return oldest, &shard.mu
 }
 
-// The method key returns a number that identifies a caller, never 0. kind is 'u' for a
+// key returns a number that identifies a caller, never 0. kind is 'u' for a
 // user, 't' for a token, 'a' for an address that is not an IP address.
 func (t *callerTable) key(kind byte, name string) uint64 {
 	var h maphash.Hash
@@ -71,7 +71,7 @@ func (t *callerTable) addressKey(a address) uint64 {
 }
 
 // rateLimiter limits the request rate per caller with the generic cell rate algorithm (ITU-T I.371,
-// annex A, virtual scheduling). The field callerEntry.value stores what this algorithm calls the
+// annex A, virtual scheduling). callerEntry.value stores what this algorithm calls the
 // "theoretical arrival time" of the next request.
 type rateLimiter struct {
 	*callerTable

@@ -23,10 +23,9 @@ const (
 
 type elementCounter struct {
 	pool *Pool
-	// The field most is the maximum number of operations and conditions. It is derived from the
-	// memory limit.
+	// most is the maximum number of operations and conditions. It is derived from the memory limit.
 	most int64
-	// The field nested is true if the JSON format allows nested transactions. In this case, every
+	// nested is true if the JSON format allows nested transactions. In this case, every
 	// JSON object and array counts as an operation.
 	nested bool
 

@@ -44,9 +44,9 @@ type Source struct {
 	mu      sync.Mutex
 	ended   bool // closed by the limit, or released
 	counted int64
-	// The field size is an atomic copy of the field counted. The field since is the time at which
-	// the first of the buffered bytes arrived, in nanoseconds after limit.epoch.
-	size, since atomic.Int64
+	size    atomic.Int64 // a copy of counted
+	// since is the time at which the first buffered byte arrived, in nanoseconds after limit.epoch.
+	since atomic.Int64
 }
 
 // NewSource returns the source for the incomplete gRPC messages of the connection.

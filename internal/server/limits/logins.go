@@ -42,7 +42,9 @@ type loginLimiter struct {
 }
 
 func newLoginLimiter() *loginLimiter {
-	return &loginLimiter{epoch: time.Now(), addresses: newCallerTable(), users: newCallerTable(), delayed: make(chan struct{}, maxDelayedLogins)}
+	return &loginLimiter{
+		epoch: time.Now(), addresses: newCallerTable(), users: newCallerTable(), delayed: make(chan struct{}, maxDelayedLogins),
+	}
 }
 
 // failures returns the number of recent failed logins of the caller with this key, and the time of
@@ -64,7 +66,7 @@ func (l *loginLimiter) addFailure(t *callerTable, key uint64) {
 }
 
 // backOff returns how long to reject or delay logins after count failed logins. The result is 0 if
-// count is less than the argument free.
+// count is less than free.
 func backOff(count, free int64, least, most time.Duration) time.Duration {
 	over := count - free
 	if over < 0 {
@@ -73,14 +75,15 @@ func backOff(count, free int64, least, most time.Duration) time.Duration {
 	return min(least<<min(over, 20), most)
 }
 
-// The method attempt admits, delays or rejects a login. If the login is admitted, the caller must
-// check the password and pass the result to the returned function done.
+// attempt admits, delays or rejects a login. If the login is admitted, the caller must
+// check the password and pass the result to done.
 func (l *loginLimiter) attempt(ctx context.Context, user string, from address) (done func(right bool), err error) {
 	byAddress, byUser := l.addresses.addressKey(from), l.users.key('u', user)
 	if count, last := l.failures(l.addresses, byAddress); !from.isLocal() {
 		until := last + backOff(count, freeFailuresPerAddress, minRejection, maxRejection)
 		if wait := until - time.Since(l.epoch); wait > 0 && count >= freeFailuresPerAddress {
-			return nil, kv.WithNextStep(fmt.Errorf("%w", kv.ErrTooManyLogins), fmt.Sprintf("wait %v, or log in from another address", wait.Round(time.Second)))
+			return nil, kv.WithNextStep(fmt.Errorf("%w", kv.ErrTooManyLogins),
+				fmt.Sprintf("wait %v, or log in from another address", wait.Round(time.Second)))
 		}
 	}
 	count, _ := l.failures(l.users, byUser)

@@ -24,18 +24,17 @@ const (
 // FIFO queue for its calls that wait for memory. The pool serves these queues round robin. A call
 // that needs more memory than the pool has waits until it can reserve the whole pool.
 type Pool struct {
-	// The field max is the size of the pool in bytes; 0 means no limit. The fields max and free are
-	// set only once.
+	// max is the size of the pool in bytes; 0 means no limit. max and free are set only once.
 	max  int64
 	free *semaphore.Weighted
 	// StallGrace is how long a client may pause during a request, or 0 for no limit. It must not
 	// change while the pool is in use.
 	StallGrace time.Duration
 
-	// The field used is the number of reserved bytes. The field waiting is the number of calls that
-	// wait for memory. The field largest is the maximum size of a single reservation that exceeds
-	// the size of the pool.
-	used, waiting, largest atomic.Int64
+	used    atomic.Int64 // reserved bytes
+	waiting atomic.Int64 // calls that wait for memory
+	// largest is the maximum size of a single reservation that exceeds the size of the pool.
+	largest atomic.Int64
 
 	mu   sync.Mutex
 	held map[*Reservation]struct{}
@@ -55,17 +54,14 @@ type Reservation struct {
 	conn  *Account // nil if it is unknown
 	size  int64
 	since time.Time
-	// The field transferred is true after the whole request has arrived.
+	// transferred is true after the whole request has arrived.
 	transferred atomic.Bool
-	// The field received is the last observed value of conn.largeBytes. receivedAt is the time at
-	// which this value last changed. Only the method slowConns updates these fields.
-	received   int64
-	receivedAt time.Time
-	// blockedAt is the time at which the method slowConns first saw that the current write is
-	// blocked, or zero. The field writes is the value of conn.writes at that time, which identifies
-	// the write. Only slowConns uses these fields.
-	writes    int64
-	blockedAt time.Time
+
+	// Only slowConns uses the fields below.
+	received   int64     // last observed value of conn.largeBytes
+	receivedAt time.Time // when received last changed
+	blockedAt  time.Time // when slowConns first saw that the current write is blocked, or zero
+	writes     int64     // value of conn.writes at blockedAt, which identifies the write
 }
 
 // NewPool returns a pool with the given size in bytes; 0 means no limit.

@@ -54,7 +54,7 @@ func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release f
 	return m.reserve(ctx, bytes, true, "watch fewer keys, watch without previous values, or raise --memory-limit")
 }
 
-// reserve reserves memory for a result. The argument next is advice for the client. It is added to
+// reserve reserves memory for a result. next is advice for the client. It is added to
 // the error if the result is too large.
 func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
 	p := m.limits.Results
@@ -112,7 +112,7 @@ type deferredCalls struct {
 	ended bool
 }
 
-// add stores f, so that the method run calls it later. After the last call of run (with last set to
+// add stores f, so that run calls it later. After the last call of run (with last set to
 // true), add does not store f and returns false.
 func (d *deferredCalls) add(f func()) bool {
 	d.mu.Lock()

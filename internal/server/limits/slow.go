@@ -62,7 +62,7 @@ func (p *slowReaders) run(ctx context.Context) {
 	}
 }
 
-// The method check aborts each write that has been blocked for slowReaderChecks check intervals.
+// check aborts each write that has been blocked for slowReaderChecks check intervals.
 func (p *slowReaders) check() {
 	now := p.tick.Add(1)
 	var late []*pendingWrite

@@ -28,8 +28,7 @@ type connTable struct {
 	// limitMemory. Otherwise limitMemory skips the connections, which keeps an idle member idle.
 	changed atomic.Bool
 
-	// The field closing is the number of connections that were closed because of a limit, but still
-	// use memory.
+	// closing is the number of connections that were closed because of a limit, but still use memory.
 	closing atomic.Int64
 
 	mu   sync.Mutex
@@ -38,13 +37,13 @@ type connTable struct {
 	// other members. If descriptors is 0, none are reserved.
 	descriptors int
 
-	// The field budget is the number of bytes that all clients together may use, or 0 for no limit.
-	// The field used is the number of bytes that they currently use. While memory is scarce, the
-	// field largest is the highest memory use of one connection; otherwise it is 0. The method
-	// limitMemory updates these fields.
-	budget, used, largest atomic.Int64
-	// The channel exceeded wakes up the method watchMemory when clients use more memory than the
-	// budget.
+	// budget is the number of bytes that all clients together may use, or 0 for no limit.
+	budget atomic.Int64
+	// used is the number of bytes that they use. limitMemory recomputes it.
+	used atomic.Int64
+	// largest is the highest memory use of one connection while memory is scarce, otherwise 0.
+	largest atomic.Int64
+	// exceeded wakes up watchMemory when clients use more memory than the budget.
 	exceeded chan struct{}
 }
 
@@ -207,8 +206,8 @@ func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
 	return closed
 }
 
-// sum adds up the memory use of the connections. The result total is for all connections, and the
-// result idle is for those without a call in progress. Among the other connections, largest is the
+// sum adds up the memory use of the connections. total is for all connections, and
+// idle is for those without a call in progress. Among the other connections, largest is the
 // one that uses the most memory, or nil if there is none.
 func (t *connTable) sum() (largest *Account, total, idle int64) {
 	size := int64(0)

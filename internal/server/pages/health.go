@@ -38,7 +38,7 @@ type checkResult struct {
 
 func (v checkResult) failed() bool { return v.reason != "" && !v.warning }
 
-// The method line formats the result v as one line of a health page, in etcd's format.
+// line formats v as one line of a health page, in etcd's format.
 func (v checkResult) line(name string) string {
 	next := ""
 	if v.next != "" {

@@ -27,11 +27,11 @@ type HealthService struct {
 	// services lists the gRPC services that have the same status as /readyz. The map does not
 	// change after Run has started.
 	services map[string]bool
-	// The context ended is canceled when the health service stops. This cancels the running checks.
+	// ended is canceled when the health service stops. This cancels the running checks.
 	ended context.Context
 	end   context.CancelFunc
 
-	// The field refreshing combines concurrent runs of the health checks into one run.
+	// refreshing combines concurrent runs of the health checks into one run.
 	refreshing singleflight.Group
 }
 

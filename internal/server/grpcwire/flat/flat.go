@@ -70,7 +70,8 @@ func appendHeader(dst []byte, h *pb.ResponseHeader) []byte {
 
 // headerSize returns the size in bytes of the encoded fields of h.
 func headerSize(h *pb.ResponseHeader) int {
-	return numberSize(h.ClusterId) + numberSize(h.MemberId) + numberSize(uint64(h.Revision)) + numberSize(h.RaftTerm) + len(h.ProtoReflect().GetUnknown())
+	return numberSize(h.ClusterId) + numberSize(h.MemberId) + numberSize(uint64(h.Revision)) + numberSize(h.RaftTerm) +
+		len(h.ProtoReflect().GetUnknown())
 }
 
 // numberSize returns the number of bytes that appendNumber appends for a field with a number below 16.
