@@ -67,9 +67,12 @@ func TestReserveResult(t *testing.T) {
 	}
 	response := new(pb.RangeResponse)
 	a.releaseAfter(&memory, response)
-	if release := a.ReleaseFunc(response); release == nil {
-		t.Error("there is no function to release the memory of the response")
-	} else if release(); limits.reserved != 0 {
+	release := a.ReleaseFunc(response)
+	if release == nil {
+		t.Fatal("there is no function to release the memory of the response")
+	}
+	release()
+	if limits.reserved != 0 {
 		t.Errorf("%d bytes are reserved after the response was sent, want 0", limits.reserved)
 	}
 }
