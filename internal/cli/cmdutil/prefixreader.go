@@ -4,69 +4,42 @@ import (
 	"bytes"
 	"context"
 
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
 // PrefixReader reads all keys with a prefix in pages, at one revision. It omits the reserved keys, unless the
 // prefix selects them.
 type PrefixReader struct {
-	store       kv.KV
-	Prefix      []byte
-	first, Last []byte // the range of the remaining keys
-	Revision    kv.Revision
-	page        int64
-	done        bool
-	KeysOnly    bool
-	All         bool // also return the reserved keys
-}
+	Prefix []byte
+	// Revision is the revision of the keys. If it is 0, the first page sets it.
+	Revision kv.Revision
+	KeysOnly bool
+	All      bool // also return the reserved keys
 
-const (
-	minPage = 100
-	maxPage = 10_000
-	// pageBytes is the approximate size of a page.
-	pageBytes = 4 << 20
-)
+	pages pager.Pager
+	done  bool
+}
 
 // NewPrefixReader returns a reader of the keys at revision; 0 means the latest revision.
 func NewPrefixReader(s kv.KV, prefix []byte, revision kv.Revision) *PrefixReader {
-	r := &PrefixReader{store: s, Prefix: prefix, Last: kv.Prefix(prefix), Revision: revision, page: minPage}
-	r.first = r.Start()
-	return r
-}
-
-// Start returns the start of the range of all keys.
-func (r *PrefixReader) Start() []byte {
-	if len(r.Prefix) == 0 {
-		return []byte{0}
-	}
-	return r.Prefix
+	return &PrefixReader{Prefix: prefix, Revision: revision, pages: pager.Pager{Store: s, Rest: pager.Prefix(prefix)}}
 }
 
 // Next returns the next page. It is empty after the last key.
 func (r *PrefixReader) Next(ctx context.Context) (kv.RangeResult, error) {
 	for !r.done {
-		res, err := r.store.Range(ctx,
-			kv.Range{Key: r.first, End: r.Last, Revision: r.Revision, Limit: r.page, KeysOnly: r.KeysOnly, NoCount: true})
+		r.pages.Rest.Revision, r.pages.Rest.KeysOnly = r.Revision, r.KeysOnly
+		page, err := r.pages.Next(ctx, 0)
 		if err != nil {
 			return kv.RangeResult{}, err
 		}
-		if r.Revision == 0 {
-			r.Revision = res.Revision
-		}
-		r.done = !res.More
-		size := 1
-		for i := range res.KVs {
-			size += len(res.KVs[i].Key) + len(res.KVs[i].Value)
-		}
-		if len(res.KVs) > 0 {
-			r.first = append(bytes.Clone(res.KVs[len(res.KVs)-1].Key), 0)
-			r.page = min(max(int64(len(res.KVs))*pageBytes/int64(size), 1), maxPage)
-		}
+		r.Revision, r.done = page.Revision, !page.More
 		if !r.All {
-			res.KVs = WithoutReserved(res.KVs, r.Prefix)
+			page.KVs = WithoutReserved(page.KVs, r.Prefix)
 		}
-		if len(res.KVs) > 0 {
-			return res, nil
+		if len(page.KVs) > 0 {
+			return page, nil
 		}
 	}
 	return kv.RangeResult{}, nil

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -103,12 +104,13 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
 	}
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
-		r := runner{std: env.Streams, runOptions: o, store: s, program: program, sendSignal: sendSignal}
-		var err error
-		if r.entries, r.revision, err = r.read(ctx); err == nil {
-			_, err = r.environment(r.entries)
-		}
+		keys, stop, err := followKeys(ctx, s, o.prefix, env.Err)
 		if err != nil {
+			return err
+		}
+		defer stop()
+		r := runner{std: env.Streams, runOptions: o, keys: keys, program: program, sendSignal: sendSignal}
+		if r.entries, _, err = keys.entries(); err != nil {
 			return err
 		}
 		return r.run(ctx)
@@ -119,13 +121,12 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 type runner struct {
 	std cmdutil.Streams
 	*runOptions
-	store      kv.Store
+	keys       *runKeys
 	program    []string
 	sendSignal func() error
 
-	// entries is the current configuration, and revision the revision at which it was read.
-	entries  []configfile.Entry
-	revision kv.Revision
+	// entries is the configuration that the program uses.
+	entries []configfile.Entry
 }
 
 // errRestart is the cancellation cause when 'concord run' restarts the user's program.
@@ -181,54 +182,18 @@ func (r *runner) run(ctx context.Context) error {
 	}
 }
 
-// read returns the keys with the prefix, all from one revision.
-func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, err error) {
-	keys := cmdutil.NewPrefixReader(r.store, []byte(r.prefix), 0)
-	for {
-		res, err := keys.Next(ctx)
-		if err != nil {
-			return nil, 0, err
-		}
-		if len(res.KVs) == 0 {
-			break
-		}
-		for _, k := range res.KVs {
-			if name := string(k.Key[len(r.prefix):]); name != "" {
-				entries = append(entries, configfile.Entry{Key: name, Value: k.Value})
-			}
-		}
-	}
-	if len(entries) == 0 {
-		return nil, 0, &kv.Error{Code: kv.NotFound, Message: "no keys start with " + cmdutil.Printable([]byte(r.prefix)), Err: kv.ErrKeyNotFound}
-	}
-	return entries, keys.Revision, nil
-}
-
 // follow waits for changes of the keys. After a change, it either sends a signal to the user's
 // program, or calls the function stop so that the program restarts.
 func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
-	for ctx.Err() == nil {
-		r.waitForChange(ctx)
-		select {
-		case <-time.After(rand.N(r.randomDelay + 1)):
-		case <-ctx.Done():
-			return
-		}
-		entries, revision, err := r.readAgain(ctx)
+	for r.awaitChange(ctx) {
+		entries, revision, err := r.keys.entries()
 		if err == nil {
 			_, err = r.environment(entries)
 		}
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
+		if err != nil {
 			fmt.Fprintf(r.std.Err, "concord run: the program continues with the old configuration: %v\n", err)
-			if revision > 0 {
-				r.revision = revision
-			}
 			continue
 		}
-		r.revision = revision
 		if slices.EqualFunc(entries, r.entries, func(a, b configfile.Entry) bool {
 			return a.Key == b.Key && string(a.Value) == string(b.Value)
 		}) {
@@ -249,45 +214,18 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 	}
 }
 
-const readPause = time.Second
-
-// readAgain reads the keys after a change. After an error it retries until ctx ends, because there
-// may be no later change that would cause another read.
-func (r *runner) readAgain(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, err error) {
-	for attempt := 0; ; attempt++ {
-		entries, revision, err = r.read(ctx)
-		if err == nil || errors.Is(err, kv.ErrKeyNotFound) || ctx.Err() != nil {
-			return entries, revision, err
-		}
-		if attempt == 0 {
-			fmt.Fprintf(r.std.Err, "concord run: the new configuration cannot be read yet; the program continues: %v\n", err)
-		}
-		select {
-		case <-time.After(readPause):
-		case <-ctx.Done():
-		}
+// awaitChange waits for a change of the keys, and then for the random delay. It returns false if ctx ends first.
+func (r *runner) awaitChange(ctx context.Context) bool {
+	select {
+	case <-r.keys.changed:
+	case <-ctx.Done():
+		return false
 	}
-}
-
-// waitForChange returns after a change of the keys since r.revision, or when ctx ends. The watch continues
-// while the cluster is not available.
-func (r *runner) waitForChange(ctx context.Context) {
-	w := kv.WatchRequest{Key: []byte(r.prefix), End: kv.Prefix([]byte(r.prefix)), Start: r.revision + 1}
-	for batch, err := range r.store.Watch(ctx, w) {
-		if err == nil && len(batch.Events) == 0 {
-			continue
-		}
-		if batch.Revision > r.revision {
-			r.revision = batch.Revision
-		}
-		if err != nil { // for example a compaction; the caller reads the keys again
-			select {
-			case <-time.After(readPause):
-			case <-ctx.Done():
-			}
-		}
-		return
+	if !retry.Sleep(ctx, rand.N(r.randomDelay+1)) || ctx.Err() != nil {
+		r.keys.setChanged() // for the next start of the program
+		return false
 	}
+	return true
 }
 
 // environment converts entries to sorted environment variables. With --files, it only checks that

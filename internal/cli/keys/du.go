@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -105,7 +106,8 @@ func runUsage(ctx context.Context, printer *cmdutil.Printer, s kv.Store, prefix 
 // addHistory adds the sizes of the old versions of keys to the table. It reads these versions from
 // a watch that has the option PrevKV.
 func (t *usageTable) addHistory(ctx context.Context, s kv.Store, r *cmdutil.PrefixReader, count *cmdutil.Progress) error {
-	w := kv.WatchRequest{Key: r.Start(), End: r.Last, Start: 1, PrevKV: true, Progress: historyProgress}
+	keys := pager.Prefix(r.Prefix)
+	w := kv.WatchRequest{Key: keys.Key, End: keys.End, Start: 1, PrevKV: true, Progress: historyProgress}
 	for {
 		err := t.addChanges(ctx, s, w, r.Revision, count)
 		var compacted *kv.CompactedError

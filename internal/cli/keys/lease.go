@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -112,15 +113,13 @@ func keepAlive(ctx context.Context, printer *cmdutil.Printer, c *client.Client, 
 			return nil // an interrupt is the normal end
 		case err == nil:
 			pause = max(ttl/3, 10*time.Millisecond)
-		case kv.CodeOf(err) == kv.Unavailable:
+		case retry.Temporary(err):
 			fmt.Fprintf(printer.Err, "concord: %v\n", err)
 		default:
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, pause) {
 			return nil
-		case <-time.After(pause):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -105,6 +106,8 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 		switch {
 		case ctx.Err() != nil:
 			return nil // an interrupt is the normal end
+		case errors.Is(err, follow.ErrReplaced):
+			return cmdutil.WithHint(err, "Start the command again. With --initial, it prints the differences and continues in the new cluster.")
 		case errors.Is(err, kv.ErrCompacted):
 			return cmdutil.WithHint(err,
 				"Use a later revision, or --initial: the command then starts with the current keys, and continues after a compaction.")
