@@ -31,14 +31,16 @@ func (b *Barrier) Release(ctx context.Context) error {
 	return err
 }
 
-// Wait returns when the barrier is open.
+// Wait returns when the barrier is open, or has been open since Wait was called.
 func (b *Barrier) Wait(ctx context.Context) error {
+	var closed kv.Revision // when the barrier was closed; another value means that it was open in between
 	return retry.Do(ctx, backoff(), func() error {
 		for {
 			res, err := b.store.Range(ctx, kv.Range{Key: []byte(b.key), KeysOnly: true})
-			if err != nil || len(res.KVs) == 0 {
+			if err != nil || len(res.KVs) == 0 || closed != 0 && res.KVs[0].CreateRevision != closed {
 				return err
 			}
+			closed = res.KVs[0].CreateRevision
 			w := kv.WatchRequest{Key: []byte(b.key), Start: res.Revision + 1, NoPut: true, RequireLeader: true}
 			if err := waitEvent(ctx, b.store, w); err != nil {
 				return err

@@ -2,6 +2,7 @@ package coord
 
 import (
 	"context"
+	"errors"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -128,5 +129,32 @@ func TestCounter(t *testing.T) {
 		if _, err := n.Add(t.Context(), 1); kv.CodeOf(err) != kv.FailedPrecondition {
 			t.Errorf("key with text: %v", err)
 		}
+	})
+}
+
+// lateReads is a store whose reads take one second.
+type lateReads struct{ kv.Store }
+
+func (s lateReads) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	time.Sleep(time.Second)
+	return s.Store.Range(ctx, r)
+}
+
+func TestBarrierIsHeldAgainAtOnce(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		b := NewBarrier(c.Node(0), "gate")
+		wantError(t, "Hold", b.Hold(ctx), nil)
+		passed := make(chan error, 1)
+		go func() { passed <- NewBarrier(lateReads{c.Node(0)}, "gate").Wait(ctx) }()
+		time.Sleep(5 * time.Second)
+		wantError(t, "second Hold", b.Hold(ctx), nil)
+		time.Sleep(5 * time.Second)
+		if len(passed) > 0 {
+			t.Fatal("Wait has returned although the barrier was never open")
+		}
+		wantError(t, "Release and Hold", errors.Join(b.Release(ctx), b.Hold(ctx)), nil)
+		wantError(t, "Wait", <-passed, nil)
 	})
 }

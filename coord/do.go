@@ -62,7 +62,7 @@ func Lead(ctx context.Context, s kv.Store, name string, work func(context.Contex
 		l, err := Acquire(ctx, s, name, opts...)
 		if err == nil {
 			err = l.run(ctx, work)
-		} else if !retry.Temporary(err) && !errors.Is(err, ErrLost) && !errors.Is(err, ErrHeld) {
+		} else if !retry.TemporaryOrFull(err) && !errors.Is(err, ErrLost) && !errors.Is(err, ErrHeld) {
 			return err
 		}
 		if ended := context.Cause(ctx); err == nil || errors.Is(err, ended) {
@@ -91,16 +91,21 @@ func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option
 	if err := o.check(key); err != nil {
 		return err
 	}
+	pause := retry.Backoff{First: retryPause}
 	for {
+		began := time.Now()
 		err := register(ctx, s, key, value, &o)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if !retry.Temporary(err) && !errors.Is(err, ErrLost) {
+		if !retry.TemporaryOrFull(err) && !errors.Is(err, ErrLost) {
 			return err
 		}
 		o.log.WarnContext(ctx, "failed to keep the key registered; registering it again", "key", key, "err", err)
-		if !retry.Sleep(ctx, retryPause) {
+		if time.Since(began) > DefaultTTL {
+			pause.Reset()
+		}
+		if !pause.Wait(ctx) {
 			return nil
 		}
 	}

@@ -82,13 +82,16 @@ func (q *Queue) Len(ctx context.Context) (int64, error) {
 // queue. The context that the function receives ends when ctx ends. It also ends before another
 // worker can receive the job.
 //
-// Work returns the error of ctx, or an error after which a retry cannot succeed.
+// Work returns the error of ctx, or an error after which a retry cannot succeed. A worker must write
+// a key to receive a job. While the store is full, Work therefore logs the error and tries again.
 func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) error {
+	pause := retry.Backoff{First: retryPause}
 	for {
 		j, err := q.Next(ctx)
 		if err == nil {
+			pause.Reset()
 			err = j.run(ctx, do)
-		} else if !retry.Temporary(err) && !errors.Is(err, ErrLost) {
+		} else if !retry.TemporaryOrFull(err) && !errors.Is(err, ErrLost) {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -96,7 +99,7 @@ func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) 
 		}
 		if err != nil {
 			q.opts.log.WarnContext(ctx, "cannot receive or finish a job; the job stays in the queue", "queue", q.name, "err", err)
-			retry.Sleep(ctx, retryPause)
+			pause.Wait(ctx)
 		}
 	}
 }
@@ -302,8 +305,10 @@ func (j *Job) end(ctx context.Context, more ...kv.Op) error {
 		case err != nil:
 			repeated = true
 			return err
-		case res.Succeeded, repeated && len(res.Ops[0].Range.KVs) == 0: // an earlier attempt was successful
+		case res.Succeeded:
 			return nil
+		case repeated && len(res.Ops[0].Range.KVs) == 0:
+			return j.checkEnded(ctx)
 		}
 		return ErrLost
 	})
@@ -311,4 +316,34 @@ func (j *Job) end(ctx context.Context, more ...kv.Op) error {
 		j.lock.deleted = true
 	}
 	return errors.Join(err, j.lock.Release(ctx))
+}
+
+// checkEnded finds out who has deleted the job. It returns nil for an earlier attempt of this worker, whose response
+// was lost, and [ErrLost] for another worker. Only this worker deletes the job at the same revision as its own claim.
+func (j *Job) checkEnded(ctx context.Context) error {
+	s, claim := j.queue.store, &j.lock.place
+	var released kv.Revision
+	ctx, cancel := context.WithTimeoutCause(ctx, cleanupTimeout, ErrLost) // a replaced cluster has no such history
+	defer cancel()
+	err := waitBatch(ctx, s, kv.WatchRequest{Key: claim.key, Start: claim.created + 1, NoPut: true}, func(b *kv.WatchBatch) bool {
+		if len(b.Events) > 0 {
+			released = b.Revision
+		}
+		return released != 0
+	})
+	if err != nil {
+		return err
+	}
+	if released != 0 {
+		res, err := s.Range(ctx, kv.Range{Key: j.key(), Revision: released, KeysOnly: true})
+		if len(res.KVs) > 0 {
+			return ErrLost
+		}
+		if !errors.Is(err, kv.ErrCompacted) {
+			return err
+		}
+	}
+	// The history is compacted. No other worker has received the job if the lease still exists.
+	_, err = s.TimeToLive(ctx, j.lock.lease.id, false)
+	return err
 }

@@ -206,3 +206,63 @@ func TestJobIsReturnedBetweenPages(t *testing.T) {
 		}
 	})
 }
+
+// failingTxn is a store whose next transaction with a write is replaced by fail.
+type failingTxn struct {
+	kv.Store
+	fail func(kv.Txn) error
+}
+
+func (s *failingTxn) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if fail := s.fail; fail != nil && !t.ReadOnly() {
+		s.fail = nil
+		return kv.TxnResult{}, fail(t)
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+// The first attempt of Done has an unknown outcome, and the second one finds no job.
+func TestDoneAfterUnknownOutcome(t *testing.T) {
+	for _, want := range []error{nil, ErrLost} {
+		for _, compact := range []bool{false, true} {
+			onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+				ctx, node := t.Context(), c.Node(0)
+				s := &failingTxn{Store: node}
+				_, err := NewQueue(node, "q").Add(ctx, nil)
+				wantError(t, "Add", err, nil)
+				j, err := NewQueue(s, "q").Next(ctx)
+				wantError(t, "Next", err, nil)
+				s.fail = func(done kv.Txn) error {
+					if want == nil {
+						_, err = node.Txn(ctx, done)
+					} else if _, err = node.Revoke(ctx, j.Lock().Lease().ID()); err == nil {
+						other, err := NewQueue(node, "q").Next(ctx)
+						wantError(t, "Next of the other worker", err, nil)
+						wantError(t, "Return", other.Return(ctx), nil)
+					}
+					wantError(t, "first attempt", err, nil)
+					if compact {
+						res, _ := node.Put(ctx, "other", "")
+						_, err := node.Compact(ctx, res.Revision)
+						wantError(t, "Compact", err, nil)
+					}
+					return kv.ErrTimeout
+				}
+				wantError(t, fmt.Sprint("Done with compaction ", compact), j.Done(ctx), want)
+			})
+		}
+	}
+}
+
+func TestWorkWaitsForSpace(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		s := &failingTxn{Store: c.Node(0)}
+		q := NewQueue(s, "q", Logger(slog.New(slog.DiscardHandler)))
+		_, err := q.Add(ctx, nil)
+		wantError(t, "Add", err, nil)
+		s.fail = func(kv.Txn) error { return kv.ErrNoMemory }
+		wantError(t, "Work", q.Work(ctx, func(context.Context, *Job) error { cancel(); return nil }), context.Canceled)
+	})
+}

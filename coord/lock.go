@@ -180,7 +180,9 @@ func (l *Lock) guard() {
 // [ErrReleased].
 func (l *Lock) Context() context.Context { return l.ctx }
 
-// Lease returns the lease of the lock.
+// Lease returns the lease of the lock. Other locks of this process with the same store and TTL can
+// share this lease. [Lease.Close] ends all of them, and keys that are attached to the lease can outlive
+// [Lock.Release]. For a lease that belongs to one lock, use [NewLease] and [WithLeaseOf].
 func (l *Lock) Lease() *Lease { return l.lease }
 
 // Key returns the key of this client in the store. It exists as long as the client holds the

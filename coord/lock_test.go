@@ -263,3 +263,20 @@ func TestStoreThatIsNotComparable(t *testing.T) {
 		mustRelease(t, outer)
 	})
 }
+
+func TestLeaseOfLockIsShared(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s := c.Node(0)
+		own, err := NewLease(t.Context(), s, 0)
+		wantError(t, "NewLease", err, nil)
+		a, b, separate := mustAcquire(t, s, "a"), mustAcquire(t, s, "b"), mustAcquire(t, s, "c", WithLeaseOf(own))
+		wantError(t, "Close", a.Lease().Close(t.Context()), nil)
+		time.Sleep(time.Second)
+		wantError(t, "lock with the shared lease", context.Cause(b.Context()), ErrReleased)
+		wantError(t, "lock with its own lease", context.Cause(separate.Context()), nil)
+		for _, l := range []*Lock{a, b, separate} {
+			mustRelease(t, l)
+		}
+		wantError(t, "Close", own.Close(t.Context()), nil)
+	})
+}
