@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -229,11 +230,11 @@ func (c *checker) writeVote(ctx context.Context, ref layout.Ref, v vote, lease k
 		stored = state.votes[c.id]
 	}
 	c.mirror.mu.RUnlock()
-	if old := parseVote(stored); stored.Lease == lease && old.Check == v.Check && old.State == v.State && old.Remove == v.Remove {
-		return
-	}
 	if v.Reason != "" {
 		v.Reason = "member " + c.name + ": " + v.Reason
+	}
+	if stored.Lease == lease && parseVote(stored) == v {
+		return
 	}
 	value, _ := json.Marshal(v) // never fails for this type
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
@@ -276,24 +277,35 @@ type thresholds struct {
 	check               service.Check
 	successes, failures int           // consecutive; one of the two numbers is 0
 	state               service.State // empty until the first threshold is reached
-	reason              string
+	reason              string        // of the vote
+	lastReason          string        // of the last failed test
 	downSince           time.Time
 }
 
 // record adds the result of a test.
 func (t *thresholds) record(err error) {
 	if err == nil {
-		if t.successes, t.failures = t.successes+1, 0; t.successes >= t.check.UpAfter {
+		t.successes, t.failures = t.successes+1, 0
+		if t.successes >= t.check.UpAfter {
 			t.state = service.Up
 		} else if t.state == service.Down {
 			t.state = service.Unknown
 		}
 		return
 	}
-	if t.successes, t.failures = 0, t.failures+1; t.failures >= t.check.DownAfter && t.state != service.Down {
-		t.state, t.reason, t.downSince = service.Down, err.Error(), time.Now()
+	t.successes, t.failures = 0, t.failures+1
+	reason := localAddress.ReplaceAllString(err.Error(), "")
+	switch {
+	case t.state != service.Down && t.failures >= t.check.DownAfter:
+		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
+	case reason == t.lastReason: // errors that differ in each test would cause a write per test
+		t.reason = reason
 	}
+	t.lastReason = reason
 }
+
+// localAddress matches the local end of a connection in an error of package net. Its port differs in each test.
+var localAddress = regexp.MustCompile(`\S+:\d+->`)
 
 // vote returns this member's health check result. Its State is empty if there is no result yet.
 func (t *thresholds) vote() vote {

@@ -95,6 +95,13 @@ func (s *serviceState) isMassFailure() bool {
 	return failed+up >= minInstances && failed > up
 }
 
+// isRetained reports whether clients receive a failed instance because of a mass failure, or soon will. Such an instance is
+// not removed after [service.Check.RemoveAfter]. The caller holds m.mu.
+func (m *mirror) isRetained(ref layout.Ref) bool {
+	s := m.services[ref.Service]
+	return s != nil && (s.failures.retained[ref.ID] || s.failures.byID[ref.ID] != nil && s.isMassFailure())
+}
+
 // forgetOld removes the failures of a service that are older than failureWindow. The caller holds m.mu.
 func (m *mirror) forgetOld(s *serviceState) {
 	now := time.Now()

@@ -141,7 +141,7 @@ func (m *mirror) setServiceKey(kind layout.Kind, ref layout.Ref, key string, k k
 			s.failures.setDeregistered(ref.ID)
 		}
 	}
-	if kind == layout.Instance && m.checks[ref] != nil {
+	if kind != layout.Health && m.checks[ref] != nil {
 		mark(m.forSupervisor, ref)
 	}
 }

@@ -108,3 +108,32 @@ func TestMemberWithoutChecks(t *testing.T) {
 		t.Errorf("got the assigned members %v and the ports %v, want only member 1 and one port", got, h.mirror.checkers["2"].Ports)
 	}
 }
+
+// TestRemovalWaitsForMassFailure checks that Check.RemoveAfter removes no instance that clients still receive.
+func TestRemovalWaitsForMassFailure(t *testing.T) {
+	h, ref := newHistory(), layout.Ref{Service: "web", ID: "0"}
+	h.set([]byte(layout.Checkers+"1"), `{}`)
+	for _, state := range []string{"up", "down"} {
+		for i := range 6 {
+			one := layout.Ref{Service: "web", ID: fmt.Sprint(i)}
+			if state == "up" {
+				h.set(one.InstanceKey(), instanceValue)
+				h.set(one.CheckKey(), `{"url":"tcp://10.0.0.1:80"}`)
+			}
+			h.set(one.HealthKey(), `{"state":"`+state+`"}`)
+		}
+	}
+	h.set(ref.VoteKey("1"), `{"check":3,"state":"down","remove":true}`)
+	if ops := h.mirror.planCheck(ref); len(ops) > 0 {
+		t.Error("the instance is removed before its copy is stored")
+	}
+	h.set(ref.RetainedKey(), instanceValue)
+	if ops := h.mirror.planCheck(ref); len(ops) > 0 {
+		t.Error("the retained instance is removed")
+	}
+	h.mirror.forSupervisor = map[layout.Ref]bool{}
+	h.set(ref.RetainedKey(), "")
+	if ops := h.mirror.planCheck(ref); len(ops) != 1 || !h.mirror.forSupervisor[ref] {
+		t.Error("the instance is not removed after the mass failure")
+	}
+}

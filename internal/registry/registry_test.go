@@ -3,6 +3,7 @@ package registry_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -227,4 +228,52 @@ func TestDNSPortInUse(t *testing.T) {
 	if _, err := concord.Open(t.Context(), t.TempDir(), concord.DNS(concord.DNSConfig{Addr: "8600"})); !strings.Contains(fmt.Sprint(err), "HOST:PORT") {
 		t.Errorf("got the error %v for an invalid address, want the correct form", err)
 	}
+}
+
+func TestRemovedInstanceReturns(t *testing.T) {
+	t.Parallel()
+	e, s := startEndpoint(t), concordtest.Start(t, 1).Node(0)
+	e.status.Store(http.StatusNotFound)
+	e.instance.Check.RemoveAfter = 100 * time.Millisecond
+	r, err := service.Register(t.Context(), s, e.instance, service.TTL(9*time.Second), service.Logger(slog.New(slog.DiscardHandler)))
+	must(t, err)
+	defer r.Close(t.Context())
+	eventually(t, "[]", states(t, s))
+	e.status.Store(http.StatusOK)
+	eventually(t, "[up]", states(t, s))
+}
+
+func TestHealthSurvivesNewRegistration(t *testing.T) {
+	t.Parallel()
+	e, s := startEndpoint(t), concordtest.Start(t, 1).Node(0)
+	put(t, s, e.instance, time.Hour)
+	again := func(want string) {
+		t.Helper()
+		e.instance.Tags = append(e.instance.Tags, fmt.Sprint("v", len(e.instance.Tags)))
+		put(t, s, e.instance, time.Hour)
+		instance, err := kv.Get(t.Context(), s, layout.Ref{Service: "web", ID: "a"}.InstanceKey(), kv.Strong)
+		must(t, err)
+		res, err := s.Range(t.Context(), kv.Range{Key: layout.Ref{Service: "web", ID: "a"}.HealthKey(), Revision: instance.ModRevision})
+		must(t, err)
+		if health := res.KVs[0]; !strings.Contains(string(health.Value), `"state":"`+want) || health.Lease != instance.Lease {
+			t.Errorf("got %s with the lease %v, want the state %s with %v", health.Value, health.Lease, want, instance.Lease)
+		}
+	}
+	eventually(t, "[up]", states(t, s))
+	again("up")
+	e.status.Store(http.StatusBadGateway)
+	eventually(t, "[down", states(t, s))
+	again("down")
+	e.instance.Check.URL = "/other"
+	again("unknown")
+}
+
+func TestReasonChanges(t *testing.T) {
+	t.Parallel()
+	e, s := startEndpoint(t), concordtest.Start(t, 1).Node(0)
+	e.status.Store(http.StatusServiceUnavailable)
+	put(t, s, e.instance, 0)
+	eventually(t, "[down HTTP status 503", states(t, s))
+	e.status.Store(http.StatusUnauthorized)
+	eventually(t, "[down HTTP status 401", states(t, s))
 }

@@ -58,7 +58,8 @@ func decide(current layout.HealthValue, votes []vote, checkers int) (next layout
 	for _, v := range votes {
 		counts[v.State]++
 		removals += count(v.Remove)
-		if v.State == service.Down && reason == "" {
+		// Prefer the current reason, so that watches receive no event while a member still reports it.
+		if v.State == service.Down && (reason == "" || v.Reason == current.Reason) {
 			reason = v.Reason
 		}
 	}
@@ -71,8 +72,8 @@ func decide(current layout.HealthValue, votes []vote, checkers int) (next layout
 	case counts[service.Up]+counts[service.Unknown] >= majority && current.State == string(service.Down):
 		next = layout.HealthValue{State: string(service.Unknown), Reason: "the instance is recovering"}
 	}
-	if next.State == "" || next.State == current.State {
-		next = current // if only the reason has changed, write nothing, so that watches receive no event
+	if next.State == "" {
+		next = current
 	}
 	return next, removals >= majority
 }
@@ -109,7 +110,7 @@ func (m *mirror) planCheck(ref layout.Ref) (ops []kv.Op) {
 	next, remove := decide(current, votes, len(assigned))
 	sameCheck := unchanged(ref.CheckKey(), c.check.ModRevision)
 	switch {
-	case remove:
+	case remove && !m.isRetained(ref):
 		sameInstance := kv.Compare{Key: ref.InstanceKey(), Target: kv.CompareCreate, Number: int64(created)}
 		ops = append(ops, conditional(kv.Op{Kind: kv.OpDelete, Key: ref.InstanceKey()}, sameCheck, sameInstance))
 	case next != current || !known:

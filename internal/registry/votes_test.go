@@ -72,3 +72,20 @@ func TestAssigned(t *testing.T) {
 		}
 	}
 }
+
+func TestReasonIsStable(t *testing.T) {
+	counter := thresholds{check: service.Check{UpAfter: 1, DownAfter: 1}}
+	for _, step := range [][2]string{
+		{"a", "a"}, {"b", "a"}, {"c", "a"}, {"c", "c"},
+		{"read tcp 10.0.0.1:5001->10.0.0.2:80: reset", "c"}, {"read tcp 10.0.0.1:5002->10.0.0.2:80: reset", "read tcp 10.0.0.2:80: reset"},
+	} {
+		counter.record(errors.New(step[0]))
+		if got := counter.vote().Reason; got != step[1] {
+			t.Errorf("after %q: got the reason %q, want %q", step[0], got, step[1])
+		}
+	}
+	current := layout.HealthValue{State: string(service.Down), Reason: "b"}
+	if next, _ := decide(current, []vote{{State: service.Down, Reason: "a"}, {State: service.Down, Reason: "b"}}, 3); next != current {
+		t.Errorf("got %v although a member still reports %v", next, current)
+	}
+}
