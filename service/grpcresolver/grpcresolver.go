@@ -3,7 +3,15 @@
 //	conn, err := grpc.NewClient("concord:///web", grpc.WithResolvers(grpcresolver.New(store)), credentials)
 //
 // The target concord:///web?tag=v2 selects the instances with a tag. The client distributes its calls over all
-// instances (round robin), and follows each change of the service.
+// healthy instances (round robin, or see [UseWeights]), and follows each change of the service. While the cluster
+// has no quorum, the client uses the instances that one member knows.
+//
+// The resolver selects the load balancing policy with a service config, and gRPC then ignores
+// grpc.WithDefaultServiceConfig. To use your own service config, for example with a retry policy, also pass
+// grpc.WithDisableServiceConfig, and name the policy:
+//
+//	grpc.WithDisableServiceConfig(),
+//	grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}], "methodConfig": [...]}`)
 package grpcresolver
 
 import (
@@ -11,6 +19,8 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/grpc/attributes"
+	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/resolver"
 
 	"github.com/concord-kv/concord/internal/retry"
@@ -45,8 +55,12 @@ func (b builder) Build(t resolver.Target, cc resolver.ClientConn, opts resolver.
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &watcher{store: b.store, name: name, tags: tags, cc: cc, cancel: cancel, done: make(chan struct{})}
+	policy := "round_robin"
+	if balancer.Get(weightedPolicy) != nil {
+		policy, w.weighted = weightedPolicy, true
+	}
 	if !opts.DisableServiceConfig {
-		w.state.ServiceConfig = cc.ParseServiceConfig(`{"loadBalancingConfig":[{"round_robin":{}}]}`)
+		w.state.ServiceConfig = cc.ParseServiceConfig(`{"loadBalancingConfig":[{"` + policy + `":{}}]}`)
 	}
 	go w.run(ctx)
 	return w, nil
@@ -57,17 +71,28 @@ type watcher struct {
 	name   string
 	tags   []string
 	cc     resolver.ClientConn
-	state  resolver.State // the part of each update that does not change; contains no addresses
 	cancel context.CancelFunc
 	done   chan struct{}
+
+	state    resolver.State // the part of each update that does not change; contains no addresses
+	weighted bool
 }
 
-const retryPause = 5 * time.Second
+const (
+	retryPause = 5 * time.Second
+	// silence is the time without a first result after which calls fail instead of waiting without a reason.
+	silence = 3 * time.Second
+)
 
 func (w *watcher) run(ctx context.Context) {
 	defer close(w.done)
+	silent := time.AfterFunc(silence, func() {
+		w.cc.ReportError(fmt.Errorf("look up the service %s: no member of the Concord cluster has responded for %v", w.name, silence))
+	})
+	defer silent.Stop()
 	for {
-		for s, err := range service.Watch(ctx, w.store, w.name) {
+		for s, err := range service.Watch(ctx, w.store, w.name, kv.Eventual) {
+			silent.Stop()
 			if err != nil {
 				w.cc.ReportError(fmt.Errorf("watch the service %s: %w", w.name, err))
 				break
@@ -83,7 +108,11 @@ func (w *watcher) run(ctx context.Context) {
 func (w *watcher) update(healthy []service.Instance) {
 	state := w.state
 	for _, in := range healthy {
-		state.Addresses = append(state.Addresses, resolver.Address{Addr: in.HostPort()})
+		addr := resolver.Address{Addr: in.HostPort()}
+		if w.weighted { // gRPC connects again if an attribute changes
+			addr.Attributes = attributes.New(weightKey{}, in.Weight)
+		}
+		state.Addresses = append(state.Addresses, addr)
 	}
 	_ = w.cc.UpdateState(state) // an error asks the resolver to resolve again, but the watch already reports each change
 }

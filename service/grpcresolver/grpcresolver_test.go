@@ -3,15 +3,19 @@ package grpcresolver
 import (
 	"context"
 	"net"
+	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
@@ -19,13 +23,13 @@ import (
 )
 
 // startServer starts and registers a gRPC server, and returns its address.
-func startServer(t *testing.T, s kv.Store, tag string) string {
+func startServer(t *testing.T, s kv.Store, tag string, opts ...grpc.ServerOption) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := grpc.NewServer()
+	server := grpc.NewServer(opts...)
 	healthpb.RegisterHealthServer(server, health.NewServer())
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(server.Stop)
@@ -36,9 +40,10 @@ func startServer(t *testing.T, s kv.Store, tag string) string {
 	return l.Addr().String()
 }
 
-func dial(t *testing.T, s kv.Store, target string) healthpb.HealthClient {
+func dial(t *testing.T, s kv.Store, target string, opts ...grpc.DialOption) healthpb.HealthClient {
 	t.Helper()
-	conn, err := grpc.NewClient(target, grpc.WithResolvers(New(s)), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	opts = append(opts, grpc.WithResolvers(New(s)), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(target, opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,5 +86,73 @@ func TestResolver(t *testing.T) {
 		if _, err := dial(t, s, target).Check(t.Context(), &healthpb.HealthCheckRequest{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got the error %v, want %q", target, err, want)
 		}
+	}
+}
+
+func TestWithoutQuorum(t *testing.T) {
+	c := concordtest.Start(t, 3)
+	leader := c.Leader()
+	addr := startServer(t, c.Node(leader), "v1")
+	c.Kill((leader + 1) % 3)
+	c.Kill((leader + 2) % 3)
+	awaitServers(t, dial(t, c.Node(leader), "concord:///web"), addr)
+}
+
+// unreachable is a store whose members do not respond.
+type unreachable struct{ kv.Store }
+
+func (unreachable) Range(context.Context, kv.Range) (kv.RangeResult, error) {
+	return kv.RangeResult{}, kv.ErrTimeout
+}
+
+func TestWithoutMembers(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, err := dial(t, unreachable{}, "concord:///web").Check(ctx, &healthpb.HealthCheckRequest{})
+	if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "no member") {
+		t.Errorf("got %v, want an error with the reason", err)
+	}
+}
+
+func TestOwnServiceConfig(t *testing.T) {
+	s := concordtest.Start(t, 1).Node(0)
+	var calls atomic.Int64
+	startServer(t, s, "v1", grpc.UnaryInterceptor(func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
+		if calls.Add(1) == 1 {
+			return nil, status.Error(codes.Unavailable, "try again")
+		}
+		return h(ctx, r)
+	}))
+	c := dial(t, s, "concord:///web", grpc.WithDisableServiceConfig(), grpc.WithDefaultServiceConfig(`{
+		"loadBalancingConfig": [{"round_robin": {}}],
+		"methodConfig": [{"name": [{}], "retryPolicy": {
+			"maxAttempts": 2, "initialBackoff": "0.01s", "maxBackoff": "0.01s", "backoffMultiplier": 1, "retryableStatusCodes": ["UNAVAILABLE"]
+		}}]}`))
+	if _, err := c.Check(t.Context(), &healthpb.HealthCheckRequest{}, grpc.WaitForReady(true)); err != nil || calls.Load() != 2 {
+		t.Errorf("got %v after %d attempts, want a success after 2", err, calls.Load())
+	}
+}
+
+// TestWeights is the last test, because the registration of the policy cannot be undone.
+func TestWeights(t *testing.T) {
+	UseWeights()
+	s := concordtest.Start(t, 1).Node(0)
+	light, heavy := startServer(t, s, "v1"), startServer(t, s, "v1")
+	in := service.Instance{Service: "web", Address: "127.0.0.1", Port: int(netip.MustParseAddrPort(heavy).Port()), Weight: 4}
+	if _, err := service.Put(t.Context(), s, in, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	c := dial(t, s, "concord:///web")
+	awaitServers(t, c, light, heavy)
+	calls := map[string]int{}
+	for range 1000 {
+		var p peer.Peer
+		if _, err := c.Check(t.Context(), &healthpb.HealthCheckRequest{}, grpc.Peer(&p)); err != nil {
+			t.Fatal(err)
+		}
+		calls[p.Addr.String()]++
+	}
+	if calls[light] < 100 || calls[light] > 300 { // eight standard deviations
+		t.Errorf("the instance with the weight 1 of 5 has received %d of 1000 calls", calls[light])
 	}
 }
