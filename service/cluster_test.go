@@ -390,3 +390,32 @@ func TestCloseAfterLostRequest(t *testing.T) {
 		expect(t, c.Node(0), "after Close", "")
 	})
 }
+
+func TestRegistrationReturnsAfterOtherProcess(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s := c.Node(0)
+		register(t, s, web(1))
+		for _, lifetime := range []time.Duration{0, time.Minute} {
+			second := register(t, s, web(1))
+			after(lifetime)
+			must(t, second.Close(t.Context()))
+			after(ttl / 2)
+			expect(t, s, "after the end of a second process with the same ID", "1")
+		}
+	})
+}
+
+func TestDeregisteredInstanceStaysAway(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s, checked := c.Node(0), web(2)
+		checked.Check = &service.Check{URL: "/", RemoveAfter: time.Minute}
+		must(t, register(t, s, web(1)).Add(t.Context(), checked))
+		after(time.Minute)
+		must(t, service.Deregister(t.Context(), s, "web", "1"))
+		must(t, service.Deregister(t.Context(), s, "web", "2"))
+		after(time.Minute)
+		if got, err := service.Lookup(t.Context(), s, "web"); err != nil || len(got.Instances) > 0 {
+			t.Errorf("got %v and %v, want no instances", got.Instances, err)
+		}
+	})
+}

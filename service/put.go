@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/registry/layout"
@@ -24,8 +25,8 @@ const (
 var ErrNotRegistered = &kv.Error{Code: kv.NotFound, Message: "the instance is not registered"}
 
 // Put registers an instance without automatic renewal, and returns the instance with all defaults. Put
-// replaces an instance with the same ID. Programs that can renew a lease
-// should call [Register] instead.
+// replaces an instance with the same ID; the health state remains if the address, the port and the check
+// are the same. Programs that can renew a lease should call [Register] instead.
 //
 // If ttl is not 0, the instance disappears after this time, unless Put is called again. If the instance has
 // not changed, the next call only renews the lease, and watches receive no event. If ttl is 0, the instance
@@ -44,13 +45,15 @@ func Put(ctx context.Context, s kv.Store, in Instance, ttl time.Duration) (Insta
 		return in, err
 	}
 	if ttl == 0 {
-		return in, write(ctx, s, in, 0)
+		_, err = write(ctx, s, in, 0)
+		return in, err
 	}
 	lease, err := s.Grant(ctx, kv.Grant{TTL: ttl})
 	if err != nil {
 		return in, err
 	}
-	return in, write(ctx, s, in, lease.ID) // after an error, the lease expires
+	_, err = write(ctx, s, in, lease.ID) // after an error, the lease expires
+	return in, err
 }
 
 func invalidTTL(ttl time.Duration) error {
@@ -128,7 +131,7 @@ func DryRun(ctx context.Context, s kv.Store, in Instance) error {
 	}
 	// This transaction has no comparisons, so the store never executes the branch Failure. But the
 	// store still checks the permissions for the operations in this branch.
-	_, err = s.Txn(ctx, kv.Txn{Failure: putOps(in, 0)})
+	_, err = s.Txn(ctx, kv.Txn{Failure: putOps(in, 0, layout.HealthValue{State: string(Unknown)})})
 	return explainPermission(in, err)
 }
 
@@ -143,32 +146,64 @@ func explainPermission(in Instance, err error) error {
 	return fmt.Errorf("%w: the registration needs the permission to write %s", err, needed)
 }
 
-// putOps returns the operations that register a valid instance. lease can be 0.
-func putOps(in Instance, lease kv.LeaseID) []kv.Op {
+// putOps returns the operations that register a valid instance. lease can be 0. If the instance has a check, the last
+// operation sets its health state. Otherwise clients would see the instance as "up" before its check has run.
+func putOps(in Instance, lease kv.LeaseID, health layout.HealthValue) []kv.Op {
 	r := in.ref()
 	ops := []kv.Op{{Kind: kv.OpPut, Key: r.InstanceKey(), Value: in.Value(), Lease: lease}}
 	if in.Check != nil {
-		// The transaction also sets the health state to "unknown". Otherwise clients would see the
-		// instance as "up" before its health check has run.
-		unknown, _ := json.Marshal(layout.HealthValue{State: string(Unknown)}) // never fails for this type
+		state, _ := json.Marshal(health) // never fails for this type
 		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: r.CheckKey(), Value: in.Check.value(), Lease: lease},
-			kv.Op{Kind: kv.OpPut, Key: r.HealthKey(), Value: unknown, Lease: lease})
+			kv.Op{Kind: kv.OpPut, Key: r.HealthKey(), Value: state, Lease: lease})
 	}
 	return ops
 }
 
-// write writes the keys of a valid instance. lease can be 0.
-func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) error {
-	_, err := s.Txn(ctx, kv.Txn{Success: putOps(in, lease)})
+// write writes the keys of a valid instance, and returns their revision. lease can be 0.
+func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revision, error) {
+	t := kv.Txn{Success: putOps(in, lease, layout.HealthValue{State: string(Unknown)})}
+	if in.Check != nil {
+		same, err := sameCheck(ctx, s, in)
+		if err != nil {
+			return 0, err
+		}
+		if same != nil {
+			t.Compare, t.Failure = same, slices.Clone(t.Success)
+			health := &t.Success[len(t.Success)-1]
+			health.Value, health.IgnoreValue = nil, true
+		}
+	}
+	res, err := s.Txn(ctx, t)
 	if err != nil || in.Check != nil {
-		return explainPermission(in, err)
+		return res.Revision, explainPermission(in, err)
 	}
 	r := in.ref()
 	// Delete the health check of an earlier registration with this ID, if the caller is permitted to.
 	if _, err = kv.Get(ctx, s, r.HealthKey(), kv.Strong); err == nil {
 		_, err = kv.Delete(ctx, s, r.CheckKey())
 	}
-	return ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
+	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
+}
+
+// sameCheck returns the conditions under which the stored health state also applies to in: the stored instance has the same
+// address, port and check. It returns nil if there is no such state, or if the caller may not read it.
+func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
+	r := in.ref()
+	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
+	if err != nil || slices.Contains(res.KVs, nil) {
+		return nil, ignore(err, kv.ErrPermissionDenied)
+	}
+	instance, check, health := res.KVs[0], res.KVs[1], res.KVs[2]
+	stored, invalid := parseInstance(r, instance.Value)
+	current := instance.CreateRevision <= check.ModRevision && check.ModRevision <= health.ModRevision
+	if invalid != nil || !current || stored.HostPort() != in.HostPort() || !bytes.Equal(check.Value, in.Check.value()) {
+		return nil, nil
+	}
+	return []kv.Compare{
+		{Key: instance.Key, Target: kv.CompareMod, Number: int64(instance.ModRevision)},
+		{Key: check.Key, Target: kv.CompareMod, Number: int64(check.ModRevision)},
+		{Key: health.Key, Target: kv.CompareCreate, Number: int64(health.CreateRevision)}, // the leader can change its value
+	}, nil
 }
 
 // Deregister removes an instance, even if the instance is retained after a mass failure. The leader then

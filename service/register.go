@@ -41,11 +41,11 @@ type Registration struct {
 	lease   atomic.Int64 // written while mu is held
 
 	mu        sync.Mutex // held during each change of keys
-	instances map[layout.Ref]Instance
-	// The field missing contains the instances that must be written again, because their lease has
+	instances map[layout.Ref]*registered
+	// missing contains the instances that must be written again, because their lease has
 	// expired.
 	missing map[layout.Ref]bool
-	// The field uncertain contains the instances for which Add returned an error. Their keys may
+	// uncertain contains the instances for which Add returned an error. Their keys may
 	// still have been written to the store.
 	uncertain map[layout.Ref]bool
 	closed    bool
@@ -54,10 +54,11 @@ type Registration struct {
 var errClosed = &kv.Error{Code: kv.FailedPrecondition, Message: "the registration is closed"}
 
 // Register registers an instance, and renews its lease once per third of the TTL. If the lease expires,
-// for example after a network failure, the registration writes its instances again. The context limits only
-// this call: the instance exists until [Registration.Close] is called.
+// for example after a network failure, the registration writes its instances again. It also does so if an
+// instance was removed after [Check.RemoveAfter], or by another process that has used the same ID, but not
+// after [Deregister]. The context limits only this call: the instance exists until [Registration.Close] is called.
 func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Registration, error) {
-	r := &Registration{store: s, ttl: DefaultTTL, log: slog.Default(), instances: map[layout.Ref]Instance{}}
+	r := &Registration{store: s, ttl: DefaultTTL, log: slog.Default(), instances: map[layout.Ref]*registered{}}
 	r.missing, r.uncertain = map[layout.Ref]bool{}, map[layout.Ref]bool{}
 	for _, opt := range opts {
 		opt(r)
@@ -113,15 +114,15 @@ func (r *Registration) add(ctx context.Context, in Instance) error {
 	if r.closed {
 		return errClosed
 	}
-	err := write(ctx, r.store, in, r.leaseID())
+	rev, err := write(ctx, r.store, in, r.leaseID())
 	if errors.Is(err, kv.ErrLeaseNotFound) {
 		if err = r.grant(ctx); err == nil {
-			err = write(ctx, r.store, in, r.leaseID())
+			rev, err = write(ctx, r.store, in, r.leaseID())
 		}
 	}
 	if err == nil {
 		in.Tags, in.Meta = slices.Clone(in.Tags), maps.Clone(in.Meta)
-		r.instances[in.ref()] = in
+		r.instances[in.ref()] = &registered{Instance: in, present: rev}
 		delete(r.missing, in.ref())
 	} else if code := kv.CodeOf(err); code != kv.PermissionDenied && code != kv.InvalidArgument {
 		r.uncertain[in.ref()] = true
@@ -264,10 +265,13 @@ func (r *Registration) renew(ctx context.Context) error {
 		}
 	}
 	for ref := range r.missing { // the order has no effect
-		if err := write(ctx, r.store, r.instances[ref], r.leaseID()); err != nil {
+		in := r.instances[ref]
+		rev, err := write(ctx, r.store, in.Instance, r.leaseID())
+		if err != nil {
 			return err
 		}
+		in.present, in.deregistered = rev, false
 		delete(r.missing, ref)
 	}
-	return nil
+	return r.repair(ctx)
 }

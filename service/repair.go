@@ -1,0 +1,99 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/kv"
+)
+
+// registered is an instance of a [Registration].
+type registered struct {
+	Instance
+	// present is the last revision at which the key of the instance is known to have had the lease of the registration.
+	present kv.Revision
+	// deregistered is true after another client has deregistered the instance.
+	deregistered bool
+}
+
+// repair registers the instances again whose keys have disappeared although the lease exists. This happens if the leader
+// removes an instance after [Check.RemoveAfter], or if another process uses the same ID and then ends. An instance that a
+// client has deregistered stays away. The caller holds r.mu.
+func (r *Registration) repair(ctx context.Context) error {
+	all := slices.DeleteFunc(slices.Collect(maps.Values(r.instances)), func(in *registered) bool { return in.deregistered })
+	for batch := range slices.Chunk(all, repairBatch) {
+		var t kv.Txn
+		for _, in := range batch { // the read runs after each renewal, so it must not need a quorum
+			t.Success = append(t.Success, kv.Op{Kind: kv.OpRange, Range: &kv.Range{Key: in.ref().InstanceKey(), Level: kv.Eventual}})
+		}
+		res, err := r.store.Txn(ctx, t)
+		if err != nil {
+			return ignore(err, kv.ErrPermissionDenied) // a caller may have only the permission to write
+		}
+		for i, in := range batch {
+			switch found := res.Ops[i].Range.KVs; {
+			case res.Revision < in.present: // the member lags
+			case len(found) == 0:
+				if err := r.restore(ctx, in); err != nil {
+					return err
+				}
+			case found[0].Lease == r.leaseID():
+				in.present = res.Revision
+			}
+		}
+	}
+	return nil
+}
+
+// repairBatch is the number of keys per read. Every server accepts a transaction of this size.
+const repairBatch = 100
+
+// restore writes an instance whose key does not exist, unless a client has deregistered it.
+func (r *Registration) restore(ctx context.Context, in *registered) (err error) {
+	if in.deregistered, err = r.wasDeregistered(ctx, in); err != nil {
+		return err
+	}
+	if in.deregistered {
+		r.log.Warn("another client has deregistered the service instance", "service", in.Service, "id", in.ID)
+		return nil
+	}
+	health := layout.HealthValue{State: string(Unknown)}
+	if in.Check != nil && in.Check.RemoveAfter > 0 { // clients can receive an instance whose state is unknown
+		health = layout.HealthValue{State: string(Down), Reason: "the instance was removed, and has not passed its check since"}
+	}
+	res, err := r.store.Txn(ctx, kv.Txn{
+		Compare: []kv.Compare{{Key: in.ref().InstanceKey(), Target: kv.CompareCreate}},
+		Success: putOps(in.Instance, r.leaseID(), health),
+	})
+	if err == nil && res.Succeeded {
+		in.present = res.Revision
+		r.log.Warn("the service instance had disappeared; registered it again", "service", in.Service, "id", in.ID)
+	}
+	return err
+}
+
+// wasDeregistered reports whether a client has deleted the key of an instance while it belonged to this registration. It
+// returns false if the history is compacted.
+func (r *Registration) wasDeregistered(ctx context.Context, in *registered) (bool, error) {
+	for b, err := range r.store.Watch(ctx, kv.WatchRequest{Key: in.ref().InstanceKey(), Start: in.present + 1}) {
+		switch {
+		case err != nil:
+			return false, ignore(err, kv.ErrCompacted)
+		case len(b.Events) == 0:
+			continue
+		case b.Events[0].Type == kv.PutEvent:
+			if b.Events[0].KV.Lease == r.leaseID() { // an Add whose response was lost
+				continue
+			}
+			return false, nil
+		}
+		// The leader deletes only the key of the instance. Deregister deletes the health state in the same transaction.
+		health, err := r.store.Range(ctx, kv.Range{Key: in.ref().HealthKey(), Revision: b.Revision, KeysOnly: true})
+		removable := in.Check != nil && in.Check.RemoveAfter > 0
+		return err == nil && !(removable && len(health.KVs) > 0), ignore(err, kv.ErrCompacted)
+	}
+	return false, errors.Join(kv.ErrTimeout, ctx.Err())
+}
