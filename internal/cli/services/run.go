@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -16,13 +18,15 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
 
 const serviceRunHelp = `Run a program as an instance of the service NAME. The command registers the instance when its
 port accepts connections, and renews the TTL while the program runs. After a crash of this
-machine, the instance disappears when the TTL has passed.
+machine, the instance disappears when the TTL has passed. While the cluster has no leader, the
+program starts all the same, and is registered later.
 
 The command forwards signals to the program. After SIGINT, SIGTERM or SIGQUIT, the command first
 deregisters the instance, so that clients send no new requests to a program that stops.
@@ -65,10 +69,7 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		return env.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			if in, err = completeInstance(ctx, c, in); err != nil {
-				return err
-			}
-			if err := service.DryRun(ctx, c, in); err != nil && !canRetry(err) {
+			if in, err = prepareInstance(ctx, c, in); err != nil {
 				return err
 			}
 			s := &serviceProcess{std: std, store: c, instance: in, ttl: time.Duration(opts.ttl)}
@@ -76,6 +77,46 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 		})
 	}
 	return cmd
+}
+
+// leaderWait is how long the start of the program waits for the cluster to have a leader.
+const leaderWait = 2 * time.Second
+
+// prepareInstance returns the instance with all defaults, or the error that its registration would cause. Without a
+// leader, it only requires that a member responds: the program must start, and can be registered later.
+func prepareInstance(ctx context.Context, c *client.Client, in service.Instance) (service.Instance, error) {
+	limited, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	members, err := c.Members(limited)
+	hasLeader := err == nil
+	if retry.Temporary(err) {
+		members, err = knownMembers(ctx, c)
+	}
+	if err != nil {
+		return in, err
+	}
+	if in, err = withAddress(ctx, c, in, members); err != nil || !hasLeader {
+		return in, err
+	}
+	if err := service.DryRun(ctx, c, in); !canRetry(err) {
+		return in, err
+	}
+	return in, nil
+}
+
+// knownMembers returns the addresses of the members that one member knows. It needs no leader.
+func knownMembers(ctx context.Context, c *client.Client) (members []kv.Member, err error) {
+	var status struct {
+		Members []struct {
+			PeerAddrs   []string `json:"peer_addrs"`
+			ClientAddrs []string `json:"client_addrs"`
+		}
+	}
+	err = c.CallHTTP(ctx, http.MethodGet, "/v1/cluster/status", nil, &status)
+	for _, m := range status.Members {
+		members = append(members, kv.Member{PeerAddrs: m.PeerAddrs, ClientAddrs: m.ClientAddrs})
+	}
+	return members, err
 }
 
 // serviceProcess runs and registers the user's program for 'concord service run'.
@@ -143,6 +184,9 @@ const (
 	// program cannot listen on that port, and usually fails within this time. An earlier
 	// registration could replace the registration of the instance that uses the port.
 	bindTime = 500 * time.Millisecond
+	// takeoverTime is the longest delay if the port is in use and its instance is registered. A program that runs for so
+	// long shares the port with the other process.
+	takeoverTime = 10 * time.Second
 )
 
 // keepRegistered registers the instance when its port accepts connections, and deregisters the instance when ctx
@@ -150,10 +194,13 @@ const (
 func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (registered bool, err error) {
 	wait := portPoll
 	if portInUse {
-		wait = bindTime
+		if retry.Sleep(ctx, bindTime) {
+			s.awaitOtherProcess(ctx)
+		}
+		wait = 0
 	}
 	started, hinted, warned := time.Now(), false, false
-	for ; sleep(ctx, wait); wait = min(portPoll+time.Since(started)/20, time.Second) {
+	for ; retry.Sleep(ctx, wait) && ctx.Err() == nil; wait = min(portPoll+time.Since(started)/20, time.Second) {
 		if !s.accepts(ctx) {
 			if !hinted && time.Since(started) > portHint && ctx.Err() == nil {
 				hinted = true
@@ -183,22 +230,26 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 	return false, nil
 }
 
-// canRetry reports whether a registration that has failed with err can succeed later.
+// awaitOtherProcess waits while the instance is registered by another process, for at most takeoverTime. If this
+// process replaced that registration and its program then failed, the instance would disappear.
+func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, takeoverTime)
+	defer cancel()
+	same := func(in service.Instance) bool {
+		return in.ID == s.instance.ID && in.HostPort() == s.instance.HostPort()
+	}
+	for now, err := range service.Watch(ctx, s.store, s.instance.Service) {
+		if err != nil || !slices.ContainsFunc(now.Instances, same) {
+			return
+		}
+	}
+}
+
+// canRetry reports whether a registration that has failed with err can succeed later. Each attempt has a new lease.
 func canRetry(err error) bool {
-	code := kv.CodeOf(err)
-	return code == kv.Unavailable || code == kv.Canceled || code == kv.ResourceExhausted || errors.Is(err, kv.ErrLeaseNotFound)
+	return retry.TemporaryOrFull(err) || errors.Is(err, kv.ErrLeaseNotFound)
 }
 
 func (s *serviceProcess) report(format string, args ...any) {
 	fmt.Fprintf(s.std.Err, "service %s: %s\n", s.instance.Service, fmt.Sprintf(format, args...))
-}
-
-// sleep waits for a duration. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

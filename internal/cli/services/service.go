@@ -104,6 +104,11 @@ func completeInstance(ctx context.Context, c *client.Client, in service.Instance
 	if err != nil {
 		return in, err
 	}
+	return withAddress(ctx, c, in, members)
+}
+
+// withAddress returns the instance with all defaults. The default address depends on the addresses of the members.
+func withAddress(ctx context.Context, c *client.Client, in service.Instance, members []kv.Member) (service.Instance, error) {
 	if in.Address == "" {
 		addrs := c.Endpoints()
 		for _, m := range members {
