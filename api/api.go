@@ -4,6 +4,8 @@ package api
 
 import _ "embed" // for OpenAPI
 
+//go:generate go run ./internal/generate openapi.yaml
+
 // OpenAPI is the description of the HTTP API in the format of OpenAPI 3.1. Every member
 // serves it at /v1/openapi.yaml.
 //

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -38,7 +38,7 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 	defer cancel()
 	var none R
 	var unknown error // the last error after which the outcome is unknown
-	pause, started, connected := c.cfg.Backoff, time.Now(), false
+	pause, started, connected := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, time.Now(), false
 	for tries := 1; ; tries++ {
 		i := c.current.Load()
 		e := c.endpoints[i]
@@ -62,10 +62,9 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 			if limit := c.cfg.ConnectTimeout; !connected && limit > 0 && time.Since(started) >= limit {
 				return none, c.finalError(ctx, err, unknown)
 			}
-			if !sleep(ctx, pause/2+rand.N(pause/2+1)) {
+			if !pause.Wait(ctx) {
 				return none, c.finalError(ctx, err, unknown)
 			}
-			pause = min(2*pause, c.cfg.MaxBackoff)
 		}
 	}
 }
@@ -198,18 +197,6 @@ func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 		return &kv.Error{Code: kv.Unavailable, Message: kv.ErrTimeout.Message, Err: kv.ErrTimeout}
 	}
 	return last
-}
-
-// sleep waits for d. It returns false if ctx ends earlier.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // fetchServerKind sends a status request. The header of the response shows whether the server is

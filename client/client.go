@@ -1,6 +1,6 @@
 // Package client connects to a Concord or etcd cluster over the network. A [Client] is
 // a [kv.Store]. It uses etcd's gRPC API with Concord's extensions, and Concord's HTTP
-// API for access tokens and [Client.CallHTTP].
+// API for access tokens and the administration of a cluster.
 //
 // A Client uses one endpoint at a time. If a call fails there, it retries the call at
 // the next endpoint. It also retries writes, because each write has a request ID, by

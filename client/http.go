@@ -75,6 +75,24 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 	return noEndpointAnswered(missed)
 }
 
+// send calls an endpoint that has no wildcard and needs no parameters.
+func send[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], request Q) (A, error) {
+	return sendTo(ctx, c, e, "", nil, request)
+}
+
+// sendTo calls an endpoint with a value for its wildcard, and with query parameters.
+func sendTo[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], name string, query url.Values, request Q) (A, error) {
+	var body any
+	if _, none := any(request).(wire.None); !none {
+		body = request
+	}
+	var response, zero A
+	if err := c.CallHTTP(ctx, e.Method, e.Target(name, query), body, &response); err != nil {
+		return zero, err
+	}
+	return response, nil
+}
+
 // responsiveFirst yields the indexes of all endpoints, starting at the current endpoint. Endpoints
 // that fail a health check are last, because a request to them could block until its timeout.
 func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[int64] {

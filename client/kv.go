@@ -3,7 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
-	"net/http"
+	"net/url"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -136,8 +137,8 @@ func (c *Client) RevisionAgo(ctx context.Context, ago time.Duration) (kv.Revisio
 	if ago < 0 {
 		return 0, kv.Errorf(kv.InvalidArgument, "invalid duration %v: must not be negative", ago)
 	}
-	var res struct{ Revision kv.Revision }
-	err := c.CallHTTP(ctx, http.MethodGet, fmt.Sprintf("/v1/revision?at=%dms", max(1, ago.Milliseconds())), nil, &res)
+	query := url.Values{"at": {fmt.Sprintf("%dms", max(1, ago.Milliseconds()))}}
+	res, err := sendTo(ctx, c, &wire.GetRevision, "", query, wire.None{})
 	return res.Revision, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -20,7 +21,7 @@ func (c *Client) Ready(ctx context.Context) error {
 			return nil
 		case c.ctx.Err() != nil, kv.CodeOf(err) != kv.Unavailable && kv.CodeOf(err) != kv.ResourceExhausted:
 			return err
-		case !sleep(ctx, c.cfg.MaxBackoff):
+		case !retry.Sleep(ctx, c.cfg.MaxBackoff):
 			return errors.Join(ctx.Err(), err)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
@@ -26,7 +26,7 @@ func TestREST(t *testing.T) {
 	addrs, _ := start(t, node, node, server.Config{HTTP: server.HTTPConfig{Origins: []string{"*"}}})
 	transport := new(http.Transport)
 	resp, text := do(t, transport, newRequest(t, "GET", "http://"+addrs[0].String()+"/v1/cluster/status", ""))
-	var s adminapi.Status
+	var s wire.Status
 	if err := json.Unmarshal([]byte(text), &s); err != nil || resp.StatusCode != http.StatusOK || resp.Header.Get("Content-Type") != "application/json" {
 		t.Fatalf("%v %s: %v", resp.Status, text, err)
 	}

@@ -256,7 +256,7 @@ func AcceptsEvents(r *http.Request) bool { return strings.Contains(r.Header.Get(
 
 func failedEvent(err error) Event {
 	body, _ := wire.ErrorOf(err)
-	data, _ := EncodeJSON(body) // possible for all errors
+	data, _ := wire.EncodeJSON(body) // possible for all errors
 	return Event{Type: "failed", Data: data}
 }
 

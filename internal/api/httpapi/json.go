@@ -1,8 +1,6 @@
 package httpapi
 
 import (
-	"bytes"
-	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -17,12 +15,13 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
 // WriteJSON sends v as the response.
 func WriteJSON(w http.ResponseWriter, status int, v any) {
-	text, err := EncodeJSON(v)
+	text, err := wire.EncodeJSON(v)
 	if err != nil { // not possible for the types of the API
 		status, text = http.StatusInternalServerError, []byte("{}\n")
 	}
@@ -53,16 +52,6 @@ var (
 	jsonType = []string{"application/json"}
 	noStore  = []string{"no-store"}
 )
-
-// EncodeJSON returns v as one line of JSON with a line break. It does not escape the characters <, >
-// and &, so that text remains readable.
-func EncodeJSON(v any) ([]byte, error) {
-	var out bytes.Buffer
-	e := json.NewEncoder(&out)
-	e.SetEscapeHTML(false)
-	err := e.Encode(v)
-	return out.Bytes(), err
-}
 
 // ReadJSON decodes a request body. It rejects unknown fields, and text that is not valid UTF-8, which
 // encoding/json would change. An empty body is equal to {}. See also [DecodeText].
@@ -98,58 +87,6 @@ func ReadJSON(body io.Reader, into any) error {
 // a byte-order mark, the reader removes the mark and converts UTF-16 to UTF-8.
 func DecodeText(body io.Reader) io.Reader {
 	return transform.NewReader(body, unicode.BOMOverride(transform.Nop))
-}
-
-// Named is implemented by request types that receive the name in the URL path.
-type Named interface{ SetName(string) }
-
-// JSON returns a handler that decodes a JSON request, calls the function do with it, and sends the
-// result as JSON. If *Q implements [Named], it receives [Request.Name].
-func JSON[Q, A any](do func(context.Context, *Q) (A, error)) Handler {
-	return func(w http.ResponseWriter, r *Request) error {
-		request := new(Q)
-		if err := ReadJSON(r.Body, request); err != nil {
-			return err
-		}
-		if named, ok := any(request).(Named); ok {
-			named.SetName(r.Name)
-		}
-		answer, err := do(r.Context(), request)
-		if err != nil {
-			return err
-		}
-		WriteJSON(w, http.StatusOK, answer)
-		return nil
-	}
-}
-
-// TextOf returns the two JSON fields for the key or value b. If b is valid UTF-8, it is text.
-// Otherwise text is nil, and the field with the suffix _base64 contains b.
-func TextOf(b []byte) (text *string, encoded string) {
-	if utf8.Valid(b) {
-		s := string(b)
-		return &s, ""
-	}
-	return nil, base64.StdEncoding.EncodeToString(b)
-}
-
-// BytesOf returns the key or value in the two JSON fields of a request: either text in the field
-// called name, or base64 in the field with the suffix _base64. The result is nil if both are
-// missing.
-func BytesOf(name string, text *string, encoded string) ([]byte, error) {
-	switch {
-	case text != nil && encoded != "":
-		return nil, kv.Errorf(kv.InvalidArgument, "fields %[1]s and %[1]s_base64 cannot be combined: set one of them", name)
-	case text != nil:
-		return []byte(*text), nil
-	case encoded == "":
-		return nil, nil
-	}
-	b, err := base64.StdEncoding.DecodeString(encoded)
-	if err != nil {
-		return nil, kv.Errorf(kv.InvalidArgument, "%s_base64 is not valid base64", name)
-	}
-	return b, nil
 }
 
 // AppendText appends the JSON field for the key or value b to out: "name":"text", or

@@ -1,9 +1,9 @@
 // Package httpapi contains the parts that all routes of Concord's HTTP API share: registration,
 // query parameters, JSON, errors and event streams. api/openapi.yaml describes the routes.
 //
-// To add routes, return a list of [Route] from your package, and pass the list to the function
-// addREST in package server. Also add each route to api/openapi.yaml, and to the table named
-// "pages" in server/rights_table_test.go.
+// To add an endpoint, declare it in package wire, and pass it with its handler to [Bind] in the function
+// Routes of a package below this one. Then run 'go generate ./api', and add the expected right to the
+// table of pages in the rights test of package server.
 package httpapi
 
 import (
@@ -64,6 +64,8 @@ type Route struct {
 	// Events is true for a route that calls [Request.Stream]. Such a route accepts the login token
 	// also in a cookie, because browsers cannot set a header for an event stream. It has no timeout.
 	Events bool
+	// Declaration is nil for the handwritten routes, which serve raw values and streams.
+	Declaration *Declaration
 }
 
 // TakesRest reports whether r.Path ends with a multi-segment wildcard, such as {key...}.

@@ -2,12 +2,12 @@ package auth
 
 import (
 	"context"
-	"net/http"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -45,16 +45,19 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 	if secret {
 		who = "token:" + who
 	}
-	access := args[1]
-	if access == "all" {
-		access = kv.ReadWriteAccess.String()
+	p := kv.Permission{Access: kv.ReadWriteAccess, Key: key, End: end}
+	if args[1] != "all" {
+		if p.Access, err = wire.ToAccess(args[1]); err != nil {
+			return err
+		}
 	}
-	request := adminapi.AccessQuestion{Who: who, Access: access, Keys: adminapi.KeysOf(key, end)}
-	result, err := cmdutil.CallAPI[adminapi.AccessResult](ctx, env, http.MethodPost, "/v1/auth/can", request)
+	result, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.AccessDecision, error) {
+		return c.CanByName(ctx, who, p)
+	})
 	if err != nil {
 		return err
 	}
-	if err := env.PrintValue(&result, accessText(&result)); err != nil {
+	if err := env.PrintValue(wire.FromDecision(&result), accessText(&result)); err != nil {
 		return err
 	}
 	if !result.Allowed {
@@ -63,22 +66,22 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 	return nil
 }
 
-func accessText(v *adminapi.AccessResult) string {
+func accessText(v *kv.AccessDecision) string {
 	var rules []string
 	for i := range v.Rules {
 		source := "the token"
 		if v.Rules[i].Role != "" {
 			source = "role " + v.Rules[i].Role
 		}
-		rules = append(rules, source+": "+permissionText(&v.Rules[i].Permission))
+		rules = append(rules, source+": "+permissionText(v.Rules[i].Permission))
 	}
 	switch {
 	case v.Allowed && len(rules) > 0:
 		return "allowed by " + strings.Join(rules, ", and ")
 	case v.Allowed:
-		return "allowed: " + v.Because
+		return "allowed: " + v.Because.String()
 	case v.Missing != nil:
-		return "denied: missing permission " + permissionText(v.Missing)
+		return "denied: missing permission " + permissionText(kv.Permission{Access: v.MissingAccess, Key: v.Missing})
 	}
-	return "denied: " + v.Because
+	return "denied: " + v.Because.String()
 }

@@ -3,8 +3,6 @@ package auth
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -12,12 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
-
-const tokensPath = "/v1/auth/tokens"
 
 // NewTokenCommand returns the command 'concord token'.
 func NewTokenCommand(std cmdutil.Streams) *cobra.Command {
@@ -62,9 +59,8 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error { return runTokenCreate(ctx, env, &opts) })
 }
 
-// request returns the API request for the token that the flags describe. The caller
-// must set the hash of the secret.
-func (o *tokenOptions) request() (r adminapi.NewToken, err error) {
+// request returns the token that the flags describe. The caller must set its ID.
+func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	access := map[string]kv.Access{
 		"read": kv.ReadAccess, "write": kv.WriteAccess, "all": kv.ReadWriteAccess, kv.ReadWriteAccess.String(): kv.ReadWriteAccess,
 	}
@@ -82,7 +78,7 @@ func (o *tokenOptions) request() (r adminapi.NewToken, err error) {
 	case !hasKeys && len(o.roles) == 0:
 		return r, cmdutil.Usagef("the token would have no permissions: specify --role, or --prefix or --key with --allow")
 	}
-	r = adminapi.NewToken{Name: o.name, Roles: o.roles, TTLMillis: time.Duration(o.ttl).Milliseconds()}
+	r = kv.NewAccessToken{Name: o.name, Roles: o.roles, TTL: time.Duration(o.ttl)}
 	for _, key := range slices.Concat(o.prefixes, o.keys) {
 		if err := cmdutil.CheckKey("key", key); err != nil {
 			return r, err
@@ -93,13 +89,13 @@ func (o *tokenOptions) request() (r adminapi.NewToken, err error) {
 		if err != nil {
 			return r, err
 		}
-		r.Permissions = append(r.Permissions, adminapi.Permission{Access: allowed.String(), Keys: adminapi.KeysOf(key, end)})
+		r.Permissions = append(r.Permissions, kv.Permission{Access: allowed, Key: key, End: end})
 	}
 	for _, key := range o.keys {
 		if key == "" {
 			return r, cmdutil.Usagef("invalid value for --key: it is empty; --prefix '' selects all keys")
 		}
-		r.Permissions = append(r.Permissions, adminapi.Permission{Access: allowed.String(), Keys: adminapi.KeysOf([]byte(key), nil)})
+		r.Permissions = append(r.Permissions, kv.Permission{Access: allowed, Key: []byte(key)})
 	}
 	return r, nil
 }
@@ -117,59 +113,50 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 		}
 	}
 	if env.Format != "json" {
-		fmt.Fprintf(env.Err,
-			"grant %s\n", strings.Join(tokenRights(&adminapi.Token{Roles: request.Roles, Permissions: request.Permissions}), ", "))
+		fmt.Fprintf(env.Err, "grant %s\n", rightsText(request.Roles, request.Permissions))
 	}
 	secret := kv.NewSecretToken()
-	id, err := kv.ParseSecretToken(secret)
-	if err != nil {
+	if request.ID, err = kv.ParseSecretToken(secret); err != nil {
 		return fmt.Errorf("generate a secret: %w", err)
 	}
-	request.SHA256 = fmt.Sprintf("%x", id[:])
-	created, err := cmdutil.CallAPI[adminapi.CreatedToken](ctx, env, http.MethodPost, tokensPath, request)
-	if err != nil {
+	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+		t, h, err := c.CreateToken(ctx, request)
+		if err != nil {
+			return err
+		}
+		if env.Format == "json" {
+			return cmdutil.PrintJSON(env.Out, wire.CreatedToken{Token: wire.FromToken(&t, h.Time), Secret: secret, Header: wire.FromHeader(h)})
+		}
+		lifetime := "valid until it is revoked"
+		if t.Expires != 0 {
+			lifetime = "valid for " + t.Expires.Sub(h.Time).String()
+		}
+		fmt.Fprintf(env.Err, "token %s: %s; %s\n", tokenLabel(t.ID.String(), t.Name), rightsText(t.Roles, t.Permissions), lifetime)
+		_, err = fmt.Fprintln(env.Out, secret)
 		return err
-	}
-	if env.Format == "json" {
-		created.Secret = secret
-		return cmdutil.PrintJSON(env.Out, created)
-	}
-	fmt.Fprintf(env.Err, "token %s: %s; %s\n", tokenLabel(&created.Token), strings.Join(tokenRights(&created.Token), ", "),
-		tokenLifetime(&created.Token))
-	_, err = fmt.Fprintln(env.Out, secret)
-	return err
+	})
 }
 
-func tokenLabel(t *adminapi.Token) string {
-	if t.Name == "" {
-		return t.ID
+func tokenLabel(id, name string) string {
+	if name == "" {
+		return id
 	}
-	return t.Name + " (" + t.ID + ")"
+	return name + " (" + id + ")"
 }
 
-func tokenRights(t *adminapi.Token) (all []string) {
-	for _, role := range t.Roles {
+func rightsText(roles []string, permissions []kv.Permission) string {
+	var all []string
+	for _, role := range roles {
 		all = append(all, "role "+role)
 	}
-	for i := range t.Permissions {
-		all = append(all, permissionText(&t.Permissions[i]))
+	for _, p := range permissions {
+		all = append(all, permissionText(p))
 	}
-	return all
+	return strings.Join(all, ", ")
 }
 
-func permissionText(p *adminapi.Permission) string {
-	key, end, err := p.Bytes()
-	if err != nil { // from a member with a newer version
-		return p.Access + " ?"
-	}
-	return p.Access + " " + cmdutil.RangeText(key, end)
-}
-
-func tokenLifetime(t *adminapi.Token) string {
-	if t.LeftMillis == nil {
-		return "valid until it is revoked"
-	}
-	return "valid for " + (time.Duration(*t.LeftMillis) * time.Millisecond).String()
+func permissionText(p kv.Permission) string {
+	return p.Access.String() + " " + cmdutil.RangeText(p.Key, p.End)
 }
 
 func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
@@ -181,33 +168,34 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 			"an hour.",
 	}
 	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error {
-		list, err := cmdutil.CallAPI[adminapi.Tokens](ctx, env, http.MethodGet, tokensPath, nil)
-		if err != nil {
-			return err
-		}
-		if env.Format == "json" {
-			return cmdutil.PrintJSON(env.Out, list)
-		}
-		var rows [][]string
-		for i := range list.Tokens {
-			rows = append(rows, tokenRow(&list.Tokens[i]))
-		}
-		return cmdutil.PrintTable(env.Out, []string{"ID", "NAME", "PERMISSIONS", "AGE", "EXPIRES IN", "LAST USED"}, rows)
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			all, h, err := c.AccessTokens(ctx)
+			if err != nil {
+				return err
+			}
+			if env.Format == "json" {
+				return cmdutil.PrintJSON(env.Out, wire.FromTokens(all, h))
+			}
+			var rows [][]string
+			for i := range all {
+				rows = append(rows, tokenRow(&all[i], h.Time))
+			}
+			return cmdutil.PrintTable(env.Out, []string{"ID", "NAME", "PERMISSIONS", "AGE", "EXPIRES IN", "LAST USED"}, rows)
+		})
 	})
 }
 
-func tokenRow(t *adminapi.Token) []string {
-	seconds := func(ms int64) string { return (time.Duration(ms) * time.Millisecond).Round(time.Second).String() }
+func tokenRow(t *kv.AccessToken, now kv.Time) []string {
+	seconds := func(d time.Duration) string { return d.Round(time.Second).String() }
 	expires, used := "never", "-"
-	if t.LeftMillis != nil {
-		expires = seconds(*t.LeftMillis)
+	if t.Expires != 0 {
+		expires = seconds(t.Expires.Sub(now))
 	}
-	if at, err := time.Parse(time.RFC3339, t.LastUsed); err == nil {
-		used = at.Local().Format("2006-01-02 15h")
+	if !t.LastUsed.IsZero() {
+		used = t.LastUsed.Local().Format("2006-01-02 15h")
 	}
-	return []string{
-		t.ID, cmdutil.OrDash(cmdutil.Printable([]byte(t.Name))), strings.Join(tokenRights(t), ", "), seconds(t.AgeMillis), expires, used,
-	}
+	name := cmdutil.OrDash(cmdutil.Printable([]byte(t.Name)))
+	return []string{t.ID.String(), name, rightsText(t.Roles, t.Permissions), seconds(now.Sub(t.Created)), expires, used}
 }
 
 func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
@@ -226,11 +214,14 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		revoked, err := cmdutil.CallAPI[adminapi.RevokedToken](ctx, env, http.MethodDelete, tokensPath+"/"+url.PathEscape(token), nil)
-		if err != nil {
-			return err
-		}
-		return env.PrintValue(revoked, fmt.Sprintf("token %s revoked", tokenLabel(&adminapi.Token{ID: revoked.ID, Name: revoked.Name})))
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			t, err := c.RevokeTokenByName(ctx, token)
+			if err != nil {
+				return err
+			}
+			revoked := wire.RevokedToken{ID: t.ID, Name: t.Name, Header: wire.FromHeader(t.Header)}
+			return env.PrintValue(revoked, "token "+tokenLabel(t.ID, t.Name)+" revoked")
+		})
 	})
 }
 
@@ -246,7 +237,7 @@ func tokenArgument(std cmdutil.Streams, arg string) (name string, isSecret bool,
 	switch {
 	case strings.HasPrefix(arg, kv.TokenPrefix):
 		id, err := cmdutil.ParseAccessToken(arg)
-		return fmt.Sprintf("%x", id[:]), true, err
+		return wire.FromTokenID(id), true, err
 	case arg == "":
 		return "", false, cmdutil.Usagef("invalid token name: it is empty; 'concord token ls' lists names and IDs")
 	}

@@ -3,12 +3,12 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -45,30 +45,21 @@ func newClusterAutopilotCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().IntVar(&voters, "voters", 0, "number of voters, an odd number; 0 means 3, or 5 if at least 5 members formed the cluster")
 	cmd.Flags().DurationVar(&deadAfter, "dead-after", 0, "time without a response after which a member is replaced")
 	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
-		change := adminapi.AutopilotChange{
+		change := client.AutopilotChange{
 			Enabled: valueIfSet(cmd, "enabled", enabled), Voters: valueIfSet(cmd, "voters", voters),
-			DeadAfterMillis: valueIfSet(cmd, "dead-after", milliseconds(deadAfter)),
+			DeadAfter: valueIfSet(cmd, "dead-after", deadAfter),
 		}
-		method := http.MethodGet
-		if change != (adminapi.AutopilotChange{}) {
-			method = http.MethodPut
-		}
-		a, err := cmdutil.CallAPI[adminapi.Autopilot](ctx, env, method, "/v1/cluster/autopilot", change)
+		a, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.AutopilotStatus, error) {
+			if change == (client.AutopilotChange{}) {
+				return c.Autopilot(ctx)
+			}
+			return c.ChangeAutopilot(ctx, change)
+		})
 		if err != nil {
 			return err
 		}
 		return printAutopilot(&env.Printer, &a)
 	})
-}
-
-// milliseconds converts d to milliseconds. It rounds up so that a short duration does not become 0,
-// which has a special meaning in the API.
-func milliseconds(d time.Duration) int64 {
-	n := d.Milliseconds()
-	if d > time.Duration(n)*time.Millisecond {
-		n++
-	}
-	return n
 }
 
 func valueIfSet[T any](cmd *cobra.Command, flag string, value T) *T {
@@ -78,21 +69,21 @@ func valueIfSet[T any](cmd *cobra.Command, flag string, value T) *T {
 	return &value
 }
 
-func printAutopilot(printer *cmdutil.Printer, a *adminapi.Autopilot) error {
+func printAutopilot(printer *cmdutil.Printer, a *kv.AutopilotStatus) error {
 	state := "off"
 	if a.Enabled {
 		state = "on"
 	}
 	if printer.Format != "table" {
-		return printer.PrintValue(a, state)
+		return printer.PrintValue(wire.FromAutopilot(a), state)
 	}
 	fmt.Fprintf(printer.Out, "The autopilot is %s. It maintains %d voters, and replaces members that do not respond for %s.\n",
-		state, a.Voters, kv.FormatDuration(time.Duration(a.DeadAfterMillis)*time.Millisecond))
+		state, a.Voters, kv.FormatDuration(a.DeadAfter))
 	for _, line := range a.Judgement {
 		fmt.Fprintf(printer.Out, "  %s\n", line)
 	}
 	switch {
-	case a.Leader == "":
+	case a.Leader == 0:
 		fmt.Fprintln(printer.Out, "  The next change is unknown: there is no leader, or the leader has not reported the change yet.")
 	case len(a.Judgement) == 0:
 		fmt.Fprintln(printer.Out, "  No change is planned.")

@@ -3,27 +3,33 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
 )
 
-// changeMember sends a POST request to /v1/cluster/PATH. The parameter done is the format string of
-// the success message; its argument is the name of the member.
-func changeMember(ctx context.Context, env *cmdutil.Env, path string, request any, done string) error {
-	c, err := cmdutil.CallAPI[adminapi.MemberChange](ctx, env, http.MethodPost, "/v1/cluster/"+path, request)
-	if err != nil {
-		return err
-	}
-	name := c.Member.ID
-	if c.Member.Name != "" {
-		name = c.Member.Name + " (" + c.Member.ID + ")"
-	}
-	return env.PrintValue(c, fmt.Sprintf(done, name))
+// memberChange is a method of the client that changes the member with a name or ID.
+type memberChange func(c *client.Client, ctx context.Context, member string) (kv.Member, error)
+
+// changeMember calls change and prints the member. done is the format string of the success message; its
+// argument is the name of the member.
+func changeMember(ctx context.Context, env *cmdutil.Env, change memberChange, member, done string) error {
+	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+		m, err := change(c, ctx, member)
+		if err != nil {
+			return err
+		}
+		name := m.ID.String()
+		if m.Name != "" {
+			name = m.Name + " (" + name + ")"
+		}
+		return env.PrintValue(wire.MemberChange{Member: wire.FromMember(&m)}, fmt.Sprintf(done, name))
+	})
 }
 
 func newClusterAddCommand(std cmdutil.Streams) *cobra.Command {
@@ -41,7 +47,10 @@ func newClusterAddCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&name, "name", "", "name of the member, if it is known")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		return changeMember(ctx, env, "add", adminapi.NewMember{Name: name, PeerAddrs: args},
+		add := func(c *client.Client, ctx context.Context, name string) (kv.Member, error) {
+			return c.ClusterAdd(ctx, name, args)
+		}
+		return changeMember(ctx, env, add, name,
 			"%s added; start it at "+strings.ReplaceAll(strings.Join(args, ", "), "%", "%%"))
 	})
 }
@@ -55,7 +64,7 @@ func newClusterPromoteCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord cluster promote n4",
 		Args:    cobra.ExactArgs(1),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		return changeMember(ctx, env, "promote", adminapi.MemberRef{Member: args[0]}, "%s is a voter")
+		return changeMember(ctx, env, (*client.Client).ClusterPromote, args[0], "%s is a voter")
 	})
 }
 
@@ -70,7 +79,7 @@ func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
 		Args:    cobra.ExactArgs(1),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		return changeMember(ctx, env, "remove", adminapi.MemberRef{Member: args[0]}, "%s removed")
+		return changeMember(ctx, env, (*client.Client).ClusterRemove, args[0], "%s removed")
 	})
 }
 
@@ -86,7 +95,7 @@ func newClusterMoveLeaderCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckNotEmpty("MEMBER", args); err != nil {
 			return err
 		}
-		return changeMember(ctx, env, "move-leader", adminapi.MemberRef{Member: strings.Join(args, "")}, "%s is the leader")
+		return changeMember(ctx, env, (*client.Client).ClusterMoveLeader, strings.Join(args, ""), "%s is the leader")
 	})
 }
 
@@ -109,6 +118,6 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckNotEmpty("MEMBER", args); err != nil {
 			return err
 		}
-		return changeMember(ctx, env, "leave", adminapi.MemberRef{Member: strings.Join(args, "")}, "%s has left the cluster")
+		return changeMember(ctx, env, (*client.Client).ClusterLeave, strings.Join(args, ""), "%s has left the cluster")
 	})
 }

@@ -4,12 +4,12 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/serve"
 )
@@ -28,10 +28,11 @@ func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "members", Short: "List the members and their addresses", Args: cobra.NoArgs,
 		Long: "List the members and their addresses, as a linearizable read. The format value prints\nonly the member IDs.",
 	}, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
-		all, err := cmdutil.CallAPI[adminapi.Members](ctx, env, http.MethodGet, "/v1/cluster/members", nil)
+		members, err := cmdutil.Call(ctx, env, (*client.Client).ClusterMembers)
 		if err != nil {
 			return err
 		}
+		all := wire.FromMembers(members)
 		switch env.Format {
 		case "json":
 			return cmdutil.PrintJSON(env.Out, all)

@@ -5,18 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 )
 
 type endpointLogLevel struct {
 	Endpoint string `json:"endpoint"`
-	adminapi.LogLevel
+	wire.LogLevel
 }
 
 // NewLogLevelCommand returns the command 'concord log-level'.
@@ -34,17 +34,17 @@ func NewLogLevelCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "use all members of --endpoints")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		method, request := http.MethodGet, adminapi.LogLevel{}
+		var to *slog.Level
 		if len(args) > 0 {
-			method, request.Level = http.MethodPut, args[0]
-			if new(slog.LevelVar).UnmarshalText([]byte(args[0])) != nil {
+			to = new(slog.Level)
+			if to.UnmarshalText([]byte(args[0])) != nil {
 				return cmdutil.Usagef("invalid log level %q: must be debug, info, warn or error", args[0])
 			}
 		}
 		if all {
-			return allLogLevels(ctx, env, method, request)
+			return allLogLevels(ctx, env, to)
 		}
-		level, err := cmdutil.CallAPI[adminapi.LogLevel](ctx, env, method, "/v1/log-level", request)
+		level, err := logLevel(ctx, env, to)
 		if err != nil {
 			return err
 		}
@@ -52,12 +52,23 @@ func NewLogLevelCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
+// logLevel returns the log level of one member. It sets the level unless to is nil.
+func logLevel(ctx context.Context, env *cmdutil.Env, to *slog.Level) (wire.LogLevel, error) {
+	level, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (slog.Level, error) {
+		if to == nil {
+			return c.LogLevel(ctx)
+		}
+		return *to, c.SetLogLevel(ctx, *to)
+	})
+	return wire.FromLogLevel(level), err
+}
+
 // allLogLevels sends the request to every endpoint, even if some fail, and prints the log levels.
-func allLogLevels(ctx context.Context, env *cmdutil.Env, method string, request adminapi.LogLevel) error {
+func allLogLevels(ctx context.Context, env *cmdutil.Env, to *slog.Level) error {
 	levels, errs := []endpointLogLevel{}, []error(nil)
 	for endpoint := range strings.SplitSeq(env.Endpoints, ",") {
 		single := env.ForEndpoint(strings.TrimSpace(endpoint))
-		level, err := cmdutil.CallAPI[adminapi.LogLevel](ctx, single, method, "/v1/log-level", request)
+		level, err := logLevel(ctx, single, to)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", single.Endpoints, err))
 			continue

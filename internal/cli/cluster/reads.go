@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -43,26 +43,29 @@ func newClusterReadsCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().Var(&historyBytes, "history-bytes",
 		"maximum size of the history, for example 256MiB; if the current keys are larger, their size is the limit")
 	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
-		change := adminapi.ReadsChange{
-			LeaderReads:   valueIfSet(cmd, "leader-reads", leader),
-			HistoryMillis: valueIfSet(cmd, "history", milliseconds(history)), HistoryBytes: valueIfSet(cmd, "history-bytes", int64(historyBytes)),
+		change := kv.ReadChange{
+			LeaderReads: valueIfSet(cmd, "leader-reads", leader), History: valueIfSet(cmd, "history", history),
+			HistoryBytes: valueIfSet(cmd, "history-bytes", int64(historyBytes)),
 		}
-		method := http.MethodGet
-		if change != (adminapi.ReadsChange{}) {
-			method = http.MethodPut
-		}
-		r, err := cmdutil.CallAPI[adminapi.Reads](ctx, env, method, "/v1/cluster/reads", change)
-		if err != nil {
-			return err
-		}
-		return printReads(&env.Printer, &r)
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			if change != (kv.ReadChange{}) {
+				if err := c.ChangeReadRules(ctx, change); err != nil {
+					return err
+				}
+			}
+			r, err := c.ReadRules(ctx)
+			if err != nil {
+				return err
+			}
+			return printReads(&env.Printer, r)
+		})
 	})
 }
 
-func printReads(printer *cmdutil.Printer, r *adminapi.Reads) error {
-	retention := kv.FormatDuration(time.Duration(r.HistoryMillis) * time.Millisecond)
+func printReads(printer *cmdutil.Printer, r kv.ReadRules) error {
+	retention := kv.FormatDuration(r.History)
 	if printer.Format != "table" {
-		return printer.PrintValue(r, retention)
+		return printer.PrintValue(wire.FromReadRules(r), retention)
 	}
 	history := "for " + retention + ", up to " + cmdutil.ByteSize(r.HistoryBytes).String() +
 		" or the size of the current keys, whichever is larger"

@@ -3,13 +3,12 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -33,7 +32,7 @@ func newClusterStatusCommand(std cmdutil.Streams) *cobra.Command {
 			"with the new program.\n\n" +
 			"The format value prints only the first line, and jsonl one line per member.",
 	}, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
-		s, err := cmdutil.CallAPI[adminapi.Status](ctx, env, http.MethodGet, "/v1/cluster/status", nil)
+		s, err := cmdutil.Call(ctx, env, (*client.Client).ClusterStatus)
 		if err != nil {
 			return err
 		}
@@ -47,12 +46,12 @@ func newClusterStatusCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-func printStatus(printer *cmdutil.Printer, s *adminapi.Status) error {
+func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus) error {
 	advice := adviseUpgrade(s, concord.FeatureLevel)
 	switch printer.Format {
 	case "json":
 		return cmdutil.PrintJSON(printer.Out, struct {
-			*adminapi.Status
+			*client.ClusterStatus
 			Upgrade upgradeAdvice `json:"upgrade"`
 		}{s, advice})
 	case "jsonl":
@@ -80,7 +79,7 @@ func printStatus(printer *cmdutil.Printer, s *adminapi.Status) error {
 	return advice.print(printer.Out)
 }
 
-func statusRow(s *adminapi.Status, m *adminapi.MemberStatus) []string {
+func statusRow(s *client.ClusterStatus, m *client.MemberStatus) []string {
 	name := m.Name
 	if name == "" {
 		name = m.ID

@@ -8,38 +8,38 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
 )
 
 // testSample returns the status of three members that were started some seconds ago: a
 // leader, a follower that lags, and a member that does not respond.
 func testSample(seconds int) statusSample {
 	count := uint64(seconds)
-	times := func(upTo float64, n uint64) adminapi.Latencies {
-		return adminapi.Latencies{Count: n, Cells: []adminapi.Bucket{{UpTo: upTo, Count: n}}}
+	times := func(upTo float64, n uint64) client.Latencies {
+		return client.Latencies{Count: n, Cells: []client.LatencyBucket{{UpTo: upTo, Count: n}}}
 	}
-	said := func(role string, factor uint64) *adminapi.Report {
-		return &adminapi.Report{
+	said := func(role string, factor uint64) *client.MemberReport {
+		return &client.MemberReport{
 			Role: role, Term: 3, Revision: 40 + int64(seconds), Up: int64(seconds) * 1000,
-			Disk: adminapi.Disk{FreeBytes: 5 << 30}, Memory: adminapi.Memory{ResidentBytes: 64 << 20},
-			Load: adminapi.Load{
+			Disk: client.MemberDisk{FreeBytes: 5 << 30}, Memory: client.MemberMemory{ResidentBytes: 64 << 20},
+			Load: client.MemberLoad{
 				ProcessorMillis: int64(250 * seconds), LeaderChanges: 1, Keys: 7, Waiting: 2, Connections: 4,
-				Writes:    adminapi.Calls{Failed: count, Latencies: times(0.001, 100*factor*count)},
-				Reads:     adminapi.Calls{Latencies: times(0.0005, 3000*factor*count)},
+				Writes:    client.CallCounts{Failed: count, Latencies: times(0.001, 100*factor*count)},
+				Reads:     client.CallCounts{Latencies: times(0.0005, 3000*factor*count)},
 				LogWrites: times(0.004, 10*count),
 			},
 		}
 	}
-	s := adminapi.Status{
+	s := client.ClusterStatus{
 		Cluster: "c", Leader: "a1", Term: 3,
-		Health: adminapi.Health{Summary: "2 of 3 voters, survives 0 failures: n3 has not responded for 5s", Next: "start n3 again", Notes: []string{"evil \x1b[2Jname"}, Serving: true},
-		Members: []adminapi.MemberStatus{
-			{Member: adminapi.Member{ID: "a1", Name: "n1"}, Answered: true, Report: said("leader", 1)},
-			{Member: adminapi.Member{ID: "a2", Name: "n2"}, Answered: true, LagEntries: 12345, LagMillis: 2000, Report: said("follower", 5)},
-			{Member: adminapi.Member{ID: "a3", Name: "n3"}, SilentMillis: 5000},
+		Health: client.ClusterHealth{Summary: "2 of 3 voters, survives 0 failures: n3 has not responded for 5s", Next: "start n3 again", Notes: []string{"evil \x1b[2Jname"}, Serving: true},
+		Members: []client.MemberStatus{
+			{Member: client.MemberInfo{ID: "a1", Name: "n1"}, Answered: true, Report: said("leader", 1)},
+			{Member: client.MemberInfo{ID: "a2", Name: "n2"}, Answered: true, LagEntries: 12345, LagMillis: 2000, Report: said("follower", 5)},
+			{Member: client.MemberInfo{ID: "a3", Name: "n3"}, SilentMillis: 5000},
 		},
 	}
-	s.Members[1].Wrong = []adminapi.Condition{{Name: "memory", Reason: "full", Minor: true}}
+	s.Members[1].Wrong = []client.MemberProblem{{Name: "memory", Reason: "full", Minor: true}}
 	return statusSample{s, time.Date(2026, 1, 2, 3, 4, seconds, 0, time.UTC)}
 }
 

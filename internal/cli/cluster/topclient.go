@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/concord-kv/concord/client"
@@ -34,11 +33,12 @@ func (c *statusClient) status(ctx context.Context) (s statusSample, err error) {
 	return s, err
 }
 
-func (c *statusClient) request(ctx context.Context, s *statusSample) error {
+func (c *statusClient) request(ctx context.Context, s *statusSample) (err error) {
 	if c.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 	}
-	return c.client.CallHTTP(ctx, http.MethodGet, "/v1/cluster/status", nil, &s.status)
+	s.status, err = c.client.ClusterStatus(ctx)
+	return err
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -13,10 +13,10 @@ import (
 type topView struct {
 	Time time.Time `json:"time"`
 	// Without a previous sample, IntervalMillis and all rates are 0.
-	IntervalMillis int64           `json:"interval_ms"`
-	Cluster        string          `json:"cluster_id"`
-	Term           uint64          `json:"term"`
-	Health         adminapi.Health `json:"health"`
+	IntervalMillis int64                `json:"interval_ms"`
+	Cluster        string               `json:"cluster_id"`
+	Term           uint64               `json:"term"`
+	Health         client.ClusterHealth `json:"health"`
 	// WriteRate and ReadRate are the writes and reads per second of all members together.
 	WriteRate float64     `json:"writes_per_s"`
 	ReadRate  float64     `json:"reads_per_s"`
@@ -72,7 +72,7 @@ func timesOf(d *kv.DurationHistogram) topTimes {
 }
 
 type statusSample struct {
-	status adminapi.Status
+	status client.ClusterStatus
 	at     time.Time
 }
 
@@ -87,7 +87,7 @@ func compareSamples(before, now *statusSample) topView {
 	v.IntervalMillis = elapsed.Milliseconds()
 	for i := range s.Members {
 		m := &s.Members[i]
-		old := (*adminapi.Report)(nil)
+		old := (*client.MemberReport)(nil)
 		for j := range before.status.Members {
 			if o := &before.status.Members[j]; o.ID == m.ID && o.Answered && m.Answered && o.Report.Up <= m.Report.Up {
 				old = o.Report // otherwise the member was restarted
@@ -106,7 +106,7 @@ func compareSamples(before, now *statusSample) topView {
 
 // compareMember computes the rates of one member from its current status m and its previous report.
 // If there is no previous report (old is nil), all rates are 0.
-func compareMember(m *adminapi.MemberStatus, old *adminapi.Report, elapsed time.Duration) topMember {
+func compareMember(m *client.MemberStatus, old *client.MemberReport, elapsed time.Duration) topMember {
 	out := topMember{ID: m.ID, Name: cmp.Or(m.Name, m.ID), Role: "voter", Answered: m.Answered, SilentMillis: m.SilentMillis}
 	if m.Learner {
 		out.Role = "learner"
@@ -148,7 +148,7 @@ func compareMember(m *adminapi.MemberStatus, old *adminapi.Report, elapsed time.
 }
 
 // quantiles returns the latencies of the requests that finished between two samples.
-func quantiles(now, before *adminapi.Latencies) topTimes {
+func quantiles(now, before *client.Latencies) topTimes {
 	n, b := now.Durations(), before.Durations()
 	d := n.Since(&b)
 	return timesOf(&d)

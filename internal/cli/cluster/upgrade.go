@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,7 +32,7 @@ const (
 	maxLagEntries = 1000
 )
 
-func adviseUpgrade(s *adminapi.Status, programLevel uint32) upgradeAdvice {
+func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
 	a := upgradeAdvice{Reason: reasonNotToReplace(s), ProgramLevel: programLevel}
 	for i := range s.Members {
 		m := &s.Members[i]
@@ -49,7 +49,7 @@ func adviseUpgrade(s *adminapi.Status, programLevel uint32) upgradeAdvice {
 // reasonNotToReplace returns the reason why stopping a member is unsafe now, or "". All members
 // must be healthy, even if the cluster tolerates two failures: an unhealthy member may be the first
 // sign of a fault in the new version.
-func reasonNotToReplace(s *adminapi.Status) string {
+func reasonNotToReplace(s *client.ClusterStatus) string {
 	if !s.Health.Serving {
 		return "the cluster has no leader"
 	}
@@ -69,7 +69,7 @@ func reasonNotToReplace(s *adminapi.Status) string {
 }
 
 // memberProblem returns the reason why the cluster cannot rely on m while another member is stopped, or "".
-func memberProblem(s *adminapi.Status, m *adminapi.MemberStatus) string {
+func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
 	switch {
 	case m.Report == nil:
 		return "does not respond"

@@ -5,26 +5,26 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/client"
 )
 
 // healthyStatus returns the status of a cluster of healthy voters with the given feature levels.
-func healthyStatus(levels ...uint32) *adminapi.Status {
-	s := &adminapi.Status{Leader: "1", Term: 7, Health: adminapi.Health{Serving: true, Survives: (len(levels) - 1) / 2}}
+func healthyStatus(levels ...uint32) *client.ClusterStatus {
+	s := &client.ClusterStatus{Leader: "1", Term: 7, Health: client.ClusterHealth{Serving: true, Survives: (len(levels) - 1) / 2}}
 	for i, level := range levels {
-		s.Members = append(s.Members, adminapi.MemberStatus{
-			Member: adminapi.Member{ID: fmt.Sprint(i + 1), Name: fmt.Sprint("n", i+1)}, FeatureLevel: level,
-			Answered: true, Connected: true, Report: &adminapi.Report{Term: 7},
+		s.Members = append(s.Members, client.MemberStatus{
+			Member: client.MemberInfo{ID: fmt.Sprint(i + 1), Name: fmt.Sprint("n", i+1)}, FeatureLevel: level,
+			Answered: true, Connected: true, Report: &client.MemberReport{Term: 7},
 		})
 	}
 	return s
 }
 
 func TestUpgradeCanReplace(t *testing.T) {
-	type status = adminapi.Status
+	type status = client.ClusterStatus
 	addLearner := func(name string) func(*status) {
 		return func(s *status) {
-			s.Members = append(s.Members, adminapi.MemberStatus{Member: adminapi.Member{ID: "6", Name: name, Learner: true}})
+			s.Members = append(s.Members, client.MemberStatus{Member: client.MemberInfo{ID: "6", Name: name, Learner: true}})
 		}
 	}
 	for name, c := range map[string]struct {
@@ -33,8 +33,8 @@ func TestUpgradeCanReplace(t *testing.T) {
 	}{
 		"healthy":               {func(*status) {}, ""},
 		"small lag":             {func(s *status) { s.Members[1].LagEntries, s.Members[1].LagMillis = 40, 100 }, ""},
-		"minor condition":       {func(s *status) { s.Members[1].Wrong = []adminapi.Condition{{Reason: "slow disk", Minor: true}} }, ""},
-		"quota":                 {func(s *status) { s.Alarms = []adminapi.Alarm{{Member: "2", Type: "NOSPACE"}} }, ""},
+		"minor condition":       {func(s *status) { s.Members[1].Wrong = []client.MemberProblem{{Reason: "slow disk", Minor: true}} }, ""},
+		"quota":                 {func(s *status) { s.Alarms = []client.ClusterAlarm{{Member: "2", Type: "NOSPACE"}} }, ""},
 		"learner never started": {addLearner(""), ""},
 		"stopped learner":       {addLearner("n6"), "n6 does not respond"},
 		"no leader":             {func(s *status) { s.Health.Serving = false }, "the cluster has no leader"},
@@ -44,8 +44,8 @@ func TestUpgradeCanReplace(t *testing.T) {
 		"many entries behind":   {func(s *status) { s.Members[1].LagEntries = 1001 }, "n2 is 1001 entries behind the leader"},
 		"long behind":           {func(s *status) { s.Members[1].LagEntries, s.Members[1].LagMillis = 2, 1100 }, "n2 is 2 entries behind the leader"},
 		"full disk":             {func(s *status) { s.Members[1].Disk.Full = true }, "n2 has a full disk"},
-		"different data":        {func(s *status) { s.Alarms = []adminapi.Alarm{{Member: "2", Type: "CORRUPT"}} }, "n2 has the alarm CORRUPT"},
-		"not ready":             {func(s *status) { s.Members[1].Wrong = []adminapi.Condition{{Reason: "no leader is known"}} }, "n2 is not ready: no leader is known"},
+		"different data":        {func(s *status) { s.Alarms = []client.ClusterAlarm{{Member: "2", Type: "CORRUPT"}} }, "n2 has the alarm CORRUPT"},
+		"not ready":             {func(s *status) { s.Members[1].Wrong = []client.MemberProblem{{Reason: "no leader is known"}} }, "n2 is not ready: no leader is known"},
 		"two voters":            {func(s *status) { *s = *healthyStatus(1, 1) }, "a cluster with fewer than three voters rejects requests while a voter restarts"},
 	} {
 		s := healthyStatus(1, 1, 1, 1, 1)

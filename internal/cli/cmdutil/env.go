@@ -106,12 +106,14 @@ func (env *Env) WithStore(ctx context.Context, f func(context.Context, kv.Store)
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c) })
 }
 
-// CallAPI sends one request to the HTTP API, and returns the decoded response.
-func CallAPI[R any](ctx context.Context, env *Env, method, path string, request any) (response R, err error) {
+// Call connects to the cluster, and returns the result of f. f can be a method expression, such as
+// (*client.Client).ClusterStatus.
+func Call[R any](ctx context.Context, env *Env, f func(*client.Client, context.Context) (R, error)) (result R, err error) {
 	err = env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
-		return c.CallHTTP(ctx, method, path, request, &response)
+		result, err = f(c, ctx)
+		return err
 	})
-	return response, err
+	return result, err
 }
 
 // ForEndpoint returns a copy of the options that connects only to endpoint.

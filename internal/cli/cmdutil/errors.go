@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -141,11 +142,17 @@ func (e *hintedError) Unwrap() error { return e.err }
 // such as ": key not found".
 func errorText(err error) string {
 	text := err.Error()
-	for _, h := range hints {
-		rest, ok := strings.CutSuffix(text, ": "+h.is.Error())
-		if ok && errors.Is(err, h.is) && strings.Contains(rest, "; ") {
+	trim := func(cause error) {
+		rest, ok := strings.CutSuffix(text, ": "+cause.Error())
+		if ok && errors.Is(err, cause) && strings.Contains(rest, "; ") {
 			text = rest
 		}
+	}
+	if _, cause := wire.CommandAdvice(err); cause != nil {
+		trim(cause)
+	}
+	for _, h := range hints {
+		trim(h.is)
 	}
 	return strings.Join(strings.Fields(text), " ")
 }

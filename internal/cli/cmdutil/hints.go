@@ -8,44 +8,20 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
-// hints contains the next step for known errors.
+// hints contains the next step for errors of this program and of the operating system. The error table of
+// package wire contains the next step for errors of the store.
 var hints = []struct {
 	is   error
 	hint string
 }{
 	{ErrConflict, "'concord get KEY -o json' prints the current value and its mod_revision."},
-	{kv.ErrKeyTooLarge, "Use a shorter key, or start the members with a larger --max-key-bytes."},
-	{kv.ErrRequestTooLarge, "Split the request, or start the members with a larger --max-request-bytes."},
-	{kv.ErrTooManyOps, "Split the transaction, or start the members with a larger --max-txn-ops."},
-	{kv.ErrInvalidTTL, "Use a TTL of at least 1ms, for example 30s or 5m."},
-	{kv.ErrTTLTooLarge, "Use a TTL of at most 9223372036s."},
-	{kv.ErrCompacted, "Use a later revision. 'concord cluster reads' prints how long the history is retained."},
-	{kv.ErrFutureRevision, "The output of 'concord get KEY -o json' contains the latest revision."},
-	{kv.ErrLeaseNotFound, "The lease has expired or was revoked. 'concord lease ls' lists the existing leases."},
-	{kv.ErrLeaseExists, "Omit --id, or use another ID."},
-	{kv.ErrDuplicateKey, "A transaction can change each key only once."},
-	{kv.ErrNoLeader, "'concord cluster status' shows the members that do not respond. Start them again."},
 	{fs.ErrNotExist, "Check the path."},
 	{syscall.ENOTDIR, "This is a file. Specify a directory."},
 	{syscall.EISDIR, "This is a directory. Specify a file."},
-	{kv.ErrUserNotFound, "'concord user ls' lists the users."},
-	{kv.ErrUserExists, "'concord user passwd NAME' changes the password, 'concord user grant NAME ROLE' grants a role."},
-	{kv.ErrRoleNotFound, "'concord role ls' lists the roles."},
-	{kv.ErrRoleExists, "'concord role grant NAME' grants permissions to the role."},
-	{kv.ErrRoleNotGranted, "'concord user get NAME' lists the roles of a user."},
-	{kv.ErrPermissionNotGranted, "'concord role get NAME' lists the permissions of a role."},
-	{kv.ErrInvalidAuthManagement, "While authentication is enabled, the user root and its role root cannot be removed. " +
-		"Run 'concord auth disable' first. A permission requires a key."},
-	{kv.ErrRootUserNotFound, "Run 'concord user add root' and 'concord user grant root root'."},
-	{kv.ErrRootRoleNotGranted, "Run 'concord user grant root root'."},
-	{
-		kv.ErrInvalidAuthToken,
-		"The token is unknown, revoked or expired. 'concord token ls' lists the access tokens, 'concord token create' creates one.",
-	},
-	{kv.ErrAuthFailed, "Check the user name and the password. 'concord user passwd NAME' changes a password."},
 	{syscall.EADDRINUSE, "Another process uses this address, possibly another member. Specify another address."},
 	{syscall.EADDRNOTAVAIL, "This machine does not have this address. Specify an address of this machine, or 0.0.0.0 for all addresses."},
 }
@@ -102,6 +78,10 @@ func HintFor(err error) string {
 		if next := kv.NextStep(err); next != "" {
 			return toSentence(next)
 		}
+	}
+	// An error can wrap the reason for a denial, such as an unknown user. The user then needs other credentials.
+	if advice, cause := wire.CommandAdvice(err); cause != nil && kv.CodeOf(err) != kv.PermissionDenied {
+		return toSentence(advice)
 	}
 	for _, h := range hints {
 		if !errors.Is(err, h.is) {

@@ -120,7 +120,7 @@ func listLevel(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte)
 	}
 	return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *client.Client) error {
 		request.Revision = r.Revision
-		res, err := readLevel(ctx, s, request)
+		res, err := s.Children(ctx, request)
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
@@ -43,7 +43,7 @@ func newServiceListCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().StringSliceVar(&opts.tags, "tag", nil, "list only the instances with this tag; can be repeated")
 	cmd.Flags().BoolVar(&opts.all, "all", false, "also list the instances that are not healthy")
 	cmd.Flags().StringVar(&opts.consistency, "consistency", "strong", "strong, leader or eventual; eventual also works without a quorum")
-	formats := []string{"table", servicesapi.FormatJSON, servicesapi.FormatText, servicesapi.FormatHosts, servicesapi.FormatPrometheus}
+	formats := []string{"table", wire.FormatJSON, wire.FormatText, wire.FormatHosts, wire.FormatPrometheus}
 	return env.Command(cmd, formats, func(ctx context.Context, args []string) error {
 		level, err := kv.ParseReadLevel(opts.consistency)
 		if err != nil {
@@ -67,7 +67,7 @@ func newServiceListCommand(std cmdutil.Streams) *cobra.Command {
 func printServices(printer *cmdutil.Printer, services []service.Service, opts *serviceListOptions, single bool) error {
 	selected := make([]service.Service, len(services))
 	for i, s := range services {
-		services[i], selected[i] = s.WithTags(opts.tags...), servicesapi.Select(s, opts.all, opts.tags)
+		services[i], selected[i] = s.WithTags(opts.tags...), wire.SelectInstances(s, opts.all, opts.tags)
 		reportInvalidKeys(printer.Streams, s.Invalid)
 		if s.MassFailure && printer.Format == "table" {
 			fmt.Fprintf(printer.Err, "Mass failure of %s: clients receive the last healthy instances for at most five minutes.\n", s.Name)
@@ -75,7 +75,7 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 	}
 	switch {
 	case printer.Format != "table":
-		_, err := printer.Out.Write(servicesapi.Encode(printer.Format, selected, single))
+		_, err := printer.Out.Write(wire.EncodeServices(printer.Format, selected, single))
 		return err
 	case !single:
 		return cmdutil.PrintTable(printer.Out, []string{"SERVICE", "UP", "UNKNOWN", "DOWN", "TAGS"}, serviceRows(services))

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/kv"
@@ -181,7 +181,7 @@ func newServiceRegisterCommand(std cmdutil.Streams) *cobra.Command {
 				fmt.Fprintf(env.Err,
 					"The instance disappears in %v. Repeat the command before then, or use --keep-alive, --check or 'concord service run'.\n", ttl)
 			}
-			return env.PrintValue(servicesapi.Registered{Instance: in, TTL: ttl.Milliseconds()}, in.ID)
+			return env.PrintValue(wire.Registered{Instance: in, TTLMillis: ttl.Milliseconds()}, in.ID)
 		})
 	})
 }
@@ -196,7 +196,7 @@ func registerUntilInterrupted(ctx context.Context, printer *cmdutil.Printer, s k
 	if err != nil {
 		return err
 	}
-	if err = printer.PrintValue(servicesapi.Registered{Instance: in, TTL: ttl.Milliseconds()}, in.ID); err == nil {
+	if err = printer.PrintValue(wire.Registered{Instance: in, TTLMillis: ttl.Milliseconds()}, in.ID); err == nil {
 		<-ctx.Done()
 	}
 	return errors.Join(err, r.Close(ctx))

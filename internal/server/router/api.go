@@ -24,7 +24,6 @@ func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 	cfg := p.gate.Config()
 	all := slices.Concat(
 		adminapi.Routes(cfg.Cluster, cfg.Capabilities),
-		adminapi.TokenRoutes(cfg.Capabilities),
 		keysapi.Routes(keysapi.Config{
 			Store: store, Capabilities: cfg.Capabilities, Limits: cfg.Limits, RequireLeader: p.gate.RequireLeader,
 		}),

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -107,7 +108,7 @@ func handler(route *httpapi.Route) http.HandlerFunc {
 func request(t *testing.T, c kv.Cluster, request, body string) *httptest.ResponseRecorder {
 	t.Helper()
 	method, path, _ := strings.Cut(request, " ")
-	mux, all := http.NewServeMux(), append(Routes(c, kv.CapabilitiesOf(nil, c)), TokenRoutes(kv.CapabilitiesOf(nil, c))...)
+	mux, all := http.NewServeMux(), Routes(c, kv.CapabilitiesOf(nil, c))
 	for _, r := range all {
 		mux.HandleFunc(r.Method+" "+r.Path, handler(&r))
 	}
@@ -162,20 +163,20 @@ func TestChanges(t *testing.T) {
 
 func TestStatus(t *testing.T) {
 	w := request(t, new(fakeCluster), "GET /v1/cluster/status", "")
-	var s Status
+	var s wire.Status
 	if err := json.Unmarshal(w.Body.Bytes(), &s); err != nil || w.Code != 200 {
 		t.Fatal(w.Code, err)
 	}
 	if s.Cluster != "c" || s.Leader != "a1" || s.Asked != "a1" || s.Term != 7 || s.Health.Voters != 4 || s.Health.VotersUp != 3 ||
-		!s.Health.Serving || s.Alarms[0] != (Alarm{"a2", "NOSPACE"}) || len(s.Members) != 5 || len(s.Health.Notes) == 0 {
+		!s.Health.Serving || s.Alarms[0] != (wire.Alarm{Member: "a2", Type: "NOSPACE"}) || len(s.Members) != 5 || len(s.Health.Notes) == 0 {
 		t.Errorf("%s", w.Body)
 	}
-	want := Report{
+	want := wire.Report{
 		Role: "leader", Term: 7, Committed: 12, Applied: 11, Revision: 5, Hash: "deadbeefdeadbeef", Version: "1.2.3", Up: 60_000,
-		Disk: Disk{WriteP99Micros: 1500, FreeBytes: 2000, Full: true}, Memory: Memory{StateBytes: 100, ResidentBytes: 1000},
+		Disk: wire.Disk{WriteP99Micros: 1500, FreeBytes: 2000, Full: true}, Memory: wire.Memory{StateBytes: 100, ResidentBytes: 1000},
 	}
-	none := Latencies{Cells: []Bucket{}}
-	want.Load, want.Wrong = Load{LogWrites: none, Reads: Calls{0, none}, Writes: Calls{0, none}}, []Condition{}
+	none := wire.Latencies{Cells: []wire.Bucket{}}
+	want.Load, want.Wrong = wire.Load{LogWrites: none, Reads: wire.Calls{Latencies: none}, Writes: wire.Calls{Latencies: none}}, []wire.Problem{}
 	if s.Members[0].Report == nil || !reflect.DeepEqual(*s.Members[0].Report, want) || !s.Members[0].Answered {
 		t.Errorf("%+v", s.Members[0].Report)
 	}
@@ -246,6 +247,9 @@ func TestNoRoute(t *testing.T) {
 // reads only any user.
 func TestRights(t *testing.T) {
 	for _, r := range Routes(new(fakeCluster), kv.Capabilities{}) {
+		if strings.HasPrefix(r.Path, "/v1/auth/") {
+			continue // see TestTokenRights
+		}
 		if want := r.Method != http.MethodGet; (r.Right == kv.ManageCluster) != want || !want && r.Right != kv.AnyUser {
 			t.Errorf("%s %s asks for %v", r.Method, r.Path, r.Right)
 		}
@@ -274,7 +278,7 @@ func FuzzRead(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
-		var which MemberRef
+		var which wire.MemberRef
 		if err := httpapi.ReadJSON(strings.NewReader(body), &which); err != nil && kv.CodeOf(err) != kv.InvalidArgument {
 			t.Errorf("%q: %v", body, err)
 		}

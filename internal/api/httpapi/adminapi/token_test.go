@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -144,7 +145,7 @@ func TestCreateToken(t *testing.T) {
 // TestCreatedSecret checks that the secret belongs to the created token.
 func TestCreatedSecret(t *testing.T) {
 	g := &fakeTokenStore{}
-	var made CreatedToken
+	var made wire.CreatedToken
 	if err := json.Unmarshal(request(t, g, "POST /v1/auth/tokens", "{}").Body.Bytes(), &made); err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +236,10 @@ func TestTokenRights(t *testing.T) {
 	want := map[string]kv.Right{
 		"GET /v1/auth/tokens": kv.AnyUser, "POST /v1/auth/tokens": kv.ManageAuth, "DELETE /v1/auth/tokens/{name}": kv.ManageAuth, "POST /v1/auth/can": kv.AnyUser,
 	}
-	for _, r := range TokenRoutes(kv.Capabilities{}) {
+	for _, r := range Routes(nil, kv.Capabilities{}) {
+		if !strings.HasPrefix(r.Path, "/v1/auth/") {
+			continue // see TestRights
+		}
 		if right, ok := want[r.Method+" "+r.Path]; !ok || r.Right != right {
 			t.Errorf("%s %s asks for %v", r.Method, r.Path, r.Right)
 		}
@@ -251,12 +255,12 @@ func FuzzToken(f *testing.F) {
 	f.Add(`{"name":"n","permissions":[{"access":"read","prefix":"a/"},{"access":"write","key":"k","end_base64":"/w=="}],"ttl_ms":1500}`)
 	f.Add(`{"sha256":"` + strings.Repeat("0f", 32) + `","roles":["root"]}`)
 	f.Fuzz(func(t *testing.T, body string) {
-		var request NewToken
+		var request wire.NewToken
 		if httpapi.ReadJSON(strings.NewReader(body), &request) != nil {
 			return
 		}
 		g := &fakeTokenStore{}
-		answer, err := (&tokens{kv.Capabilities{AccessTokens: g}}).create(t.Context(), &request)
+		answer, err := (&api{caps: kv.Capabilities{AccessTokens: g}}).createToken(t.Context(), &request)
 		if err != nil && kv.CodeOf(err) != kv.InvalidArgument && request.Name != "web" {
 			t.Errorf("%q: %v", body, err)
 		}

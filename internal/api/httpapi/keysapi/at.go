@@ -2,21 +2,18 @@ package keysapi
 
 import (
 	"context"
-	"net/http"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
-func (a *api) revision(w http.ResponseWriter, r *httpapi.Request) error {
+func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) {
 	rev, err := a.revisionAt(r.Context(), &r.Params)
-	if err == nil {
-		httpapi.WriteJSON(w, http.StatusOK, map[string]kv.Revision{"revision": rev})
-	}
-	return err
+	return wire.Revision{Revision: rev}, err
 }
 
 // revisionAt returns the revision at the time in the parameter at: a duration before now, or a time in

@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/filter"
 	"github.com/concord-kv/concord/kv"
 )
@@ -64,11 +65,12 @@ func Routes(cfg Config) []httpapi.Route {
 		}
 		all = append(all, r)
 	}
-	return append(all,
-		httpapi.Route{Method: http.MethodPost, Path: "/v1/txn", Serve: a.txn, Body: 2 * body}, // base64 and JSON need more space
-		httpapi.Route{Method: http.MethodGet, Path: "/v1/revision", Serve: a.revision, Params: []string{"at"}},
-		httpapi.Route{Method: http.MethodGet, Path: "/v1/watch", Serve: a.watch, Events: true, Params: []string{"prefix", "key", "where", "changed", "initial", "after", "prev"}},
-	)
+	txn := httpapi.BindWriter(&wire.Txn, a.txn)
+	txn.Body = 2 * body // base64 and JSON need more space
+	return append(all, txn, httpapi.BindRequest(&wire.GetRevision, a.revision), httpapi.Route{
+		Method: http.MethodGet, Path: "/v1/watch", Serve: a.watch, Events: true,
+		Params: []string{"prefix", "key", "where", "changed", "initial", "after", "prev"},
+	})
 }
 
 // keyOf returns the key of a request: the rest of the path, or the parameter key.

@@ -2,7 +2,6 @@ package keysapi
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -13,53 +12,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// transaction is the request of POST /v1/txn.
-type transaction struct {
-	If   []condition `json:"if"`
-	Then []operation `json:"then"`
-	Else []operation `json:"else"`
-}
-
-// condition is one element of "if" in a transaction. It is true if all set fields match the key.
-type condition struct {
-	Key            *string         `json:"key"`
-	KeyBase64      string          `json:"key_base64"`
-	Exists         *bool           `json:"exists"`
-	Value          json.RawMessage `json:"value"`
-	ValueBase64    string          `json:"value_base64"`
-	ModRevision    *int64          `json:"mod_revision"`
-	CreateRevision *int64          `json:"create_revision"`
-	Version        *int64          `json:"version"`
-}
-
-// operation is one operation of a transaction. Exactly one of the Put, Get and Delete fields is
-// set, to the key or prefix. The Base64 fields are for data that is not valid UTF-8.
-type operation struct {
-	Put                *string         `json:"put"`
-	PutBase64          string          `json:"put_base64"`
-	Get                *string         `json:"get"`
-	GetBase64          string          `json:"get_base64"`
-	GetPrefix          *string         `json:"get_prefix"`
-	GetPrefixBase64    string          `json:"get_prefix_base64"`
-	Delete             *string         `json:"delete"`
-	DeleteBase64       string          `json:"delete_base64"`
-	DeletePrefix       *string         `json:"delete_prefix"`
-	DeletePrefixBase64 string          `json:"delete_prefix_base64"`
-	Value              json.RawMessage `json:"value"`
-	ValueBase64        string          `json:"value_base64"`
-	TTL                string          `json:"ttl"`
-	Lease              string          `json:"lease"`
-}
-
 // txn executes several operations at one revision, if all conditions are true.
-func (a *api) txn(w http.ResponseWriter, r *httpapi.Request) error {
-	var request transaction
-	if err := httpapi.ReadJSON(r.Body, &request); errors.Is(err, kv.ErrRequestTooLarge) {
-		return err
-	} else if err != nil {
-		return kv.WithNextStep(err, `write the transaction as in {"if": [{"key": "a", "mod_revision": 17}], "then": [{"put": "a", "value": "1"}, {"delete": "b"}]}`)
-	}
-	t, err := request.txn()
+func (a *api) txn(w http.ResponseWriter, r *httpapi.Request, request *wire.Transaction) error {
+	t, err := toTxn(request)
 	if err != nil {
 		return err
 	}
@@ -68,7 +23,7 @@ func (a *api) txn(w http.ResponseWriter, r *httpapi.Request) error {
 		return err
 	}
 	if !res.Succeeded && len(request.Else) == 0 {
-		return request.failure(w, &res)
+		return txnFailure(request, &res)
 	}
 	ops := t.Success
 	if !res.Succeeded {
@@ -103,26 +58,26 @@ func appendResult(send httpapi.Parts, out []byte, res *kv.OpResult, op *kv.Op, n
 	return append(out, '{', '}')
 }
 
-// txn converts the request to a [kv.Txn]. If "else" is empty, the failure branch reads the compared
+// toTxn converts the request to a [kv.Txn]. If "else" is empty, the failure branch reads the compared
 // keys, so that the error can report which condition is false.
-func (t *transaction) txn() (out kv.Txn, err error) {
+func toTxn(t *wire.Transaction) (out kv.Txn, err error) {
 	if len(t.Then) == 0 && len(t.Else) == 0 {
 		return out, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the transaction has no operations"), `add the field "then", as in "then": [{"put": "a", "value": "1"}]`)
 	}
 	for i := range t.If {
-		if out.Compare, err = t.If[i].compares(out.Compare); err != nil {
+		if out.Compare, err = appendCompares(out.Compare, &t.If[i]); err != nil {
 			return out, fmt.Errorf("condition %d in the field \"if\": %w; nothing was done", i+1, err)
 		}
 	}
 	for i := range t.Then {
-		op, err := t.Then[i].op()
+		op, err := toOp(&t.Then[i])
 		if err != nil {
 			return out, fmt.Errorf("operation %d in the field \"then\": %w; nothing was done", i+1, err)
 		}
 		out.Success = append(out.Success, op)
 	}
 	for i := range t.Else {
-		op, err := t.Else[i].op()
+		op, err := toOp(&t.Else[i])
 		if err != nil {
 			return out, fmt.Errorf("operation %d in the field \"else\": %w; nothing was done", i+1, err)
 		}
@@ -130,19 +85,19 @@ func (t *transaction) txn() (out kv.Txn, err error) {
 	}
 	if len(t.Else) == 0 {
 		for i := range t.If {
-			key, _ := t.If[i].key() // compares has checked it
+			key, _ := conditionKey(&t.If[i]) // appendCompares has checked it
 			out.Failure = append(out.Failure, kv.Op{Kind: kv.OpRange, Range: &kv.Range{Key: key, KeysOnly: t.If[i].Value == nil && t.If[i].ValueBase64 == ""}})
 		}
 	}
 	return out, nil
 }
 
-// failure returns the error for a transaction whose conditions are false.
-func (t *transaction) failure(w http.ResponseWriter, res *kv.TxnResult) error {
+// txnFailure returns the error for a transaction whose conditions are false.
+func txnFailure(t *wire.Transaction, res *kv.TxnResult) error {
 	for i := range res.Ops {
-		key, _ := t.If[i].key()
+		key, _ := conditionKey(&t.If[i])
 		k := firstKey(res.Ops[i].Range)
-		if t.If[i].holds(k) {
+		if holds(&t.If[i], k) {
 			continue
 		}
 		state := "does not exist"
@@ -154,16 +109,16 @@ func (t *transaction) failure(w http.ResponseWriter, res *kv.TxnResult) error {
 	return wire.ErrConditionFailed
 }
 
-func (c *condition) key() ([]byte, error) {
-	key, err := httpapi.BytesOf("key", c.Key, c.KeyBase64)
+func conditionKey(c *wire.Condition) ([]byte, error) {
+	key, err := wire.BytesOf("key", c.Key, c.KeyBase64)
 	if err == nil && len(key) == 0 {
 		err = kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the key is missing"), `add the field "key"`)
 	}
 	return key, err
 }
 
-func (c *condition) compares(out []kv.Compare) ([]kv.Compare, error) {
-	key, err := c.key()
+func appendCompares(out []kv.Compare, c *wire.Condition) ([]kv.Compare, error) {
+	key, err := conditionKey(c)
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +153,7 @@ func (c *condition) compares(out []kv.Compare) ([]kv.Compare, error) {
 
 // holds reports whether the condition is true for the current state of its key; nil means that the key
 // does not exist.
-func (c *condition) holds(k *kv.KeyValue) bool {
+func holds(c *wire.Condition, k *kv.KeyValue) bool {
 	exists := k != nil
 	if !exists {
 		k = new(kv.KeyValue)
@@ -216,22 +171,21 @@ func (c *condition) holds(k *kv.KeyValue) bool {
 func valueOf(text json.RawMessage, encoded string) ([]byte, error) {
 	if len(text) == 0 || text[0] != '"' {
 		if len(text) > 0 && encoded != "" {
-			return httpapi.BytesOf("value", new(string), encoded) // the error for two values
+			return wire.BytesOf("value", new(string), encoded) // the error for two values
 		}
 		if len(text) > 0 {
 			return text, nil
 		}
-		return httpapi.BytesOf("value", nil, encoded)
+		return wire.BytesOf("value", nil, encoded)
 	}
 	var s string
 	if err := json.Unmarshal(text, &s); err != nil {
 		return nil, kv.Errorf(kv.InvalidArgument, "invalid value: %w", err)
 	}
-	return httpapi.BytesOf("value", &s, encoded)
+	return wire.BytesOf("value", &s, encoded)
 }
 
-// op converts the operation.
-func (o *operation) op() (op kv.Op, err error) {
+func toOp(o *wire.Operation) (op kv.Op, err error) {
 	chosen := 0
 	for _, f := range []struct {
 		name    string
@@ -251,7 +205,7 @@ func (o *operation) op() (op kv.Op, err error) {
 		}
 		chosen++
 		op.Kind = f.kind
-		if op.Key, err = httpapi.BytesOf(f.name, f.text, f.encoded); err != nil {
+		if op.Key, err = wire.BytesOf(f.name, f.text, f.encoded); err != nil {
 			return op, err
 		}
 		if len(op.Key) == 0 {
@@ -273,11 +227,11 @@ func (o *operation) op() (op kv.Op, err error) {
 		}
 		return op, nil
 	}
-	return op, o.setPut(&op)
+	return op, setPut(&op, o)
 }
 
 // setPut sets the value and the lifetime of a put.
-func (o *operation) setPut(op *kv.Op) (err error) {
+func setPut(op *kv.Op, o *wire.Operation) (err error) {
 	if op.Value, err = valueOf(o.Value, o.ValueBase64); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -29,7 +30,7 @@ func describeClient(r *httpapi.Request, owner string) map[string]any {
 	}
 	if owner == "" {
 		owner, _, _ = strings.Cut(r.UserAgent(), " ")
-		owner = strings.ToValidUTF8(owner[:min(len(owner), maxOwner)], "")
+		owner = strings.ToValidUTF8(owner[:min(len(owner), wire.MaxLockOwner)], "")
 	}
 	return map[string]any{"address": address, "process": owner, "host": "", "pid": 0}
 }

@@ -1,45 +1,34 @@
 package locksapi
 
 import (
-	"net/http"
-	"slices"
-
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 )
 
-// client is a client that holds a lock or waits for it.
-type client struct {
-	coord.LockInfo
-	Lease string `json:"lease"`
-}
-
-func list(w http.ResponseWriter, r *httpapi.Request) error {
+func list(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
 	prefix := r.Params.Text("prefix")
 	if err := r.Params.Err(); err != nil {
-		return err
+		return wire.Locks{}, err
 	}
-	return writeClients(w, r, prefix, func(string) bool { return true })
+	return clients(r, prefix, func(string) bool { return true })
 }
 
-// get responds with the clients of one lock. The list is empty if no client uses the lock.
-func get(w http.ResponseWriter, r *httpapi.Request) error {
+// get returns the clients of one lock. The list is empty if no client uses the lock.
+func get(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
 	if r.Name == "" {
-		return invalid("the name of the lock is missing", "GET /v1/locks lists all locks")
+		return wire.Locks{}, invalid("the name of the lock is missing", "GET /v1/locks lists all locks")
 	}
-	return writeClients(w, r, r.Name, func(name string) bool { return name == r.Name })
+	return clients(r, r.Name, func(name string) bool { return name == r.Name })
 }
 
-func writeClients(w http.ResponseWriter, r *httpapi.Request, prefix string, selected func(name string) bool) error {
+func clients(r *httpapi.Request, prefix string, selected func(name string) bool) (wire.Locks, error) {
 	all, err := coord.List(r.Context(), r.Store, prefix)
-	if err != nil {
-		return err
+	out := wire.Locks{Locks: []wire.LockClient{}}
+	for _, l := range all {
+		if selected(l.Name) {
+			out.Locks = append(out.Locks, wire.LockClient{LockInfo: l, Lease: l.Lease.String()})
+		}
 	}
-	all = slices.DeleteFunc(all, func(l coord.LockInfo) bool { return !selected(l.Name) })
-	out := make([]client, len(all))
-	for i, l := range all {
-		out[i] = client{l, l.Lease.String()}
-	}
-	httpapi.WriteJSON(w, http.StatusOK, map[string]any{"locks": out})
-	return nil
+	return out, err
 }

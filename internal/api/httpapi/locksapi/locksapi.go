@@ -9,13 +9,13 @@ import (
 	"context"
 	"errors"
 	"math"
-	"net/http"
 	"strconv"
 	"time"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -24,8 +24,6 @@ const (
 	minTTL = time.Second
 	// maxWait is the maximum time for which a request waits for a lock.
 	maxWait = time.Hour
-	// maxOwner is the maximum length in bytes of the parameter owner.
-	maxOwner = 256
 )
 
 type api struct {
@@ -36,24 +34,13 @@ type api struct {
 // that wait for a lock fail.
 func Routes(stopping context.Context) []httpapi.Route {
 	a := &api{stopping}
-	const path = "/v1/locks/{name...}"
 	return []httpapi.Route{
-		{Method: http.MethodGet, Path: "/v1/locks", Serve: list, Params: []string{"prefix"}},
-		{Method: http.MethodGet, Path: path, Serve: get},
-		{Method: http.MethodPost, Path: path, Serve: a.acquire, Params: []string{"ttl", "wait", "shared", "slots", "owner"}},
-		{Method: http.MethodPut, Path: path, Serve: renew, Params: []string{"lease"}},
-		{Method: http.MethodDelete, Path: path, Serve: release, Params: []string{"lease"}},
+		httpapi.BindRequest(&wire.ListLocks, list),
+		httpapi.BindRequest(&wire.GetLock, get),
+		httpapi.BindRequest(&wire.AcquireLock, a.acquire),
+		httpapi.BindRequest(&wire.RenewLock, renew),
+		httpapi.BindRequest(&wire.ReleaseLock, release),
 	}
-}
-
-// held is the response for a lock that the client holds.
-type held struct {
-	Name string `json:"name"`
-	// Key exists as long as the client holds the lock. Its create revision is Token, the fencing token.
-	Key   string      `json:"key"`
-	Token kv.Revision `json:"token"`
-	Lease string      `json:"lease"`
-	TTL   int64       `json:"ttl_ms"`
 }
 
 type request struct {
@@ -78,8 +65,8 @@ func parseRequest(r *httpapi.Request) (q request, err error) {
 		return q, invalid("the parameter ttl is shorter than "+minTTL.String(), "write a longer time, as in ttl=30s")
 	case q.wait > maxWait:
 		return q, invalid("the parameter wait is longer than "+maxWait.String(), "write a shorter time, and repeat the request")
-	case len(q.owner) > maxOwner:
-		return q, invalid("the parameter owner is longer than "+strconv.Itoa(maxOwner)+" bytes", "write a shorter text")
+	case len(q.owner) > wire.MaxLockOwner:
+		return q, invalid("the parameter owner is longer than "+strconv.Itoa(wire.MaxLockOwner)+" bytes", "write a shorter text")
 	case shared && p.Has("slots"):
 		return q, invalid("the parameters \"shared\" and \"slots\" cannot be combined", "remove one of them")
 	case p.Has("slots") && (slots < 1 || slots > math.MaxInt32):
@@ -101,22 +88,22 @@ func invalid(message, next string) error {
 
 // acquire waits for a lock, and responds when the client holds it. If the client disconnects before, the
 // client loses its place in the queue.
-func (a *api) acquire(w http.ResponseWriter, r *httpapi.Request) error {
+func (a *api) acquire(r *httpapi.Request, _ *wire.None) (wire.Lock, error) {
 	q, err := parseRequest(r)
 	if err != nil {
-		return err
+		return wire.Lock{}, err
 	}
 	s := &clientStore{Store: r.Store, client: describeClient(r, q.owner)}
 	lease, err := coord.NewLease(r.Context(), s, q.ttl)
 	if err != nil {
-		return err
+		return wire.Lock{}, err
 	}
 	ctx, cancel := a.waitContext(r, q.wait) // the time to create the lease does not count
 	defer cancel()
 	l, err := coord.Acquire(ctx, s, r.Name, append(q.options, coord.WithLeaseOf(lease))...)
 	if err != nil {
 		_ = lease.Close(ctx) // if this fails, the lease expires
-		return acquireError(ctx, err, q.wait)
+		return wire.Lock{}, acquireError(ctx, err, q.wait)
 	}
 	// From here on, the client renews the lease.
 	s.retain.Store(true)
@@ -127,10 +114,9 @@ func (a *api) acquire(w http.ResponseWriter, r *httpapi.Request) error {
 		// Release the lock here. The client cannot release it, because the error response does not
 		// contain the lease ID.
 		_, _ = r.Store.Revoke(uncanceled, lease.ID()) // if this fails, the lease expires
-		return lost(err)
+		return wire.Lock{}, lost(err)
 	}
-	httpapi.WriteJSON(w, http.StatusOK, held{r.Name, l.Key(), l.Token(), lease.ID().String(), renewed.TTL.Milliseconds()})
-	return nil
+	return wire.Lock{Name: r.Name, Key: l.Key(), Token: l.Token(), Lease: lease.ID().String(), TTLMillis: renewed.TTL.Milliseconds()}, nil
 }
 
 // errWaited means that the time in the parameter wait has passed.
@@ -163,39 +149,34 @@ func acquireError(ctx context.Context, err error, wait time.Duration) error {
 	return err
 }
 
-func renew(w http.ResponseWriter, r *httpapi.Request) error {
+func renew(r *httpapi.Request, _ *wire.None) (wire.Lock, error) {
 	h, lease, err := heldBy(r)
 	if err != nil {
-		return err
+		return wire.Lock{}, err
 	}
 	renewed, err := r.Store.KeepAlive(r.Context(), lease)
 	if err != nil {
-		return lost(err)
+		return wire.Lock{}, lost(err)
 	}
-	h.TTL = renewed.TTL.Milliseconds()
-	httpapi.WriteJSON(w, http.StatusOK, h)
-	return nil
+	h.TTLMillis = renewed.TTL.Milliseconds()
+	return h, nil
 }
 
 // release revokes the lease of a lock. The store then deletes the key of the lock.
-func release(w http.ResponseWriter, r *httpapi.Request) error {
+func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	h, lease, err := heldBy(r)
 	if err != nil {
-		return err
+		return wire.ReleasedLock{}, err
 	}
 	if _, err := r.Store.Revoke(r.Context(), lease); err != nil {
-		return lost(err)
+		return wire.ReleasedLock{}, lost(err)
 	}
-	httpapi.WriteJSON(w, http.StatusOK, struct {
-		Name     string `json:"name"`
-		Released bool   `json:"released"`
-	}{h.Name, true})
-	return nil
+	return wire.ReleasedLock{Name: h.Name, Released: true}, nil
 }
 
 // heldBy reads a lease ID from the query parameter "lease", and returns the lock that this lease
 // holds. It returns [coord.ErrLost] if the lease does not hold the lock that the request names.
-func heldBy(r *httpapi.Request) (h held, lease kv.LeaseID, err error) {
+func heldBy(r *httpapi.Request) (h wire.Lock, lease kv.LeaseID, err error) {
 	text := r.Params.Text("lease")
 	id, parseErr := strconv.ParseInt(text, 16, 64)
 	switch {
@@ -215,7 +196,7 @@ func heldBy(r *httpapi.Request) (h held, lease kv.LeaseID, err error) {
 	if len(res.KVs) == 0 || res.KVs[0].Lease != lease {
 		return h, 0, lost(kv.ErrLeaseNotFound)
 	}
-	return held{Name: r.Name, Key: key, Token: res.KVs[0].CreateRevision, Lease: lease.String()}, lease, nil
+	return wire.Lock{Name: r.Name, Key: key, Token: res.KVs[0].CreateRevision, Lease: lease.String()}, lease, nil
 }
 
 func lost(err error) error {

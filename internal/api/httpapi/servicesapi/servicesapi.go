@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -34,13 +35,18 @@ type api struct {
 // Routes returns the routes for services.
 func Routes(cfg Config) []httpapi.Route {
 	a := &api{Config: cfg}
-	const instancePath = "/v1/services/{instance...}"
 	return []httpapi.Route{
-		{Method: http.MethodGet, Path: "/v1/services", Serve: list, Params: []string{"tag", "all", "format", "consistency"}},
-		{Method: http.MethodGet, Path: instancePath, Serve: a.get, Events: true, Params: []string{"tag", "all", "format", "consistency", "watch"}},
-		{Method: http.MethodPut, Path: instancePath, Serve: a.put, Params: []string{"ttl"}, Body: 4 * service.MaxValue},
-		{Method: http.MethodDelete, Path: instancePath, Serve: deregister},
+		httpapi.BindWriter(&wire.ListServices, list),
+		httpapi.BindWriter(&wire.GetService, a.get),
+		httpapi.BindRequest(&wire.RegisterInstance, a.put),
+		httpapi.BindRequest(&wire.DeregisterInstance, deregister),
 	}
+}
+
+const plainText = "text/plain; charset=utf-8"
+
+var contentTypes = map[string]string{
+	wire.FormatJSON: "application/json", wire.FormatPrometheus: "application/json", wire.FormatHosts: plainText, wire.FormatText: plainText,
 }
 
 // query contains the parameters of a read.
@@ -62,7 +68,7 @@ func parseQuery(p *httpapi.Params) (q query, err error) {
 		}
 	}
 	if !p.Has("format") {
-		q.format = FormatJSON
+		q.format = wire.FormatJSON
 	}
 	switch {
 	case contentTypes[q.format] == "":
@@ -77,15 +83,8 @@ func invalid(message, next string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s; nothing was done", message), next)
 }
 
-func (q *query) selected(s service.Service) service.Service { return Select(s, q.all, q.tags) }
-
-// Select returns the service with only those instances that have every given tag. Unless the argument all is
-// true, the result contains only healthy instances.
-func Select(s service.Service, all bool, tags []string) service.Service {
-	if !all {
-		s.Instances = s.Healthy()
-	}
-	return s.WithTags(tags...)
+func (q *query) selected(s service.Service) service.Service {
+	return wire.SelectInstances(s, q.all, q.tags)
 }
 
 // reservingStore is a store that reserves memory after each read. The reservation covers the
@@ -110,7 +109,7 @@ func (s *reservingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult,
 	return res, s.Reserve(s.bytes)
 }
 
-func list(w http.ResponseWriter, r *httpapi.Request) error {
+func list(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	q, err := parseQuery(&r.Params)
 	if err != nil {
 		return err
@@ -122,11 +121,11 @@ func list(w http.ResponseWriter, r *httpapi.Request) error {
 	for i := range all {
 		all[i] = q.selected(all[i])
 	}
-	respond(w, q.format, Encode(q.format, all, false), all...)
+	respond(w, q.format, wire.EncodeServices(q.format, all, false), all...)
 	return nil
 }
 
-func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
+func (a *api) get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	q, err := parseQuery(&r.Params)
 	if err != nil {
 		return err
@@ -147,7 +146,7 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 		return err
 	}
 	s = q.selected(s)
-	respond(w, q.format, Encode(q.format, []service.Service{s}, true), s)
+	respond(w, q.format, wire.EncodeServices(q.format, []service.Service{s}, true), s)
 	return nil
 }
 
@@ -174,18 +173,15 @@ type storeWithMembers struct {
 func (s storeWithMembers) Members(ctx context.Context) ([]kv.Member, error) { return s.members(ctx) }
 
 // put registers an instance, or renews its lease.
-func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
+func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Registered, err error) {
 	ttl := r.Params.Duration("ttl")
 	if err := r.Params.Err(); err != nil {
-		return err
+		return out, err
 	}
-	var in service.Instance
-	if err := httpapi.ReadJSON(r.Body, &in); err != nil {
-		return err
-	}
+	in := *body
 	name, id, _ := strings.Cut(r.Name, "/")
 	if in.Service != "" && !strings.EqualFold(in.Service, name) || in.ID != "" && id != "" && in.ID != id {
-		return invalid("the body contains another instance than the path", `remove the fields "service" and "id" from the body`)
+		return out, invalid("the body contains another instance than the path", `remove the fields "service" and "id" from the body`)
 	}
 	if in.Service = name; id != "" {
 		in.ID = id
@@ -193,29 +189,20 @@ func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
 	if ttl == 0 && in.Check == nil {
 		ttl = service.DefaultTTL
 	}
-	in, err := service.Put(r.Context(), storeWithMembers{r.Store, a.Members}, in, ttl)
+	in, err = service.Put(r.Context(), storeWithMembers{r.Store, a.Members}, in, ttl)
 	if err != nil {
-		return err
+		return out, err
 	}
-	httpapi.WriteJSON(w, http.StatusOK, Registered{in, ttl.Milliseconds()})
-	return nil
+	return wire.Registered{Instance: in, TTLMillis: ttl.Milliseconds()}, nil
 }
 
-// Registered is the response to a registration.
-type Registered struct {
-	service.Instance
-	// TTL is 0 for an instance without a lease.
-	TTL int64 `json:"ttl_ms,omitempty"`
-}
-
-func deregister(w http.ResponseWriter, r *httpapi.Request) error {
+func deregister(r *httpapi.Request, _ *wire.None) (out wire.Deregistered, err error) {
 	name, id, _ := strings.Cut(r.Name, "/")
 	if id == "" {
-		return invalid("the path contains no instance ID", "use /v1/services/SERVICE/ID; GET /v1/services/SERVICE?all lists the IDs")
+		return out, invalid("the path contains no instance ID", "use /v1/services/SERVICE/ID; GET /v1/services/SERVICE?all lists the IDs")
 	}
 	if err := service.Deregister(r.Context(), r.Store, name, id); err != nil {
-		return err
+		return out, err
 	}
-	httpapi.WriteJSON(w, http.StatusOK, map[string]any{"service": strings.ToLower(name), "id": id, "deregistered": true})
-	return nil
+	return wire.Deregistered{Service: strings.ToLower(name), ID: id, Deregistered: true}, nil
 }

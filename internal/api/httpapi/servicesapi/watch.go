@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -124,7 +125,7 @@ func (f *feed) encode(u *update, q *query) encoded {
 	defer u.mu.Unlock()
 	e, ok := u.encoded[key]
 	if !ok {
-		if e.data = Encode(q.format, []service.Service{q.selected(*u.service)}, true); len(e.data) == 0 {
+		if e.data = wire.EncodeServices(q.format, []service.Service{q.selected(*u.service)}, true); len(e.data) == 0 {
 			e.data = []byte("# no instances") // a browser ignores an event without data
 		}
 		if e.hash = maphash.Bytes(f.seed, e.data); len(u.encoded) < maxEncoded && int64(len(u.encoded))*u.bytes < maxEncodedBytes {

@@ -1,4 +1,4 @@
-package servicesapi
+package wire
 
 import (
 	"fmt"
@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/service"
 )
 
@@ -20,26 +19,31 @@ const (
 	FormatText       = "text"
 )
 
-const plainText = "text/plain; charset=utf-8"
-
-var contentTypes = map[string]string{FormatJSON: "application/json", FormatPrometheus: "application/json", FormatHosts: plainText, FormatText: plainText}
-
-// Encode returns the instances of services in a format. The argument single is true if the client has requested
+// EncodeServices returns the instances of services in a format. single is true if the client has requested
 // one service by its name.
-func Encode(format string, services []service.Service, single bool) (out []byte) {
+func EncodeServices(format string, services []service.Service, single bool) (out []byte) {
 	switch {
 	case format == FormatHosts:
 		return encodeHosts(services)
 	case format == FormatText:
 		return encodeText(services, single)
 	case format == FormatPrometheus:
-		out, _ = httpapi.EncodeJSON(targetGroups(services)) // never fails for these types
+		out, _ = EncodeJSON(targetGroups(services)) // never fails for these types
 	case single:
-		out, _ = httpapi.EncodeJSON(services[0])
+		out, _ = EncodeJSON(services[0])
 	default:
-		out, _ = httpapi.EncodeJSON(map[string]any{"services": services})
+		out, _ = EncodeJSON(Services{Services: services})
 	}
 	return out
+}
+
+// SelectInstances returns the service with only those instances that have every given tag. Unless all is
+// true, the result contains only healthy instances.
+func SelectInstances(s service.Service, all bool, tags []string) service.Service {
+	if !all {
+		s.Instances = s.Healthy()
+	}
+	return s.WithTags(tags...)
 }
 
 func appendMassFailure(out []byte, s *service.Service) []byte {
@@ -79,16 +83,10 @@ func encodeText(services []service.Service, single bool) (out []byte) {
 	return out
 }
 
-// targetGroup is an element of a response for the HTTP service discovery of Prometheus.
-type targetGroup struct {
-	Targets []string          `json:"targets"`
-	Labels  map[string]string `json:"labels"`
-}
-
 const labelPrefix = "__meta_concord_"
 
-func targetGroups(services []service.Service) []targetGroup {
-	groups := []targetGroup{} // Prometheus needs an empty list, not null
+func targetGroups(services []service.Service) Targets {
+	groups := Targets{} // Prometheus needs an empty list, not null
 	for _, s := range services {
 		for _, in := range s.Instances {
 			labels := map[string]string{
@@ -100,7 +98,7 @@ func targetGroups(services []service.Service) []targetGroup {
 			for _, name := range slices.Sorted(maps.Keys(in.Meta)) {
 				labels[labelPrefix+"meta_"+strings.Map(labelRune, name)] = in.Meta[name]
 			}
-			groups = append(groups, targetGroup{[]string{in.HostPort()}, labels})
+			groups = append(groups, TargetGroup{Targets: []string{in.HostPort()}, Labels: labels})
 		}
 	}
 	return groups

@@ -1,0 +1,30 @@
+openapi: 3.1.0
+info:
+  title: Concord
+  description: |
+    Concord's own API for keys, locks, services and the cluster. Every member serves it on its
+    client port, together with etcd's gRPC API and JSON gateway. Members forward changes
+    to the leader.
+
+    IDs are hexadecimal strings. The names of durations end with _ms or _us, the
+    names of sizes with _bytes. An empty request body is equal to {}. Unknown fields are
+    rejected. The routes for keys also reject unknown parameters.
+
+    If authentication is enabled, every request needs the header Authorization with
+    "Bearer " and a token: an access token, or a login token of etcd's method
+    Authenticate (POST /v3/auth/authenticate). A client certificate is also
+    accepted; requests for the cluster and for access tokens then need
+    Content-Type: application/json. Every user may make requests that only read, but keys need
+    a permission. Changes of the cluster need the role root or concord:cluster. Changes of
+    access tokens need the role root or concord:auth.
+components:
+  responses:
+    Error:
+      description: |
+        The request had no effect, unless the message states that the result is
+        unknown. Status codes: 400 invalid request, 401 not authenticated, 403 no
+        permission, 404 not found, 405 wrong method, 409 not possible in the current
+        state, 413 request too large, 429 too many requests, 501 not supported by
+        this member, 503 no quorum.
+      content:
+        application/json: {schema: {$ref: "#/components/schemas/Error"}}

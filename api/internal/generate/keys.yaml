@@ -1,0 +1,261 @@
+paths:
+  /v1/keys/{key}:
+    description: |
+      One key. The key is the rest of the path, percent-decoded: it can contain slashes, //
+      and .. segments. Some clients and proxies change such paths; use /v1/keys?key=KEY for
+      these keys.
+    parameters:
+      - {name: key, in: path, required: true, schema: {type: string}, description: The key.}
+    get:
+      summary: Get the value of a key.
+      description: |
+        The response body is the value. With "Accept: application/json", it is a JSON object
+        with the value and the revisions. The ETag is the revision of the last change.
+      parameters:
+        - {$ref: "#/components/parameters/rev"}
+        - {$ref: "#/components/parameters/at"}
+        - {$ref: "#/components/parameters/consistency"}
+        - {$ref: "#/components/parameters/IfMatch"}
+        - {$ref: "#/components/parameters/IfNoneMatch"}
+      responses:
+        "200": {$ref: "#/components/responses/Value"}
+        "304": {description: "The key has not changed since the revision in If-None-Match. A request for JSON always receives the status 200 instead.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        default: {$ref: "#/components/responses/Error"}
+    put:
+      summary: Store the request body as the value of a key.
+      parameters:
+        - {$ref: "#/components/parameters/ttl"}
+        - {$ref: "#/components/parameters/lease"}
+        - {$ref: "#/components/parameters/IfMatch"}
+        - {$ref: "#/components/parameters/IfNoneMatch"}
+      requestBody: {$ref: "#/components/requestBodies/Value"}
+      responses:
+        "200": {$ref: "#/components/responses/Written"}
+        "201": {$ref: "#/components/responses/Written"}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        default: {$ref: "#/components/responses/Error"}
+    patch:
+      summary: Merge JSON into the value of a key (RFC 7396).
+      description: |
+        Fields of the patch replace those of the value, and null removes a field. If the key
+        does not exist, the patch is merged into an empty object. Concurrent patches lose no
+        changes. The key retains its lease and its TTL, unless the request sets one of them.
+      parameters:
+        - {$ref: "#/components/parameters/ttl"}
+        - {$ref: "#/components/parameters/lease"}
+        - {$ref: "#/components/parameters/IfMatch"}
+        - {$ref: "#/components/parameters/IfNoneMatch"}
+      requestBody: {$ref: "#/components/requestBodies/MergePatch"}
+      responses:
+        "200": {$ref: "#/components/responses/Written"}
+        "201": {$ref: "#/components/responses/Written"}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      summary: Delete a key.
+      parameters:
+        - {$ref: "#/components/parameters/IfMatch"}
+        - {$ref: "#/components/parameters/IfNoneMatch"}
+      responses:
+        "200": {$ref: "#/components/responses/Deleted"}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/keys:
+    get:
+      summary: List keys, or get the key in the parameter key.
+      description: |
+        Without key, the response is a list of all keys that start with prefix. A long list is
+        sent while it is read. After an error, the response then ends early, and its JSON is
+        incomplete.
+      parameters:
+        - {$ref: "#/components/parameters/key"}
+        - {name: prefix, in: query, schema: {type: string}, description: List the keys that start with this text.}
+        - {name: delimiter, in: query, schema: {type: string}, description: "List one level: keys that contain the delimiter after the prefix are counted, and listed as one item."}
+        - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: The maximum number of items; 0 means no limit.}
+        - {name: start-after, in: query, schema: {type: string}, description: List only items that sort after this text.}
+        - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: List keys without their values.}
+        - {name: where, in: query, schema: {type: string}, description: "List only keys that match this expression, as in role == \"web\" && weight > 0."}
+        - {$ref: "#/components/parameters/rev"}
+        - {$ref: "#/components/parameters/at"}
+        - {$ref: "#/components/parameters/consistency"}
+        - {$ref: "#/components/parameters/IfMatch"}
+        - {$ref: "#/components/parameters/IfNoneMatch"}
+      responses:
+        "200":
+          description: The list, or the value of the key in the parameter key.
+          content:
+            application/json: {schema: {}}
+            text/plain: {schema: {type: string}}
+            application/octet-stream: {schema: {}}
+        "304": {description: "The key has not changed since the revision in If-None-Match. A request for JSON always receives the status 200 instead.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        default: {$ref: "#/components/responses/Error"}
+    put:
+      summary: Store the request body as the value of the key in the parameter key.
+      parameters:
+        - {$ref: "#/components/parameters/key"}
+        - {$ref: "#/components/parameters/ttl"}
+        - {$ref: "#/components/parameters/lease"}
+        - {$ref: "#/components/parameters/IfMatch"}
+        - {$ref: "#/components/parameters/IfNoneMatch"}
+      requestBody: {$ref: "#/components/requestBodies/Value"}
+      responses:
+        "200": {$ref: "#/components/responses/Written"}
+        "201": {$ref: "#/components/responses/Written"}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        default: {$ref: "#/components/responses/Error"}
+    patch:
+      summary: Merge JSON into the value of the key in the parameter key.
+      parameters:
+        - {$ref: "#/components/parameters/key"}
+        - {$ref: "#/components/parameters/ttl"}
+        - {$ref: "#/components/parameters/lease"}
+        - {$ref: "#/components/parameters/IfMatch"}
+        - {$ref: "#/components/parameters/IfNoneMatch"}
+      requestBody: {$ref: "#/components/requestBodies/MergePatch"}
+      responses:
+        "200": {$ref: "#/components/responses/Written"}
+        "201": {$ref: "#/components/responses/Written"}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      summary: Delete the key in the parameter key, or all keys with a prefix.
+      description: An empty prefix is rejected.
+      parameters:
+        - {$ref: "#/components/parameters/key"}
+        - {name: prefix, in: query, schema: {type: string}, description: Delete the keys that start with this text.}
+        - {$ref: "#/components/parameters/IfMatch"}
+        - {$ref: "#/components/parameters/IfNoneMatch"}
+      responses:
+        "200": {$ref: "#/components/responses/Deleted"}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/watch:
+    get:
+      summary: Stream the changes of keys as server-sent events.
+      description: |
+        The stream contains the changes of all keys and prefixes in the parameters; without
+        them, the changes of all keys. Each event contains all changes of one revision. Its ID
+        is the revision. Browsers send the last ID when they reconnect, and then miss no change
+        and receive none twice, also on another member. An event without data only advances
+        the ID. After an error, the last event has the type "failed" and contains the error.
+
+        With authentication, this route also accepts the login token in the cookie "token".
+      parameters:
+        - {name: prefix, in: query, schema: {type: array, items: {type: string}}, description: Watch the keys that start with this text. The parameter can be repeated.}
+        - {name: key, in: query, schema: {type: array, items: {type: string}}, description: Watch this key. The parameter can be repeated.}
+        - {name: where, in: query, schema: {type: string}, description: "Send only changes of keys that match this expression before or after the change, as in role == \"web\"."}
+        - {name: changed, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Skip writes of an identical value.}
+        - {name: initial, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: "Send the current keys first, unless the stream continues after an ID whose changes are still available."}
+        - {name: prev, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Include the previous state of each key.}
+        - {name: after, in: query, schema: {type: integer, minimum: 0}, description: Continue after this ID. The header Last-Event-ID has priority.}
+        - {name: Last-Event-ID, in: header, schema: {type: string}, description: Continue after this ID. Browsers set this header when they reconnect.}
+      responses:
+        "200":
+          description: Each event contains the schema Changes as JSON.
+          content:
+            text/event-stream: {schema: {type: string}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/openapi.yaml:
+    get:
+      summary: Get this description.
+      responses:
+        "200": {description: This description., content: {application/yaml: {schema: {}}}}
+components:
+  headers:
+    ETag: {description: "The revision of the last change of the key, in quotes.", schema: {type: string, pattern: "^\"[0-9]+\"$"}}
+  parameters:
+    key: {name: key, in: query, schema: {type: string}, description: The key.}
+    rev: {name: rev, in: query, schema: {type: integer, minimum: 0}, description: Read at this revision; 0 means the latest.}
+    at: {name: at, in: query, schema: {type: string}, description: "Read the state at this time: a duration before now, as in 90s, or a time, as in 2026-01-31T12:00:00Z. The state can be a few seconds older."}
+    ttl: {name: ttl, in: query, schema: {type: string}, description: "Delete the key after this time, as in 30s, unless it is written again."}
+    lease: {name: lease, in: query, schema: {type: string}, description: Attach the key to the lease with this hexadecimal ID.}
+    IfMatch: {name: If-Match, in: header, schema: {type: string}, description: "Continue only if the key has one of these ETags, or * if it exists."}
+    IfNoneMatch: {name: If-None-Match, in: header, schema: {type: string}, description: "Continue only if the key has none of these ETags, or * if it does not exist."}
+  requestBodies:
+    Value:
+      description: The value. Its type is ignored.
+      content: {"*/*": {schema: {}}}
+    MergePatch:
+      required: true
+      description: A JSON merge patch.
+      content:
+        application/merge-patch+json: {schema: {}}
+        application/json: {schema: {}}
+        application/x-www-form-urlencoded: {schema: {}}
+  responses:
+    Value:
+      description: "The value, or a JSON object if the request has \"Accept: application/json\"."
+      headers: {ETag: {$ref: "#/components/headers/ETag"}}
+      content:
+        text/plain: {schema: {type: string}}
+        application/json: {schema: {}}
+        application/octet-stream: {schema: {}}
+    Written:
+      description: Done. The status 201 means that the key did not exist.
+      headers: {ETag: {$ref: "#/components/headers/ETag"}}
+      content:
+        application/json:
+          schema: {type: object, required: [revision], additionalProperties: false, properties: {revision: {type: integer}}}
+    Deleted:
+      description: Done.
+      content:
+        application/json:
+          schema: {type: object, required: [deleted, revision], additionalProperties: false, properties: {deleted: {type: integer}, revision: {type: integer}}}
+    ConditionFailed:
+      description: A condition is false. Nothing was done.
+      headers: {ETag: {$ref: "#/components/headers/ETag"}}
+      content:
+        application/json: {schema: {$ref: "#/components/schemas/Error"}}
+  schemas:
+    SingleKey:
+      description: "The response to a request for one key with \"Accept: application/json\"."
+      allOf: [{$ref: "#/components/schemas/Key"}]
+      required: [revision]
+      unevaluatedProperties: false
+      properties:
+        revision: {type: integer, description: The revision of the store.}
+    KeyList:
+      description: The response to a request for several keys.
+      type: object
+      required: [keys, revision]
+      additionalProperties: false
+      properties:
+        keys:
+          type: array
+          items:
+            anyOf:
+              - {$ref: "#/components/schemas/Key", unevaluatedProperties: false}
+              - type: object
+                description: "With delimiter: several keys with the same start."
+                required: [count]
+                additionalProperties: false
+                properties:
+                  prefix: {type: string}
+                  prefix_base64: {type: string}
+                  count: {type: integer}
+        more: {type: boolean, description: "If true, there are more keys than limit."}
+        next_page: {type: string, description: "The query of the request for the next page, as in ?prefix=…. All pages have the same revision."}
+        skipped: {type: integer, description: The number of keys whose value is not a JSON object and which where therefore cannot select.}
+        hint: {type: string, description: Describes a name in where that no value has.}
+        revision: {type: integer, description: The revision of the store.}
+    Changes:
+      description: The data of an event of /v1/watch.
+      type: object
+      required: [events, revision]
+      additionalProperties: false
+      properties:
+        reset: {type: boolean, description: "If true, the complete current state follows: discard all keys that earlier events contained."}
+        more: {type: boolean, description: "If true, the next event continues the current state."}
+        events:
+          type: array
+          items:
+            allOf: [{$ref: "#/components/schemas/Key"}]
+            required: [type]
+            unevaluatedProperties: false
+            properties:
+              type: {type: string, enum: [put, delete]}
+              change: {type: string, enum: [initial, enter, change, leave], description: "With where: the key matched at the start of the stream, starts to match, still matches, or no longer matches."}
+              prev: {$ref: "#/components/schemas/Key", description: The state before the change.}
+        revision: {type: integer}

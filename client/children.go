@@ -1,0 +1,45 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// childList is the response of GET /v1/keys with the parameter delimiter. An item is a key or a prefix.
+type childList struct {
+	Keys []struct {
+		Key, Prefix  string
+		KeyBase64    []byte `json:"key_base64"`
+		PrefixBase64 []byte `json:"prefix_base64"`
+		Count        int64
+	}
+	More     bool
+	Revision kv.Revision
+}
+
+// Children is like [kv.Children], but a Concord server lists the level in one request. [kv.Child.KV] and the
+// cluster time can be missing in the result.
+func (c *Client) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
+	query := url.Values{
+		"prefix": {string(r.Prefix)}, "delimiter": {cmp.Or(r.Delimiter, "/")}, "start-after": {string(r.After)}, "keys-only": {"true"},
+		"consistency": {r.Level.String()}, "limit": {strconv.Itoa(r.Limit)}, "rev": {strconv.FormatInt(int64(r.Revision), 10)},
+	}
+	var list childList
+	err := c.CallHTTP(ctx, http.MethodGet, "/v1/keys?"+query.Encode(), nil, &list)
+	if kv.CodeOf(err) == kv.Unavailable {
+		return kv.ChildrenResult{}, err
+	} else if err != nil { // etcd or a proxy rejects the request, or gRPC returns the error with more details
+		return kv.Children(ctx, c, r)
+	}
+	res := kv.ChildrenResult{Header: kv.Header{Revision: cmp.Or(r.Revision, list.Revision)}, More: list.More}
+	for _, item := range list.Keys {
+		name := cmp.Or(item.Key, item.Prefix, string(item.KeyBase64), string(item.PrefixBase64))
+		res.Children = append(res.Children, kv.Child{Key: []byte(name), Group: item.Count > 0, Count: max(1, item.Count)})
+	}
+	return res, nil
+}

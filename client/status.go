@@ -1,0 +1,44 @@
+package client
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+)
+
+// The types of [Client.ClusterStatus]. They are the JSON objects of GET /v1/cluster/status, whose fields
+// api/openapi.yaml describes. Later versions can add fields.
+type (
+	// ClusterStatus describes a cluster and all its members. IDs are hexadecimal.
+	ClusterStatus = wire.Status
+	// ClusterHealth summarizes a ClusterStatus.
+	ClusterHealth = wire.Health
+	// ClusterAlarm is an active alarm.
+	ClusterAlarm = wire.Alarm
+	// MemberStatus is the status of one member. Report is nil if the member did not respond.
+	MemberStatus = wire.MemberStatus
+	// MemberInfo contains the ID, the name and the addresses of a member.
+	MemberInfo = wire.Member
+	// MemberReport is the status that a member reports about itself.
+	MemberReport = wire.Report
+	// MemberDisk is the state of the disk with the data directory.
+	MemberDisk = wire.Disk
+	// MemberMemory is the memory usage of a member.
+	MemberMemory = wire.Memory
+	// MemberProblem is a health condition that a member does not meet.
+	MemberProblem = wire.Problem
+	// MemberLoad contains counters since the start of a member, and current values.
+	MemberLoad = wire.Load
+	// CallCounts counts the finished calls of a member's clients.
+	CallCounts = wire.Calls
+	// Latencies is a histogram of durations.
+	Latencies = wire.Latencies
+	// LatencyBucket is one bucket of Latencies.
+	LatencyBucket = wire.Bucket
+)
+
+// ClusterStatus returns the health, the lag and the load of all members. The member that receives the request
+// waits at most one second for the others, and needs no majority.
+func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
+	return send(ctx, c, &wire.GetStatus, wire.None{})
+}

@@ -1,0 +1,105 @@
+package wire
+
+import (
+	"maps"
+	"net/url"
+	"reflect"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Endpoint declares one method and path of the HTTP API. Request and Response are the types of its JSON
+// bodies. The server binds a handler to an Endpoint, the Go client calls it, and 'go generate ./api'
+// describes it in api/openapi.yaml.
+//
+// These struct tags describe a field of a JSON type. The tags of a field with the name _ describe its struct.
+//
+//	json    the name; a field without omitempty is required
+//	doc     the description
+//	schema  further keywords of JSON Schema in YAML, as in "minimum: 1, maximum: 9"
+type Endpoint[Request, Response any] Spec
+
+// None is the request of an endpoint without a request body.
+type None struct{}
+
+// Spec contains the properties of an [Endpoint] other than its types.
+type Spec struct {
+	Method string
+	// Path can end with one wildcard. {name} is a single segment, and {name...} is the rest of the path.
+	Path string
+	// Right is the right that the caller needs. In addition, the store checks the permissions for keys.
+	Right kv.Right
+	// Params contains all query parameters. The server rejects a request with other parameters.
+	Params []Param
+	// MaxBody is the maximum size of the request body in bytes; 0 means 64 KiB.
+	MaxBody int64
+	// Lenient is true for the endpoints of Concord's first release. They ignore unknown query parameters,
+	// and ignore the client certificate unless the request has Content-Type: application/json.
+	Lenient bool
+	// Events is true if the response can be an event stream.
+	Events bool
+
+	// Summary is one line, and Description contains further paragraphs.
+	Summary, Description string
+	// Wildcard describes the wildcard in Path.
+	Wildcard string
+	// Example is a request body. The error for a body that cannot be decoded contains it.
+	Example string
+	// Result describes a successful response; empty means "Done."
+	Result string
+	// Alternative is a value of a second JSON type that the response can have, or nil.
+	Alternative any
+	// Text is true if the response can be plain text.
+	Text bool
+	// Headers contains the headers of a successful response.
+	Headers []Param
+	// Failures describes error statuses with a special meaning.
+	Failures map[int]string
+}
+
+// Param is a query parameter or a header.
+type Param struct {
+	Name string
+	// Schema contains keywords of JSON Schema in YAML; empty means a string.
+	Schema      string
+	Description string
+	Example     string
+	Required    bool
+}
+
+// Schemas of parameters.
+const (
+	// Flag is a parameter that needs no value, as in ?all.
+	Flag = `type: string, enum: ["", "true", "false"]`
+	// Repeated is a text parameter that a request can contain several times.
+	Repeated = "type: array, items: {type: string}"
+)
+
+// Consistency returns the parameter that selects the level of a read.
+func Consistency() Param {
+	return Param{
+		Name: "consistency", Schema: "type: string, enum: [strong, leader, eventual]",
+		Description: "strong (default) is linearizable; eventual can be outdated, but needs no quorum.",
+	}
+}
+
+// Target returns the path and the query of a request. name is the value of the wildcard, if the path has one.
+func (e *Endpoint[Request, Response]) Target(name string, query url.Values) string {
+	target, _, wildcard := strings.Cut(e.Path, "{")
+	if wildcard {
+		target += url.PathEscape(name)
+	}
+	if len(query) > 0 {
+		target += "?" + query.Encode()
+	}
+	return target
+}
+
+// ExtraTags returns the struct tags for types that cannot have them: slices, and types of public packages.
+// The key is PACKAGE.TYPE.FIELD. The tags have priority over those of the field.
+func ExtraTags() map[string]reflect.StructTag {
+	all := maps.Clone(serviceTags)
+	maps.Copy(all, lockTags)
+	return all
+}

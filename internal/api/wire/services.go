@@ -1,0 +1,128 @@
+package wire
+
+import (
+	"net/http"
+	"reflect"
+	"slices"
+
+	"github.com/concord-kv/concord/service"
+)
+
+const (
+	instancePath = "/v1/services/{instance...}"
+	instanceName = "The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/."
+)
+
+var serviceQuery = []Param{
+	{Name: "tag", Schema: Repeated, Description: "Only instances with this tag. The parameter can be repeated."},
+	{Name: "all", Schema: Flag, Description: "Also instances that are not healthy."},
+	{
+		Name: "format", Schema: "type: string, enum: [json, prometheus, hosts, text]",
+		Description: "hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.",
+	},
+	Consistency(),
+}
+
+var serviceHeaders = []Param{{
+	Name: "Concord-Mass-Failure", Schema: `type: string, enum: ["true"]`,
+	Description: "The response contains the last healthy instances after a mass failure.",
+}}
+
+// The endpoints for services.
+var (
+	ListServices = Endpoint[None, Services]{
+		Method: http.MethodGet, Path: "/v1/services", Text: true,
+		Summary:     "List all services with their healthy instances.",
+		Description: "The caller needs the permission to read the prefix _concord/services/.",
+		Params:      serviceQuery,
+		Result:      "The schema Services, or with format=prometheus the schema Targets.",
+		Alternative: Targets{},
+		Headers:     serviceHeaders,
+	}
+	GetService = Endpoint[None, service.Service]{
+		Method: http.MethodGet, Path: instancePath, Wildcard: instanceName, Events: true, Text: true,
+		Summary: "Get the healthy instances of the service SERVICE, once or as server-sent events.",
+		Description: `An unknown service has no instances. With the parameter watch, or with the header
+"Accept: text/event-stream", the response is an event stream. The stream has one event
+at its start and one event after each change. Each event contains the whole response.
+After an error, the last event has the type "failed" and contains the error.
+
+With authentication, this route also accepts the login token in the cookie "token".`,
+		Params:      slices.Concat(serviceQuery, []Param{{Name: "watch", Schema: Flag, Description: "Respond with an event stream."}}),
+		Result:      "The schema Service, or with format=prometheus the schema Targets.",
+		Alternative: Targets{},
+		Headers:     serviceHeaders,
+	}
+	RegisterInstance = Endpoint[service.Instance, Registered]{
+		Method: http.MethodPut, Path: instancePath, Wildcard: instanceName, MaxBody: 4 * service.MaxValue,
+		Summary: "Register an instance, or renew its lease.",
+		Description: `The default ID is ADDRESS:PORT. If the instance has not changed, the request only renews
+the lease. A health check also needs the permission to write the prefix
+_concord/service-checks/SERVICE/.`,
+		Params: []Param{{
+			Name: "ttl",
+			Description: "Remove the instance after this time, unless the request is repeated. " +
+				"The default is 10s, or no TTL for an instance with a check.",
+		}},
+		Result: "The instance with all defaults.",
+	}
+	DeregisterInstance = Endpoint[None, Deregistered]{
+		Method: http.MethodDelete, Path: instancePath, Wildcard: instanceName,
+		Summary: "Deregister the instance SERVICE/ID.",
+	}
+)
+
+// Services is a list of services.
+type Services struct {
+	_        struct{}          `schema:"additionalProperties: false"`
+	Services []service.Service `json:"services"`
+}
+
+// Registered is an instance that a request has registered.
+type Registered struct {
+	_ struct{} `schema:"additionalProperties: false"`
+	service.Instance
+	TTLMillis int64 `json:"ttl_ms,omitempty" doc:"Missing for an instance without a lease."`
+}
+
+// Deregistered identifies an instance that a request has removed.
+type Deregistered struct {
+	Deregistered bool   `json:"deregistered"`
+	ID           string `json:"id"`
+	Service      string `json:"service"`
+}
+
+// Targets is a response for the HTTP service discovery of Prometheus.
+type Targets []TargetGroup
+
+// TargetGroup describes one instance for Prometheus.
+type TargetGroup struct {
+	Targets []string          `json:"targets"`
+	Labels  map[string]string `json:"labels"`
+}
+
+var serviceTags = map[string]reflect.StructTag{
+	"wire.Targets._": `doc:"The format of the HTTP service discovery of Prometheus."`,
+
+	"service.Service._":           `schema:"additionalProperties: false"`,
+	"service.Service.MassFailure": `doc:"The list contains the last healthy instances after a mass failure."`,
+	"service.Service.Invalid":     `doc:"Keys of the service that do not contain a valid instance."`,
+
+	"service.Instance._":        `schema:"additionalProperties: false"`,
+	"service.Instance.Address":  `doc:"An IP address or a host name."`,
+	"service.Instance.Port":     `schema:"minimum: 1, maximum: 65535"`,
+	"service.Instance.Weight":   `schema:"minimum: 1, maximum: 65535"`,
+	"service.Instance.State":    `doc:"Only in the response to a read." schema:"enum: [up, down, unknown]"`,
+	"service.Instance.Reason":   `doc:"The reason for a state other than up."`,
+	"service.Instance.Retained": `doc:"The instance has failed, but remains in the list because of a mass failure."`,
+
+	// Check has its own JSON encoding, with durations as text.
+	"service.Check._":           `schema:"additionalProperties: false"`,
+	"service.Check.URL":         `json:"url" doc:"tcp://HOST:PORT, http(s)://HOST:PORT/PATH or grpc(s)://HOST:PORT/SERVICE. The short forms tcp, grpc and /PATH use the address of the instance."`,
+	"service.Check.Interval":    `json:"interval,omitempty" schema:"type: string, default: 5s"`,
+	"service.Check.Timeout":     `json:"timeout,omitempty" schema:"type: string, default: 2s"`,
+	"service.Check.UpAfter":     `json:"up_after,omitempty" doc:"Consecutive successful tests after which the instance is up." schema:"default: 2"`,
+	"service.Check.DownAfter":   `json:"down_after,omitempty" doc:"Consecutive failed tests after which the instance is down." schema:"default: 3"`,
+	"service.Check.RemoveAfter": `json:"remove_after,omitempty" doc:"Deregister the instance after it has been down for this time." schema:"type: string"`,
+	"service.Check.SkipVerify":  `json:"skip_verify,omitempty" doc:"Accept any TLS certificate of the target."`,
+}
