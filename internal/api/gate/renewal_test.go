@@ -3,6 +3,9 @@ package gate
 import (
 	"context"
 	"errors"
+	"fmt"
+	"iter"
+	"sync"
 	"testing"
 
 	"github.com/concord-kv/concord"
@@ -54,4 +57,50 @@ func TestRenewal(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", c.name, err, c.want)
 		}
 	}
+
+	racing := &racingStore{Store: node}
+	store, roles := g.Renewing(racing), 0
+	for name, call := range map[string]func() error{
+		"Range": func() error {
+			_, err := store.Range(alice, kv.Range{Key: []byte("k")})
+			return err
+		},
+		"Txn": func() error {
+			_, err := kv.Put(alice, store, "k", "v")
+			return err
+		},
+		"Watch": func() error {
+			for _, err := range store.Watch(alice, kv.WatchRequest{Key: []byte("k")}) {
+				return err
+			}
+			return errors.New("the watch has ended without a batch")
+		},
+	} {
+		roles++
+		racing.change = sync.OnceFunc(func() { must(node.AddRole(ctx, fmt.Sprint("role", roles))) })
+		if err := call(); err != nil {
+			t.Errorf("%s during a change of roles: %v", name, err)
+		}
+	}
+}
+
+// racingStore calls change after a call has passed the gate, and before the member executes it.
+type racingStore struct {
+	kv.Store
+	change func()
+}
+
+func (s *racingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	s.change()
+	return s.Store.Range(ctx, r)
+}
+
+func (s *racingStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	s.change()
+	return s.Store.Txn(ctx, t)
+}
+
+func (s *racingStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	s.change()
+	return s.Store.Watch(ctx, w)
 }

@@ -1,0 +1,120 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"iter"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// IsCurrent reports whether the store accepts the auth revision of the caller in ctx. It returns
+// false for a caller with a certificate or a JSON Web Token, if users or roles have changed since
+// the caller was authenticated.
+func (g *Gate) IsCurrent(ctx context.Context) bool {
+	c := kv.CallerOf(ctx)
+	if g.auth == nil || c == nil || c.Token != 0 || c.AuthRevision == 0 {
+		return true
+	}
+	auth := g.auth.Auth()
+	return !auth.Enabled || c.AuthRevision >= auth.Revision
+}
+
+// Renewing returns a store for requests that last long, such as the wait for a lock. Like a watch,
+// such a request continues after a change of users or roles, with the new permissions of its caller.
+// It fails if its user was deleted or has a new password.
+//
+// The caller must have passed [Gate.IsCurrent] when the request started. The store does not add a
+// caller to a context that has none.
+func (g *Gate) Renewing(store kv.Store) kv.Store {
+	return &renewingStore{g, store}
+}
+
+// renew returns ctx with the current auth revision. It returns ctx and false if the caller is
+// already current, or is no longer valid.
+func (g *Gate) renew(ctx context.Context) (_ context.Context, renewed bool) {
+	if g.IsCurrent(ctx) {
+		return ctx, false
+	}
+	caller := *kv.CallerOf(ctx)
+	caller.AuthRevision = g.auth.Auth().Revision // before the check; see Gate.caller
+	if g.auth.Authorize(ctx, kv.AnyUser) != nil {
+		return ctx, false
+	}
+	return kv.WithCaller(ctx, caller), true
+}
+
+// withRenewal runs call with the current auth revision. It repeats call if the revision has changed
+// before the member executed it. This is safe, because the rejected call had no effect.
+func withRenewal[R any](ctx context.Context, g *Gate, call func(context.Context) (R, error)) (R, error) {
+	ctx, _ = g.renew(ctx)
+	for {
+		res, err := call(ctx)
+		again := errors.Is(err, kv.ErrAuthOldRevision)
+		if again {
+			ctx, again = g.renew(ctx)
+		}
+		if !again {
+			return res, err
+		}
+	}
+}
+
+type renewingStore struct {
+	gate  *Gate
+	store kv.Store
+}
+
+// Watch repeats only the start of a watch, because a running watch does not check the auth revision.
+func (s *renewingStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	return func(yield func(kv.WatchBatch, error) bool) {
+		_, err := withRenewal(ctx, s.gate, func(ctx context.Context) (none struct{}, _ error) {
+			started := false
+			for batch, err := range s.store.Watch(ctx, w) {
+				if !started && errors.Is(err, kv.ErrAuthOldRevision) {
+					return none, err
+				}
+				started = true
+				if !yield(batch, err) {
+					break
+				}
+			}
+			return none, nil
+		})
+		if err != nil {
+			yield(kv.WatchBatch{}, err)
+		}
+	}
+}
+
+func (s *renewingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	return withRenewal(ctx, s.gate, func(ctx context.Context) (kv.RangeResult, error) { return s.store.Range(ctx, r) })
+}
+
+func (s *renewingStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	return withRenewal(ctx, s.gate, func(ctx context.Context) (kv.TxnResult, error) { return s.store.Txn(ctx, t) })
+}
+
+func (s *renewingStore) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) {
+	return withRenewal(ctx, s.gate, func(ctx context.Context) (kv.Header, error) { return s.store.Compact(ctx, rev) })
+}
+
+func (s *renewingStore) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
+	return withRenewal(ctx, s.gate, func(ctx context.Context) (kv.LeaseResult, error) { return s.store.Grant(ctx, g) })
+}
+
+func (s *renewingStore) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
+	return withRenewal(ctx, s.gate, func(ctx context.Context) (kv.LeaseResult, error) { return s.store.KeepAlive(ctx, id) })
+}
+
+func (s *renewingStore) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
+	return withRenewal(ctx, s.gate, func(ctx context.Context) (kv.Header, error) { return s.store.Revoke(ctx, id) })
+}
+
+func (s *renewingStore) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
+	return withRenewal(ctx, s.gate, func(ctx context.Context) (kv.LeaseResult, error) { return s.store.TimeToLive(ctx, id, keys) })
+}
+
+func (s *renewingStore) Leases(ctx context.Context) (kv.LeasesResult, error) {
+	return withRenewal(ctx, s.gate, func(ctx context.Context) (kv.LeasesResult, error) { return s.store.Leases(ctx) })
+}
