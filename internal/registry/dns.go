@@ -10,10 +10,11 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/dnsapi"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
 
-// dnsSource implements [dnsapi.Source].
+// dnsSource provides the content of a mirror to the DNS server.
 type dnsSource struct{ *mirror }
 
 // dnsAnswer contains the endpoints of a service for DNS responses. It is immutable.
@@ -38,6 +39,23 @@ const (
 	// queries from its own list of these instances.
 	retainDelay = time.Second
 )
+
+// Initialized reports whether the state of the member includes everything up to its entry into the
+// cluster, and the mirror has read this state.
+func (d dnsSource) Initialized() bool {
+	status := d.member.Status()
+	// An initial member creates the first log entry itself. This entry has data only after a restore.
+	if status.Applied <= 1 && status.Revision <= 1 {
+		return false
+	}
+	if !slices.ContainsFunc(d.member.LocalMembers(), func(m kv.Member) bool { return m.ID == status.Member }) {
+		return false
+	}
+	exists, _, _ := d.member.HasRegistryKeys()
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return !exists || d.revision != 0
+}
 
 func (d dnsSource) Loaded() bool { return d.loaded.Load() }
 

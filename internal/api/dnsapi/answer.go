@@ -8,28 +8,67 @@ import (
 	"github.com/miekg/dns"
 )
 
+// maxAliases is the maximum number of CNAME records that the server follows for one query.
+const maxAliases = 8
+
 func (s *Server) answer(r *response) {
 	question := r.Question[0]
 	if r.Rcode = checkQuestion(question); r.Rcode != dns.RcodeSuccess {
 		return
 	}
-	labels := splitName(question.Name)
+	r.name = question.Name
+	labels := splitName(r.name)
 	rest, domain := s.findDomain(labels)
 	addr, reverse := parseReverse(labels)
 	switch {
 	case domain == "" && !reverse:
 		r.refuse()
-	case !s.src.Loaded():
+	case !s.hasData():
 		r.Rcode = dns.RcodeServerFailure
 		r.explain(dns.ExtendedErrorCodeNotReady, "the member has not loaded the services")
 	case domain == "":
 		s.answerReverse(r, addr)
 	default:
-		if !s.answerInDomain(r, rest, domain) {
+		s.answerWithAliases(r, rest, domain)
+	}
+}
+
+func (s *Server) hasData() bool {
+	if !s.initialized.Load() {
+		if !s.src.Initialized() {
+			return false
+		}
+		s.initialized.Store(true)
+	}
+	return s.src.Loaded()
+}
+
+// answerWithAliases answers for a name in domain, and follows aliases whose targets are in a domain
+// of the server (RFC 1034, 4.3.2). The response code and the SOA record describe the last name (RFC 6604).
+func (s *Server) answerWithAliases(r *response, labels []string, domain string) {
+	for r.aliases <= maxAliases {
+		if !s.answerInDomain(r, labels, domain) && !s.hasDomainBelow(r.name) {
 			r.Rcode = dns.RcodeNameError
 		}
-		r.finish(domain+".", domain)
+		target, targetDomain := r.newAlias(), ""
+		if target != "" {
+			labels, targetDomain = s.findDomain(splitName(target))
+		}
+		if targetDomain == "" {
+			r.finish(domain+".", domain)
+			return
+		}
+		r.name, domain = target, targetDomain
+		r.aliases++
 	}
+	r.Rcode, r.Answer, r.Extra = dns.RcodeServerFailure, nil, nil
+	r.explain(dns.ExtendedErrorCodeOther, "the host names of the instances form a loop or a long chain")
+}
+
+// hasDomainBelow reports whether a domain of the server is a subdomain of an absolute name.
+func (s *Server) hasDomainBelow(name string) bool {
+	suffix := "." + lowerASCII(strings.TrimSuffix(name, "."))
+	return slices.ContainsFunc(s.cfg.Domains, func(domain string) bool { return strings.HasSuffix(domain, suffix) })
 }
 
 func checkQuestion(q dns.Question) int {
@@ -94,6 +133,7 @@ func (s *Server) answerService(r *response, labels []string, domain string) (exi
 
 func (s *Server) answerRFC2782(r *response, labels []string, domain string) (exists bool) {
 	name, tag, ok := parseRFC2782(labels)
+	r.rfc2782 = true
 	return len(labels) == 1 || ok && s.addService(r, name, tag, domain)
 }
 
@@ -112,7 +152,7 @@ func (s *Server) addService(r *response, name, tag, domain string) (exists bool)
 func (s *Server) answerMember(r *response, name, domain string) (exists bool) {
 	var endpoints []Endpoint
 	for _, member := range s.src.Members() {
-		if own := strings.ToLower(member.Name); own == name {
+		if own := lowerASCII(member.Name); own == name {
 			endpoints, exists = append(endpoints, member.Endpoints...), true
 		} else if strings.HasSuffix(own, "."+name) {
 			exists = true
@@ -132,15 +172,20 @@ func answerAddr(r *response, digits, domain string) (exists bool) {
 
 // answerApex answers for the domain itself. The name servers of the domain are the members.
 func (s *Server) answerApex(r *response, domain string) {
-	switch q := r.Question[0]; q.Qtype {
+	switch r.Question[0].Qtype {
 	case dns.TypeSOA, dns.TypeANY:
-		r.addAnswer(r.soa(q.Name, domain))
+		r.addAnswer(r.soa(r.name, domain))
 	case dns.TypeNS:
 		var addresses []dns.RR
+		listed := make(map[string]bool)
 		for member := range shuffled(s.src.Members()) {
 			name, ok := joinName(member.Name, "node", domain)
-			if ok && r.addAnswer(&dns.NS{Hdr: r.header(q.Name, dns.TypeNS), Ns: name}) {
-				set := newRecordSet(member.Endpoints)
+			set := newRecordSet(member.Endpoints)
+			if set.isAlias() { // the name of a name server must not be an alias (RFC 2181, 10.3)
+				name, ok = set.targets[0].host, true
+			}
+			if ok && !listed[name] && r.addAnswer(&dns.NS{Hdr: r.header(r.name, dns.TypeNS), Ns: name}) {
+				listed[name] = true
 				for _, addr := range slices.Concat(set.v4, set.v6) {
 					addresses = append(addresses, r.address(name, addr))
 				}

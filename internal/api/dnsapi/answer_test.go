@@ -14,11 +14,13 @@ import (
 
 // testSource is a Source with constant data.
 type testSource struct {
+	empty    bool
 	loading  bool
 	services map[string]*Service
 	members  []Member
 }
 
+func (s *testSource) Initialized() bool            { return !s.empty }
 func (s *testSource) Loaded() bool                 { return !s.loading }
 func (s *testSource) Service(name string) *Service { return s.services[name] }
 func (s *testSource) Members() []Member            { return s.members }
@@ -268,12 +270,14 @@ func TestMassFailureIsMarked(t *testing.T) {
 }
 
 func TestServerFailureUntilTheSourceIsLoaded(t *testing.T) {
-	s := newTestServer(&testSource{loading: true})
+	loading, empty := newTestServer(&testSource{loading: true}), newTestServer(&testSource{empty: true})
 	for name, want := range map[string]int{
 		"web.service.concord": dns.RcodeServerFailure, "1.0.0.10.in-addr.arpa": dns.RcodeServerFailure, "example.com": dns.RcodeRefused,
 	} {
-		if got := ask(t, s, newQuery(name, dns.TypeA, 0), overUDP).Rcode; got != want {
-			t.Errorf("%s: got the response code %d, want %d", name, got, want)
+		for _, s := range []*Server{loading, empty} {
+			if got := ask(t, s, newQuery(name, dns.TypeA, 0), overUDP).Rcode; got != want {
+				t.Errorf("%s, source %+v: got the response code %d, want %d", name, s.src, got, want)
+			}
 		}
 	}
 }

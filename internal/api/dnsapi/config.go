@@ -25,7 +25,8 @@ const (
 	maxDomain = maxName - 63 - len(".service.")
 )
 
-// privateNetworks contains the loopback networks and the networks of RFC 1918 and RFC 4193.
+// privateNetworks contains the loopback networks and the networks of RFC 1918 and RFC 4193. It
+// omits 100.64.0.0/10 (RFC 6598), which an internet provider can share among its customers.
 var privateNetworks = []netip.Prefix{
 	netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"),
 	netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"),
@@ -59,7 +60,8 @@ func (c Config) Check() error {
 		case len(name) > maxDomain:
 			errs = append(errs, fmt.Errorf("the DNS domain %q is longer than %d characters", domain, maxDomain))
 		case !isHostName(name):
-			errs = append(errs, fmt.Errorf("the DNS domain %q is invalid: each part between dots must have 1 to 63 letters, digits, hyphens or underscores", domain))
+			errs = append(errs, fmt.Errorf(
+				"the DNS domain %q is invalid: each part between dots must have 1 to 63 letters, digits, hyphens or underscores", domain))
 		}
 	}
 	for i, network := range c.Allow {
@@ -110,7 +112,7 @@ func (c Config) withDefaults() Config {
 	}
 	var domains []string
 	for _, domain := range c.Domains {
-		domains = append(domains, strings.ToLower(strings.TrimSuffix(domain, ".")))
+		domains = append(domains, lowerASCII(strings.TrimSuffix(domain, ".")))
 	}
 	if c.Domains = domains; len(domains) == 0 {
 		c.Domains = []string{defaultDomain}

@@ -1,7 +1,7 @@
 // Package dnsapi is the DNS server for service discovery. The server is authoritative for its
 // domains, responds from the memory of a Source, and does not support recursion.
 //
-// The server resolves these names, without regard to case:
+// The server resolves these names, without regard to the case of ASCII letters:
 //
 //	NAME.service.DOMAIN          A, AAAA and SRV records of a service
 //	TAG.NAME.service.DOMAIN      the same records, only for the endpoints with the tag
@@ -47,7 +47,10 @@ type Member struct {
 // Source provides the data for responses. Its methods must be safe for concurrent use, and must
 // not wait for the network or the disk. The server does not modify the results.
 type Source interface {
-	// Loaded reports whether the data is available. Until then, the server responds with SERVFAIL.
+	// Initialized reports whether the member has received the data of its cluster. Until then, the
+	// server responds with SERVFAIL. After the first result true, the server does not ask again.
+	Initialized() bool
+	// Loaded reports whether the data is available now. If not, the server responds with SERVFAIL.
 	Loaded() bool
 	// Service returns the service with a name in lower case, or nil if the service does not exist.
 	Service(name string) *Service

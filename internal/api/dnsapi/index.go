@@ -35,7 +35,7 @@ func newRecordSet(endpoints []Endpoint) *recordSet {
 			if !isHostName(host) {
 				continue
 			}
-			t.host = strings.ToLower(host) + "."
+			t.host = lowerASCII(host) + "."
 		}
 		if seenTargets[t] {
 			continue
@@ -53,6 +53,9 @@ func newRecordSet(endpoints []Endpoint) *recordSet {
 	}
 	return set
 }
+
+// isAlias reports whether the set has only host names. Its name then has a CNAME record instead of addresses.
+func (set *recordSet) isAlias() bool { return len(set.v4)+len(set.v6) == 0 && len(set.targets) > 0 }
 
 // index contains the record sets of one Service. The index builds each set for the first query
 // that needs the set.
@@ -87,7 +90,7 @@ func (x *index) withTag(tag string) (endpoints []Endpoint) {
 		x.tagged = make(map[string][]int)
 		for i, e := range x.endpoints {
 			for _, tag := range e.Tags {
-				tag = strings.ToLower(tag)
+				tag = lowerASCII(tag)
 				x.tagged[tag] = append(x.tagged[tag], i)
 			}
 		}

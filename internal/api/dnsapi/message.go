@@ -88,6 +88,13 @@ type response struct {
 	dns.Msg
 	opt *dns.OPT // nil if the client does not support EDNS0
 	ttl uint32
+	// name is the owner of the next answers: the name of the question, or the target of the last alias.
+	name string
+	// aliases is the number of CNAME records at the start of Answer that the server has followed.
+	aliases int
+	// rfc2782 means that name has the form _NAME._TAG. Such a name is never an alias, because
+	// resolvers would then return the SRV records of the target.
+	rfc2782 bool
 	// limit is the maximum size of the response in bytes. size is an upper bound for the current size.
 	limit, size int
 }
@@ -138,7 +145,7 @@ func recordSize(record dns.RR) int {
 	return dns.Len(record) - dns.Len(record.Header()) + compressedHeaderSize
 }
 
-// addAnswer adds a record with the name of the question. If the record does not fit, addAnswer
+// addAnswer adds a record whose owner is r.name. If the record does not fit, addAnswer
 // marks the response as truncated and returns false.
 func (r *response) addAnswer(record dns.RR) bool {
 	if !r.reserve(recordSize(record)) {

@@ -9,11 +9,26 @@ import (
 	"github.com/miekg/dns"
 )
 
+// lowerASCII returns text with its ASCII letters in lower case. DNS compares all other bytes exactly (RFC 4343).
+func lowerASCII(text string) string {
+	isUpper := func(c rune) bool { return 'A' <= c && c <= 'Z' }
+	if !strings.ContainsFunc(text, isUpper) {
+		return text
+	}
+	lower := []byte(text)
+	for i, c := range lower {
+		if isUpper(rune(c)) {
+			lower[i] += 'a' - 'A'
+		}
+	}
+	return string(lower)
+}
+
 // splitName returns the labels of a name that package dns has decoded. The labels are in lower
 // case and contain no escapes.
 func splitName(name string) []string {
 	if !strings.Contains(name, `\`) {
-		return strings.Split(strings.ToLower(strings.TrimSuffix(name, ".")), ".")
+		return strings.Split(lowerASCII(strings.TrimSuffix(name, ".")), ".")
 	}
 	wire := make([]byte, maxName+2)
 	if _, err := dns.PackDomainName(name, wire, 0, nil, false); err != nil {
@@ -21,7 +36,7 @@ func splitName(name string) []string {
 	}
 	var labels []string
 	for ; wire[0] != 0; wire = wire[1+wire[0]:] {
-		labels = append(labels, strings.ToLower(string(wire[1:1+wire[0]])))
+		labels = append(labels, lowerASCII(string(wire[1:1+wire[0]])))
 	}
 	return labels
 }
@@ -87,6 +102,6 @@ func parseReverse(labels []string) (netip.Addr, bool) {
 
 // joinName returns the absolute name NAME.KIND.DOMAIN, and reports whether this name is valid.
 func joinName(name, kind, domain string) (string, bool) {
-	name = strings.ToLower(name) + "." + kind + "." + domain
+	name = lowerASCII(name) + "." + kind + "." + domain
 	return name + ".", isHostName(name)
 }

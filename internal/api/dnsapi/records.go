@@ -1,6 +1,7 @@
 package dnsapi
 
 import (
+	"math/rand/v2"
 	"net/netip"
 
 	"github.com/miekg/dns"
@@ -14,11 +15,11 @@ func (r *response) refuse() {
 	r.explain(dns.ExtendedErrorCodeNotAuthoritative, "")
 }
 
-// finish completes an authoritative response. A response without an answer contains the SOA
+// finish completes an authoritative response. A response without an answer for r.name contains the SOA
 // record of the zone, from which resolvers take the negative TTL (RFC 2308).
 func (r *response) finish(zone, domain string) {
 	r.Authoritative = true
-	if len(r.Answer) > 0 || r.Truncated {
+	if len(r.Answer) > r.aliases || r.Truncated {
 		return
 	}
 	if soa := r.soa(zone, domain); r.reserve(dns.Len(soa)) {
@@ -41,9 +42,8 @@ func (r *response) soa(zone, domain string) dns.RR {
 // the answer to a TXT query, and an additional record in other responses.
 func (r *response) markMassFailure() {
 	r.explain(dns.ExtendedErrorCodeStaleAnswer, massFailureText)
-	q := r.Question[0]
-	record := &dns.TXT{Hdr: r.header(q.Name, dns.TypeTXT), Txt: []string{massFailureText}}
-	if q.Qtype == dns.TypeTXT {
+	record := &dns.TXT{Hdr: r.header(r.name, dns.TypeTXT), Txt: []string{massFailureText}}
+	if r.Question[0].Qtype == dns.TypeTXT {
 		r.addAnswer(record)
 	} else if r.reserve(recordSize(record)) {
 		r.Extra = append(r.Extra, record)
@@ -54,14 +54,11 @@ func (r *response) markMassFailure() {
 // addRecords adds only one type (RFC 8482).
 func (r *response) addRecords(set *recordSet, domain string) {
 	switch q := r.Question[0]; {
-	case q.Qtype == dns.TypeSRV:
+	case q.Qtype == dns.TypeSRV, q.Qtype == dns.TypeANY && r.rfc2782 && set.isAlias():
 		r.addTargets(set.targets, domain)
 	case q.Qtype != dns.TypeA && q.Qtype != dns.TypeAAAA && q.Qtype != dns.TypeCNAME && q.Qtype != dns.TypeANY:
-	case len(set.v4)+len(set.v6) == 0:
-		for t := range shuffled(set.targets) {
-			r.addAnswer(&dns.CNAME{Hdr: r.header(q.Name, dns.TypeCNAME), Target: t.host})
-			break // a name can have only one CNAME record
-		}
+	case set.isAlias() && !r.rfc2782:
+		r.addAlias(set.targets[rand.IntN(len(set.targets))].host) // a name can have only one CNAME record
 	case q.Qtype == dns.TypeA || q.Qtype == dns.TypeANY && len(set.v4) > 0:
 		r.addAddresses(set.v4)
 	case q.Qtype != dns.TypeCNAME:
@@ -69,9 +66,29 @@ func (r *response) addRecords(set *recordSet, domain string) {
 	}
 }
 
+// addAlias adds a CNAME record. Its TTL is always 0, because the name also has SRV records, and a
+// resolver with a cached CNAME record would look for these at the target.
+func (r *response) addAlias(target string) {
+	record := &dns.CNAME{Hdr: r.header(r.name, dns.TypeCNAME), Target: target}
+	record.Hdr.Ttl = 0
+	r.addAnswer(record)
+}
+
+// newAlias returns the target of the CNAME record of r.name, or "" if there is no such record or
+// the question asks for this record itself.
+func (r *response) newAlias() string {
+	if qtype := r.Question[0].Qtype; len(r.Answer) == r.aliases || qtype == dns.TypeCNAME || qtype == dns.TypeANY {
+		return ""
+	}
+	if record, ok := r.Answer[r.aliases].(*dns.CNAME); ok {
+		return record.Target
+	}
+	return ""
+}
+
 func (r *response) addAddresses(addrs []netip.Addr) {
 	for addr := range shuffled(addrs) {
-		if !r.addAnswer(r.address(r.Question[0].Name, addr)) {
+		if !r.addAnswer(r.address(r.name, addr)) {
 			return
 		}
 	}
@@ -94,7 +111,7 @@ func (r *response) addTargets(targets []target, domain string) {
 	seen := make(map[netip.Addr]bool)
 	var addresses []dns.RR
 	for t := range shuffled(targets) {
-		srv := &dns.SRV{Hdr: r.header(r.Question[0].Name, dns.TypeSRV), Priority: 1, Weight: t.weight, Port: t.port, Target: t.host}
+		srv := &dns.SRV{Hdr: r.header(r.name, dns.TypeSRV), Priority: 1, Weight: t.weight, Port: t.port, Target: t.host}
 		var address dns.RR
 		if t.addr.IsValid() {
 			if srv.Target = addrName(t.addr, domain); !seen[t.addr] {
@@ -144,7 +161,7 @@ func (r *response) additionalSize(record dns.RR) int {
 func (r *response) addPointers(names []string, kind, domain string) {
 	for name := range shuffled(names) {
 		name, ok := joinName(name, kind, domain)
-		if ok && !r.addAnswer(&dns.PTR{Hdr: r.header(r.Question[0].Name, dns.TypePTR), Ptr: name}) {
+		if ok && !r.addAnswer(&dns.PTR{Hdr: r.header(r.name, dns.TypePTR), Ptr: name}) {
 			return
 		}
 	}

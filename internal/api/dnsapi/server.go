@@ -21,8 +21,8 @@ const (
 	maxUDPReaders = 4
 	// retryDelay is the pause after an error of a socket, for example if no file descriptor is free.
 	retryDelay = 50 * time.Millisecond
-	// logInterval is the minimum time between two warnings in the log. Without this limit, a client
-	// that causes errors could fill the log.
+	// logInterval is the minimum time between two warnings with the same message. Without this limit,
+	// a client that causes errors could fill the log.
 	logInterval = time.Minute
 )
 
@@ -36,10 +36,13 @@ type Server struct {
 	started time.Time
 
 	// Safe for concurrent use.
-	limiter *limiter
-	indexes indexCache
-	conns   connections
-	nextLog atomic.Int64 // nanoseconds since started
+	limiter     *limiter
+	indexes     indexCache
+	conns       connections
+	initialized atomic.Bool // Source.Initialized has returned true
+
+	logMu   sync.Mutex
+	nextLog map[string]time.Duration // by message, as time since started
 }
 
 // Listen opens a UDP socket and a TCP socket on the same port. The caller must call Run, which
@@ -68,7 +71,7 @@ func Listen(cfg Config, src Source) (*Server, error) {
 
 func newServer(cfg Config, src Source) *Server {
 	cfg = cfg.withDefaults()
-	return &Server{cfg: cfg, src: src, started: time.Now(), limiter: newLimiter(cfg.Rate)}
+	return &Server{cfg: cfg, src: src, started: time.Now(), limiter: newLimiter(cfg.Rate), nextLog: make(map[string]time.Duration)}
 }
 
 func (s *Server) open(addr *net.TCPAddr) (err error) {
@@ -112,9 +115,14 @@ func (s *Server) Run(ctx context.Context) error {
 	return errors.Join(s.udp.conn.Close(), s.tcp.Close())
 }
 
+// allows reports whether a client may receive responses, and logs a warning if not.
 func (s *Server) allows(client netip.Addr) bool {
 	client = client.Unmap().WithZone("")
-	return slices.ContainsFunc(s.cfg.Allow, func(network netip.Prefix) bool { return network.Contains(client) })
+	if slices.ContainsFunc(s.cfg.Allow, func(network netip.Prefix) bool { return network.Contains(client) }) {
+		return true
+	}
+	s.warn("DNS server ignores a client outside the allowed networks; see --dns-allow", "client", client, "allowed", s.cfg.Allow)
+	return false
 }
 
 func (s *Server) pauseAfter(ctx context.Context, err error) {
@@ -136,10 +144,16 @@ func (s *Server) recoverPanic() {
 	}
 }
 
-// warn writes at most one log line per logInterval.
+// warn writes at most one log line per message and logInterval.
 func (s *Server) warn(message string, args ...any) {
-	now, next := time.Since(s.started), s.nextLog.Load()
-	if int64(now) >= next && s.nextLog.CompareAndSwap(next, int64(now+logInterval)) {
+	now := time.Since(s.started)
+	s.logMu.Lock()
+	due := now >= s.nextLog[message]
+	if due {
+		s.nextLog[message] = now + logInterval
+	}
+	s.logMu.Unlock()
+	if due {
 		s.cfg.Logger.Warn(message, args...)
 	}
 }

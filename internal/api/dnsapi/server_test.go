@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"net/netip"
 	"strings"
@@ -114,6 +115,49 @@ func TestOnlyAllowedNetworksReceiveResponses(t *testing.T) {
 	if response, err := exchange(dial(t, "tcp", s.Addr())); err == nil {
 		t.Errorf("got %v, want a closed connection", response)
 	}
+}
+
+// logLines passes each line of a log to a test.
+type logLines chan string
+
+func (l logLines) Write(line []byte) (int, error) {
+	l <- string(line)
+	return len(line), nil
+}
+
+func (l logLines) want(t *testing.T, text string) {
+	t.Helper()
+	if len(l) != 1 {
+		t.Fatalf("got %d log lines, want one with %q", len(l), text)
+	}
+	if line := <-l; !strings.Contains(line, text) {
+		t.Errorf("got the log line %q, want one with %q", line, text)
+	}
+}
+
+func TestRejectedClientsAreLogged(t *testing.T) {
+	query := pack(t, parseQuestion("A web.service.concord"))
+	synctest.Test(t, func(t *testing.T) {
+		log := make(logLines, 100)
+		s := newServer(Config{Rate: 1, Logger: slog.New(slog.NewTextHandler(log, nil))}, newTestSource())
+		for _, c := range []struct{ client, want string }{{"100.64.0.1", "client=100.64.0.1"}, {"10.0.0.1", "rate limit"}} {
+			for range 10 {
+				s.respondUDP(query, nil, netip.MustParseAddr(c.client))
+			}
+			log.want(t, c.want)
+		}
+		time.Sleep(logInterval)
+		s.respondUDP(query, nil, netip.MustParseAddr("::ffff:192.0.2.1"))
+		log.want(t, "client=192.0.2.1")
+	})
+
+	log := make(logLines, 100)
+	allow := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+	s := start(t, Config{Addr: "127.0.0.1:0", Allow: allow, Logger: slog.New(slog.NewTextHandler(log, nil))}, newTestSource())
+	if response, err := exchange(dial(t, "tcp", s.Addr())); err == nil {
+		t.Errorf("got %v, want a closed connection", response)
+	}
+	log.want(t, "client=127.0.0.1")
 }
 
 func TestRateLimit(t *testing.T) {
