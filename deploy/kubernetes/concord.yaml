@@ -6,7 +6,7 @@ kind: ConfigMap
 metadata:
   name: concord
   labels:
-    app.kubernetes.io/name: concord
+    app.kubernetes.io/name: "concord"
     app.kubernetes.io/instance: "concord"
 data:
   CONCORD_BOOTSTRAP_EXPECT: "3"
@@ -17,13 +17,13 @@ kind: PodDisruptionBudget
 metadata:
   name: concord
   labels:
-    app.kubernetes.io/name: concord
+    app.kubernetes.io/name: "concord"
     app.kubernetes.io/instance: "concord"
 spec:
   maxUnavailable: 1
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
+      app.kubernetes.io/name: "concord"
       app.kubernetes.io/instance: "concord"
 ---
 # Clients use this service. It contains only members that are ready.
@@ -32,11 +32,11 @@ kind: Service
 metadata:
   name: concord
   labels:
-    app.kubernetes.io/name: concord
+    app.kubernetes.io/name: "concord"
     app.kubernetes.io/instance: "concord"
 spec:
   selector:
-    app.kubernetes.io/name: concord
+    app.kubernetes.io/name: "concord"
     app.kubernetes.io/instance: "concord"
   ports:
     - {name: client, port: 2379, targetPort: client}
@@ -47,14 +47,14 @@ kind: Service
 metadata:
   name: concord-headless
   labels:
-    app.kubernetes.io/name: concord
+    app.kubernetes.io/name: "concord"
     app.kubernetes.io/instance: "concord"
     app.kubernetes.io/component: members
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
-    app.kubernetes.io/name: concord
+    app.kubernetes.io/name: "concord"
     app.kubernetes.io/instance: "concord"
   ports:
     - {name: client, port: 2379, targetPort: client}
@@ -66,7 +66,7 @@ kind: StatefulSet
 metadata:
   name: concord
   labels:
-    app.kubernetes.io/name: concord
+    app.kubernetes.io/name: "concord"
     app.kubernetes.io/instance: "concord"
 spec:
   serviceName: concord-headless
@@ -76,12 +76,12 @@ spec:
   minReadySeconds: 5
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
+      app.kubernetes.io/name: "concord"
       app.kubernetes.io/instance: "concord"
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: concord
+        app.kubernetes.io/name: "concord"
         app.kubernetes.io/instance: "concord"
     spec:
       automountServiceAccountToken: false
@@ -101,7 +101,7 @@ spec:
           nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
-              app.kubernetes.io/name: concord
+              app.kubernetes.io/name: "concord"
               app.kubernetes.io/instance: "concord"
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -109,7 +109,7 @@ spec:
           nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
-              app.kubernetes.io/name: concord
+              app.kubernetes.io/name: "concord"
               app.kubernetes.io/instance: "concord"
       containers:
         - name: concord

@@ -5,12 +5,12 @@ kind: ServiceMonitor
 metadata:
   name: concord
   labels:
+    app.kubernetes.io/instance: concord
     app.kubernetes.io/name: concord
-    app.kubernetes.io/instance: "concord"
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/name: concord
+      app.kubernetes.io/name: "concord"
       app.kubernetes.io/instance: "concord"
       app.kubernetes.io/component: members
   endpoints:

@@ -27,7 +27,8 @@ func readFile(t *testing.T, name string) string {
 	return string(data)
 }
 
-// TestManifests checks that the plain manifests are the output of the chart.
+// TestManifests checks that the plain manifests are the output of the chart. They have no namespace,
+// so that 'kubectl apply' can select one.
 func TestManifests(t *testing.T) {
 	const header = "# Generated from " + chartDir + " by 'go -C test/kubernetes test -update'. See docs/KUBERNETES.md.\n"
 	plain, err := template("concord")
@@ -38,6 +39,7 @@ func TestManifests(t *testing.T) {
 		"deploy/kubernetes/concord.yaml":        header + join(plain),
 		"deploy/kubernetes/servicemonitor.yaml": header + monitored["servicemonitor.yaml"],
 	} {
+		want = strings.ReplaceAll(want, "\n  namespace: \""+namespace+"\"\n", "\n")
 		if *update {
 			must(t, os.WriteFile(filepath.Join(repository, name), []byte(want), 0o644))
 		}
@@ -66,16 +68,24 @@ func TestObjects(t *testing.T) {
 			",persistence.size=1Ti,persistence.storageClass=fast,extraArgs[0]=--log-level=debug,extraEnv[0].name=A,extraEnv[0].value=b,nodeSelector.disk=ssd" +
 			",tolerations[0].operator=Exists,priorityClassName=high,podAnnotations.a=b,serviceMonitor.labels.release=prometheus,spreadOverNodes=ScheduleAnyway" +
 			",affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=zone,podSecurityContext.runAsUser=null",
+		"extra-volume":      "-f " + etcdValues + " --set extraVolumes[0].name=v,extraVolumeMounts[0].name=v,extraVolumeMounts[0].mountPath=/v",
+		"with-other-labels": "--set nameLabel=store,podLabels.team=a",
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := mustRender(t, name, append(strings.Fields(flags), "--set", "serviceMonitor.enabled=true")...)
-			checkSelectors(t, o)
+			checkSelectors(t, o, mustRender(t, "other"))
 			checkReferences(t, o)
+			for _, object := range []metav1.Object{o.set, o.config, o.clients, o.headless, o.budget, o.monitor} {
+				if got := object.GetNamespace(); got != namespace {
+					t.Errorf("namespace of the %T: got %q, want %q", object, got, namespace)
+				}
+			}
 		})
 	}
 }
 
-func checkSelectors(t *testing.T, o objects) {
+// checkSelectors checks that the selectors of o select its own objects, and none of another cluster.
+func checkSelectors(t *testing.T, o, another objects) {
 	matches := func(s *metav1.LabelSelector, set map[string]string) bool {
 		selector, err := metav1.LabelSelectorAsSelector(s)
 		must(t, err)
@@ -90,13 +100,13 @@ func checkSelectors(t *testing.T, o objects) {
 	for _, c := range pod.Spec.TopologySpreadConstraints {
 		selectors["spread over "+c.TopologyKey] = c.LabelSelector
 	}
-	other := mustRender(t, "other").set.Spec.Template.Labels
+	other := another.set.Spec.Template.Labels
 	for name, s := range selectors {
 		if !matches(s, pod.Labels) || matches(s, other) {
 			t.Errorf("selector of the %s: got %v, want one that matches %v and not %v", name, s, pod.Labels, other)
 		}
 	}
-	if s := &o.monitor.Spec.Selector; !matches(s, o.headless.Labels) || matches(s, o.clients.Labels) {
+	if s := &o.monitor.Spec.Selector; !matches(s, o.headless.Labels) || matches(s, o.clients.Labels) || matches(s, another.headless.Labels) {
 		t.Errorf("selector of the ServiceMonitor: got %v, want one that matches only the headless service", s)
 	}
 	if got := o.budget.Spec.MaxUnavailable.String(); got != "1" {
@@ -138,6 +148,27 @@ func checkReferences(t *testing.T, o objects) {
 	}
 }
 
+func TestPodValues(t *testing.T) {
+	digest := "sha256:" + strings.Repeat("0", 64)
+	pod := mustRender(t, "concord", "--set", "image.tag=v1,image.digest="+digest+",podLabels.inject=false,initContainers[0].name=first"+
+		",extraVolumes[0].name=v,extraVolumes[0].configMap.name=c,extraVolumeMounts[0].name=v,extraVolumeMounts[0].mountPath=/v").set.Spec.Template
+	c := pod.Spec.Containers[0]
+	got := []string{
+		c.Image, pod.Labels["inject"], pod.Spec.InitContainers[0].Name, pod.Spec.Volumes[2].ConfigMap.Name, c.VolumeMounts[3].MountPath,
+	}
+	if want := []string{"concord:v1@" + digest, "false", "first", "c", "/v"}; !slices.Equal(got, want) {
+		t.Errorf("image, label, init container, volume and mount: got %q, want %q", got, want)
+	}
+}
+
+func TestMonitorLabelsCanReplaceLabelsOfTheChart(t *testing.T) {
+	const key = "app.kubernetes.io/instance"
+	monitor := mustRender(t, "concord", "--set", `serviceMonitor.enabled=true,serviceMonitor.labels.app\.kubernetes\.io/instance=prom`).monitor
+	if label, selected := monitor.Labels[key], monitor.Spec.Selector.MatchLabels[key]; label != "prom" || selected != "concord" {
+		t.Errorf("%s: got the label %q and the selector %q, want prom and concord", key, label, selected)
+	}
+}
+
 func TestScalingDoesNotChangePods(t *testing.T) {
 	for _, flags := range [][]string{nil, {"-f", etcdValues}} {
 		three, five := mustRender(t, "concord", flags...), mustRender(t, "concord", append(flags, "--set", "replicas=5")...)
@@ -149,13 +180,16 @@ func TestScalingDoesNotChangePods(t *testing.T) {
 
 func TestInvalidValues(t *testing.T) {
 	for value, want := range map[string]string{
-		"replicaCount=5":       "replicaCount",
-		"replicas=0":           "replicas",
-		"replicas=three":       "replicas",
-		"mode=consul":          "mode",
-		"tls.enable=false":     "enable",
-		"fullnameOverride=A.b": "fullnameOverride",
-		"tls.peerSecretName=p": "tls.peerSecretName requires the mode etcd",
+		"replicaCount=5":                       "replicaCount",
+		"replicas=-1":                          "replicas",
+		"replicas=three":                       "replicas",
+		"maintenance=true":                     "maintenance requires replicas=1",
+		"image.digest=latest":                  "digest",
+		`podLabels.app\.kubernetes\.io/name=a`: "podLabels must not contain app.kubernetes.io/name",
+		"mode=consul":                          "mode",
+		"tls.enable=false":                     "enable",
+		"fullnameOverride=A.b":                 "fullnameOverride",
+		"tls.peerSecretName=p":                 "tls.peerSecretName requires the mode etcd",
 	} {
 		if _, err := template("concord", "--set", value); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("--set %s: got error %v, want one with %q", value, err, want)

@@ -4,12 +4,17 @@ package kubernetes
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 // manual runs the commands of a block in docs/KUBERNETES.md, and returns the output of the last command.
@@ -45,7 +50,11 @@ func (k *kube) run(line string) (out string) {
 		cmd.Dir = k.dir
 		out, err = output(cmd)
 	case command == "kubectl exec":
-		out, err = k.exec(words[2], words[4:]...)
+		out, err = k.execWithFiles(words[2:])
+	case strings.HasPrefix(line, "kubectl patch pvc "):
+		k.patchClaims(words[3:len(words)-2], words[len(words)-1])
+	case line == "kubectl delete statefulset "+k.release.name+" --cascade=orphan":
+		k.orphaned = true
 	case strings.HasPrefix(line, "kubectl create secret generic "):
 		k.createSecret(words[4], words[5:])
 	case strings.HasPrefix(line, "kubectl apply -f "):
@@ -54,6 +63,10 @@ func (k *kube) run(line string) (out string) {
 		k.waitReady()
 	case strings.HasPrefix(line, "kubectl delete pvc "):
 		for _, name := range words[3:] {
+			if pod := strings.TrimPrefix(name, "data-"); k.pods[pod] != nil {
+				k.t.Fatalf("Kubernetes would not delete %s while the pod %s exists", name, pod)
+			}
+			delete(k.claims, name)
 			must(k.t, os.Rename(k.claimDir(name), k.claimDir(fmt.Sprint("deleted-", k.created, name))))
 		}
 	case (command == "helm install" || command == "helm upgrade" && words[2] == k.release.name) && words[3] == chartDir:
@@ -62,6 +75,7 @@ func (k *kube) run(line string) (out string) {
 		manifests, err := k.release.render()
 		must(k.t, err)
 		k.apply(join(manifests))
+		k.release.installed = []*corev1.Service{k.clients, k.headless}
 	default:
 		k.t.Fatalf("the simulation does not know the command: %s", line)
 	}
@@ -81,6 +95,62 @@ func (k *kube) createSecret(name string, flags []string) {
 		must(k.t, err)
 		k.secrets[name][key] = data
 	}
+}
+
+// patchClaims applies the size in a JSON patch to volume claims. The directories of the claims have no size limit.
+func (k *kube) patchClaims(names []string, patch string) {
+	var claim corev1.PersistentVolumeClaim
+	must(k.t, json.Unmarshal([]byte(patch), &claim))
+	for _, name := range names {
+		size, exists := k.claims[name]
+		if !exists || claim.Spec.Resources.Requests.Storage().Cmp(size) < 0 {
+			k.t.Fatalf("the claim %s does not exist, or is larger than the size in %s", name, patch)
+		}
+		k.claims[name] = *claim.Spec.Resources.Requests.Storage()
+	}
+}
+
+// execWithFiles runs 'kubectl exec' with the words "[-i] POD -- COMMAND... [< FILE | > FILE]".
+func (k *kube) execWithFiles(words []string) (string, error) {
+	interactive := words[0] == "-i"
+	if interactive {
+		words = words[1:]
+	}
+	p, end := k.pods[words[0]], len(words)-2
+	file := filepath.Join(k.dir, words[end+1])
+	switch {
+	case words[end] == ">":
+		out, err := k.exec(p.name, words[2:end]...)
+		return "", errors.Join(err, os.WriteFile(file, []byte(out), 0o600))
+	case words[end] == "<" && interactive:
+		return p.execWithInput(file, words[2:end])
+	}
+	return k.exec(p.name, words[2:]...)
+}
+
+// execWithInput runs a command whose standard input is a pipe. As with runc, the pipe belongs to the user of the container.
+func (p *pod) execWithInput(file string, words []string) (string, error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return "", err
+	}
+	r, w, err := os.Pipe()
+	if err != nil {
+		return "", err
+	}
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer r.Close()
+	writer.Go(func() {
+		_, _ = w.Write(data) // the command reports incomplete input
+		w.Close()
+	})
+	if err := r.Chown(int(*p.template.Spec.SecurityContext.RunAsUser), -1); err != nil {
+		return "", err
+	}
+	cmd := p.command(words...)
+	cmd.Stdin = r
+	return output(cmd)
 }
 
 // exec runs a command in a pod.

@@ -22,8 +22,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/concord-kv/concord/test/cluster"
 )
@@ -75,15 +77,17 @@ func runInNamespaces() error {
 // kube simulates the parts of Kubernetes that one release of the chart uses. Only the goroutine of the
 // test changes its fields.
 type kube struct {
-	t       *testing.T
-	dir     string
-	bridge  string
-	gateway netip.Addr // of the DNS server and of the service for clients
-	random  *rand.Rand
-	release release
-	secrets map[string]map[string][]byte
-	nodes   int // number of pods that can be scheduled
-	created int // number of pods so far
+	t        *testing.T
+	dir      string
+	bridge   string
+	gateway  netip.Addr // of the DNS server and of the service for clients
+	random   *rand.Rand
+	release  release
+	secrets  map[string]map[string][]byte
+	nodes    int                          // number of pods that can be scheduled
+	created  int                          // number of pods so far
+	claims   map[string]resource.Quantity // size by name
+	orphaned bool                         // the StatefulSet was deleted without its pods
 
 	mu sync.Mutex // for changes, and for reads by other goroutines
 	objects
@@ -98,6 +102,7 @@ func newKube(t *testing.T) *kube {
 	k := &kube{
 		t: t, dir: t.TempDir(), bridge: fmt.Sprint("br", number), gateway: netip.AddrFrom4([4]byte{10, number, 0, 1}),
 		random: rand.New(rand.NewPCG(*seed, 0)), secrets: map[string]map[string][]byte{}, nodes: 5, pods: map[string]*pod{},
+		claims: map[string]resource.Quantity{},
 	}
 	var host cluster.Namespace
 	must(t, errors.Join(host.IP("link add "+k.bridge+" address 02:00:00:00:00:01 up type bridge"), host.IP(fmt.Sprintf("addr add %s/24 dev %s", k.gateway, k.bridge))))
@@ -140,6 +145,12 @@ func (k *kube) claimDir(name string) string { return filepath.Join(k.dir, "claim
 func (k *kube) apply(manifests string) {
 	o, err := decode(manifests)
 	must(k.t, err)
+	if k.set != nil && !k.orphaned {
+		if diff := cmp.Diff(immutableFields(k.set), immutableFields(o.set)); diff != "" {
+			k.t.Fatalf("Kubernetes would reject the change of the StatefulSet (-old +new):\n%s", diff)
+		}
+	}
+	k.orphaned = false
 	k.mu.Lock()
 	k.objects = o
 	k.mu.Unlock()
@@ -157,6 +168,10 @@ func (k *kube) apply(manifests string) {
 	}
 }
 
+func immutableFields(set *appsv1.StatefulSet) []any {
+	return []any{set.Spec.Selector, set.Spec.ServiceName, set.Spec.PodManagementPolicy, set.Spec.VolumeClaimTemplates}
+}
+
 // createPods creates the missing pods. A pod does not get its address in the map previous again.
 func (k *kube) createPods(previous map[string]netip.Addr) {
 	for i := range min(int(*k.set.Spec.Replicas), k.nodes) {
@@ -165,6 +180,10 @@ func (k *kube) createPods(previous map[string]netip.Addr) {
 			continue
 		}
 		k.created++
+		claim := &k.set.Spec.VolumeClaimTemplates[0]
+		if _, exists := k.claims[claim.Name+"-"+name]; !exists {
+			k.claims[claim.Name+"-"+name] = *claim.Spec.Resources.Requests.Storage()
+		}
 		p := &pod{kube: k, name: name, template: k.set.Spec.Template, addr: k.freeAddr(previous[name]), dir: filepath.Join(k.dir, fmt.Sprint(k.bridge, "p", k.created))}
 		must(k.t, errors.Join(p.connect(), p.prepareFiles(), p.prepareEnv()))
 		p.start()

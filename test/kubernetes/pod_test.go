@@ -73,6 +73,9 @@ func (p *pod) prepareFiles() error {
 			return err
 		}
 	}
+	if err := errors.Join(os.Mkdir(filepath.Join(root, "dev"), 0o755), os.Symlink("/proc/self/fd/0", filepath.Join(root, "dev/stdin"))); err != nil {
+		return err
+	}
 	bind := func(from, to string, readOnly bool) {
 		p.mounts += fmt.Sprintf("mount --bind -o %s '%s' '%s'\n", map[bool]string{true: "ro", false: "rw"}[readOnly], from, filepath.Join(root, to))
 	}
@@ -181,7 +184,8 @@ func (p *pod) start() {
 		if graceful && process != nil {
 			start := time.Now()
 			err := process.Terminate()
-			mayFail := p.container().Args[0] == "etcd" // a removed member of 'concord etcd' exits with an error
+			// A removed member of 'concord etcd' exits with an error, and a pod in maintenance reports the signal.
+			mayFail := p.container().Args[0] != "serve"
 			if err != nil && !mayFail || time.Since(start) > corev1.DefaultTerminationGracePeriodSeconds*time.Second {
 				p.kube.t.Errorf("%s ended %v after SIGTERM with the error %v", p.name, time.Since(start), err)
 			}
@@ -219,6 +223,10 @@ func (p *pod) runContainer(ctx context.Context) bool {
 // runProbes runs the probes until ctx ends. The test fails if Kubernetes would kill the container.
 func (p *pod) runProbes(ctx context.Context) {
 	c := p.container()
+	if c.StartupProbe == nil && c.LivenessProbe == nil && c.ReadinessProbe == nil {
+		p.ready.Store(true)
+		return
+	}
 	alive := func(probe *corev1.Probe, failures int32) bool {
 		if failures == probe.FailureThreshold {
 			p.kube.t.Errorf("Kubernetes would kill %s after %d failed probes of %s", p.name, failures, probe.HTTPGet.Path)

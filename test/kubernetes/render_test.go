@@ -15,6 +15,7 @@ import (
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	"helm.sh/helm/v4/pkg/chart/common"
 	"helm.sh/helm/v4/pkg/chart/common/util"
+	chartv2 "helm.sh/helm/v4/pkg/chart/v2"
 	"helm.sh/helm/v4/pkg/chart/v2/loader"
 	"helm.sh/helm/v4/pkg/engine"
 	"helm.sh/helm/v4/pkg/strvals"
@@ -36,6 +37,8 @@ const (
 type release struct {
 	name   string
 	values map[string]any
+	// installed contains the services that the template function lookup finds.
+	installed []*corev1.Service
 }
 
 // configure applies the flags -f, --set and --reuse-values of 'helm install' and 'helm upgrade'.
@@ -67,18 +70,34 @@ func (r *release) render() (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	return r.renderChart(chart)
+}
+
+// renderChart renders a chart that is Concord's chart or contains it. The name of a template of a
+// dependency starts with the path of this dependency.
+func (r *release) renderChart(chart *chartv2.Chart) (map[string]string, error) {
 	values, err := util.ToRenderValues(chart, r.values, common.ReleaseOptions{Name: r.name, Namespace: namespace, IsInstall: true}, nil)
 	if err != nil {
 		return nil, err
 	}
-	files, err := engine.Engine{Strict: true}.Render(chart, values)
+	files, err := engine.Engine{Strict: true, CustomTemplateFuncs: map[string]any{"lookup": r.lookup}}.Render(chart, values)
 	manifests := map[string]string{}
 	for name, text := range files {
 		if text = strings.TrimSpace(text); text != "" && path.Ext(name) == ".yaml" {
-			manifests[path.Base(name)] = text + "\n"
+			manifests[strings.TrimPrefix(strings.Replace(name, "/templates/", "/", 1), chart.Name()+"/")] = text + "\n"
 		}
 	}
 	return manifests, err
+}
+
+// lookup returns an installed service, or an empty map as Helm does for a missing object.
+func (r *release) lookup(_, kind, inNamespace, name string) (map[string]any, error) {
+	for _, s := range r.installed {
+		if kind == "Service" && s.Namespace == inNamespace && s.Name == name {
+			return runtime.DefaultUnstructuredConverter.ToUnstructured(s)
+		}
+	}
+	return map[string]any{}, nil
 }
 
 // join returns the manifests as one file with several documents.

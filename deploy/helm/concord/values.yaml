@@ -7,16 +7,24 @@
 mode: serve
 
 # Number of members. Before you decrease this number, remove the members with 'concord cluster remove'.
+# 0 stops the whole cluster, and retains the volumes.
 replicas: 3
+
+# The pod mounts its volume but runs no member, so that 'kubectl exec' can restore a backup. Requires replicas=1.
+maintenance: false
 
 # The objects have the name of the release. If this name does not contain nameOverride, "-" and nameOverride
 # are appended. fullnameOverride replaces the whole name.
 nameOverride: concord
 fullnameOverride: ""
+# Value of the label app.kubernetes.io/name, which all selectors use. It cannot change after the installation.
+# Default: the value of the installed cluster; otherwise "concord", or the alias of the chart as a dependency.
+nameLabel: ""
 
 image:
   repository: concord
   tag: "" # default: the appVersion of the chart
+  digest: "" # for example sha256:0123...; with a digest, the tag does not select the image
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
@@ -35,7 +43,8 @@ tls:
   peerSecretName: ""
 
 persistence:
-  # The log and the snapshots need about three times the size of the data.
+  # The log and the snapshots need about three times the size of the data. docs/KUBERNETES.md describes how
+  # to enlarge existing volumes.
   size: 4Gi
   storageClass: "" # default: the default class of the Kubernetes cluster
 
@@ -48,6 +57,12 @@ resources:
 extraArgs: []
 extraEnv: []
 
+# Additional volumes of the pods, their mounts in the container of the member, and init containers, in the syntax
+# of Kubernetes. The volume with the data has the name "data".
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+
 # DoNotSchedule: the numbers of members on any two nodes differ by at most one. ScheduleAnyway: the
 # scheduler can ignore this rule. The scheduler also prefers different zones.
 spreadOverNodes: DoNotSchedule
@@ -56,6 +71,7 @@ tolerations: []
 affinity: {}
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
 
 # The user of the image. OpenShift assigns its own user: set runAsUser, runAsGroup and fsGroup to null there.
 podSecurityContext:

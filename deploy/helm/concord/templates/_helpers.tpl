@@ -1,3 +1,8 @@
+{{/*
+'helm upgrade --reuse-values' ignores the defaults of a newer chart. Therefore, the templates read each value
+that an installed release can lack with the function get.
+*/}}
+
 {{/* Name of the objects. Kubernetes appends 11 characters to the name of a StatefulSet in a label of at most 63. */}}
 {{- define "concord.name" -}}
 {{- $name := .Release.Name }}
@@ -5,9 +10,35 @@
 {{- default $name .Values.fullnameOverride | trunc 52 | trimSuffix "-" }}
 {{- end }}
 
+{{/*
+Value of the label app.kubernetes.io/name. It distinguishes several copies of the chart in one release: a
+dependency uses its path below the top chart, which contains its alias. The selector of a StatefulSet is
+immutable, so an installed cluster keeps its value. The value is read from the service, because the
+StatefulSet is deleted when the volumes are enlarged.
+*/}}
+{{- define "concord.nameLabel" -}}
+{{- $path := .Template.BasePath | trimSuffix "/templates" | splitList "/charts/" | rest | join "." }}
+{{- if gt (len $path) 63 }}{{ $path = sha256sum $path | trunc 63 }}{{ end }}
+{{- $service := lookup "v1" "Service" .Release.Namespace (printf "%s-headless" (include "concord.name" .)) }}
+{{- $installed := dig "spec" "selector" "app.kubernetes.io/name" "" $service }}
+{{- coalesce (get .Values "nameLabel") $installed $path "concord" }}
+{{- end }}
+
 {{- define "concord.selector" -}}
-app.kubernetes.io/name: concord
+app.kubernetes.io/name: {{ include "concord.nameLabel" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "concord.podLabels" -}}
+{{- include "concord.selector" . }}
+{{- range $key, $value := get .Values "podLabels" | default dict }}
+{{- if hasKey (include "concord.selector" $ | fromYaml) $key }}{{ fail (printf "podLabels must not contain %s: the selectors use this label" $key) }}{{ end }}
+{{ quote $key }}: {{ quote $value }}
+{{- end }}
+{{- end }}
+
+{{- define "concord.image" -}}
+{{ .Values.image.repository }}:{{ default .Chart.AppVersion .Values.image.tag }}{{ with get .Values.image "digest" }}@{{ . }}{{ end }}
 {{- end }}
 
 {{/* DNS name of the headless service. Kubernetes replaces the variable when it starts a container. */}}
@@ -71,6 +102,15 @@ $(POD_NAME).{{ include "concord.domain" . }}
 - --peer-trusted-ca-file=/etc/concord/peer-tls/ca.crt
 - --peer-skip-client-san-verification
 {{- end }}
+{{- end }}
+
+{{/* The image has no program that only sleeps. This command waits for a member at a port that no member uses. */}}
+{{- define "concord.maintenanceArgs" -}}
+{{- if gt (int .Values.replicas) 1 }}{{ fail "maintenance requires replicas=1" }}{{ end -}}
+- watch
+- maintenance
+- --endpoints=127.0.0.1:1
+- --timeout=0
 {{- end }}
 
 {{/* The secrets that a pod mounts below /etc/concord, as a map from the directory to the name of the secret. */}}

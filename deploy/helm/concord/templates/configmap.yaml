@@ -5,6 +5,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "concord.selector" . | nindent 4 }}
 data:

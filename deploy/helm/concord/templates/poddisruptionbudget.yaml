@@ -3,6 +3,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "concord.name" . }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "concord.selector" . | nindent 4 }}
 spec:

@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "concord.name" . }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "concord.selector" . | nindent 4 }}
 spec:
@@ -16,6 +17,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "concord.name" . }}-headless
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "concord.selector" . | nindent 4 }}
     app.kubernetes.io/component: members

@@ -1,10 +1,13 @@
 {{- $name := include "concord.name" . }}
 {{- $serve := eq .Values.mode "serve" }}
+{{- $maintenance := get .Values "maintenance" }}
+{{- $extraVolumes := get .Values "extraVolumes" }}
 {{- $secrets := include "concord.secrets" . | fromYaml -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "concord.selector" . | nindent 4 }}
 spec:
@@ -19,7 +22,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "concord.selector" . | nindent 8 }}
+        {{- include "concord.podLabels" . | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
@@ -39,20 +42,24 @@ spec:
             matchLabels:
               {{- include "concord.selector" $ | nindent 14 }}
         {{- end }}
-      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" "initContainers" }}
       {{- with get $.Values $key }}
       {{- dict $key . | toYaml | nindent 6 }}
       {{- end }}
       {{- end }}
       containers:
         - name: concord
-          image: {{ printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) | quote }}
+          image: {{ include "concord.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [concord]
           args:
+            {{- if $maintenance }}
+            {{- include "concord.maintenanceArgs" . | nindent 12 }}
+            {{- else }}
             {{- include (ternary "concord.serveArgs" "concord.etcdArgs" $serve) . | nindent 12 }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
+            {{- end }}
             {{- end }}
           envFrom:
             - configMapRef: {name: {{ $name }}}
@@ -83,6 +90,7 @@ spec:
             - {name: gossip, containerPort: 7946}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
             {{- end }}
+          {{- if not $maintenance }}
           # /livez also succeeds while the member reads its data or waits for other members.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
@@ -100,6 +108,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 6
             failureThreshold: 3
+          {{- end }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
@@ -111,11 +120,17 @@ spec:
             {{- range $dir, $_ := $secrets }}
             - {name: {{ $dir }}, mountPath: /etc/concord/{{ $dir }}, readOnly: true}
             {{- end }}
-      {{- with $secrets }}
+            {{- with get .Values "extraVolumeMounts" }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      {{- if or $secrets $extraVolumes }}
       volumes:
-        {{- range $dir, $secret := . }}
+        {{- range $dir, $secret := $secrets }}
         - name: {{ $dir }}
           secret: {secretName: {{ quote $secret }}, defaultMode: 288} # 0440
+        {{- end }}
+        {{- with $extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- end }}
   volumeClaimTemplates:
