@@ -54,6 +54,14 @@ var parts = []part{
 		packages: []string{"bind9-dnsutils", "dnsmasq-base", "systemd-resolved", "prometheus", "nginx", "haproxy"}, programs: []string{"coredns"},
 	},
 	{
+		name: "records", about: "query each type of record through resolvers", run: (*test).records,
+		packages: []string{"dnsmasq-base", "unbound"},
+	},
+	{
+		name: "proxies", about: "use nginx and HAProxy with weights, failed instances and stopped members", run: (*test).proxyFaults,
+		packages: []string{"nginx", "haproxy"},
+	},
+	{
 		name: "bench-dns", about: "compare DNS queries per second with CoreDNS on etcd", run: (*test).benchDNS,
 		packages: []string{"dnsperf"}, programs: []string{"coredns", "etcd"},
 	},
@@ -63,7 +71,7 @@ var parts = []part{
 
 const (
 	quickParts   = "faults,quorum,mass-failure,checks"
-	defaultParts = quickParts + ",clients,bench-dns,bench-leases"
+	defaultParts = quickParts + ",clients,records,proxies,bench-dns,bench-leases"
 )
 
 func main() {
