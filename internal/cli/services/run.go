@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"slices"
@@ -106,13 +105,7 @@ func prepareInstance(ctx context.Context, c *client.Client, in service.Instance)
 
 // knownMembers returns the addresses of the members that one member knows. It needs no leader.
 func knownMembers(ctx context.Context, c *client.Client) (members []kv.Member, err error) {
-	var status struct {
-		Members []struct {
-			PeerAddrs   []string `json:"peer_addrs"`
-			ClientAddrs []string `json:"client_addrs"`
-		}
-	}
-	err = c.CallHTTP(ctx, http.MethodGet, "/v1/cluster/status", nil, &status)
+	status, err := c.ClusterStatus(ctx)
 	for _, m := range status.Members {
 		members = append(members, kv.Member{PeerAddrs: m.PeerAddrs, ClientAddrs: m.ClientAddrs})
 	}
