@@ -57,10 +57,9 @@ type DoubleBarrier struct {
 	size  int
 	opts  options
 
-	// These fields are set from Enter until Leave. The field lock owns the key of this participant.
-	// The field group is the ID of the participant's group.
-	lock  *Lock
-	group string
+	// Set from Enter until Leave.
+	lock  *Lock  // owns the key of this participant
+	group string // ID of the participant's group
 }
 
 // NewDoubleBarrier returns the double barrier with the given name. size is the number of participants in

@@ -16,7 +16,7 @@ type Counter struct {
 	store kv.KV
 	key   []byte
 
-	// The field last caches the counter's key and value, so that Add needs only one request if no
+	// last caches the counter's key and value, so that Add needs only one request if no
 	// other client has changed the counter. Add holds mu during its requests, so that concurrent
 	// calls in this process do not conflict.
 	mu   sync.Mutex

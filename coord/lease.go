@@ -30,15 +30,13 @@ var (
 // compensates for clocks that run at different speeds.
 type Lease struct {
 	// Set by NewLease, then read only.
-	store  kv.Leaser
-	id     kv.LeaseID
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	keeper *keeper
-	// The field shared is true if several locks can use the lease. The field requested is the TTL
-	// that the caller has asked for.
-	shared    bool
-	requested time.Duration
+	store     kv.Leaser
+	id        kv.LeaseID
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	keeper    *keeper
+	shared    bool          // several locks can use the lease
+	requested time.Duration // the TTL that the caller has asked for
 
 	renewals sync.WaitGroup
 	close    sync.Once
@@ -47,11 +45,11 @@ type Lease struct {
 	// The mutex of the keeper guards the following fields.
 
 	ttl time.Duration
-	// The field expires is the earliest time at which the store can delete the lease. It is the
-	// time at which the last successful renewal was sent, plus the TTL. The field deadline is the
-	// time at which l.ctx is canceled.
-	expires, deadline time.Time
-	nextRenewal       time.Time
+	// expires is the earliest time at which the store can delete the lease. It is the time at which
+	// the last successful renewal was sent, plus the TTL.
+	expires     time.Time
+	deadline    time.Time // when l.ctx is canceled
+	nextRenewal time.Time
 	// keys contains the lock keys that use the lease. The map value is normally nil. If a lock was
 	// released but its key must still be deleted, the value is the store that contains the key; see
 	// [Lease.free].

@@ -57,8 +57,8 @@ func Acquire(ctx context.Context, s kv.Store, name string, opts ...Option) (*Loc
 	return acquire(ctx, s, name, r.encode, &o)
 }
 
-// acquire waits until this process holds the lock with the given name. The parameter value is a
-// function that returns the value to store in the lock's key.
+// acquire waits until this process holds the lock with the given name. value returns the
+// value to store in the lock's key.
 func acquire(ctx context.Context, s kv.Store, name string, value func(*process) []byte, o *options) (*Lock, error) {
 	for tries := 1; ; tries++ {
 		l, err := newLock(ctx, s, o, func(id kv.LeaseID) string { return lockKey(name, id) })

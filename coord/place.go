@@ -26,7 +26,7 @@ type place struct {
 	created kv.Revision
 }
 
-// before returns a range request for the keys of this lock, newest first. The parameter last is the
+// before returns a range request for the keys of this lock, newest first. last is the
 // highest create revision to include. The request returns at most (p.limit + more) keys.
 func (p *place) before(last kv.Revision, more int) *kv.Range {
 	prefix := []byte(p.name + "/")
@@ -41,7 +41,7 @@ func (p *place) before(last kv.Revision, more int) *kv.Range {
 }
 
 // enter adds this client to the wait queue of the lock, and returns the keys of the clients that it
-// must wait for. It is safe to call enter again after an error. If the parameter try is true and
+// must wait for. It is safe to call enter again after an error. If try is true and
 // the client would have to wait, enter returns [ErrHeld] and does not add the client.
 //
 // enter does not read the queue in a transaction, because a transaction that reads a long queue
@@ -136,7 +136,7 @@ func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) 
 }
 
 // blocking returns nil if this client holds the lock. Otherwise it returns a list of keys, and the
-// client must wait until one of them is deleted. The parameter keys contains the keys before this
+// client must wait until one of them is deleted. keys contains the keys before this
 // client in the queue, newest first. Only the first p.limit of these keys are needed.
 func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	if len(keys) >= p.limit {

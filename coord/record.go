@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// shared is a special value of the field options.slots. It requests a shared lock.
+// shared is a special value of options.slots. It requests a shared lock.
 const shared = 0
 
 // record is the JSON value of a lock's key. The keys of elections, and the lock keys of other

@@ -79,10 +79,10 @@ type Catalog struct {
 // these keys can be missing.
 type entry struct {
 	instance *Instance
-	invalid  *InvalidKey // not nil if the instance key is invalid; the field instance is then nil
+	invalid  *InvalidKey // not nil if the instance key is invalid; instance is then nil
 	created  kv.Revision
 	retained *Instance
-	// The field checked is the modification revision of the key that stores the health state of the
+	// checked is the modification revision of the key that stores the health state of the
 	// instance, or 0 if this key does not exist.
 	checked kv.Revision
 	health  layout.HealthValue

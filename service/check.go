@@ -14,7 +14,7 @@ import (
 )
 
 // Check is a health check. Up to three members execute the check, and the majority decides the
-// state of the instance. Only the field URL is required.
+// state of the instance. Only URL is required.
 type Check struct {
 	// URL contains the type and the target of the check:
 	//   - tcp://HOST:PORT succeeds if the port accepts a connection.
@@ -96,7 +96,8 @@ func (c Check) Target() (host string, port uint16, err error) {
 	}
 	number, known := defaultPorts[u.Scheme]
 	if !known || u.Hostname() == "" {
-		return "", 0, invalidf("invalid check %s: must be tcp://HOST:PORT, http://HOST:PORT/PATH or grpc://HOST:PORT (with TLS: https, grpcs)", quoteURL(c.URL))
+		return "", 0, invalidf("invalid check %s: must be tcp://HOST:PORT, http://HOST:PORT/PATH or grpc://HOST:PORT "+
+			"(with TLS: https, grpcs)", quoteURL(c.URL))
 	}
 	if u.Port() != "" {
 		number, err = strconv.ParseUint(u.Port(), 10, 16)
@@ -136,20 +137,22 @@ type jsonCheck struct {
 	SkipVerify  bool         `json:"skip_verify,omitempty"`
 }
 
-// MarshalJSON implements [json.Marshaler]. Durations are strings such as "5s".
+// MarshalJSON writes durations as strings such as "5s".
 func (c Check) MarshalJSON() ([]byte, error) {
-	return json.Marshal(jsonCheck{c.URL, jsonDuration(c.Interval), jsonDuration(c.Timeout), c.UpAfter, c.DownAfter, jsonDuration(c.RemoveAfter), c.SkipVerify})
+	return json.Marshal(jsonCheck{
+		c.URL, jsonDuration(c.Interval), jsonDuration(c.Timeout), c.UpAfter, c.DownAfter, jsonDuration(c.RemoveAfter), c.SkipVerify,
+	})
 }
 
-// UnmarshalJSON implements [json.Unmarshaler]. It rejects unknown fields, because a misspelled field would
-// change the result of the check.
+// UnmarshalJSON rejects unknown fields, because a misspelled field would change the result of the check.
 func (c *Check) UnmarshalJSON(text []byte) error {
 	var j jsonCheck
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&j); err != nil {
 		if field, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
-			return invalidf("unknown field %.80s in the check: the fields are url, interval, timeout, up_after, down_after, remove_after and skip_verify", field)
+			return invalidf("unknown field %.80s in the check: "+
+				"the fields are url, interval, timeout, up_after, down_after, remove_after and skip_verify", field)
 		}
 		return err
 	}

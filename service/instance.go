@@ -134,7 +134,8 @@ func (in *Instance) validateValue() (err error) {
 	}
 	in.Weight = max(in.Weight, 1)
 	for _, tag := range in.Tags {
-		if tag == "" || !utf8.ValidString(tag) || strings.ContainsFunc(tag, func(r rune) bool { return r == ',' || r == ' ' || !unicode.IsPrint(r) }) {
+		forbidden := func(r rune) bool { return r == ',' || r == ' ' || !unicode.IsPrint(r) }
+		if tag == "" || !utf8.ValidString(tag) || strings.ContainsFunc(tag, forbidden) {
 			return invalidf("invalid tag %s: must be printable text without spaces and commas", quote(tag))
 		}
 	}
@@ -149,7 +150,8 @@ func (in *Instance) validateValue() (err error) {
 // ParseName returns the name of a service in lower case, or an error if the name is invalid.
 func ParseName(name string) (string, error) {
 	if !isLabel(name) {
-		return "", invalidf("invalid service name %s: must be 1 to %d letters, digits, hyphens and underscores, and start with a letter or digit", quote(name), maxName)
+		return "", invalidf("invalid service name %s: must be 1 to %d letters, digits, hyphens and underscores, "+
+			"and start with a letter or digit", quote(name), maxName)
 	}
 	return strings.ToLower(name), nil
 }
@@ -168,7 +170,8 @@ func consistsOf(text, other string) bool {
 
 func checkID(id string) error {
 	if len(id) > maxID || !consistsOf(id, "-_.:@[]") || id[0] == '-' || id[0] == '.' {
-		return invalidf("invalid instance ID %s: must be 1 to %d letters, digits and the characters -_.:@[], and not start with a hyphen or a dot", quote(id), maxID)
+		return invalidf("invalid instance ID %s: must be 1 to %d letters, digits and the characters -_.:@[], "+
+			"and not start with a hyphen or a dot", quote(id), maxID)
 	}
 	return nil
 }
@@ -208,7 +211,9 @@ func parseInstance(r layout.Ref, value []byte) (Instance, error) {
 	if err := decode(value, &stored); err != nil {
 		return Instance{}, err
 	}
-	in := Instance{Service: r.Service, ID: r.ID, Address: stored.Address, Port: stored.Port, Tags: stored.Tags, Meta: stored.Meta, Weight: stored.Weight}
+	in := Instance{
+		Service: r.Service, ID: r.ID, Address: stored.Address, Port: stored.Port, Tags: stored.Tags, Meta: stored.Meta, Weight: stored.Weight,
+	}
 	err := in.validateValue()
 	return in, err
 }

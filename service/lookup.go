@@ -136,8 +136,8 @@ func halved(before, after Service) bool {
 // watcher receives the changes of one service in the background, while the caller of Watch is busy.
 type watcher struct {
 	name    string
-	changed chan struct{} // closed when the method follow has returned
-	err     error         // set before the channel changed is closed
+	changed chan struct{} // closed when follow has returned
+	err     error         // set before changed is closed
 
 	mu      sync.Mutex
 	catalog Catalog

@@ -225,5 +225,7 @@ func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 }
 
 func deleteOps(r layout.Ref) []kv.Op {
-	return []kv.Op{{Kind: kv.OpDelete, Key: r.InstanceKey()}, {Kind: kv.OpDelete, Key: r.RetainedKey()}, {Kind: kv.OpDelete, Key: r.HealthKey()}}
+	return []kv.Op{
+		{Kind: kv.OpDelete, Key: r.InstanceKey()}, {Kind: kv.OpDelete, Key: r.RetainedKey()}, {Kind: kv.OpDelete, Key: r.HealthKey()},
+	}
 }

@@ -30,7 +30,7 @@ type failure struct {
 
 type failures struct {
 	queue []*failure          // oldest first; also contains instances that have recovered
-	byID  map[string]*failure // the entries of the field queue whose instances have not recovered
+	byID  map[string]*failure // the entries of queue whose instances have not recovered
 
 	retained map[string]bool // the IDs of the keys of the kind layout.Retained
 	// deregistered contains the instances that clients have removed. The copies that were stored

@@ -189,7 +189,7 @@ func (m *mirror) markAllChecks() {
 }
 
 // instanceChanged updates the counters and the failure list after a service instance has changed.
-// The argument before is the old instance, or the zero value for a new instance.
+// before is the old instance, or the zero value for a new instance.
 func (m *mirror) instanceChanged(ref layout.Ref, before service.Instance) {
 	s := m.services[ref.Service]
 	after, _ := m.catalog.Instance(ref.Service, ref.ID)

@@ -109,7 +109,8 @@ func (s *supervisor) retain(ctx context.Context, retentions map[string]retention
 	}
 	for name, r := range retentions { // the order has no effect
 		if r.starts {
-			s.log.Warn("mass failure: clients receive the last healthy instances of the service for at most five minutes", "service", name, "failed", r.failed, "instances", r.total)
+			s.log.Warn("mass failure: clients receive the last healthy instances of the service for at most five minutes",
+				"service", name, "failed", r.failed, "instances", r.total)
 		} else if r.ends {
 			s.log.Info("the mass failure of a service has ended", "service", name)
 		}

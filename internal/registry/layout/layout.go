@@ -57,7 +57,7 @@ func (r Ref) RetainedKey() []byte { return append(r.InstanceKey(), retainedSuffi
 // CheckKey returns the key of the health check of the instance.
 func (r Ref) CheckKey() []byte { return []byte(Checks + r.String()) }
 
-// VoteKey returns the key of the vote of a member. If the argument member is empty, VoteKey returns the prefix of
+// VoteKey returns the key of the vote of a member. If member is empty, VoteKey returns the prefix of
 // all votes for the instance.
 func (r Ref) VoteKey(member string) []byte { return []byte(Votes + r.String() + "/" + member) }
 

@@ -27,7 +27,7 @@ var ErrLocal = errors.New("this machine has no free file descriptor")
 const maxReason = 200
 
 // Run executes the health check c once; c must be valid. It returns nil if the target is healthy.
-// The argument members contains the addresses and ports of the cluster members. Run never connects
+// members contains the addresses and ports of the cluster members. Run never connects
 // to these ports.
 func Run(ctx context.Context, c service.Check, members []target.Host) error {
 	var d net.Dialer

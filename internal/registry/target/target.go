@@ -15,7 +15,9 @@ import (
 
 // metadata lists the cloud metadata services outside the link-local ranges: Alibaba, Azure, Oracle
 // (two addresses), Amazon and Google.
-var metadata = []string{"100.100.100.200", "168.63.129.16", "192.0.0.192", "fd00:c1::a9fe:a9fe", "fd00:ec2::254", "fd00:ec2::23", "fd20:ce::254"}
+var metadata = []string{
+	"100.100.100.200", "168.63.129.16", "192.0.0.192", "fd00:c1::a9fe:a9fe", "fd00:ec2::254", "fd00:ec2::23", "fd20:ce::254",
+}
 
 // Normalize returns the address that a connection to addr reaches. It removes the zone, and converts
 // IPv6 addresses that contain an IPv4 address: IPv4-mapped addresses, and NAT64 addresses (RFC 6052).
@@ -101,7 +103,7 @@ func normalizeHost(host string) string {
 	return addr.String()
 }
 
-// CheckPort returns an error if a member listens on this host and port. The argument host is an IP
+// CheckPort returns an error if a member listens on this host and port. host is an IP
 // address or a host name. A loopback address reaches the member that runs the health check, which
 // can be any member. For such an address, the ports of all members are therefore rejected.
 func CheckPort(members []Host, host string, port uint16) error {

@@ -142,11 +142,11 @@ type listWriter struct {
 	last  []byte // last key or level
 	more  bool   // there are more items than the limit
 	// hint is a text for the client. It is set if the filter uses a JSON field that none of the
-	// values has. The field skipped counts the values that the filter cannot evaluate.
+	// values has.
 	hint    string
-	skipped int64
-	sent    bool // a part of the response was sent
-	failed  bool // the client has closed the connection
+	skipped int64 // the number of values that the filter cannot evaluate
+	sent    bool  // a part of the response was sent
+	failed  bool  // the client has closed the connection
 }
 
 // isFull reports whether the response has reached its maximum number of items, and stores the
