@@ -4,7 +4,6 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -26,9 +25,7 @@ func (c *Client) ClearAlarm(ctx context.Context, a kv.Alarm) (cleared bool, err 
 
 // alarm sends req. All requests are idempotent.
 func (c *Client) alarm(ctx context.Context, req *pb.AlarmRequest) ([]kv.Alarm, error) {
-	resp, err := call(ctx, c, alwaysRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.AlarmResponse, error) {
-		return pb.NewMaintenanceClient(conn).Alarm(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewMaintenanceClient, pb.MaintenanceClient.Alarm, req))
 	if err != nil {
 		return nil, err
 	}

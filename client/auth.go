@@ -23,9 +23,7 @@ func authCall[Q proto.Message, R interface{ GetHeader() *pb.ResponseHeader }](
 	do func(pb.AuthClient, context.Context, Q, ...grpc.CallOption) (R, error),
 ) (R, kv.Header, error) {
 	extension.Set(req, &extension.Request{Wanted: true})
-	resp, err := call(ctx, c, again, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (R, error) {
-		return do(pb.NewAuthClient(conn), ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, again, unary(pb.NewAuthClient, do, req))
 	if err != nil {
 		return resp, kv.Header{}, err
 	}

@@ -26,7 +26,8 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	if serverKind(c.server.Load()) != concordServer {
-		return kv.Errorf(kv.Unsupported, "the server is etcd, which has no Concord backups; create a snapshot with etcdctl: %w", kv.ErrUnsupported)
+		return kv.Errorf(kv.Unsupported, "the server is etcd, which has no Concord backups; create a snapshot with etcdctl: %w",
+			kv.ErrUnsupported)
 	}
 	req := new(pb.SnapshotRequest)
 	extension.Set(req, &extension.SnapshotRequest{Wanted: true, Format: backupFormat})

@@ -31,6 +31,15 @@ const (
 // request is a function that sends one gRPC request over conn and returns the response.
 type request[R any] func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (R, error)
 
+// unary returns the request for a method of a generated gRPC client, such as pb.KVClient.Range.
+func unary[C, Q, R any](
+	newClient func(grpc.ClientConnInterface) C, method func(C, context.Context, Q, ...grpc.CallOption) (R, error), req Q,
+) request[R] {
+	return func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (R, error) {
+		return method(newClient(conn), ctx, req, opts...)
+	}
+}
+
 // call sends a request to one endpoint after another, until the request succeeds, fails with an
 // error that cannot be retried, or times out.
 func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
@@ -177,7 +186,10 @@ func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	default:
 		return err // the state machine returned it, or a check that also rejected the first try
 	}
-	return &kv.Error{Code: kv.Unavailable, Message: fmt.Sprintf("%v; an earlier attempt of the same call failed: %v", err, unknown), Err: unknown}
+	return &kv.Error{
+		Code: kv.Unavailable, Err: unknown,
+		Message: fmt.Sprintf("%v; an earlier attempt of the same call failed: %v", err, unknown),
+	}
 }
 
 // finalError returns the error of a call that is not retried any more. The parameter last is the

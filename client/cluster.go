@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
@@ -35,9 +34,7 @@ func (c *Client) Status(ctx context.Context, endpoint string) (kv.Status, error)
 func (c *Client) status(ctx context.Context, e *endpoint) (kv.Status, error) {
 	req := new(pb.StatusRequest)
 	extension.Set(req, &extension.Request{Wanted: true})
-	r, _, err := callEndpoint(ctx, e, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.StatusResponse, error) {
-		return pb.NewMaintenanceClient(conn).Status(ctx, req, opts...)
-	})
+	r, _, err := callEndpoint(ctx, e, unary(pb.NewMaintenanceClient, pb.MaintenanceClient.Status, req))
 	if err != nil {
 		return kv.Status{}, err
 	}
@@ -67,9 +64,7 @@ func (c *Client) status(ctx context.Context, e *endpoint) (kv.Status, error) {
 // Members returns the members, sorted by ID. It is a linearizable read.
 func (c *Client) Members(ctx context.Context) ([]kv.Member, error) {
 	req := &pb.MemberListRequest{Linearizable: true}
-	resp, err := call(ctx, c, alwaysRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.MemberListResponse, error) {
-		return pb.NewClusterClient(conn).MemberList(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberList, req))
 	if err != nil {
 		return nil, err
 	}
@@ -87,9 +82,7 @@ func (c *Client) AddMember(ctx context.Context, m kv.Member) (kv.Member, error) 
 		return kv.Member{}, kv.Errorf(kv.Unsupported, "a client request must not set the ID of a new member: %w", kv.ErrUnsupported)
 	}
 	req := &pb.MemberAddRequest{PeerURLs: toURLs(m.PeerAddrs), IsLearner: m.Learner}
-	resp, err := call(ctx, c, neverRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.MemberAddResponse, error) {
-		return pb.NewClusterClient(conn).MemberAdd(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, neverRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberAdd, req))
 	if err != nil {
 		return kv.Member{}, err
 	}
@@ -99,27 +92,21 @@ func (c *Client) AddMember(ctx context.Context, m kv.Member) (kv.Member, error) 
 // PromoteMember makes a learner a voter. The learner must have caught up with the leader.
 func (c *Client) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	req := &pb.MemberPromoteRequest{ID: uint64(id)}
-	_, err := call(ctx, c, neverRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.MemberPromoteResponse, error) {
-		return pb.NewClusterClient(conn).MemberPromote(ctx, req, opts...)
-	})
+	_, err := call(ctx, c, neverRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberPromote, req))
 	return err
 }
 
 // RemoveMember removes a member. Its ID cannot be used again.
 func (c *Client) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	req := &pb.MemberRemoveRequest{ID: uint64(id)}
-	_, err := call(ctx, c, neverRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.MemberRemoveResponse, error) {
-		return pb.NewClusterClient(conn).MemberRemove(ctx, req, opts...)
-	})
+	_, err := call(ctx, c, neverRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberRemove, req))
 	return err
 }
 
 // UpdateMember replaces the peer addresses of the member m.ID.
 func (c *Client) UpdateMember(ctx context.Context, m kv.Member) error {
 	req := &pb.MemberUpdateRequest{ID: uint64(m.ID), PeerURLs: toURLs(m.PeerAddrs)}
-	_, err := call(ctx, c, neverRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.MemberUpdateResponse, error) {
-		return pb.NewClusterClient(conn).MemberUpdate(ctx, req, opts...)
-	})
+	_, err := call(ctx, c, neverRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberUpdate, req))
 	return err
 }
 
@@ -137,9 +124,7 @@ func (c *Client) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	defer cancel()
 	var last error
 	for _, e := range c.endpoints {
-		_, _, err := callEndpoint(ctx, e, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.MoveLeaderResponse, error) {
-			return pb.NewMaintenanceClient(conn).MoveLeader(ctx, req, opts...)
-		})
+		_, _, err := callEndpoint(ctx, e, unary(pb.NewMaintenanceClient, pb.MaintenanceClient.MoveLeader, req))
 		if err == nil {
 			return nil
 		}

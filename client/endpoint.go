@@ -83,7 +83,8 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		if session != nil {
 			opts = append(opts, grpc.WithPerRPCCredentials(session))
 		}
-		conn, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(target, "%", "%25"), opts...) // the zone of an IPv6 address contains %, and this is a URL
+		// The zone of an IPv6 address contains %, and this is a URL.
+		conn, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(target, "%", "%25"), opts...)
 		if err != nil {
 			return nil, err
 		}
@@ -100,7 +101,8 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 // parseEndpoint returns the target to dial and the credentials of the connection.
 func parseEndpoint(address string, config func() *tls.Config) (target string, _ credentials.TransportCredentials, err error) {
 	if strings.ContainsFunc(address, func(r rune) bool { return unicode.IsControl(r) || r == utf8.RuneError }) {
-		return "", nil, kv.Errorf(kv.InvalidArgument, "endpoint %q contains an invalid character; use the form HOST:PORT, for example 127.0.0.1:2379", address)
+		return "", nil, kv.Errorf(kv.InvalidArgument,
+			"endpoint %q contains an invalid character; use the form HOST:PORT, for example 127.0.0.1:2379", address)
 	}
 	scheme, rest, ok := strings.Cut(address, "://")
 	if !ok {

@@ -223,6 +223,7 @@ func decodeHTTPError(address string, text []byte, status int) error {
 }
 
 func notConcord(address string, status int) error {
-	return kv.WithNextStep(kv.Errorf(kv.Unsupported, "%s responded with %d %s, which is not a response of a Concord member", address, status, http.StatusText(status)),
-		"check --endpoints; etcd and older versions of Concord do not have this function")
+	err := kv.Errorf(kv.Unsupported, "%s responded with %d %s, which is not a response of a Concord member",
+		address, status, http.StatusText(status))
+	return kv.WithNextStep(err, "check --endpoints; etcd and older versions of Concord do not have this function")
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
@@ -25,9 +24,7 @@ func (c *Client) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 		ext.Level = proto.Uint64(uint64(r.Level)) // etcd ignores the field and makes a strong read
 	}
 	extension.Set(req, ext)
-	resp, err := call(ctx, c, alwaysRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.RangeResponse, error) {
-		return pb.NewKVClient(conn).Range(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewKVClient, pb.KVClient.Range, req))
 	if err != nil {
 		return kv.RangeResult{}, err
 	}
@@ -67,9 +64,7 @@ func (c *Client) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	}
 	req := fromTxn(&t)
 	extension.Set(req, writeFields(t.ID))
-	resp, err := call(ctx, c, again, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.TxnResponse, error) {
-		return pb.NewKVClient(conn).Txn(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, again, unary(pb.NewKVClient, pb.KVClient.Txn, req))
 	if err != nil {
 		return kv.TxnResult{}, err
 	}
@@ -79,9 +74,7 @@ func (c *Client) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 // put executes a transaction with a single put as a Put request, which is cheaper.
 func (c *Client) put(ctx context.Context, op *kv.Op, id kv.RequestID, again retryPolicy) (kv.TxnResult, error) {
 	req := fromPut(op, writeFields(id))
-	resp, err := call(ctx, c, again, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.PutResponse, error) {
-		return pb.NewKVClient(conn).Put(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, again, unary(pb.NewKVClient, pb.KVClient.Put, req))
 	if err != nil {
 		return kv.TxnResult{}, err
 	}
@@ -95,9 +88,7 @@ func (c *Client) put(ctx context.Context, op *kv.Op, id kv.RequestID, again retr
 func (c *Client) delete(ctx context.Context, op *kv.Op, id kv.RequestID, again retryPolicy) (kv.TxnResult, error) {
 	req := fromDelete(op)
 	extension.Set(req, writeFields(id))
-	resp, err := call(ctx, c, again, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
-		return pb.NewKVClient(conn).DeleteRange(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, again, unary(pb.NewKVClient, pb.KVClient.DeleteRange, req))
 	if err != nil {
 		return kv.TxnResult{}, err
 	}
@@ -121,9 +112,7 @@ func hasTTL(t *kv.Txn) bool {
 func (c *Client) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) {
 	req := &pb.CompactionRequest{Revision: int64(rev)}
 	extension.Set(req, &extension.Request{Wanted: true})
-	resp, err := call(ctx, c, neverRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.CompactionResponse, error) {
-		return pb.NewKVClient(conn).Compact(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, neverRetry, unary(pb.NewKVClient, pb.KVClient.Compact, req))
 	if err != nil {
 		return kv.Header{}, err
 	}

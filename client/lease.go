@@ -52,9 +52,7 @@ func (c *Client) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 func (c *Client) grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	req := &pb.LeaseGrantRequest{ID: int64(g.ID), TTL: int64((g.TTL + time.Second - 1) / time.Second)}
 	extension.Set(req, &extension.WriteRequest{Wanted: true, TtlMs: proto.Uint64(milliseconds(g.TTL))})
-	resp, err := call(ctx, c, neverRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-		return pb.NewLeaseClient(conn).LeaseGrant(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, neverRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseGrant, req))
 	if err != nil {
 		return kv.LeaseResult{}, err
 	}
@@ -88,14 +86,15 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 	if deadline, ok := ctx.Deadline(); ok && len(c.endpoints) > 1 {
 		limit = min(limit, time.Until(deadline)/4)
 	}
-	resp, err := call(ctx, c, alwaysRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
+	renew := func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		limit = 2 * c.cfg.Stall
 		// Call the streaming method KeepAlive as a unary method, which needs fewer packets.
 		resp := new(pb.LeaseKeepAliveResponse)
 		return resp, conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
-	})
+	}
+	resp, err := call(ctx, c, alwaysRetry, renew)
 	if err != nil {
 		return kv.LeaseResult{}, err
 	}
@@ -110,9 +109,7 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 func (c *Client) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	req := &pb.LeaseRevokeRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})
-	resp, err := call(ctx, c, neverRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-		return pb.NewLeaseClient(conn).LeaseRevoke(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, neverRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, req))
 	if err != nil {
 		return kv.Header{}, err
 	}
@@ -122,9 +119,7 @@ func (c *Client) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 func (c *Client) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
 	req := &pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: keys}
 	extension.Set(req, &extension.Request{Wanted: true})
-	resp, err := call(ctx, c, alwaysRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.LeaseTimeToLiveResponse, error) {
-		return pb.NewLeaseClient(conn).LeaseTimeToLive(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseTimeToLive, req))
 	if err != nil {
 		return kv.LeaseResult{}, err
 	}
@@ -139,9 +134,7 @@ func (c *Client) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.L
 func (c *Client) Leases(ctx context.Context) (kv.LeasesResult, error) {
 	req := new(pb.LeaseLeasesRequest)
 	extension.Set(req, &extension.Request{Wanted: true})
-	resp, err := call(ctx, c, alwaysRetry, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
-		return pb.NewLeaseClient(conn).LeaseLeases(ctx, req, opts...)
-	})
+	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseLeases, req))
 	if err != nil {
 		return kv.LeasesResult{}, err
 	}

@@ -9,7 +9,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/concord-kv/concord/kv"
@@ -97,14 +96,16 @@ func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string
 	case s.loginLock <- struct{}{}:
 		defer func() { <-s.loginLock }()
 	case <-ctx.Done(): // the login of another call can take longer than the time limit of this one
-		return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: timeout while this call waited for another call to log in", Err: context.Cause(ctx)}
+		return &kv.Error{
+			Code: kv.Unavailable, Err: context.Cause(ctx),
+			Message: "nothing was done: timeout while this call waited for another call to log in",
+		}
 	}
 	if s.metadata.Load() != had {
 		return nil
 	}
-	resp, sent, err := callOnce(ctx, e, func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.AuthenticateResponse, error) {
-		return pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: s.user, Password: s.password}, opts...)
-	})
+	req := &pb.AuthenticateRequest{Name: s.user, Password: s.password}
+	resp, sent, err := callOnce(ctx, e, unary(pb.NewAuthClient, pb.AuthClient.Authenticate, req))
 	switch {
 	case errors.Is(err, kv.ErrAuthNotEnabled):
 		s.setToken("")

@@ -398,7 +398,8 @@ func (r *Request) LastRevision() (rev kv.Revision, ok bool, err error) {
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < 0 {
-		return 0, false, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid revision %q in the %s", shorten(text), source), "use the ID of the last event that was received")
+		return 0, false, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid revision %q in the %s", shorten(text), source),
+			"use the ID of the last event that was received")
 	}
 	return kv.Revision(n), true, nil
 }

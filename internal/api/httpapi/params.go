@@ -24,7 +24,8 @@ func parseParams(query string, route *Route) (p Params, err error) {
 		return p, nil
 	}
 	if p.values, err = url.ParseQuery(query); err != nil && !route.Lenient {
-		return p, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid query: %w", err), "percent-encode special characters, as in %26 for & and %3B for ;")
+		return p, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid query: %w", err),
+			"percent-encode special characters, as in %26 for & and %3B for ;")
 	}
 	if route.Lenient {
 		return p, nil

@@ -3,7 +3,7 @@
 //
 // To add an endpoint, declare it in package wire, and pass it with its handler to [Bind] in the function
 // Routes of a package below this one. Then run 'go generate ./api', and add the expected right to the
-// table of pages in the rights test of package server.
+// table named "pages" in server/rights_table_test.go.
 package httpapi
 
 import (
@@ -119,7 +119,8 @@ func (r *Request) ReadBody() ([]byte, error) {
 	case errors.As(err, &tooLarge):
 		return nil, errTooLarge(tooLarge.Limit)
 	case err != nil:
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request body is incomplete: %w; nothing was done", err), "send the request again")
+		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request body is incomplete: %w; nothing was done", err),
+			"send the request again")
 	}
 	return out.Bytes(), nil
 }
@@ -196,12 +197,14 @@ func NoRoute(routes []Route) http.HandlerFunc {
 		shown := shorten(r.URL.Path)
 		for _, reserved := range consulPaths {
 			if rest, ok := strings.CutPrefix(r.URL.Path, reserved); ok && (rest == "" || rest[0] == '/') {
-				WriteError(w, kv.WithNextStep(kv.Errorf(kv.NotFound, "the path %s belongs to Consul's API, which this port does not serve", shown), "use "+Prefix+"keys for keys; GET "+Prefix+"openapi.yaml describes all routes"))
+				WriteError(w, kv.WithNextStep(kv.Errorf(kv.NotFound, "the path %s belongs to Consul's API, which this port does not serve", shown),
+					"use "+Prefix+"keys for keys; GET "+Prefix+"openapi.yaml describes all routes"))
 				return
 			}
 		}
 		closest := slices.MinFunc(routes, func(a, b Route) int { return spelling.Distance(a.Path, shown) - spelling.Distance(b.Path, shown) })
-		WriteError(w, kv.WithNextStep(kv.Errorf(kv.NotFound, "unknown path %s", shown), "the most similar route is "+closest.Method+" "+closest.Path+"; GET "+Prefix+"openapi.yaml describes all routes"))
+		WriteError(w, kv.WithNextStep(kv.Errorf(kv.NotFound, "unknown path %s", shown),
+			"the most similar route is "+closest.Method+" "+closest.Path+"; GET "+Prefix+"openapi.yaml describes all routes"))
 	}
 }
 

@@ -13,14 +13,12 @@ import (
 	"time"
 
 	"golang.org/x/net/netutil"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/kv"
 )
@@ -83,18 +81,8 @@ func (s *Starting) text() string {
 	return "the member does not serve requests yet: " + *s.reason.Load()
 }
 
-// unavailable returns the error for all gRPC calls while the member is starting. The error details
-// contain the reason "STARTING", which makes Concord's clients retry the call.
-func (s *Starting) unavailable() error {
-	st := status.New(codes.Unavailable, s.text())
-	detailed, err := st.WithDetails(&errdetails.ErrorInfo{
-		Domain: "concord", Reason: "STARTING", Metadata: map[string]string{"message": s.text()},
-	})
-	if err != nil {
-		return st.Err()
-	}
-	return detailed.Err()
-}
+// unavailable returns the error for all gRPC calls while the member is starting.
+func (s *Starting) unavailable() error { return wire.StartingStatus(s.text()) }
 
 func (s *Starting) pages(origins []string) http.Handler {
 	mux := http.NewServeMux()

@@ -148,7 +148,8 @@ func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberCha
 func (a *api) checkSeveralVoters(ctx context.Context) error {
 	all, err := a.cluster.Members(ctx)
 	if voters := slices.DeleteFunc(slices.Clone(all), func(m kv.Member) bool { return m.Learner }); err == nil && len(voters) == 1 {
-		err = kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the cluster has no other voter that could be the leader"), "add members, or promote a learner")
+		err = kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the cluster has no other voter that could be the leader"),
+			"add members, or promote a learner")
 	}
 	return err
 }
@@ -161,7 +162,8 @@ func (a *api) moveLeader(ctx context.Context, which *wire.MemberRef) (wire.Membe
 			return wire.MemberChange{}, err
 		}
 		if to.Learner {
-			return wire.MemberChange{}, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%s is a learner and cannot be the leader", which.Member), "promote it first, or choose a voter")
+			return wire.MemberChange{}, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%s is a learner and cannot be the leader", which.Member),
+				"promote it first, or choose a voter")
 		}
 	} else if err := a.checkSeveralVoters(ctx); err != nil {
 		return wire.MemberChange{}, err
@@ -189,7 +191,9 @@ func (a *api) leave(ctx context.Context, which *wire.MemberRef) (wire.MemberChan
 		return wire.MemberChange{}, err
 	}
 	if which.Member != "" && which.Member != m.Name && which.Member != self.String() {
-		return wire.MemberChange{}, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "this member is %s (%v), not %s; nothing was done", m.Name, self, which.Member), "send the request to the member that should leave")
+		return wire.MemberChange{}, kv.WithNextStep(
+			kv.Errorf(kv.FailedPrecondition, "this member is %s (%v), not %s; nothing was done", m.Name, self, which.Member),
+			"send the request to the member that should leave")
 	}
 	return wire.MemberChange{Member: wire.FromMember(&m)}, overseer.Leave(ctx)
 }
@@ -219,7 +223,8 @@ func (a *api) find(ctx context.Context, text string) (found kv.Member, err error
 	case 1:
 		return found, nil
 	}
-	return kv.Member{}, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%d members have the name %s", len(ids), text), "use one of the IDs "+strings.Join(ids, ", "))
+	return kv.Member{}, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%d members have the name %s", len(ids), text),
+		"use one of the IDs "+strings.Join(ids, ", "))
 }
 
 func (a *api) reads(ctx context.Context, _ *wire.None) (out wire.Reads, err error) {

@@ -65,7 +65,8 @@ func (a *api) revokeToken(r *httpapi.Request, _ *wire.None) (out wire.RevokedTok
 var errSecretAsName = &kv.Error{Code: kv.InvalidArgument, Message: "the secret of an access token cannot be used as its name"}
 
 func rejectSecret() error {
-	return kv.WithNextStep(errSecretAsName, "use the ID or name of the token; revoke the token if other people can read this command or request")
+	return kv.WithNextStep(errSecretAsName,
+		"use the ID or name of the token; revoke the token if other people can read this command or request")
 }
 
 // findToken returns the access token whose ID, SHA-256 or name is the given text. It searches the
@@ -134,7 +135,8 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 		if isToken || !a.isUser(ctx, name) {
 			return nil
 		}
-		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "a user and an access token have the same name %s", name), "write user:"+name+" or token:"+name)
+		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "a user and an access token have the same name %s", name),
+			"write user:"+name+" or token:"+name)
 	case isToken && errors.Is(err, kv.ErrTokenNotFound):
 		if id, bad := parseID(name); bad == nil {
 			q.Token = id // the token may be revoked or not exist yet, or the caller may not see it
@@ -143,7 +145,8 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 		return err
 	case isToken, errors.Is(err, errSecretAsName):
 		return err
-	case errors.Is(err, kv.ErrTokenNotFound) || kv.CodeOf(err) == kv.PermissionDenied: // a user without the right to list tokens may ask for itself
+	case errors.Is(err, kv.ErrTokenNotFound) || kv.CodeOf(err) == kv.PermissionDenied:
+		// A user without the right to list tokens may ask for itself.
 		q.User = name
 		return nil
 	}

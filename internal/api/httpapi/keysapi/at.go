@@ -29,7 +29,8 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 			return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the time of the parameter \"at\" is in the future"), "use an earlier time")
 		}
 	} else if ago = p.Duration("at"); p.Err() != nil || ago == 0 {
-		return 0, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "missing or invalid value of the parameter \"at\""), "write a duration before now, as in at=90s, or a time, as in at=2026-01-31T12:00:00Z")
+		return 0, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "missing or invalid value of the parameter \"at\""),
+			"write a duration before now, as in at=90s, or a time, as in at=2026-01-31T12:00:00Z")
 	}
 	now, err := a.clock.now(ctx, a.Store)
 	if err != nil {
@@ -37,7 +38,8 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	}
 	rev := a.Capabilities.RevisionAt(now - kv.Time(ago.Milliseconds()))
 	if rev == 0 {
-		return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the store has no state from this time (parameter \"at\")"), "use a later time; 'concord cluster reads' shows how long old states are retained")
+		return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the store has no state from this time (parameter \"at\")"),
+			"use a later time; 'concord cluster reads' shows how long old states are retained")
 	}
 	return rev, nil
 }

@@ -80,7 +80,8 @@ func parseETags(name string, lines []string) (t etags, err error) {
 }
 
 func errETag(name string) error {
-	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid header %s; nothing was done", name), "write the ETag of a response, as in "+name+`: "17", or *`)
+	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid header %s; nothing was done", name),
+		"write the ETag of a response, as in "+name+`: "17", or *`)
 }
 
 func (t *etags) contains(rev kv.Revision) bool { return t.any || slices.Contains(t.revisions, rev) }
@@ -175,8 +176,11 @@ func firstKey(res *kv.RangeResult) *kv.KeyValue {
 // also sets the current ETag.
 func conditionFailed(w http.ResponseWriter, key []byte, k *kv.KeyValue) error {
 	if k == nil {
-		return kv.WithNextStep(fmt.Errorf("%w, because the key %s does not exist; nothing was done", wire.ErrConditionFailed, shown(key)), "remove the header If-Match to create the key")
+		return kv.WithNextStep(fmt.Errorf("%w, because the key %s does not exist; nothing was done", wire.ErrConditionFailed, shown(key)),
+			"remove the header If-Match to create the key")
 	}
 	w.Header()["Etag"] = []string{etag(k.ModRevision)}
-	return kv.WithNextStep(fmt.Errorf("%w, because the key %s exists at revision %d; nothing was done", wire.ErrConditionFailed, shown(key), k.ModRevision), "read the key again, and send its ETag in the header If-Match")
+	return kv.WithNextStep(
+		fmt.Errorf("%w, because the key %s exists at revision %d; nothing was done", wire.ErrConditionFailed, shown(key), k.ModRevision),
+		"read the key again, and send its ETag in the header If-Match")
 }

@@ -132,7 +132,8 @@ func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
 		return err
 	}
 	if r.Header.Get("Content-Range") != "" { // RFC 9110, section 14.5
-		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "PUT cannot replace a part of a value; nothing was done"), "send the complete value, without the header Content-Range")
+		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "PUT cannot replace a part of a value; nothing was done"),
+			"send the complete value, without the header Content-Range")
 	}
 	if op.Value, err = r.ReadBody(); err != nil {
 		return err
@@ -167,7 +168,8 @@ func putOp(r *httpapi.Request, key []byte) (op kv.Op, err error) {
 func parseLease(text string) (kv.LeaseID, error) {
 	id, err := strconv.ParseInt(text, 16, 64)
 	if err != nil || id <= 0 {
-		return 0, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid lease ID; nothing was done"), "write the ID in hexadecimal, as 'concord lease ls' prints it")
+		return 0, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid lease ID; nothing was done"),
+			"write the ID in hexadecimal, as 'concord lease ls' prints it")
 	}
 	return kv.LeaseID(id), nil
 }
@@ -217,7 +219,8 @@ func (a *api) deleteOrClear(w http.ResponseWriter, r *httpapi.Request) error {
 	case len(prefix) == 0:
 		return errEmptyPrefix()
 	case r.Header.Get("If-Match") != "" || r.Header.Get("If-None-Match") != "":
-		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "If-Match and If-None-Match apply to one key, not to a prefix; nothing was deleted"), "use POST /v1/txn")
+		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "If-Match and If-None-Match apply to one key, not to a prefix; nothing was deleted"),
+			"use POST /v1/txn")
 	}
 	res, err := r.Store.Txn(r.Context(), kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: prefix, End: kv.Prefix(prefix)}}})
 	if err != nil {
@@ -233,11 +236,13 @@ func writeDeleted(w http.ResponseWriter, res *kv.TxnResult) {
 }
 
 func errKeyAndPrefix() error {
-	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters \"key\" and \"prefix\" cannot be combined; nothing was done"), "set one of them")
+	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameters \"key\" and \"prefix\" cannot be combined; nothing was done"),
+		"set one of them")
 }
 
 // errEmptyPrefix returns the error for a request to delete an empty prefix. Such a request is often
 // a mistake, caused by a shell variable that is not set.
 func errEmptyPrefix() error {
-	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "an empty prefix matches all keys; nothing was deleted"), "check that the variable in the request is set; to delete all keys, use 'concord del --all'")
+	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "an empty prefix matches all keys; nothing was deleted"),
+		"check that the variable in the request is set; to delete all keys, use 'concord del --all'")
 }

@@ -75,16 +75,19 @@ func (a *api) patch(w http.ResponseWriter, r *httpapi.Request) error {
 func readPatch(r *httpapi.Request) ([]byte, error) {
 	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // an invalid type is empty
 	switch kind {
-	case "", "application/merge-patch+json", "application/json", "text/plain", "application/x-www-form-urlencoded": // the last one is curl's default
+	case "", "application/merge-patch+json", "application/json", "text/plain", "application/x-www-form-urlencoded":
+		// The last type is curl's default.
 	default:
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "PATCH does not support the type %q; nothing was done", kind), "send a JSON merge patch (RFC 7396) with Content-Type: application/merge-patch+json")
+		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "PATCH does not support the type %q; nothing was done", kind),
+			"send a JSON merge patch (RFC 7396) with Content-Type: application/merge-patch+json")
 	}
 	change, err := r.ReadBody()
 	if err != nil {
 		return nil, err
 	}
 	if change, err = io.ReadAll(httpapi.DecodeText(bytes.NewReader(change))); err != nil || !json.Valid(change) {
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request body is not valid JSON; nothing was done"), `send the fields to change, as in {"port": 8080, "old": null}`)
+		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request body is not valid JSON; nothing was done"),
+			`send the fields to change, as in {"port": 8080, "old": null}`)
 	}
 	return bytes.TrimSpace(change), nil
 }
@@ -105,7 +108,8 @@ func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []
 	var old []byte
 	if k != nil {
 		if old = bytes.TrimPrefix(k.Value, []byte("\uFEFF")); !json.Valid(old) {
-			return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the value of the key %s is not JSON; nothing was done", shown(k.Key)), "replace the value with PUT")
+			return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the value of the key %s is not JSON; nothing was done", shown(k.Key)),
+				"replace the value with PUT")
 		}
 		if !p.Has("ttl") && !p.Has("lease") {
 			if op.Lease, op.TTL = k.Lease, 0; k.Expires != 0 {
@@ -124,7 +128,8 @@ func mergeJSON(target, patch []byte, depth int) ([]byte, error) {
 		return patch, nil
 	}
 	if depth >= maxDepth {
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the patch has more than %d nested objects; nothing was done", maxDepth), "replace the value with PUT")
+		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the patch has more than %d nested objects; nothing was done", maxDepth),
+			"replace the value with PUT")
 	}
 	object, err := parseObject(target)
 	if err != nil {

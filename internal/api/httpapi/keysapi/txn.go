@@ -62,7 +62,8 @@ func appendResult(send httpapi.Parts, out []byte, res *kv.OpResult, op *kv.Op, n
 // keys, so that the error can report which condition is false.
 func toTxn(t *wire.Transaction) (out kv.Txn, err error) {
 	if len(t.Then) == 0 && len(t.Else) == 0 {
-		return out, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the transaction has no operations"), `add the field "then", as in "then": [{"put": "a", "value": "1"}]`)
+		return out, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the transaction has no operations"),
+			`add the field "then", as in "then": [{"put": "a", "value": "1"}]`)
 	}
 	for i := range t.If {
 		if out.Compare, err = appendCompares(out.Compare, &t.If[i]); err != nil {
@@ -86,7 +87,8 @@ func toTxn(t *wire.Transaction) (out kv.Txn, err error) {
 	if len(t.Else) == 0 {
 		for i := range t.If {
 			key, _ := conditionKey(&t.If[i]) // appendCompares has checked it
-			out.Failure = append(out.Failure, kv.Op{Kind: kv.OpRange, Range: &kv.Range{Key: key, KeysOnly: t.If[i].Value == nil && t.If[i].ValueBase64 == ""}})
+			read := &kv.Range{Key: key, KeysOnly: t.If[i].Value == nil && t.If[i].ValueBase64 == ""}
+			out.Failure = append(out.Failure, kv.Op{Kind: kv.OpRange, Range: read})
 		}
 	}
 	return out, nil
@@ -104,7 +106,9 @@ func txnFailure(t *wire.Transaction, res *kv.TxnResult) error {
 		if k != nil {
 			state = fmt.Sprintf("exists at revision %d", k.ModRevision)
 		}
-		return kv.WithNextStep(fmt.Errorf("%w: the key %[3]s of condition %[2]d %[4]s; nothing was done", wire.ErrConditionFailed, i+1, shown(key), state), "read the keys again, or add operations in the field else")
+		return kv.WithNextStep(
+			fmt.Errorf("%w: the key %[3]s of condition %[2]d %[4]s; nothing was done", wire.ErrConditionFailed, i+1, shown(key), state),
+			"read the keys again, or add operations in the field else")
 	}
 	return wire.ErrConditionFailed
 }
@@ -146,7 +150,8 @@ func appendCompares(out []kv.Compare, c *wire.Condition) ([]kv.Compare, error) {
 		out = append(out, kv.Compare{Key: key, Target: kv.CompareValue, Relation: kv.Equal, Value: value})
 	}
 	if len(out) == before {
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the condition has a key but no comparison"), "add exists, value, mod_revision, create_revision or version")
+		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the condition has a key but no comparison"),
+			"add exists, value, mod_revision, create_revision or version")
 	}
 	return out, nil
 }
@@ -209,14 +214,17 @@ func toOp(o *wire.Operation) (op kv.Op, err error) {
 			return op, err
 		}
 		if len(op.Key) == 0 {
-			return op, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the field %s is empty", f.name), "check that the variable in the request is set")
+			return op, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the field %s is empty", f.name),
+				"check that the variable in the request is set")
 		}
 		if f.prefix {
 			op.End = kv.Prefix(op.Key)
 		}
 	}
 	if chosen != 1 {
-		return op, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the operation needs one of the fields put, get, get_prefix, delete and delete_prefix"), `write one operation per object, as in {"put": "a", "value": "1"}`)
+		return op, kv.WithNextStep(
+			kv.Errorf(kv.InvalidArgument, "the operation needs one of the fields put, get, get_prefix, delete and delete_prefix"),
+			`write one operation per object, as in {"put": "a", "value": "1"}`)
 	}
 	if op.Kind != kv.OpPut {
 		if o.Value != nil || o.ValueBase64 != "" || o.TTL != "" || o.Lease != "" {

@@ -64,7 +64,8 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 			return err
 		}
 	}
-	if ws.stream, err = r.NewStream(httpapi.Hooks{KeepAlive: ws.requestProgress, End: func() { go ws.end() }, Memory: ws.memory(r, ranges)}); err != nil {
+	hooks := httpapi.Hooks{KeepAlive: ws.requestProgress, End: func() { go ws.end() }, Memory: ws.memory(r, ranges)}
+	if ws.stream, err = r.NewStream(hooks); err != nil {
 		return err
 	}
 	ws.mu.Lock()
@@ -316,7 +317,9 @@ func rangesOf(p *httpapi.Params) (out []keyRange, err error) {
 	case len(out) == 0:
 		return []keyRange{{[]byte{0}, []byte{0}}}, nil
 	case len(out) > maxRanges:
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request has %d keys and prefixes; at most %d are allowed", len(out), maxRanges), "open a second stream, or use a common prefix")
+		return nil, kv.WithNextStep(
+			kv.Errorf(kv.InvalidArgument, "the request has %d keys and prefixes; at most %d are allowed", len(out), maxRanges),
+			"open a second stream, or use a common prefix")
 	}
 	slices.SortFunc(out, func(a, b keyRange) int { return bytes.Compare(a.key, b.key) })
 	merged := out[:1]
