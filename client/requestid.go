@@ -25,10 +25,11 @@ type requestIDs struct {
 // clientIDs tracks the sequence numbers of the pending requests of one client ID.
 type clientIDs struct {
 	client [16]byte
-	// The field next is the first unused sequence number. The field base is the lowest sequence
-	// number of a pending request; it equals next if no request is pending. Bit i of inProgress is
-	// set while the request with the number base+i is pending.
-	base, next uint64
+	// base is the lowest sequence number of a pending request. It equals next if no request is pending.
+	base uint64
+	// next is the first unused sequence number.
+	next uint64
+	// inProgress has bit i set while the request with the number base+i is pending.
 	inProgress uint64
 }
 
