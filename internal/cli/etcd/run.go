@@ -93,7 +93,8 @@ func runEtcd(
 	group.Go(func() error { return serve.ServeClients(ctx, node, etcdCluster{node, v}, cfg, sd.Follow(node)) })
 	group.Go(func() error {
 		if node.Ready(ctx) == nil {
-			log.Info("ready to serve client requests", "urls", v.text("listen-client-urls"))
+			// Tools such as Testcontainers wait for this message or for this status in the log of etcd.
+			log.Info("ready to serve client requests", "urls", v.text("listen-client-urls"), "status", "SERVING")
 		}
 		return nil // ServeClients returns the error of a failed member
 	})
