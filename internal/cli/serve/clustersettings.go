@@ -14,6 +14,8 @@ import (
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
+const defaultPeerAddr = ":2380"
+
 type clusterSettings struct {
 	Name        string   `set:"cluster" usage:"name of the cluster to form or join; members with the same name and secret discover each other"`
 	Secret      string   `set:"secret" usage:"cluster secret, the same on all members (see 'concord secret'); with --env prod use --secret-file or CONCORD_SECRET"`
@@ -72,7 +74,7 @@ func (c *clusterSettings) check(s *serveSettings) error {
 	}
 	c.findMember = s.Name == "" && s.DataDir == ""
 	c.findPorts = c.findMember && s.Env == "dev" && s.ClientAddr == "" && s.Peers.Addr == ""
-	s.Peers.Addr = cmp.Or(s.Peers.Addr, ":2380")
+	s.Peers.Addr = cmp.Or(s.Peers.Addr, defaultPeerAddr)
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -27,6 +28,8 @@ type initOptions struct {
 	cluster                       string
 	expect                        int
 	clientAddr, peerAddr, dataDir string
+
+	defaultHost bool // hosts contains the name of this host, because --host is not set
 }
 
 const (
@@ -101,7 +104,7 @@ func (o *initOptions) check(dir string) error {
 		return err
 	}
 	if len(o.hosts) == 0 {
-		o.hosts = []string{"localhost"}
+		o.hosts, o.defaultHost = []string{"localhost"}, true
 		if host, err := os.Hostname(); err == nil {
 			o.hosts[0] = host
 		}
@@ -184,6 +187,11 @@ func (o *initOptions) nextSteps(dir string) string {
 	if o.dataDir != "" {
 		fmt.Fprintf(&b, " --data-dir %s", cmdutil.ShellQuote(o.dataDir))
 	}
+	if join := o.peerAddrs(); len(join) > 0 && o.expect > 1 {
+		fmt.Fprintf(&b, " --join %s", cmdutil.ShellQuote(strings.Join(join, ",")))
+	} else if o.expect > 1 {
+		fmt.Fprintf(&b, "\n\nIf the network does not support multicast, add --join with the addresses of the members.")
+	}
 	fmt.Fprintf(&b, "\n\nThen run on this machine:\n\n")
 	for _, line := range []string{
 		"export CONCORD_ENDPOINTS=" + cmdutil.ShellQuote(strings.Join(o.endpoints(), ",")),
@@ -198,6 +206,21 @@ func (o *initOptions) nextSteps(dir string) string {
 		fmt.Fprintf(&b, "  %s\n", line)
 	}
 	return b.String()
+}
+
+// peerAddrs returns the addresses at which the members find each other without multicast. It
+// returns none without --host, because the other members are then unknown.
+func (o *initOptions) peerAddrs() (all []string) {
+	if o.defaultHost {
+		return nil
+	}
+	_, port, _ := net.SplitHostPort(cmp.Or(o.peerAddr, defaultPeerAddr)) // validated by check
+	for _, host := range o.hosts {
+		if !isLoopback(host) && !strings.HasPrefix(host, "*") {
+			all = append(all, net.JoinHostPort(host, port))
+		}
+	}
+	return all
 }
 
 func (o *initOptions) endpoints() (all []string) {
