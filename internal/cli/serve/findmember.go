@@ -54,6 +54,28 @@ func (s *serveSettings) findMember(log *slog.Logger) error {
 	return nil
 }
 
+// checkStrayData rejects a new member in the default directory if existing data are probably meant
+// for it, such as a restored backup. The member would ignore these data and form an empty cluster.
+func (s *serveSettings) checkStrayData() error {
+	if s.dataBase == "" {
+		return nil
+	}
+	if started, err := backup.Started(s.DataDir); started || err != nil {
+		return nil // the start of the member reports the error
+	}
+	peers, _ := cmdutil.ParsePeers(s.Peers.All) // validated by check
+	for _, m := range backup.FindStray(s.dataBase, s.DataDir) {
+		if m.Name != s.Name && peers[m.Name] != "" {
+			continue // another member of this cluster
+		}
+		return cmdutil.Usage(
+			fmt.Errorf("%s contains the data of the member %s, but this member would start without data in %s", m.Dir, m.Name, s.DataDir),
+			fmt.Sprintf("To use the data, set --name %s --data-dir %s (name and data-dir in a settings file). "+
+				"To start without them, set --data-dir to a new directory.", cmdutil.ShellQuote(m.Name), cmdutil.ShellQuote(m.Dir)))
+	}
+	return nil
+}
+
 // With --env dev, several members can be started on one machine with the same command line. Each
 // member has its own directory, and uses the next free client port and peer port.
 const (

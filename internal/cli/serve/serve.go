@@ -111,6 +111,9 @@ func (p *memberProcess) run(ctx context.Context, s serveSettings) (again bool, e
 	if err := s.findMember(p.log); err != nil {
 		return false, err
 	}
+	if err := s.checkStrayData(); err != nil {
+		return false, err
+	}
 	endTraces, err := s.Traces.start(ctx, s.Name, p.log)
 	if err != nil {
 		return false, err

@@ -38,7 +38,8 @@ type serveSettings struct {
 	Traces     TraceSettings
 	TLS        tlsSettings
 
-	clients net.Listener // for clients; set by findPorts
+	clients  net.Listener // for clients; set by findPorts
+	dataBase string       // contains the default data directories; empty if --data-dir is set
 }
 
 type peerSettings struct {
@@ -115,7 +116,9 @@ func (s *serveSettings) check() error {
 		return err
 	}
 	s.Log.Level = cmp.Or(s.Log.Level, "info")
-	s.DataDir = cmp.Or(s.DataDir, filepath.Join(base, s.Cluster.Name, s.Name))
+	if s.DataDir == "" {
+		s.dataBase, s.DataDir = base, filepath.Join(base, s.Cluster.Name, s.Name)
+	}
 	s.ClientAddr = cmp.Or(s.ClientAddr, cmdutil.DefaultEndpoint)
 	if err := errors.Join(s.Requests.check(), s.Limits.Check(), s.Web.check(), s.Metrics.check()); err != nil {
 		return err

@@ -1,0 +1,37 @@
+package backup
+
+import (
+	"path/filepath"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// FindStray returns the data that a new member in the directory own would ignore by mistake: a data
+// directory that contains own, or a restored backup that no member has used. It searches base and
+// the two levels below it, and skips the directories that it cannot read.
+func FindStray(base, own string) []FoundMember {
+	return findStray(vfs.OS(), filepath.Clean(base), filepath.Clean(own), 2)
+}
+
+func findStray(fsys vfs.FS, dir, own string, levels int) (found []FoundMember) {
+	if dir == own || strings.Contains(filepath.Base(dir), ".aside-") {
+		return nil
+	}
+	if f, err := memberfile.Load(fsys, dir); err == nil {
+		containsOwn := strings.HasPrefix(own, dir+string(filepath.Separator))
+		if f.ClusterID != 0 && !f.Left && (containsOwn || f.StartCount == 0) {
+			return []FoundMember{{Dir: dir, Name: f.Name}}
+		}
+		return nil
+	}
+	if levels == 0 {
+		return nil
+	}
+	names, _ := fsys.ReadDir(dir)
+	for _, name := range names {
+		found = append(found, findStray(fsys, filepath.Join(dir, name), own, levels-1)...)
+	}
+	return found
+}
