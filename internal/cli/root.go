@@ -50,6 +50,7 @@ func NewRootCommand(std cmdutil.Streams) *cobra.Command {
 	addCommands(root, std)
 	rejectUnknownTopics(root)
 	checkArgs(root)
+	rejectRepeatedFlags(root)
 	addCompletion(root)
 	return root
 }

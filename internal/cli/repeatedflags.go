@@ -1,0 +1,48 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// selectingFlags are the flags that select keys, files or directories. If a second value replaced
+// the first, a command would ignore data that the user has named: 'concord apply --prune' would even
+// delete them. For all other flags the last value is used, so that an alias can set defaults.
+var selectingFlags = []string{
+	"prefix", "to", "where", "until", "with-lock",
+	"file", "files", "dir", "data-dir", "config", "join-file", "secret-file", "root-token-file", "token-file",
+	"tls-ca", "tls-cert", "tls-key", "tls-client-ca", "peer-tls-ca", "peer-tls-cert", "peer-tls-key",
+	"etcd-cacert", "etcd-cert", "etcd-key",
+}
+
+// rejectRepeatedFlags makes cmd and its subcommands accept only one value for each selecting flag.
+func rejectRepeatedFlags(cmd *cobra.Command) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		_, isList := f.Value.(pflag.SliceValue)
+		selectsPrunedKeys := f.Name == "name" && cmd.Name() == "apply"
+		if !isList && f.Value.Type() != "bool" && (slices.Contains(selectingFlags, f.Name) || selectsPrunedKeys) {
+			f.Value = &singleValue{Value: f.Value, flag: f}
+		}
+	})
+	for _, sub := range cmd.Commands() {
+		rejectRepeatedFlags(sub)
+	}
+}
+
+// singleValue is a flag value that cannot be replaced with a different value.
+type singleValue struct {
+	pflag.Value
+	flag *pflag.Flag
+	text string
+}
+
+func (v *singleValue) Set(text string) error {
+	if v.flag.Changed && text != v.text {
+		return fmt.Errorf("the flag accepts only one value, and is already set to %q; nothing was done", v.text)
+	}
+	v.text = text
+	return v.Value.Set(text)
+}

@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+// Each flag with one text value must be in one of these lists, as "FLAG" or as "COMMAND --FLAG".
+var (
+	acceptOneValue = strings.Split("prefix,to,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
+		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
+		"etcd-cacert,etcd-cert,etcd-key", ",")
+	useLastValue = strings.Fields(`address allow auth-token check client-addr cluster consistency dns-addr endpoint endpoints env
+		etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
+		on-lost order output peer-addr rate-limit secret signal sort tls-min-version tls-server-name token trace-endpoint
+		trace-protocol trace-sample user value`)
+)
+
+func TestRepeatedFlags(t *testing.T) {
+	var visit func(cmd *cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if kind := f.Value.Type(); kind == "string" || kind == "NAME" {
+				checkRepeatedFlag(t, cmd, f)
+			}
+		})
+		for _, sub := range cmd.Commands() {
+			visit(sub)
+		}
+	}
+	visit(NewRootCommand(cmdutil.Streams{}))
+}
+
+func checkRepeatedFlag(t *testing.T, cmd *cobra.Command, f *pflag.Flag) {
+	t.Helper()
+	flag, name := "--"+f.Name, cmd.CommandPath()+" --"+f.Name
+	if err := cmd.Flags().Parse([]string{flag, "first", flag, "first"}); err != nil {
+		t.Errorf("%s twice with the same value: %v", name, err)
+	}
+	err := cmd.Flags().Parse([]string{flag, "first", flag, "second"})
+	switch {
+	case slices.Contains(acceptOneValue, f.Name) || slices.Contains(acceptOneValue, cmd.Name()+" "+flag):
+		if err == nil || !strings.Contains(err.Error(), "only one value") {
+			t.Errorf("%s with two values: got the error %v, want a rejection", name, err)
+		}
+	case slices.Contains(useLastValue, f.Name):
+		if err != nil || f.Value.String() != "second" {
+			t.Errorf("%s with two values: got %q and the error %v, want the last value", name, f.Value, err)
+		}
+	default:
+		t.Errorf("%s is new: add it to acceptOneValue and selectingFlags if it selects keys or files, otherwise to useLastValue", name)
+	}
+}
