@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/etcd"
+	"github.com/concord-kv/concord/internal/cli/keys"
 )
 
 // Main runs the command in the arguments of this process, and returns its exit code.
@@ -33,8 +34,15 @@ func Main() int {
 		}
 		daemon.TuneRuntime()
 		std, flush = daemon.MemberOutput()
-	} else if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
-		signals = append(signals, syscall.SIGHUP) // a closed terminal: delete temporary files
+	}
+	// A closed terminal ends a command in order, so that it deletes its temporary files. For serve
+	// and etcd, SIGHUP requests a reload. nohup ignores the signal.
+	if command != "serve" && command != "etcd" && !signal.Ignored(syscall.SIGHUP) {
+		signals = append(signals, syscall.SIGHUP)
+		if command == "dev" {
+			// The shell and the kernel can each send SIGHUP. The second one must not end the deletion of the data.
+			signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+		}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	context.AfterFunc(ctx, stop) // a second signal ends the program immediately
@@ -74,6 +82,9 @@ func discardGRPCLog() {
 // Run runs the command in args, and returns its exit code.
 func Run(ctx context.Context, args []string, std cmdutil.Streams) int {
 	root := NewRootCommand(std)
+	if cmd, _, err := root.Find(args); err == nil && cmd.CommandPath() == "concord ls" {
+		args = keys.ResolveLevelFlag(args)
+	}
 	root.SetArgs(args)
 	return cmdutil.Report(std.Err, root.ExecuteContext(ctx))
 }

@@ -123,11 +123,13 @@ func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 }
 
 // similarCommands returns suggestions for an unknown command name. They are the subcommands of cmd
-// with a similar name, and the commands one level deeper with exactly this name.
+// with this synonym or else with a similar name, and the commands one level deeper with exactly this name.
 func similarCommands(cmd *cobra.Command, name string) (similar []string) {
+	hasSynonym := func(sub *cobra.Command) bool { return slices.Contains(sub.SuggestFor, name) }
+	isSynonym := slices.ContainsFunc(cmd.Commands(), hasSynonym)
 	for _, sub := range cmd.Commands() {
 		part := strings.HasPrefix(sub.Name(), name) || strings.HasPrefix(name, sub.Name())
-		if sub.IsAvailableCommand() && (part || isSimilar(sub.Name(), name) || slices.Contains(sub.SuggestFor, name)) {
+		if sub.IsAvailableCommand() && (hasSynonym(sub) || !isSynonym && (part || isSimilar(sub.Name(), name))) {
 			similar = append(similar, sub.CommandPath())
 		}
 		for _, deeper := range sub.Commands() {

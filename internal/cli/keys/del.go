@@ -23,7 +23,7 @@ func NewDelCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var opts delOptions
 	cmd := &cobra.Command{
-		Use: "del KEY", Short: "Delete a key, or several keys",
+		Use: "del KEY", Short: "Delete a key, or several keys", SuggestFor: []string{"delete", "remove", "rm"},
 		Long: "Delete a key, or several keys, and print the number of deleted keys. If no key was\n" +
 			"deleted, the exit code is 3.\n\n" +
 			"On a terminal, the command displays the first keys and asks before it deletes several.",

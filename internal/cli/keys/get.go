@@ -3,9 +3,11 @@ package keys
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -36,7 +38,7 @@ func NewGetCommand(std cmdutil.Streams) *cobra.Command {
 	var keys cmdutil.RangeFlags
 	var list bool
 	cmd := &cobra.Command{
-		Use: "get KEY", Short: "Print a key, or several keys",
+		Use: "get KEY", Short: "Print a key, or several keys", SuggestFor: []string{"read", "cat"},
 		Long: "Print the value of a key, or several keys. If KEY does not exist, the exit code is 3.",
 		Example: "  concord get greeting\n  concord get --prefix svc/ -o json\n  concord get svc/a --to svc/f\n" +
 			"  concord get --keys db/host db/port db/user\n" +
@@ -117,8 +119,31 @@ func printRange(ctx context.Context, env *cmdutil.Env, r kv.Range, single bool) 
 		if err != nil {
 			return err
 		}
-		return printRangeResult(&env.Printer, r, res, single)
+		err = printRangeResult(&env.Printer, r, res, single)
+		if errors.Is(err, kv.ErrKeyNotFound) {
+			return suggestPrefix(ctx, env.Streams, s, r, err)
+		}
+		return err
 	})
+}
+
+// suggestPrefix adds a hint to notFound if keys exist below the missing key of r. This requires
+// another request, which scripts send only for a key that ends with a slash.
+func suggestPrefix(ctx context.Context, std cmdutil.Streams, s kv.KV, r kv.Range, notFound error) error {
+	prefix := string(r.Key)
+	if !strings.HasSuffix(prefix, "/") {
+		if !cmdutil.IsTerminal(std.Err) {
+			return notFound
+		}
+		prefix += "/"
+	}
+	r.Key, r.End, r.Sort = []byte(prefix), kv.Prefix([]byte(prefix)), kv.Sort{}
+	r.Limit, r.KeysOnly, r.NoCount = 1, true, true
+	if res, err := s.Range(ctx, r); err != nil || len(res.KVs) == 0 {
+		return notFound
+	}
+	command := "concord get --prefix " + cmdutil.ShellQuote(cmdutil.OneLine(prefix))
+	return cmdutil.WithHint(notFound, "Other keys start with this name. To print them, run: "+command)
 }
 
 func printRangeResult(printer *cmdutil.Printer, r kv.Range, res kv.RangeResult, single bool) error {

@@ -21,20 +21,20 @@ import (
 func NewListCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var opts getOptions
-	var level, tree bool
+	var oneLevel, tree bool
 	cmd := &cobra.Command{
-		Use: "ls [PREFIX]", Short: "List all keys, or the keys that start with PREFIX",
-		Long: "List all keys, or the keys that start with PREFIX. With --level, list only one level,\n" +
+		Use: "ls [PREFIX]", Short: "List all keys, or the keys that start with PREFIX", SuggestFor: []string{"list"},
+		Long: "List all keys, or the keys that start with PREFIX. With --one-level, list only one level,\n" +
 			"as a directory listing does: keys with a common start up to the next / are one line.\n\n" +
 			"The keys that Concord reserves for its own data are hidden. To list them, specify the\n" +
 			"PREFIX " + kv.ReservedPrefix,
-		Example: "  concord ls\n  concord ls svc/ -o value\n  concord ls --level svc/\n  concord ls --count",
+		Example: "  concord ls\n  concord ls svc/ -o value\n  concord ls --one-level svc/\n  concord ls --count",
 		Args:    cobra.MaximumNArgs(1),
 	}
 	opts.addFlags(env, cmd.Flags())
 	cmd.Flags().Bool("prefix", true, "accepted for compatibility with get")
 	cmd.Flags().Lookup("prefix").Hidden = true
-	cmd.Flags().BoolVar(&level, "level", false, "list one level, with the number of keys below each name")
+	cmd.Flags().BoolVar(&oneLevel, "one-level", false, "list one level, with the number of keys below each name")
 	cmd.Flags().BoolVar(&tree, "tree", false, "list all levels as a tree, with the number of keys below each name")
 	return env.Command(cmd, []string{"value", "table", "json", "jsonl"}, func(ctx context.Context, args []string) error {
 		if err := cmdutil.CheckKeys(cmd.Flags(), 0, len(args)); err != nil {
@@ -50,17 +50,17 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if !level && !tree {
+		if !oneLevel && !tree {
 			return listRange(ctx, env, r, prefix)
 		}
 		for _, name := range []string{"sort", "order", "count"} {
 			if cmd.Flags().Changed(name) {
-				return cmdutil.Usagef("--level and --tree cannot be combined with --%s", name)
+				return cmdutil.Usagef("--one-level and --tree cannot be combined with --%s", name)
 			}
 		}
 		switch formatSet := cmd.Flags().Changed("output"); {
-		case level && tree:
-			return cmdutil.Usagef("--level and --tree cannot be combined")
+		case oneLevel && tree:
+			return cmdutil.Usagef("--one-level and --tree cannot be combined")
 		case tree && (formatSet || opts.limit > 0):
 			return cmdutil.Usagef("--tree cannot be combined with --output and --limit")
 		case tree:
@@ -72,6 +72,31 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return listLevel(ctx, env, r, prefix)
 	})
+}
+
+// ResolveLevelFlag returns the command line of 'concord ls' with --one-level in place of each --level
+// that has this meaning. With the name of a consistency as its value, --level means --consistency.
+// The flag parser cannot distinguish the two forms.
+func ResolveLevelFlag(args []string) []string {
+	args = slices.Clone(args)
+	for i, arg := range args {
+		if arg == "--" {
+			break
+		}
+		name, value, attached := strings.Cut(arg, "=")
+		if name != "--level" {
+			continue
+		}
+		if !attached && i+1 < len(args) {
+			value = args[i+1]
+		}
+		_, notConsistency := kv.ParseReadLevel(value)
+		_, notBool := strconv.ParseBool(value)
+		if attached && notBool == nil || !attached && notConsistency != nil {
+			args[i] = "--one-level" + arg[len(name):]
+		}
+	}
+	return args
 }
 
 // listRange lists the keys in the range r, which has this prefix. Reserved keys are hidden.

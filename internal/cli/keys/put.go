@@ -28,7 +28,7 @@ func NewPutCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var opts putOptions
 	cmd := &cobra.Command{
-		Use: "put KEY [VALUE]", Short: "Write a key",
+		Use: "put KEY [VALUE]", Short: "Write a key", SuggestFor: []string{"set", "write"},
 		Long: "Write a key. Without VALUE, or if VALUE is -, the value is read from standard\n" +
 			"input. If a condition is not met, nothing is written and the exit code is 4.",
 		Example: "  concord put greeting hello\n  concord put cert < cert.pem\n" +
