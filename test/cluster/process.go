@@ -3,13 +3,13 @@ package cluster
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"regexp"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -23,13 +23,16 @@ type Process struct {
 	Cmd   *exec.Cmd
 	Ended chan struct{} // closed after the process has ended and Cmd.ProcessState is set
 
+	awaited atomic.Bool // the caller has killed the process or has received its result
+
 	mu     sync.Mutex
 	output bytes.Buffer
 	log    io.WriteCloser // nil: output is only in memory
 }
 
-// Start starts cmd. If logFile is not empty, it appends the output to this file. On Linux, the
-// process ends when the calling program ends.
+// Start starts cmd. It records the standard output and the standard error, unless cmd has its own
+// writer for them. If logFile is not empty, it also appends the recorded output to this file. On
+// Linux, the process ends when the calling program ends.
 func Start(cmd *exec.Cmd, logFile string) (*Process, error) {
 	p := &Process{Cmd: cmd, Ended: make(chan struct{})}
 	if logFile != "" {
@@ -39,7 +42,12 @@ func Start(cmd *exec.Cmd, logFile string) (*Process, error) {
 		}
 		p.log = log
 	}
-	cmd.Stdout, cmd.Stderr = p, p
+	if cmd.Stdout == nil {
+		cmd.Stdout = p
+	}
+	if cmd.Stderr == nil {
+		cmd.Stderr = p
+	}
 	endWithParent(cmd)
 	if err := cmd.Start(); err != nil {
 		p.closeLog()
@@ -100,25 +108,36 @@ func (p *Process) WaitFor(pattern *regexp.Regexp) (string, error) {
 // Kill sends SIGKILL and waits until the process has ended. It does nothing if p is nil.
 func (p *Process) Kill() {
 	if p != nil {
+		p.awaited.Store(true)
 		_ = p.Cmd.Process.Kill() // it may have ended
 		<-p.Ended
 	}
 }
 
-// Terminate sends SIGTERM and waits until the process has ended. It returns an error if the
-// exit code is not 0. After two minutes it kills the process.
-func (p *Process) Terminate() error {
-	if err := p.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
+// Terminate sends SIGTERM and then calls Wait. It is an error if the process has already ended.
+func (p *Process) Terminate() error { return p.Stop(syscall.SIGTERM) }
+
+// Stop is like Terminate with another signal.
+func (p *Process) Stop(signal os.Signal) error {
+	p.awaited.Store(true)
+	if err := p.Cmd.Process.Signal(signal); err != nil {
 		return err
 	}
+	return p.Wait()
+}
+
+// Wait waits until the process has ended. It returns an [exec.ExitError] if the exit code is not 0.
+// After two minutes it kills the process and returns another error.
+func (p *Process) Wait() error {
+	p.awaited.Store(true)
 	select {
 	case <-p.Ended:
 	case <-time.After(startTimeout):
 		p.Kill()
-		return fmt.Errorf("the process did not end within %v after SIGTERM", startTimeout)
+		return fmt.Errorf("the process did not end within %v", startTimeout)
 	}
 	if !p.Cmd.ProcessState.Success() {
-		return errors.New(p.Cmd.ProcessState.String())
+		return &exec.ExitError{ProcessState: p.Cmd.ProcessState}
 	}
 	return nil
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
+
+	"github.com/concord-kv/concord/test/cluster"
 )
 
 // hashicorpStore is hashicorp/raft with raft-wal and a plain Go map as its state
@@ -47,15 +49,19 @@ func openHashicorp(dir string, members int) (store, error) {
 	if err := s.nodes[0].BootstrapCluster(raft.Configuration{Servers: servers}).Error(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	err := cluster.Retry(context.Background(), 10*time.Second, func(context.Context) error {
 		for i, n := range s.nodes {
 			if n.State() == raft.Leader {
 				s.leader, s.fsm = n, machines[i]
-				return s, nil
+				return nil
 			}
 		}
+		return errors.New("no leader")
+	})
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
 	}
-	return nil, errors.Join(errors.New("no leader"), s.Close())
+	return s, nil
 }
 
 func (s *hashicorpStore) start(dir string, id int, t raft.Transport, fsm raft.FSM) error {

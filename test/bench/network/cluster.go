@@ -17,22 +17,25 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
+
+	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/loopback"
 )
 
-// cluster contains the server processes of one store, and the connections of the clients.
-type cluster struct {
+// servers contains the server processes of one store, and the connections of the clients.
+type servers struct {
 	name      string
 	program   string
 	builds    []string   // paths of the program; every restart uses the next build
 	args      [][]string // command-line arguments of each member
-	processes []*exec.Cmd
+	processes []*cluster.Process
 	endpoints []string
+	releases  []func() // end the reservations of the addresses
 	tls       *tls.Config
 	conns     []*clientv3.Client
 	login     login
@@ -42,9 +45,9 @@ type cluster struct {
 }
 
 // start starts the members and connects to them.
-func (s *settings) start(ctx context.Context, name string) (*cluster, error) {
+func (s *settings) start(ctx context.Context, name string) (*servers, error) {
 	builds := strings.Split(s.programs[programOf(name)], ",")
-	c := &cluster{name: name, program: builds[0], builds: builds}
+	c := &servers{name: name, program: builds[0], builds: builds}
 	if c.program == "" {
 		return c, fmt.Errorf("no program is set for store %q", name)
 	}
@@ -65,11 +68,11 @@ func (s *settings) start(ctx context.Context, name string) (*cluster, error) {
 	}
 	var clients, peers, etcdPeers, concordPeers []string
 	for i := range s.members {
-		client, err := freeAddr()
+		client, err := c.reserve()
 		if err != nil {
 			return c, err
 		}
-		peer, err := freeAddr()
+		peer, err := c.reserve()
 		if err != nil {
 			return c, err
 		}
@@ -102,7 +105,7 @@ func (s *settings) start(ctx context.Context, name string) (*cluster, error) {
 			return c, err
 		}
 	}
-	c.processes = make([]*exec.Cmd, s.members)
+	c.processes = make([]*cluster.Process, s.members)
 	for i := range c.processes {
 		if err := c.launch(i); err != nil {
 			return c, err
@@ -117,7 +120,7 @@ func (s *settings) start(ctx context.Context, name string) (*cluster, error) {
 }
 
 // withCluster calls f with a new cluster of a store. Then it removes the cluster, and cancels the context of f.
-func (s *settings) withCluster(ctx context.Context, name string, f func(context.Context, *cluster) error) (err error) {
+func (s *settings) withCluster(ctx context.Context, name string, f func(context.Context, *servers) error) (err error) {
 	own := *s
 	if own.dir, err = os.MkdirTemp(s.dir, "cluster-"); err != nil {
 		return err
@@ -136,33 +139,32 @@ func (s *settings) withCluster(ctx context.Context, name string, f func(context.
 // startTwin starts a second cluster of the same store as the given cluster. A benchmark can then
 // put an additional load on only one of the two clusters, and compare them. The last argument is
 // the name of this load.
-func (s *settings) startTwin(ctx context.Context, of *cluster, more string) (*cluster, error) {
+func (s *settings) startTwin(ctx context.Context, of *servers, more string) (*servers, error) {
 	return s.start(ctx, of.name+"+"+more)
 }
 
 // launch starts or restarts a member.
-func (c *cluster) launch(i int) error {
-	p := exec.Command(c.program, c.args[i]...)
-	p.Stderr = os.Stderr
-	p.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	c.processes[i] = p
-	return p.Start()
-}
-
-// kill stops a member with SIGKILL.
-func (c *cluster) kill(i int) error {
-	err := c.processes[i].Process.Kill()
-	_ = c.processes[i].Wait() // the error is expected after SIGKILL
+func (c *servers) launch(i int) (err error) {
+	cmd := exec.Command(c.program, c.args[i]...)
+	cmd.Stderr = os.Stderr
+	c.processes[i], err = cluster.Start(cmd, "")
 	return err
 }
 
+// reserve returns an address that is reserved until stop is called.
+func (c *servers) reserve() (string, error) {
+	addr, release, err := loopback.Reserve()
+	if err == nil {
+		c.releases = append(c.releases, release)
+	}
+	return addr, err
+}
+
 // restart kills all members, starts them again and waits until they accept writes.
-func (c *cluster) restart(ctx context.Context) error {
+func (c *servers) restart(ctx context.Context) error {
 	c.program = c.builds[(slices.Index(c.builds, c.program)+1)%len(c.builds)]
-	for i := range c.processes {
-		if err := c.kill(i); err != nil {
-			return err
-		}
+	for _, p := range c.processes {
+		p.Kill()
 	}
 	for i := range c.processes {
 		if err := c.launch(i); err != nil {
@@ -173,7 +175,7 @@ func (c *cluster) restart(ctx context.Context) error {
 }
 
 // leader returns the position of the leader in the list of members, or -1.
-func (c *cluster) leader(ctx context.Context) int {
+func (c *servers) leader(ctx context.Context) int {
 	for i, endpoint := range c.endpoints {
 		s, err := c.conns[i].Status(ctx, endpoint)
 		if err == nil && s.Leader == s.Header.MemberId {
@@ -185,7 +187,7 @@ func (c *cluster) leader(ctx context.Context) int {
 
 // connect opens the connections and waits until the members accept writes. The first
 // connection goes to the first member, the second to the second, and so on.
-func (c *cluster) connect(ctx context.Context, conns int) error {
+func (c *servers) connect(ctx context.Context, conns int) error {
 	for i := range conns {
 		client, err := clientv3.New(clientv3.Config{
 			Endpoints: []string{c.endpoints[i%len(c.endpoints)]}, TLS: c.tls, DialTimeout: 30 * time.Second,
@@ -201,37 +203,39 @@ func (c *cluster) connect(ctx context.Context, conns int) error {
 }
 
 // ready waits until a put succeeds on every connection.
-func (c *cluster) ready(ctx context.Context) error {
+func (c *servers) ready(ctx context.Context) error {
 	for _, client := range c.conns {
-		ctx, cancel := context.WithTimeout(ctx, time.Minute)
-		defer cancel()
-		for {
-			if _, err := client.Put(ctx, "ready", ""); err == nil {
-				break
-			} else if ctx.Err() != nil {
-				return fmt.Errorf("not ready: %w", err)
-			}
+		if err := waitForPut(ctx, client); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (c *cluster) stop() {
+func waitForPut(ctx context.Context, client *clientv3.Client) error {
+	return cluster.Retry(ctx, time.Minute, func(ctx context.Context) error {
+		_, err := client.Put(ctx, "ready", "")
+		return err
+	})
+}
+
+func (c *servers) stop() {
 	for _, conn := range c.conns {
 		_ = conn.Close() // errors no longer matter after the measurement
 	}
 	if c.telemetry != nil {
 		c.telemetry()
 	}
-	for i, p := range c.processes {
-		if p != nil && p.Process != nil {
-			_ = c.kill(i) // the process may have exited already
-		}
+	for _, p := range c.processes {
+		p.Kill()
+	}
+	for _, release := range c.releases {
+		release()
 	}
 }
 
 // cpu returns the CPU time that all members have used.
-func (c *cluster) cpu() (total time.Duration, err error) {
+func (c *servers) cpu() (total time.Duration, err error) {
 	each, err := c.memberCPU()
 	for _, used := range each {
 		total += used
@@ -240,15 +244,21 @@ func (c *cluster) cpu() (total time.Duration, err error) {
 }
 
 // memberCPU returns the CPU time that each member has used.
-func (c *cluster) memberCPU() (each []time.Duration, err error) {
+func (c *servers) memberCPU() (each []time.Duration, err error) {
 	for _, p := range c.processes {
+		select {
+		case <-p.Ended:
+			each = append(each, p.Cmd.ProcessState.UserTime()+p.Cmd.ProcessState.SystemTime())
+			continue
+		default:
+		}
 		// Linux derives the ID of a process's clock from the process ID and a clock type. Type 2 is
 		// the CPU time: see clock_getcpuclockid(3). This clock is more precise than /proc, which
 		// counts in hundredths of a second.
 		const scheduled = 2
 		var taken unix.Timespec
-		if err := unix.ClockGettime(int32(^p.Process.Pid<<3|scheduled), &taken); err != nil {
-			return nil, fmt.Errorf("CPU time of process %d: %w", p.Process.Pid, err)
+		if err := unix.ClockGettime(int32(^p.Cmd.Process.Pid<<3|scheduled), &taken); err != nil {
+			return nil, fmt.Errorf("CPU time of process %d: %w", p.Cmd.Process.Pid, err)
 		}
 		each = append(each, time.Duration(taken.Nano()))
 	}
@@ -257,9 +267,9 @@ func (c *cluster) memberCPU() (each []time.Duration, err error) {
 
 // memory returns the sum of a field of /proc/PID/status over all members, in MiB. The
 // field is VmRSS or VmHWM, for example.
-func (c *cluster) memory(field string) (total float64, err error) {
+func (c *servers) memory(field string) (total float64, err error) {
 	for _, p := range c.processes {
-		data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Process.Pid))
+		data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Cmd.Process.Pid))
 		if err != nil {
 			return 0, err
 		}
@@ -272,7 +282,7 @@ func (c *cluster) memory(field string) (total float64, err error) {
 			}
 		}
 		if kb == 0 {
-			return 0, fmt.Errorf("/proc/%d/status has no field %s", p.Process.Pid, field)
+			return 0, fmt.Errorf("/proc/%d/status has no field %s", p.Cmd.Process.Pid, field)
 		}
 		total += kb / 1024
 	}
@@ -280,21 +290,13 @@ func (c *cluster) memory(field string) (total float64, err error) {
 }
 
 // resetPeakMemory resets VmHWM, the peak resident memory, to the current resident memory.
-func (c *cluster) resetPeakMemory() error {
+func (c *servers) resetPeakMemory() error {
 	for _, p := range c.processes {
-		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.Process.Pid), []byte("5"), 0); err != nil {
+		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.Cmd.Process.Pid), []byte("5"), 0); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-func freeAddr() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), l.Close()
 }
 
 // certificate writes a self-signed certificate for loopback. It returns the file names

@@ -37,7 +37,7 @@ const (
 )
 
 // measureFanout opens the watchers on each cluster, and then measures the clusters alternately.
-func (s *settings) measureFanout(ctx context.Context, clusters []*cluster, op string) ([][]result, error) {
+func (s *settings) measureFanout(ctx context.Context, clusters []*servers, op string) ([][]result, error) {
 	f := fanouts[op]
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -69,7 +69,7 @@ func (s *settings) measureFanout(ctx context.Context, clusters []*cluster, op st
 // measure writes to the key fanoutKey and waits until each watcher has received every change. Each
 // watch event counts as one operation. The latency of an event is measured from the start of the
 // put that caused it.
-func (f fanout) measure(ctx context.Context, c *cluster, receivers []*eventCounter, size int) (measurement, error) {
+func (f fanout) measure(ctx context.Context, c *servers, receivers []*eventCounter, size int) (measurement, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	before, err := c.cpu()
@@ -125,7 +125,7 @@ type eventCounter struct {
 }
 
 // openCounter opens a watch stream on connection n and creates watchesPerStream watches on it.
-func openCounter(ctx context.Context, c *cluster, n int) (*eventCounter, error) {
+func openCounter(ctx context.Context, c *servers, n int) (*eventCounter, error) {
 	stream, err := openRawWatch(ctx, c.conns[n%len(c.conns)].ActiveConnection())
 	if err != nil {
 		return nil, err

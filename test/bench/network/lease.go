@@ -17,7 +17,7 @@ import (
 // store, of which only one has the leases, and measures them alternately for three TTLs. If there
 // are three members, the leader is killed and restarted halfway. No lease may expire while it is
 // renewed; after the renewals stop, all leases must expire.
-func (s *settings) measureLeases(ctx context.Context, clusters []*cluster) error {
+func (s *settings) measureLeases(ctx context.Context, clusters []*servers) error {
 	for _, plain := range clusters {
 		if err := s.measureLeasesOf(ctx, plain); err != nil {
 			return fmt.Errorf("%s: leases: %w", plain.name, err)
@@ -26,13 +26,13 @@ func (s *settings) measureLeases(ctx context.Context, clusters []*cluster) error
 	return nil
 }
 
-func (s *settings) measureLeasesOf(ctx context.Context, plain *cluster) error {
+func (s *settings) measureLeasesOf(ctx context.Context, plain *servers) error {
 	loaded, err := s.startTwin(ctx, plain, "leases")
 	defer loaded.stop()
 	if err != nil {
 		return err
 	}
-	pair := []*cluster{loaded, plain}
+	pair := []*servers{loaded, plain}
 	for _, c := range pair {
 		if err := s.fill(ctx, c, s.keys); err != nil {
 			return err
@@ -86,7 +86,7 @@ func (s *settings) measureLeasesOf(ctx context.Context, plain *cluster) error {
 // leases is a type that manages many leases, each with one attached key. It renews the leases on a
 // few gRPC streams.
 type leases struct {
-	c   *cluster
+	c   *servers
 	ids []int64
 	ttl time.Duration
 
@@ -245,9 +245,7 @@ func (l *leases) failOver(ctx context.Context) error {
 	}
 	others := l.c.conns[(victim+1)%len(l.c.processes)]
 	last, longest := time.Now(), time.Duration(0)
-	if err := l.c.kill(victim); err != nil {
-		return err
-	}
+	l.c.processes[victim].Kill()
 	for end := last.Add(l.ttl / 6); time.Now().Before(end); {
 		try, cancel := context.WithTimeout(ctx, time.Second)
 		_, err := others.Put(try, "ready", "")

@@ -114,7 +114,7 @@ func renewPipelined(ctx context.Context, c *clientv3.Client, _, _ string) error 
 }
 
 // grantLeases creates the leases that the benchmark "keepalive" renews, unless they already exist.
-func grantLeases(ctx context.Context, c *cluster) error {
+func grantLeases(ctx context.Context, c *servers) error {
 	client := pb.NewLeaseClient(c.conns[0].ActiveConnection())
 	return runAll(renewedLeases, func(i int) error {
 		_, err := client.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(i + 1), TTL: 3600})
@@ -155,7 +155,7 @@ func list(ctx context.Context, c *clientv3.Client, key string, want int, opts ..
 type load struct{ callers, conns int }
 
 // measure repeats the operation op under the given load for the given duration.
-func (s *settings) measure(ctx context.Context, c *cluster, op string, l load, duration time.Duration) (measurement, error) {
+func (s *settings) measure(ctx context.Context, c *servers, op string, l load, duration time.Duration) (measurement, error) {
 	if measure, ok := lockOperations[op]; ok {
 		return measure(ctx, c, l, duration)
 	}
@@ -210,7 +210,7 @@ func (s *settings) measure(ctx context.Context, c *cluster, op string, l load, d
 }
 
 // fill writes the keys that do not exist yet.
-func (s *settings) fill(ctx context.Context, c *cluster, keys int) error {
+func (s *settings) fill(ctx context.Context, c *servers, keys int) error {
 	res, err := c.conns[0].Get(ctx, s.keyOf(keys-1), clientv3.WithCountOnly())
 	if err != nil || res.Count == 1 {
 		return err
@@ -252,7 +252,7 @@ func runAll(n int, do func(i int) error) error {
 // maximum increase of the servers' resident memory. It restarts the servers after it has written
 // the keys. Otherwise, the request could reuse memory that the writes had allocated, and the
 // measured increase would be too small.
-func (s *settings) measureRangeStream(ctx context.Context, clusters []*cluster) error {
+func (s *settings) measureRangeStream(ctx context.Context, clusters []*servers) error {
 	for _, c := range clusters {
 		if err := s.fill(ctx, c, s.keys); err != nil {
 			return fmt.Errorf("%s: write the keys: %w", c.name, err)

@@ -26,7 +26,7 @@ type lockers struct {
 }
 
 // newLockers connects the callers to the cluster.
-func newLockers(c *cluster, l load) (lockers, error) {
+func newLockers(c *servers, l load) (lockers, error) {
 	if programOf(c.name) == "etcd" {
 		return newEtcdLockers(c, l)
 	}
@@ -57,7 +57,7 @@ func newLockers(c *cluster, l load) (lockers, error) {
 	return out, nil
 }
 
-func newEtcdLockers(c *cluster, l load) (lockers, error) {
+func newEtcdLockers(c *servers, l load) (lockers, error) {
 	sessions := make([]*concurrency.Session, l.callers)
 	err := runAll(l.callers, func(i int) (err error) {
 		sessions[i], err = concurrency.NewSession(c.conns[i%l.conns], concurrency.WithTTL(int(coord.DefaultTTL/time.Second)))
@@ -84,13 +84,13 @@ func newEtcdLockers(c *cluster, l load) (lockers, error) {
 }
 
 // lockOperations contains the measurements of locks.
-var lockOperations = map[string]func(ctx context.Context, c *cluster, l load, duration time.Duration) (measurement, error){
+var lockOperations = map[string]func(ctx context.Context, c *servers, l load, duration time.Duration) (measurement, error){
 	"lock":      lockPairs,
 	"lockqueue": lockQueue,
 }
 
 // lockPairs measures callers that acquire and release locks with different names.
-func lockPairs(ctx context.Context, c *cluster, l load, duration time.Duration) (measurement, error) {
+func lockPairs(ctx context.Context, c *servers, l load, duration time.Duration) (measurement, error) {
 	lockers, err := newLockers(c, l)
 	if err != nil {
 		return measurement{}, err
@@ -125,7 +125,7 @@ func lockPairs(ctx context.Context, c *cluster, l load, duration time.Duration) 
 // lockQueue lets many callers wait for one lock that is held, and then releases this lock. Each
 // caller acquires the lock and releases it immediately. The latency of a caller is the time from
 // the first release until this caller acquires the lock.
-func lockQueue(ctx context.Context, c *cluster, l load, _ time.Duration) (measurement, error) {
+func lockQueue(ctx context.Context, c *servers, l load, _ time.Duration) (measurement, error) {
 	const name = "queue"
 	lockers, err := newLockers(c, load{l.callers + 1, l.conns})
 	if err != nil {
@@ -169,7 +169,7 @@ func lockQueue(ctx context.Context, c *cluster, l load, _ time.Duration) (measur
 
 // timed calls do() and measures its duration and the CPU time of the servers. The call do() must
 // store its latencies in *took. After the measurement, timed calls end().
-func (c *cluster) timed(took *[][]time.Duration, do, end func() error) (measurement, error) {
+func (c *servers) timed(took *[][]time.Duration, do, end func() error) (measurement, error) {
 	before, err := c.cpu()
 	if err != nil {
 		return measurement{}, errors.Join(err, end())

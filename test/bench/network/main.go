@@ -133,7 +133,7 @@ func (s *settings) run(ctx context.Context, peers string) (err error) {
 
 // measureOps starts a cluster of each store, and measures the selected operations.
 func (s *settings) measureOps(ctx context.Context) (err error) {
-	var clusters []*cluster
+	var clusters []*servers
 	defer func() {
 		for _, c := range clusters {
 			c.stop()
@@ -178,7 +178,7 @@ func (s *settings) measureOps(ctx context.Context) (err error) {
 }
 
 // compare measures one operation on every cluster, for each number of callers and connections.
-func (s *settings) compare(ctx context.Context, clusters []*cluster, op string) error {
+func (s *settings) compare(ctx context.Context, clusters []*servers, op string) error {
 	for _, callers := range s.clients {
 		last := 0
 		for _, conns := range s.conns {
@@ -197,7 +197,7 @@ func (s *settings) compare(ctx context.Context, clusters []*cluster, op string) 
 }
 
 // alternate measures one operation in s.rounds rounds. It returns the results of each cluster.
-func (s *settings) alternate(ctx context.Context, clusters []*cluster, op string, l load) ([][]result, error) {
+func (s *settings) alternate(ctx context.Context, clusters []*servers, op string, l load) ([][]result, error) {
 	results := make([][]result, len(clusters))
 	order := indices(len(clusters))
 	for range s.rounds {
@@ -214,7 +214,7 @@ func (s *settings) alternate(ctx context.Context, clusters []*cluster, op string
 // round runs one round of a benchmark, and appends one result for each cluster. It divides the
 // round into short intervals, in which the clusters are measured in turn. s.turns is the number of
 // intervals per cluster.
-func (s *settings) round(ctx context.Context, clusters []*cluster, order []int, op string, l load, results [][]result) error {
+func (s *settings) round(ctx context.Context, clusters []*servers, order []int, op string, l load, results [][]result) error {
 	seen, errs := make([]measurement, len(clusters)), make([]error, len(clusters))
 	for range s.turns {
 		var all sync.WaitGroup
@@ -247,7 +247,7 @@ func (s *settings) round(ctx context.Context, clusters []*cluster, order []int, 
 const warmUp = 6 * time.Second
 
 // refresh restarts and warms up all members if the flag -fresh is set.
-func (s *settings) refresh(ctx context.Context, clusters []*cluster) error {
+func (s *settings) refresh(ctx context.Context, clusters []*servers) error {
 	if !s.fresh {
 		return nil
 	}
@@ -264,7 +264,7 @@ func (s *settings) refresh(ctx context.Context, clusters []*cluster) error {
 
 // report prints the median results of each cluster, and the ratios between the results of the first
 // cluster and each other cluster.
-func report(clusters []*cluster, results [][]result, what string) {
+func report(clusters []*servers, results [][]result, what string) {
 	for i, c := range clusters {
 		fmt.Printf("%s  %-12s %8.0f ops/s  p50 %-8v p99 %-8v  %6.1f µs server CPU/op\n", what, c.name,
 			median(results[i], func(r result) float64 { return r.rate }),

@@ -22,7 +22,7 @@ import (
 type pacedLoad struct {
 	clients int
 	// prepare creates the data and the connections of the clients. The connections end with ctx.
-	prepare    func(ctx context.Context, c *cluster, clients int) (pacedCall, error)
+	prepare    func(ctx context.Context, c *servers, clients int) (pacedCall, error)
 	killLeader bool // in the middle of each round
 }
 
@@ -61,7 +61,7 @@ type pacedResult struct {
 // no renewals, so its leases would expire.
 func (s *settings) measurePaced(ctx context.Context, stores []string, op string) (results [][]pacedResult, err error) {
 	for _, name := range stores {
-		err := s.withCluster(ctx, name, func(ctx context.Context, c *cluster) error {
+		err := s.withCluster(ctx, name, func(ctx context.Context, c *servers) error {
 			rounds, err := pacedLoads[op].measure(ctx, c, min(s.rounds, 3))
 			results = append(results, rounds)
 			return err
@@ -73,7 +73,7 @@ func (s *settings) measurePaced(ctx context.Context, stores []string, op string)
 	return results, nil
 }
 
-func (l pacedLoad) measure(ctx context.Context, c *cluster, rounds int) (results []pacedResult, err error) {
+func (l pacedLoad) measure(ctx context.Context, c *servers, rounds int) (results []pacedResult, err error) {
 	do, err := l.prepare(ctx, c, l.clients)
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (l pacedLoad) measure(ctx context.Context, c *cluster, rounds int) (results
 	return results, nil
 }
 
-func (l pacedLoad) measureRound(ctx context.Context, c *cluster, do pacedCall, first, calls int) (r pacedResult, err error) {
+func (l pacedLoad) measureRound(ctx context.Context, c *servers, do pacedCall, first, calls int) (r pacedResult, err error) {
 	leader := c.leader(ctx)
 	if leader < 0 {
 		return r, errors.New("no leader")
@@ -99,8 +99,8 @@ func (l pacedLoad) measureRound(ctx context.Context, c *cluster, do pacedCall, f
 	if err != nil {
 		return r, err
 	}
-	if l.killLeader { // the process remains until Wait, so its CPU time can still be read
-		defer time.AfterFunc(pacedRound/2, func() { _ = c.processes[leader].Process.Kill() }).Stop()
+	if l.killLeader {
+		defer time.AfterFunc(pacedRound/2, c.processes[leader].Kill).Stop()
 	}
 	m, failed, failedAgain := l.run(ctx, do, first, calls)
 	after, err := c.memberCPU()
@@ -113,7 +113,7 @@ func (l pacedLoad) measureRound(ctx context.Context, c *cluster, do pacedCall, f
 	percent := 100 / m.elapsed.Seconds()
 	r = pacedResult{m.result(), m.cpu.Seconds() * percent, (after[leader] - before[leader]).Seconds() * percent, failed, failedAgain}
 	if l.killLeader {
-		_ = c.kill(leader) // the process has ended
+		c.processes[leader].Kill() // waits for the end of the process
 		if err := c.launch(leader); err != nil {
 			return r, err
 		}
@@ -189,7 +189,7 @@ func forEach(n int, do func(i int) error) error {
 }
 
 // dialMany opens n connections, distributed over the members. The connections end with ctx.
-func dialMany(ctx context.Context, c *cluster, n int) ([]*grpc.ClientConn, error) {
+func dialMany(ctx context.Context, c *servers, n int) ([]*grpc.ClientConn, error) {
 	conns := make([]*grpc.ClientConn, n)
 	return conns, forEach(n, func(i int) (err error) {
 		_, addr, _ := strings.Cut(c.endpoints[i%len(c.endpoints)], "://")
@@ -204,7 +204,7 @@ func dialMany(ctx context.Context, c *cluster, n int) ([]*grpc.ClientConn, error
 
 // prepareRenewals gives each client a connection, and a lease of 30 s with 10 keys. A call renews the lease in the
 // same way as Concord's Go client.
-func prepareRenewals(ctx context.Context, c *cluster, clients int) (pacedCall, error) {
+func prepareRenewals(ctx context.Context, c *servers, clients int) (pacedCall, error) {
 	conns, err := dialMany(ctx, c, clients)
 	if err != nil {
 		return nil, err
@@ -236,7 +236,7 @@ func prepareRenewals(ctx context.Context, c *cluster, clients int) (pacedCall, e
 
 // prepareHeartbeats simulates three Kubernetes API servers that watch all node Lease objects. The
 // returned function updates the Lease object of one node if its revision is unchanged.
-func prepareHeartbeats(ctx context.Context, c *cluster, nodes int) (pacedCall, error) {
+func prepareHeartbeats(ctx context.Context, c *servers, nodes int) (pacedCall, error) {
 	const prefix = "/registry/leases/kube-node-lease/"
 	revisions, value := make([]atomic.Int64, nodes), strings.Repeat("v", 450)
 	key := func(node int) string { return fmt.Sprintf("%snode-%06d", prefix, node) }

@@ -161,7 +161,7 @@ func (s *settings) measurePeerRows(ctx context.Context, members int, all bool) (
 		return nil, err
 	}
 	defer os.RemoveAll(own.dir)
-	var clusters []*cluster
+	var clusters []*servers
 	defer func() {
 		for _, c := range clusters {
 			c.stop()
@@ -192,7 +192,7 @@ func (s *settings) measurePeerRows(ctx context.Context, members int, all bool) (
 	return used, nil
 }
 
-func (s *settings) measureRow(ctx context.Context, clusters []*cluster, r row) error {
+func (s *settings) measureRow(ctx context.Context, clusters []*servers, r row) error {
 	own := *s
 	own.value = r.value
 	if r.keys > 0 {

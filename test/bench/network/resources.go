@@ -1,18 +1,20 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"debug/buildinfo"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/concord-kv/concord/test/cluster"
 )
 
 // peerStores contains the stores of the tables that the flag -peers selects.
@@ -32,7 +34,7 @@ func compareLine(name string, values [][]float64) string {
 }
 
 // idleCPU measures the CPU usage of idle clusters, in percent of one core.
-func idleCPU(rounds int, duration time.Duration, clusters ...*cluster) (used [][]float64, err error) {
+func idleCPU(rounds int, duration time.Duration, clusters ...*servers) (used [][]float64, err error) {
 	used = make([][]float64, len(clusters))
 	for range rounds {
 		before := make([]time.Duration, len(clusters))
@@ -54,12 +56,12 @@ func idleCPU(rounds int, duration time.Duration, clusters ...*cluster) (used [][
 }
 
 // compareEach runs a measurement on a new cluster of each store and returns a Markdown table row.
-func (s *settings) compareEach(ctx context.Context, name string, members int, measure func(context.Context, *cluster) ([]float64, error)) ([]string, error) {
+func (s *settings) compareEach(ctx context.Context, name string, members int, measure func(context.Context, *servers) ([]float64, error)) ([]string, error) {
 	own := *s
 	own.members = members
 	var values [][]float64
 	for _, store := range peerStores {
-		err := own.withCluster(ctx, store, func(ctx context.Context, c *cluster) error {
+		err := own.withCluster(ctx, store, func(ctx context.Context, c *servers) error {
 			rounds, err := measure(ctx, c)
 			values = append(values, rounds)
 			return err
@@ -77,7 +79,7 @@ const settleTime = 20 * time.Second
 // measureMemory compares the resident memory of one member after clients have written a number of keys.
 func (s *settings) measureMemory(ctx context.Context, keys int) ([]string, error) {
 	name := fmt.Sprintf("resident memory %v after %d puts of new keys, in MiB", settleTime, keys)
-	return s.compareEach(ctx, name, 1, func(ctx context.Context, c *cluster) ([]float64, error) {
+	return s.compareEach(ctx, name, 1, func(ctx context.Context, c *servers) ([]float64, error) {
 		if err := s.fill(ctx, c, keys); err != nil {
 			return nil, err
 		}
@@ -91,7 +93,7 @@ func (s *settings) measureMemory(ctx context.Context, keys int) ([]string, error
 func (s *settings) measureIdleClients(ctx context.Context, members int) ([]string, error) {
 	const connections, perConnection = 10_000, 10
 	name := fmt.Sprintf("CPU time with 10,000 connections, 100,000 leases and 100,000 watches without requests, %d member(s), in %% of a core", members)
-	return s.compareEach(ctx, name, members, func(ctx context.Context, c *cluster) ([]float64, error) {
+	return s.compareEach(ctx, name, members, func(ctx context.Context, c *servers) ([]float64, error) {
 		conns, err := dialMany(ctx, c, connections)
 		if err != nil {
 			return nil, err
@@ -124,16 +126,13 @@ func (s *settings) measureIdleClients(ctx context.Context, members int) ([]strin
 // build builds a package without debug information, and returns the path of the program.
 func (s *settings) build(ctx context.Context, name, pkg string) (string, error) {
 	program := filepath.Join(s.dir, name)
-	if out, err := exec.CommandContext(ctx, "go", "build", "-ldflags=-s -w", "-o", program, pkg).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w: %s", name, err, out)
-	}
-	return program, nil
+	return program, cluster.Build(ctx, ".", pkg, program, "-ldflags=-s -w")
 }
 
 // measureEmbedded compares the smallest programs that embed a store.
 func (s *settings) measureEmbedded(ctx context.Context) ([]string, error) {
 	var sizes, modules [][]float64
-	var running []*cluster
+	var running []*servers
 	for _, store := range peerStores {
 		program, err := s.build(ctx, "minimal-"+store, "./minimal/"+store)
 		if err != nil {
@@ -148,9 +147,10 @@ func (s *settings) measureEmbedded(ctx context.Context) ([]string, error) {
 			return nil, err
 		}
 		sizes, modules = append(sizes, []float64{float64(file.Size()) / 1e6}), append(modules, []float64{float64(len(info.Deps))})
-		c := &cluster{processes: []*exec.Cmd{exec.Command(program, program+"-data")}}
+		p, err := startMinimal(program)
+		c := &servers{processes: []*cluster.Process{p}}
 		defer c.stop()
-		if err := startMinimal(c.processes[0]); err != nil {
+		if err != nil {
 			return nil, fmt.Errorf("start %s: %w", program, err)
 		}
 		running = append(running, c)
@@ -166,19 +166,17 @@ func (s *settings) measureEmbedded(ctx context.Context) ([]string, error) {
 }
 
 // startMinimal starts a program from the directory minimal, and waits until its store is ready.
-func startMinimal(p *exec.Cmd) error {
-	p.Stderr = os.Stderr
-	if _, err := p.StdinPipe(); err != nil { // the program runs while the pipe is open
-		return err
+func startMinimal(program string) (*cluster.Process, error) {
+	cmd := exec.Command(program, program+"-data")
+	cmd.Stderr = os.Stderr
+	if _, err := cmd.StdinPipe(); err != nil { // the program runs while the pipe is open
+		return nil, err
 	}
-	out, err := p.StdoutPipe()
+	p, err := cluster.Start(cmd, "")
 	if err == nil {
-		err = p.Start()
+		_, err = p.WaitFor(regexp.MustCompile(`\n`))
 	}
-	if err == nil {
-		_, err = bufio.NewReader(out).ReadString('\n')
-	}
-	return err
+	return p, err
 }
 
 // measureStart compares the duration and the CPU time of 'concord get' and 'etcdctl get'. The CPU
@@ -194,7 +192,7 @@ func (s *settings) measureStart(ctx context.Context) ([]string, error) {
 	own.members = 1
 	cpu, took := make([][]float64, 4), make([][]float64, 4)
 	concord := strings.Split(s.programs["concord"], ",")[0]
-	err = own.withCluster(ctx, "concord", func(ctx context.Context, c *cluster) error {
+	err = own.withCluster(ctx, "concord", func(ctx context.Context, c *servers) error {
 		get := []string{"get", "ready", "--endpoints", c.endpoints[0]}
 		for range runs {
 			for i, cmd := range []*exec.Cmd{

@@ -45,7 +45,7 @@ type login struct{ user, password, token string }
 // protect enables authentication. If the argument token is true, clients then authenticate with an
 // access token, otherwise with a password. The clients' user has four roles, and one of these roles
 // permits access to all keys.
-func (c *cluster) protect(ctx context.Context, token bool) error {
+func (c *servers) protect(ctx context.Context, token bool) error {
 	client, err := clientv3.New(clientv3.Config{Endpoints: c.endpoints, TLS: c.tls, DialTimeout: 30 * time.Second})
 	if err != nil {
 		return err
@@ -53,7 +53,8 @@ func (c *cluster) protect(ctx context.Context, token bool) error {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for _, err = client.Put(ctx, "ready", ""); err != nil && ctx.Err() == nil; _, err = client.Put(ctx, "ready", "") {
+	if err := waitForPut(ctx, client); err != nil {
+		return err
 	}
 	const user, password = "bench", "a password of the benchmark"
 	steps := []func() error{
@@ -99,7 +100,7 @@ const readEvery = 5 * time.Second
 
 // observe enables tracing of 1 % of the calls, with a trace receiver in this process.
 // It also reads all metrics of each member until the cluster stops.
-func (c *cluster) observe() error {
+func (c *servers) observe() error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err

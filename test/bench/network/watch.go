@@ -30,7 +30,7 @@ const (
 // which only one has many watchers. These watchers do not watch the keys of the measured puts. In
 // phase 1, no watched key changes. In phase 2, the watched keys change continuously. Phase 3 adds
 // watchers that watch all written keys and never read their events.
-func (s *settings) measureWatchers(ctx context.Context, clusters []*cluster) error {
+func (s *settings) measureWatchers(ctx context.Context, clusters []*servers) error {
 	for _, plain := range clusters {
 		for _, prefix := range []bool{false, true} {
 			if err := s.watchingOne(ctx, plain, prefix); err != nil {
@@ -41,7 +41,7 @@ func (s *settings) measureWatchers(ctx context.Context, clusters []*cluster) err
 	return nil
 }
 
-func (s *settings) watchingOne(ctx context.Context, plain *cluster, prefix bool) error {
+func (s *settings) watchingOne(ctx context.Context, plain *servers, prefix bool) error {
 	what := "keys"
 	if prefix {
 		what = "ranges"
@@ -53,7 +53,7 @@ func (s *settings) watchingOne(ctx context.Context, plain *cluster, prefix bool)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	pair := []*cluster{loaded, plain}
+	pair := []*servers{loaded, plain}
 	for _, c := range pair {
 		if err := s.fill(ctx, c, s.keys); err != nil {
 			return err
@@ -83,7 +83,7 @@ func (s *settings) watchingOne(ctx context.Context, plain *cluster, prefix bool)
 // changing is a measurement phase in which the watched keys change. It calls measure() and writes
 // to these keys until the call returns. It then prints the latency of the watch events. It returns
 // an error unless every event arrived exactly once.
-func (s *settings) changing(ctx context.Context, w *watchers, plain *cluster, measure func() error) error {
+func (s *settings) changing(ctx context.Context, w *watchers, plain *servers, measure func() error) error {
 	w.reset()
 	before, err := memoryOf(w.c, plain)
 	if err != nil {
@@ -93,7 +93,7 @@ func (s *settings) changing(ctx context.Context, w *watchers, plain *cluster, me
 	defer stop()
 	var errs [2]error
 	var group sync.WaitGroup
-	for i, c := range []*cluster{w.c, plain} {
+	for i, c := range []*servers{w.c, plain} {
 		group.Go(func() { errs[i] = w.change(changing, c) })
 	}
 	err = measure()
@@ -114,7 +114,7 @@ func (s *settings) changing(ctx context.Context, w *watchers, plain *cluster, me
 	return nil
 }
 
-func memoryOf(clusters ...*cluster) (all []float64, err error) {
+func memoryOf(clusters ...*servers) (all []float64, err error) {
 	for _, c := range clusters {
 		mib, err := c.memory("VmRSS")
 		if err != nil {
@@ -128,7 +128,7 @@ func memoryOf(clusters ...*cluster) (all []float64, err error) {
 // watchers is a type that manages many watches on a few gRPC streams, and counts their events. Each
 // watch has its own key or key range.
 type watchers struct {
-	c      *cluster
+	c      *servers
 	n      int
 	prefix bool
 
@@ -262,7 +262,7 @@ func (w *watchers) neverRead(ctx context.Context, i int) error {
 
 // change writes to watched keys in the cluster c until ctx ends. It sends changeRate writes per
 // second. It counts the writes only if c is the cluster with the watches, w.c.
-func (w *watchers) change(ctx context.Context, c *cluster) error {
+func (w *watchers) change(ctx context.Context, c *servers) error {
 	const putters = 10
 	return runAll(putters, func(i int) error {
 		tick := time.NewTicker(time.Second * putters / changeRate)

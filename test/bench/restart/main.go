@@ -24,6 +24,8 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/loopback"
 )
 
 var (
@@ -50,10 +52,11 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	addr, err := freeAddr()
+	addr, release, err := loopback.Reserve()
 	if err != nil {
 		return err
 	}
+	defer release()
 	var fresh []time.Duration
 	for i := range *rounds {
 		m := &member{dir: filepath.Join(*dir, fmt.Sprint("empty", i)), addr: addr}
@@ -61,7 +64,7 @@ func run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		m.kill()
+		m.process.Kill()
 		fresh = append(fresh, took)
 	}
 	report("first put, empty directory", fresh)
@@ -70,7 +73,7 @@ func run(ctx context.Context) error {
 	if _, err := m.firstPut(ctx); err != nil {
 		return err
 	}
-	defer m.kill()
+	defer func() { m.process.Kill() }()
 	start := time.Now()
 	if err := m.load(ctx, 0, *keys); err != nil {
 		return err
@@ -93,7 +96,7 @@ func run(ctx context.Context) error {
 func (m *member) restarts(ctx context.Context, what string) error {
 	var took []time.Duration
 	for range *rounds {
-		m.kill()
+		m.process.Kill()
 		d, err := m.firstPut(ctx)
 		if err != nil {
 			return err
@@ -113,27 +116,18 @@ func report(what string, all []time.Duration) {
 // member is one server process.
 type member struct {
 	dir, addr string
-	cmd       *exec.Cmd
-}
-
-func freeAddr() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), l.Close()
+	process   *cluster.Process
 }
 
 // firstPut starts the process, waits until a put succeeds, and returns the time since the start.
-func (m *member) firstPut(ctx context.Context) (time.Duration, error) {
+func (m *member) firstPut(ctx context.Context) (_ time.Duration, err error) {
 	start := time.Now()
-	m.cmd = exec.Command(*binary, "serve", "--data-dir", m.dir, "--client-addr", m.addr, "--log-level", "warn")
-	m.cmd.Stderr = os.Stderr
-	m.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := m.cmd.Start(); err != nil {
+	cmd := exec.Command(*binary, "serve", "--data-dir", m.dir, "--client-addr", m.addr, "--log-level", "warn")
+	cmd.Stderr = os.Stderr
+	if m.process, err = cluster.Start(cmd, ""); err != nil {
 		return 0, err
 	}
-	for {
+	for { // cluster.Retry pauses too long for this measurement
 		conn, err := net.Dial("tcp", m.addr)
 		if err == nil {
 			conn.Close()
@@ -153,14 +147,6 @@ func (m *member) firstPut(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	return time.Since(start), nil
-}
-
-func (m *member) kill() {
-	if m.cmd != nil {
-		_ = m.cmd.Process.Kill() // the process may have exited already
-		_ = m.cmd.Wait()
-		m.cmd = nil
-	}
 }
 
 // load writes the keys with numbers in [from, to), with many concurrent writers.
@@ -211,7 +197,7 @@ func (discard) Write(b []byte) (int, error) { return len(b), nil }
 
 // resident returns the resident memory of the process in MiB.
 func (m *member) resident() int {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.cmd.Process.Pid))
+	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.process.Cmd.Process.Pid))
 	if err != nil {
 		return 0
 	}

@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/processes"
 )
 
@@ -82,7 +83,7 @@ func (h *hashHistory) at(ctx context.Context, rev int64) (all []uint32, err erro
 func (h *hashHistory) same(t *testing.T, ctx context.Context, from int64) {
 	t.Helper()
 	for rev := from; rev <= h.last; rev++ {
-		h.w.Until(fmt.Sprint("all members return the same hash at revision  ", rev), func() error {
+		cluster.Until(t, fmt.Sprint("all members return the same hash at revision  ", rev), func(context.Context) error {
 			all, err := h.at(ctx, rev)
 			if err != nil {
 				return err

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/concord-kv/concord/test/cluster"
 )
 
 func ofLeases() []behaviour {
@@ -42,7 +44,7 @@ func doListLeases(t *testing.T, ctx context.Context, w *world) {
 	var granted []clientv3.LeaseID
 	for n := range 4 {
 		// A member may not have applied a grant of another member yet.
-		w.Until(fmt.Sprint(n, " leases are listed"), func() error {
+		cluster.Until(t, fmt.Sprint(n, " leases are listed"), func(context.Context) error {
 			var listed []clientv3.LeaseID
 			r, err := w.c.Leases(ctx)
 			if err != nil {
@@ -66,7 +68,7 @@ func doListLeases(t *testing.T, ctx context.Context, w *world) {
 // key was deleted.
 func wantLeaseEnded(t *testing.T, ctx context.Context, w *world, c *clientv3.Client, id clientv3.LeaseID, key string) {
 	t.Helper()
-	w.Until("the lease has ended", func() error {
+	cluster.Until(t, "the lease has ended", func(context.Context) error {
 		if r, err := c.TimeToLive(ctx, id); err != nil || r.TTL != -1 {
 			return fmt.Errorf("remaining TTL %v s, %w", r.TTL, err)
 		}
@@ -86,7 +88,7 @@ func doExpire(t *testing.T, ctx context.Context, w *world) {
 // doKeepAlive renews a lease repeatedly, for longer than its TTL.
 func doKeepAlive(t *testing.T, ctx context.Context, w *world) {
 	id := grant(t, ctx, w.c, 20)
-	w.Until("one second of the TTL has passed", func() error {
+	cluster.Until(t, "one second of the TTL has passed", func(context.Context) error {
 		if s := remainingTTL(t, ctx, w.c, id); s > 18 {
 			return fmt.Errorf("remaining TTL %d s", s)
 		}

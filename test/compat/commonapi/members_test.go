@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/processes"
 )
 
@@ -27,7 +28,7 @@ func members(t *testing.T, ctx context.Context, c *clientv3.Client) []*pb.Member
 }
 
 func doMembers(t *testing.T, ctx context.Context, w *world) {
-	w.Until("all members are started", func() error {
+	cluster.Until(t, "all members are started", func(context.Context) error {
 		list := members(t, ctx, w.c)
 		if len(list) != w.Members {
 			return fmt.Errorf("%d members", len(list))
@@ -66,7 +67,7 @@ func doAddMember(t *testing.T, ctx context.Context, w *world) {
 				add = f.c.MemberAddAsLearner
 			}
 			var added *clientv3.MemberAddResponse
-			f.Until("the member is added", func() (err error) {
+			cluster.Until(t, "the member is added", func(context.Context) (err error) {
 				added, err = add(ctx, []string{w.absent()})
 				if err != nil && w.Members > 1 && strict {
 					wantError(t, "adding a member too soon", err, unhealthy)
@@ -104,7 +105,7 @@ func doRemoveMember(t *testing.T, ctx context.Context, w *world) {
 			continue
 		}
 		var removed *clientv3.MemberRemoveResponse
-		f.Until("the member is removed", func() (err error) {
+		cluster.Until(t, "the member is removed", func(context.Context) (err error) {
 			removed, err = c.MemberRemove(ctx, other)
 			if err != nil && strict {
 				wantError(t, "removing a member too soon", err, unhealthy)
@@ -139,7 +140,7 @@ func doRefuseMember(t *testing.T, ctx context.Context, w *world) {
 	}
 	_, err := c.MemberAdd(ctx, []string{w.absent()})
 	wantError(t, "addition of a fourth voter while two members run", err, unhealthy)
-	f.Until("the stopped member is removed", func() error {
+	cluster.Until(t, "the stopped member is removed", func(context.Context) error {
 		_, err := c.MemberRemove(ctx, away)
 		return err
 	})

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/processes"
 )
 
@@ -161,7 +162,7 @@ func doDisableWatched(t *testing.T, ctx context.Context, w *world) {
 		w.Stop(i)
 		w.Start(i)
 	}
-	w.Until("a put after the restart", func() error {
+	cluster.Until(t, "a put after the restart", func(context.Context) error {
 		_, err := root.Put(ctx, "foo", "after")
 		return err
 	})
@@ -297,7 +298,7 @@ func doRootLease(t *testing.T, ctx context.Context, w *world) {
 // wantLeases waits until the client lists n leases.
 func wantLeases(t *testing.T, ctx context.Context, w *world, c *clientv3.Client, n int) {
 	t.Helper()
-	w.Until(fmt.Sprint(n, " leases are listed"), func() error {
+	cluster.Until(t, fmt.Sprint(n, " leases are listed"), func(context.Context) error {
 		if r, err := c.Leases(ctx); err != nil || len(r.Leases) != n {
 			return fmt.Errorf("%v, %w", r, err)
 		}
@@ -428,7 +429,7 @@ func doAlarmRight(t *testing.T, ctx context.Context, w *world) {
 	root, user := f.enableAuth(t, ctx)
 	wantError(t, "filling the store", fillStore(ctx, root), noSpace)
 	var alarm *pb.AlarmMember
-	f.Until("an alarm is raised", func() error {
+	cluster.Until(t, "an alarm is raised", func(context.Context) error {
 		r, err := root.AlarmList(ctx)
 		if err != nil || len(r.Alarms) == 0 {
 			return fmt.Errorf("%v, %w", r, err)

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/processes"
 )
 
@@ -73,7 +74,7 @@ func doAlarm(t *testing.T, ctx context.Context, w *world) {
 	f := w.startAnother(t, fmt.Sprintf("--quota-backend-bytes=%d", 13*os.Getpagesize()))
 	put(t, ctx, f.c, "first", "x")
 	large := strings.Repeat("y", os.Getpagesize())
-	f.Until("the store is full", func() error {
+	cluster.Until(t, "the store is full", func(context.Context) error {
 		if _, err := f.c.Put(ctx, "again", large); err == nil {
 			return fmt.Errorf("the store still accepts writes")
 		} else if !strings.Contains(err.Error(), noSpace) {
@@ -81,7 +82,7 @@ func doAlarm(t *testing.T, ctx context.Context, w *world) {
 		}
 		return nil
 	})
-	f.Until("an alarm is raised", func() error {
+	cluster.Until(t, "an alarm is raised", func(context.Context) error {
 		if r, err := f.c.AlarmList(ctx); err != nil || len(r.Alarms) == 0 || r.Alarms[0].Alarm != pb.AlarmType_NOSPACE {
 			return fmt.Errorf("alarms: %v, %w", r, err)
 		}
@@ -96,7 +97,7 @@ func doAlarm(t *testing.T, ctx context.Context, w *world) {
 		_, err := f.c.Defragment(ctx, endpoint)
 		must(t, err)
 	}
-	f.Until("a put succeeds after the alarm of each member is disarmed", func() error {
+	cluster.Until(t, "a put succeeds after the alarm of each member is disarmed", func(context.Context) error {
 		for _, a := range get[*clientv3.AlarmResponse](t)(f.c.AlarmList(ctx)).Alarms {
 			_, err := f.c.AlarmDisarm(ctx, (*clientv3.AlarmMember)(a))
 			must(t, err)

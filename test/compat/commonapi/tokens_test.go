@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/concord-kv/concord/test/cluster"
 )
 
 func ofTokens() []behaviour {
@@ -114,7 +116,7 @@ func doRightsRestart(t *testing.T, ctx context.Context, w *world) {
 		w.Stop(i)
 		w.Start(i)
 	}
-	w.Until("a put after the restart", func() error {
+	cluster.Until(t, "a put after the restart", func(context.Context) error {
 		_, err := user.Put(ctx, "foo", "2")
 		return err
 	})

@@ -18,6 +18,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/processes"
 )
 
@@ -119,7 +120,7 @@ func (w *world) untilAuth(t *testing.T, ctx context.Context, on bool) {
 	t.Helper()
 	for i := range w.Members {
 		one := w.memberClient(t, i)
-		w.Until(fmt.Sprintf("member %d reports authentication enabled = %v", i, on), func() error {
+		cluster.Until(t, fmt.Sprintf("member %d reports authentication enabled = %v", i, on), func(context.Context) error {
 			if s, err := one.AuthStatus(ctx); err != nil || s.Enabled != on {
 				return fmt.Errorf("%v, %w", s, err)
 			}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,14 +22,15 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
 )
 
 // patience is the time limit of one test on a busy machine.
 const patience = 2 * time.Minute
 
-// cluster contains the clients of one cluster.
-type cluster struct {
+// store contains the clients of one cluster.
+type store struct {
 	*servers.Cluster
 	concord *client.Client
 	etcd    *clientv3.Client
@@ -38,17 +38,14 @@ type cluster struct {
 }
 
 // onEach runs a test on etcd and on Concord with one and three members.
-func onEach(t *testing.T, test func(*testing.T, context.Context, *cluster)) {
-	etcdctl := filepath.Join(t.TempDir(), "etcdctl")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", etcdctl, "go.etcd.io/etcd/etcdctl/v3").CombinedOutput(); err != nil {
-		t.Fatalf("build etcdctl: %v\n%s", err, out)
-	}
+func onEach(t *testing.T, test func(*testing.T, context.Context, *store)) {
+	etcdctl := cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage)
 	for _, server := range []struct {
 		name    string
 		members int
 	}{{"etcd", 1}, {"concord", 1}, {"concord", 3}} {
 		t.Run(fmt.Sprint(server.name, server.members), func(t *testing.T) {
-			c := &cluster{Cluster: servers.Start(t, server.name, server.members), etcdctl: etcdctl}
+			c := &store{Cluster: servers.Start(t, server.name, server.members), etcdctl: etcdctl}
 			var err error
 			if c.concord, err = client.New(client.Config{Endpoints: c.Endpoints}); err != nil {
 				t.Fatal(err)
@@ -68,7 +65,7 @@ func onEach(t *testing.T, test func(*testing.T, context.Context, *cluster)) {
 // locker acquires a lock and returns the function that releases it.
 type locker func(ctx context.Context, name string) (unlock func() error, err error)
 
-func (c *cluster) lockers() map[string]locker {
+func (c *store) lockers() map[string]locker {
 	return map[string]locker{
 		"coord": func(ctx context.Context, name string) (func() error, error) {
 			l, err := coord.Acquire(ctx, c.concord, name)
@@ -104,7 +101,7 @@ func (c *cluster) lockers() map[string]locker {
 
 // hold runs an etcdctl command that prints its key when it holds a lock or leads an election. It holds it
 // until the returned function sends an interrupt.
-func (c *cluster) hold(ctx context.Context, args ...string) (end func() error, err error) {
+func (c *store) hold(ctx context.Context, args ...string) (end func() error, err error) {
 	cmd := exec.CommandContext(ctx, c.etcdctl, append([]string{"--endpoints", strings.Join(c.Endpoints, ",")}, args...)...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
@@ -128,7 +125,7 @@ func (c *cluster) hold(ctx context.Context, args ...string) (end func() error, e
 }
 
 func TestLock(t *testing.T) {
-	onEach(t, func(t *testing.T, ctx context.Context, c *cluster) {
+	onEach(t, func(t *testing.T, ctx context.Context, c *store) {
 		const rounds = 8
 		var holders atomic.Int32
 		var group sync.WaitGroup
@@ -159,7 +156,7 @@ func TestLock(t *testing.T) {
 // A shared lock of Concord and the locks of etcd's clients exclude each other, because a client of etcd
 // waits for all earlier keys.
 func TestSharedLock(t *testing.T) {
-	onEach(t, func(t *testing.T, ctx context.Context, c *cluster) {
+	onEach(t, func(t *testing.T, ctx context.Context, c *store) {
 		var readers []*coord.Lock
 		for range 2 {
 			l, err := coord.Acquire(ctx, c.concord, "rw", coord.Shared())
@@ -196,7 +193,7 @@ func TestSharedLock(t *testing.T) {
 }
 
 func TestElection(t *testing.T) {
-	onEach(t, func(t *testing.T, ctx context.Context, c *cluster) {
+	onEach(t, func(t *testing.T, ctx context.Context, c *store) {
 		ours := coord.NewElection(c.concord, "web")
 		seen := make(chan coord.Leader)
 		observing, stop := context.WithCancel(ctx)
@@ -262,7 +259,7 @@ func TestElection(t *testing.T) {
 
 // The other functions of package coord use no extensions of Concord.
 func TestOtherFunctions(t *testing.T) {
-	onEach(t, func(t *testing.T, ctx context.Context, c *cluster) {
+	onEach(t, func(t *testing.T, ctx context.Context, c *store) {
 		q := coord.NewQueue(c.concord, "mails")
 		if _, err := q.Add(ctx, []byte("hello")); err != nil {
 			t.Fatal(err)

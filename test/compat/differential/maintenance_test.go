@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
 )
 
@@ -114,9 +114,12 @@ func TestDowngrades(t *testing.T) {
 	const validate, enable, cancel = pb.DowngradeRequest_VALIDATE, pb.DowngradeRequest_ENABLE, pb.DowngradeRequest_CANCEL
 	p := newPair(t, 1)
 	// A new etcd cluster needs some time to determine its cluster version.
-	eventually(t, func() (done bool, last any) {
+	cluster.Until(t, "etcd has a cluster version", func(context.Context) error {
 		r, err := pb.NewMaintenanceClient(p.etcd.Conns[0]).Downgrade(t.Context(), &pb.DowngradeRequest{Action: validate, Version: "3.6"})
-		return err == nil && r.Version == "3.7", response{r, err}
+		if err == nil && r.Version != "3.7" {
+			err = fmt.Errorf("got the version %s, want 3.7", r.Version)
+		}
+		return err
 	})
 	all := []errorCase{caseOf("put", nil, &pb.PutRequest{Key: []byte("a")})}
 	for _, action := range []pb.DowngradeRequest_DowngradeAction{validate, enable} {
@@ -209,20 +212,6 @@ func settled(t *testing.T, p *pair, rev int64) {
 	}
 }
 
-// eventually repeats try until it succeeds, for at most one minute.
-func eventually(t *testing.T, try func() (done bool, last any)) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; <-time.After(50 * time.Millisecond) {
-		done, last := try()
-		if done {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(last)
-		}
-	}
-}
-
 // trio starts three members of etcd and three of Concord.
 func trio(t *testing.T) *pair {
 	t.Helper()
@@ -233,24 +222,23 @@ func trio(t *testing.T) *pair {
 // rejects all changes until its members have been connected for five seconds.
 func TestReconfiguration(t *testing.T) {
 	p := trio(t)
-	cluster := pb.NewClusterClient
+	clusterClient := pb.NewClusterClient
 	add := func(name string, want error, learner bool, port int) errorCase {
 		return errorCase{name, want, func(ctx context.Context, c *grpc.ClientConn) response { // the list of members is sorted by ID
-			_, err := cluster(c).MemberAdd(ctx, &pb.MemberAddRequest{
+			_, err := clusterClient(c).MemberAdd(ctx, &pb.MemberAddRequest{
 				PeerURLs: []string{fmt.Sprintf("http://127.0.0.1:%d", port)}, IsLearner: learner})
 			return response{nil, err}
 		}}
 	}
-	eventually(t, func() (done bool, last any) {
-		a := add("", nil, true, 1).do(t.Context(), p.etcd.Conns[0])
-		return a.err == nil, a
+	cluster.Until(t, "etcd adds a learner", func(context.Context) error {
+		return add("", nil, true, 1).do(t.Context(), p.etcd.Conns[0]).err
 	})
 	if a := add("", nil, true, 1).do(t.Context(), p.concord.Conns[0]); a.err != nil {
 		t.Fatal(a.err)
 	}
 	learner := func(do func(context.Context, pb.ClusterClient, uint64) error) call {
 		return func(ctx context.Context, c *grpc.ClientConn) response {
-			client := cluster(c)
+			client := clusterClient(c)
 			list, err := client.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 			if err != nil {
 				return response{nil, err}
@@ -278,7 +266,7 @@ func TestReconfiguration(t *testing.T) {
 			_, err := c.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: id})
 			return err
 		})},
-		methodCase("removal of an unknown member", rpctypes.ErrGRPCMemberNotFound, cluster, pb.ClusterClient.MemberRemove, &pb.MemberRemoveRequest{ID: 5}),
+		methodCase("removal of an unknown member", rpctypes.ErrGRPCMemberNotFound, clusterClient, pb.ClusterClient.MemberRemove, &pb.MemberRemoveRequest{ID: 5}),
 		add("a voter", nil, false, 3),
 		add("a second voter", nil, false, 4),
 		add("a third voter", errNotEnoughStarted, false, 5),

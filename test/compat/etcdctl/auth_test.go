@@ -3,6 +3,7 @@ package etcdctl
 import (
 	"testing"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
 )
 
@@ -97,7 +98,7 @@ var authCommands = []command{
 
 // TestAuth runs etcdctl's commands for users, roles and authentication.
 func TestAuth(t *testing.T) {
-	program := build(t, "etcdctl", ".", "go.etcd.io/etcd/etcdctl/v3")
+	program := cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage)
 	etcd := &target{program: program, endpoints: servers.Etcd(t, 1).Endpoints[0]}
 	compare(t, etcd, &target{program: program, endpoints: concordDev(t)}, authCommands)
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
 )
 
@@ -124,7 +125,7 @@ var commands = []command{
 }
 
 func TestEtcdctl(t *testing.T) {
-	program := build(t, "etcdctl", ".", "go.etcd.io/etcd/etcdctl/v3")
+	program := cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage)
 	etcd := &target{program: program, endpoints: servers.Etcd(t, 1).Endpoints[0]}
 	concord := &target{program: program, endpoints: concordDev(t)}
 	compare(t, etcd, concord, commands)

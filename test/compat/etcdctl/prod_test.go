@@ -1,7 +1,6 @@
 package etcdctl
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -9,10 +8,10 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
 )
 
@@ -29,7 +28,7 @@ type prod struct {
 func startProd(t *testing.T) *prod {
 	p := &prod{
 		T: t, dir: t.TempDir(),
-		concord: build(t, "concord", filepath.Join("..", "..", ".."), "./cmd/concord"), etcdctl: build(t, "etcdctl", ".", "go.etcd.io/etcd/etcdctl/v3"),
+		concord: cluster.ConcordFor(t), etcdctl: cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage),
 	}
 	p.must(p.concord, "init", "prod", "--host", "127.0.0.1", "--cluster", "prod")
 	var peers []string
@@ -45,39 +44,17 @@ func startProd(t *testing.T) *prod {
 		if i > 0 {
 			args = append(args, "--tls-client-ca", "prod/ca.pem")
 		}
-		p.serve(args)
+		cmd := exec.Command(p.concord, args...)
+		cmd.Dir = p.dir
+		cluster.StartFor(t, cmd)
 	}
-	for end := time.Now().Add(2 * startTimeout); ; {
-		out, err := p.root("put", "ready", "yes")
-		if err == nil {
-			return p
+	cluster.Until(t, "the cluster serves", func(context.Context) error {
+		if out, err := p.root("put", "ready", "yes"); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
 		}
-		if time.Now().After(end) {
-			t.Fatalf("the cluster does not serve: %s", out)
-		}
-	}
-}
-
-// serve starts a member and stops it at the end of the test.
-func (p *prod) serve(args []string) {
-	p.Helper()
-	var log bytes.Buffer
-	cmd := exec.Command(p.concord, args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = p.dir, &log, &log
-	if err := cmd.Start(); err != nil {
-		p.Fatal(err)
-	}
-	p.Cleanup(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM) // the process may have exited already
-		killer := time.AfterFunc(startTimeout, func() { _ = cmd.Process.Kill() })
-		defer killer.Stop()
-		if err := cmd.Wait(); err != nil {
-			p.Errorf("a member exited: %v", err)
-		}
-		if p.Failed() {
-			p.Logf("%s", log.Bytes()[max(0, log.Len()-4000):])
-		}
+		return nil
 	})
+	return p
 }
 
 func (p *prod) run(program string, args ...string) (string, error) {

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -15,6 +16,8 @@ import (
 	etcdfeature "k8s.io/apiserver/pkg/storage/feature"
 	storagetesting "k8s.io/apiserver/pkg/storage/testing"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
+
+	"github.com/concord-kv/concord/test/cluster"
 )
 
 // additionalTests returns additional tests for requests that the suite does not test.
@@ -172,15 +175,12 @@ func testRevision(ctx context.Context, t *testing.T, w *world) {
 func testRequestProgress(ctx context.Context, t *testing.T, w *world) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !etcdfeature.DefaultFeatureSupportChecker.Supports(storage.RequestWatchProgress) {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatal("the store did not detect that the server supports progress requests")
+	cluster.Until(t, "the store detects the features of the server", func(context.Context) error {
+		if !etcdfeature.DefaultFeatureSupportChecker.Supports(storage.RequestWatchProgress) {
+			return errors.New("progress requests count as unsupported")
 		}
-	}
+		return nil
+	})
 	watch, err := w.Watch(ctx, resources, storage.ListOptions{ResourceVersion: "1", Predicate: storage.Everything, Recursive: true, ProgressNotify: true})
 	if err != nil {
 		t.Fatal(err)
@@ -197,7 +197,7 @@ func testRequestProgress(ctx context.Context, t *testing.T, w *world) {
 				t.Fatalf("got %s %v, want a bookmark at %s", event.Type, event.Object, at)
 			}
 			return
-		case <-tick.C:
+		case <-time.After(10 * time.Millisecond):
 		case <-ctx.Done():
 			t.Fatal("no bookmark received")
 		}

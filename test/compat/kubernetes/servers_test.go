@@ -1,22 +1,20 @@
 package kubernetes
 
 import (
-	"bufio"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"k8s.io/apiserver/pkg/storage/etcd3/testserver"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
 )
 
@@ -50,7 +48,7 @@ func concord(program string, members int) servers {
 			clients, peers = append(clients, reserve(t)), append(peers, reserve(t))
 			initial = append(initial, fmt.Sprintf("m%d=%s", i, peers[i]))
 		}
-		dir, readies := dataDir(t), make([]<-chan error, members)
+		dir, processes := dataDir(t), make([]*cluster.Process, members)
 		for i := range members {
 			args := []string{
 				"etcd", "--name", fmt.Sprintf("m%d", i), "--data-dir", filepath.Join(dir, fmt.Sprint(i)),
@@ -61,85 +59,15 @@ func concord(program string, members int) servers {
 			if progressNotify {
 				args = append(args, "--watch-progress-notify-interval", progress.String())
 			}
-			readies[i] = start(t, exec.Command(program, args...))
+			processes[i] = cluster.StartFor(t, exec.Command(program, args...))
 		}
-		deadline := time.After(patience)
-		for i, ready := range readies {
-			select {
-			case err := <-ready:
-				if err != nil {
-					t.Fatalf("member %d: %v", i, err)
-				}
-			case <-deadline:
-				t.Fatalf("member %d did not become ready", i)
+		for i, p := range processes {
+			if _, err := p.WaitFor(regexp.MustCompile("ready to serve client requests")); err != nil {
+				t.Fatalf("member %d: %v", i, err)
 			}
 		}
 		return clients
 	}
-}
-
-// start starts a process, which stops at the end of the test. The returned channel
-// delivers nil when the process serves clients, or an error if the process ends before
-// that.
-func start(t *testing.T, cmd *exec.Cmd) <-chan error {
-	t.Helper()
-	pipe, err := cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ready, done := make(chan error, 2), make(chan struct{})
-	var log strings.Builder
-	go func() {
-		defer close(done)
-		for lines := bufio.NewReader(pipe); ; {
-			line, err := lines.ReadString('\n')
-			log.WriteString(line)
-			if strings.Contains(line, "ready to serve client requests") {
-				select {
-				case ready <- nil:
-				default: // the process logs the message once per address
-				}
-			}
-			if err != nil {
-				if !errors.Is(err, io.EOF) {
-					fmt.Fprintln(&log, err)
-				}
-				select {
-				case ready <- errors.New("the process exited"):
-				default:
-				}
-				return
-			}
-		}
-	}()
-	t.Cleanup(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM) // the process may have exited already
-		kill := time.AfterFunc(patience, func() { _ = cmd.Process.Kill() })
-		defer kill.Stop()
-		<-done
-		if err := cmd.Wait(); err != nil {
-			t.Errorf("%s: %v", cmd, err)
-		}
-		if t.Failed() {
-			t.Logf("log of %s:\n%s", cmd, log.String())
-		}
-	})
-	return ready
-}
-
-// build builds the program in a temporary directory of the test.
-func build(t *testing.T) string {
-	t.Helper()
-	program := filepath.Join(t.TempDir(), "concord")
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-o", program, "./cmd/concord")
-	cmd.Dir = filepath.Join("..", "..", "..")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
-	}
-	return program
 }
 
 // reserve returns the URL of a free address.

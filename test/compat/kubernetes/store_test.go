@@ -3,11 +3,11 @@ package kubernetes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/kubernetes"
@@ -25,6 +25,8 @@ import (
 	"k8s.io/apiserver/pkg/storage/value"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/utils/clock"
+
+	"github.com/concord-kv/concord/test/cluster"
 )
 
 const (
@@ -216,15 +218,12 @@ func (w *world) compact(ctx context.Context, t *testing.T, resourceVersion strin
 	if !utilfeature.DefaultFeatureGate.Enabled(features.ListFromCacheSnapshot) {
 		return // the store does not observe compactions
 	}
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.After(patience); w.CompactRevision() != int64(rev); {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("compacted revision in the store is %d, want %d", w.CompactRevision(), rev)
+	cluster.Until(t, "the store observes the compaction", func(context.Context) error {
+		if got := w.CompactRevision(); got != int64(rev) {
+			return fmt.Errorf("compacted revision is %d, want %d", got, rev)
 		}
-	}
+		return nil
+	})
 }
 
 // keys returns the keys of all objects.

@@ -12,6 +12,8 @@ import (
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/component-base/featuregate"
 	featuregatetesting "k8s.io/component-base/featuregate/testing"
+
+	"github.com/concord-kv/concord/test/cluster"
 )
 
 // test is one function of the suite. It runs on a new store.
@@ -52,7 +54,7 @@ func withAndWithoutStreams(tests ...test) []test {
 // TestStorage runs the suite on etcd, and on Concord with one and three members. The
 // run on etcd shows that the functions are called correctly.
 func TestStorage(t *testing.T) {
-	program := build(t)
+	program := cluster.ConcordFor(t)
 	var tests []test
 	for _, some := range [][]test{writeTests(), deletions(), malformedTests(), lists(), withAndWithoutStreams(streamedListTests()...), watches(), withAndWithoutStreams(streamedWatchTests()...), cacheTests(), additionalTests()} {
 		tests = append(tests, some...)

@@ -173,7 +173,7 @@ func TestExclusion(t *testing.T) {
 					}
 				})
 			}
-			w.Until("the clients use the lock", func() error {
+			cluster.Until(t, "the clients use the lock", func(context.Context) error {
 				_, err := os.Stat(w.guard)
 				return err
 			})

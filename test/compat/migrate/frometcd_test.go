@@ -16,7 +16,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
+	"github.com/concord-kv/concord/test/loopback"
 )
 
 // importing runs "concord import etcd" and compares both clusters.
@@ -106,7 +108,7 @@ func (i *importing) put(c *clientv3.Client, key, value string, opts ...clientv3.
 // several times.
 func TestFromEtcd(t *testing.T) {
 	etcd, concord := servers.Etcd(t, 1), servers.Concord(t, 3)
-	i := &importing{t, build(t, "concord", filepath.Join("..", "..", ".."), "./cmd/concord"), connect(t, etcd.Endpoints[0]), connect(t, concord.Endpoints[0])}
+	i := &importing{t, cluster.ConcordFor(t), connect(t, etcd.Endpoints[0]), connect(t, concord.Endpoints[0])}
 	fill(t, i.from, nil)
 	i.put(i.to, "zz/extra", "1")
 
@@ -165,7 +167,7 @@ func TestFromEtcd(t *testing.T) {
 		i := i.in(t)
 		i.fails(2, "either --endpoint or --file")
 		i.fails(2, "same cluster", "--endpoint", i.to.Endpoints()[0])
-		i.fails(5, "", "--endpoint", freeAddr(t))
+		i.fails(5, "", "--endpoint", loopback.For(t))
 	})
 	t.Run("auth", func(t *testing.T) { i.in(t).auth(t) })
 }
@@ -206,11 +208,9 @@ func (i *importing) watch(t *testing.T) {
 	}()
 	i.put(i.from, "watch/held", "1", clientv3.WithLease(lease.ID))
 	cmd := exec.CommandContext(ctx, i.program, i.args([]string{"--watch", "--delete"})...)
-	var out, said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &said
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	var out bytes.Buffer
+	cmd.Stdout = &out
+	process := cluster.StartFor(t, cmd)
 	rounds := 0
 	for began := time.Now(); time.Since(began) < 5*time.Second; rounds++ {
 		i.put(i.from, fmt.Sprint("watch/", rounds%50), fmt.Sprint(rounds))
@@ -218,25 +218,25 @@ func (i *importing) watch(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	until := func(key string) {
+	copyKey := func(key string) {
 		i.put(i.from, key, "1")
-		for !i.has(ctx, key) {
-			time.Sleep(20 * time.Millisecond)
-		}
+		cluster.Until(t, "the import of "+key, func(context.Context) error {
+			if !i.has(ctx, key) {
+				return errors.New("the target does not have the key")
+			}
+			return nil
+		})
 	}
-	until("watch/written")
+	copyKey("watch/written")
 	if !i.has(ctx, "watch/held") {
 		t.Error("the target deleted a key although its lease is renewed at the source")
 	}
 	if _, err := i.from.Revoke(ctx, lease.ID); err != nil {
 		t.Fatal(err)
 	}
-	until("watch/last")
-	if err := cmd.Process.Signal(os.Interrupt); err != nil {
+	copyKey("watch/last")
+	if err := process.Stop(os.Interrupt); err != nil {
 		t.Fatal(err)
-	}
-	if err := cmd.Wait(); err != nil {
-		t.Fatalf("%v\n%s", err, &said)
 	}
 	var r report
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil || r.Followed == 0 {

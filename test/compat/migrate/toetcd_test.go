@@ -23,7 +23,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
+	"github.com/concord-kv/concord/test/loopback"
 )
 
 // The sizes of the history that is copied.
@@ -152,7 +154,7 @@ func TestToEtcd(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "snapshot.db")
 	save(t, from, file)
-	etcdutl := build(t, "etcdutl", "..", "go.etcd.io/etcd/etcdutl/v3")
+	etcdutl := cluster.BuildFor(t, "etcdutl", "..", "go.etcd.io/etcd/etcdutl/v3")
 	now := all(t, from, 0)
 	var status struct {
 		Revision int64
@@ -170,7 +172,7 @@ func TestToEtcd(t *testing.T) {
 		t.Fatalf("status of the snapshot in etcdutl: %+v; want %d keys at revision %d", status, len(now.Kvs), current.Header.Revision)
 	}
 
-	data, peer := filepath.Join(dir, "etcd"), url.URL{Scheme: "http", Host: freeAddr(t)}
+	data, peer := filepath.Join(dir, "etcd"), url.URL{Scheme: "http", Host: loopback.For(t)}
 	run(t, etcdutl, "snapshot", "restore", file, "--data-dir", data, "--name", "m0",
 		"--initial-cluster", "m0="+peer.String(), "--initial-advertise-peer-urls", peer.String())
 	to := etcdOn(t, data, peer)

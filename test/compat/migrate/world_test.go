@@ -3,7 +3,6 @@ package migrate
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/url"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/test/loopback"
 )
 
 // patience is the time limit of one step on a busy machine.
@@ -23,18 +24,6 @@ func patient(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	t.Cleanup(cancel)
 	return ctx
-}
-
-// build builds a program and returns its path.
-func build(t testing.TB, name, dir, pkg string) string {
-	t.Helper()
-	program := filepath.Join(t.TempDir(), name)
-	cmd := exec.CommandContext(patient(t), "go", "build", "-o", program, pkg)
-	cmd.Dir = dir
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", pkg, err, out)
-	}
-	return program
 }
 
 // run runs a program and returns its output.
@@ -64,7 +53,7 @@ func etcdOn(t testing.TB, dir string, peer url.URL) *clientv3.Client {
 	cfg := embed.NewConfig()
 	cfg.Name, cfg.Dir, cfg.LogLevel = "m0", dir, "fatal"
 	cfg.UnsafeNoFsync = true
-	client := url.URL{Scheme: "http", Host: freeAddr(t)}
+	client := url.URL{Scheme: "http", Host: loopback.For(t)}
 	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
 	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
 	cfg.InitialCluster = cfg.Name + "=" + peer.String()
@@ -79,17 +68,6 @@ func etcdOn(t testing.TB, dir string, peer url.URL) *clientv3.Client {
 		t.Fatal("etcd did not become ready")
 	}
 	return connect(t, client.Host)
-}
-
-// freeAddr returns an address that was free when it was checked.
-func freeAddr(t testing.TB) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // all returns all keys at a revision.

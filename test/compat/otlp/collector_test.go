@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
 )
 
@@ -22,13 +24,13 @@ type collector struct {
 func newCollector(t *testing.T) *collector {
 	t.Helper()
 	return &collector{
-		program: build(t, "collector", filepath.Join("..", "collector"), "."), dir: t.TempDir(),
+		program: cluster.BuildFor(t, "collector", filepath.Join("..", "collector"), "."), dir: t.TempDir(),
 		endpoint: map[string]string{"grpc": "http://" + loopback.For(t), "http": "http://" + loopback.For(t)},
 	}
 }
 
 // start starts the collector with empty output files.
-func (c *collector) start(t *testing.T) (stop func()) {
+func (c *collector) start(t *testing.T) *cluster.Process {
 	t.Helper()
 	config := filepath.Join(c.dir, "collector.yaml")
 	text := fmt.Sprintf(`
@@ -45,7 +47,7 @@ service:
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return start(t, filepath.Join(c.dir, "collector.log"), c.program, "--config", config)
+	return cluster.StartFor(t, exec.Command(c.program, "--config", config))
 }
 
 func (c *collector) file(signal string) string { return filepath.Join(c.dir, signal+".json") }

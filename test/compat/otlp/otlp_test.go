@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"google.golang.org/grpc/metadata"
+
+	"github.com/concord-kv/concord/test/cluster"
 )
 
 // caller is the ID of the client's span, the parent of the members' spans.
@@ -79,14 +81,14 @@ func writeTree(at *member, members []*member, call ...string) string {
 // checks that new spans arrive.
 func TestCollector(t *testing.T) {
 	c := newCollector(t)
-	stop := c.start(t)
+	process := c.start(t)
 	members := startMembers(t, c)
 	at := follower(t, members)
 
 	arrives := func(n int, call ...string) {
 		t.Helper()
 		t.Log(writeTree(at, members, call...))
-		until(t, "the trace of "+call[0], func(context.Context) error {
+		cluster.Until(t, "the trace of "+call[0], func(context.Context) error {
 			all, err := c.spans()
 			if got, want := tree(all, trace(n), caller), writeTree(at, members, call...); err != nil || got != want {
 				return fmt.Errorf("%v\ngot  %s\nwant %s", err, got, want)
@@ -94,19 +96,21 @@ func TestCollector(t *testing.T) {
 			return nil
 		})
 	}
-	until(t, "a put by gRPC", func(ctx context.Context) error { return putGRPC(ctx, at, 1) })
+	cluster.Until(t, "a put by gRPC", func(ctx context.Context) error { return putGRPC(ctx, at, 1) })
 	arrives(1, "etcdserverpb.KV/Put")
-	until(t, "a put by HTTP", func(ctx context.Context) error { return putHTTP(ctx, at, 2) })
+	cluster.Until(t, "a put by HTTP", func(ctx context.Context) error { return putHTTP(ctx, at, 2) })
 	arrives(2, "POST /v3", "etcdserverpb.KV/Put")
 	for _, m := range members {
-		until(t, "the metrics of "+m.name, func(ctx context.Context) error { return allMetricsReceived(ctx, t, c, m) })
+		cluster.Until(t, "the metrics of "+m.name, func(ctx context.Context) error { return allMetricsReceived(ctx, t, c, m) })
 	}
 
-	stop()
-	until(t, "a put without the collector", func(ctx context.Context) error { return putGRPC(ctx, at, 3) })
+	if err := process.Terminate(); err != nil {
+		t.Errorf("the collector exited: %v", err)
+	}
+	cluster.Until(t, "a put without the collector", func(ctx context.Context) error { return putGRPC(ctx, at, 3) })
 	c.start(t)
 	n := 3
-	until(t, "traces after a restart of the collector", func(ctx context.Context) error {
+	cluster.Until(t, "traces after a restart of the collector", func(ctx context.Context) error {
 		n++
 		if err := putGRPC(ctx, at, n); err != nil {
 			return err

@@ -3,6 +3,7 @@ package processes
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -40,14 +41,12 @@ type Programs map[string]string
 // Build builds the programs in a directory.
 func Build(dir string) (Programs, error) {
 	p := Programs{Etcd: filepath.Join(dir, "etcd-itself"), Concord: filepath.Join(dir, "concord")}
-	for name, source := range map[string][2]string{
-		Etcd: {".", "go.etcd.io/etcd/server/v3"}, Concord: {filepath.Join("..", "..", ".."), "./cmd/concord"},
-	} {
-		if err := cluster.Build(context.Background(), source[0], source[1], p[name]); err != nil {
-			return nil, err
-		}
+	root, err := cluster.Root()
+	if err != nil {
+		return nil, err
 	}
-	return p, nil
+	ctx := context.Background()
+	return p, errors.Join(cluster.Build(ctx, ".", cluster.EtcdPackage, p[Etcd]), cluster.Build(ctx, root, "./cmd/concord", p[Concord]))
 }
 
 // Security is the kind of TLS configuration for clients and members.
@@ -100,7 +99,7 @@ func (p Programs) Start(tb testing.TB, cfg Config) *Cluster {
 	case Plain:
 		scheme = "http://"
 	case TLS:
-		c.keys = authority.New(tb, "server", "peer", "")
+		c.keys = authority.New(tb, "server", "peer", "", "client")
 	}
 	for i := range cfg.Members {
 		c.peers = append(c.peers, scheme+loopback.For(tb))
@@ -112,10 +111,10 @@ func (p Programs) Start(tb testing.TB, cfg Config) *Cluster {
 	}
 	tb.Cleanup(c.end)
 	for i := range cfg.Members {
-		c.launch(i)
+		c.must(c.Launch(i))
 	}
 	for i := range cfg.Members {
-		c.ready(i)
+		c.must(c.Ready(tb.Context(), i))
 	}
 	return c
 }
@@ -124,7 +123,7 @@ func (p Programs) Start(tb testing.TB, cfg Config) *Cluster {
 func (c *Cluster) Endpoints() []string { return slices.Clone(c.clients) }
 
 // Authority returns the authority whose certificates the members trust, or nil without
-// TLS.
+// TLS. It has issued a certificate with the common name client.
 func (c *Cluster) Authority() *authority.Authority { return c.keys }
 
 // ClientTLS returns the TLS configuration for clients, or nil without TLS.
@@ -161,19 +160,23 @@ func (c *Cluster) args(i int) []string {
 
 func (c *Cluster) log(i int) string { return filepath.Join(c.dir, fmt.Sprintf("m%d.log", i)) }
 
-func (c *Cluster) launch(i int) {
+func (c *Cluster) must(err error) {
 	c.tb.Helper()
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+}
+
+// Launch starts a stopped member and does not wait until it serves.
+func (c *Cluster) Launch(i int) (err error) {
 	args := c.args(i)
 	if c.Server == Concord {
 		args = append([]string{"etcd"}, args...)
 	}
 	cmd := exec.Command(c.programs[c.Server], args...)
 	cmd.Dir = c.dir
-	p, err := cluster.Start(cmd, c.log(i))
-	if err != nil {
-		c.tb.Fatal(err)
-	}
-	c.running[i] = p
+	c.running[i], err = cluster.Start(cmd, c.log(i))
+	return err
 }
 
 // HTTP returns an HTTP client for a member, and the base URL of the member.
@@ -191,13 +194,10 @@ func (c *Cluster) HTTP(i int) (client *http.Client, base string) {
 	return &http.Client{Transport: transport}, base
 }
 
-// ready waits until a member reports that it is healthy. This requires a leader.
-func (c *Cluster) ready(i int) {
-	c.tb.Helper()
-	ctx, cancel := context.WithTimeout(c.tb.Context(), patience)
-	defer cancel()
+// Ready waits until a member reports that it is healthy. This requires a leader.
+func (c *Cluster) Ready(ctx context.Context, i int) error {
 	client, base := c.HTTP(i)
-	c.Until("member "+fmt.Sprint(i)+" serves", func() error {
+	return cluster.Retry(ctx, patience, func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/health", nil)
 		if err != nil {
 			return err
@@ -208,37 +208,17 @@ func (c *Cluster) ready(i int) {
 		}
 		defer answer.Body.Close()
 		if body, err := io.ReadAll(answer.Body); err != nil || !strings.Contains(string(body), `"health":"true"`) {
-			return fmt.Errorf("%s, %w", body, err)
+			return fmt.Errorf("member %d is not healthy: %s, %w", i, body, err)
 		}
 		return nil
 	})
 }
 
-// Until repeats check until it returns nil.
-func (c *Cluster) Until(what string, check func() error) {
-	c.tb.Helper()
-	deadline := time.NewTimer(patience)
-	defer deadline.Stop()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		select {
-		case <-deadline.C:
-			c.tb.Fatalf("%s: not within %v: %v", what, patience, err)
-		case <-tick.C:
-		}
-	}
-}
-
 // Start starts a stopped member and waits until it is healthy.
 func (c *Cluster) Start(i int) {
 	c.tb.Helper()
-	c.launch(i)
-	c.ready(i)
+	c.must(c.Launch(i))
+	c.must(c.Ready(c.tb.Context(), i))
 }
 
 // Stop stops a member with SIGTERM, as systemd does.
@@ -303,7 +283,7 @@ func (c *Cluster) TryClient(tb testing.TB, change func(*clientv3.Config), member
 // Leader waits until a running member is the leader, and returns the index of the leader.
 func (c *Cluster) Leader(ctx context.Context) (leader int) {
 	c.tb.Helper()
-	c.Until("a leader", func() (err error) {
+	cluster.Until(c.tb, "a leader", func(context.Context) (err error) {
 		leader, err = c.findLeader(ctx)
 		return err
 	})

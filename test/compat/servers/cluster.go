@@ -100,15 +100,6 @@ func listen(tb testing.TB) net.Listener {
 	return l
 }
 
-// freePort returns an address whose port was free at the time of the call. Use it for servers that
-// must open their listener themselves.
-func freePort(tb testing.TB) string {
-	tb.Helper()
-	l := listen(tb)
-	defer l.Close()
-	return l.Addr().String()
-}
-
 func startContext(tb testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	tb.Cleanup(cancel)

@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/etcd/server/v3/embed"
 	"golang.org/x/crypto/bcrypt"
+
+	"github.com/concord-kv/concord/test/loopback"
 )
 
 // Etcd starts a cluster of embedded etcd servers.
@@ -26,7 +28,7 @@ func Etcd(tb testing.TB, members int, opts ...Option) *Cluster {
 		if o := apply(opts); o.authToken != "" {
 			cfg.AuthToken = o.authToken
 		}
-		client, peer := url.URL{Scheme: "http", Host: freePort(tb)}, url.URL{Scheme: "http", Host: freePort(tb)}
+		client, peer := url.URL{Scheme: "http", Host: loopback.For(tb)}, url.URL{Scheme: "http", Host: loopback.For(tb)}
 		cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
 		cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
 		cfgs[i], initial[i] = cfg, cfg.Name+"="+peer.String()

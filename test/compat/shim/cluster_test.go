@@ -6,14 +6,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/concord-kv/concord/test/compat/authority"
 )
 
-// cluster is a cluster of members with static membership.
-type cluster struct {
+// group is a cluster of members with static membership.
+type group struct {
 	t       *testing.T
 	p       programs
 	scheme  string
@@ -21,7 +20,7 @@ type cluster struct {
 	members []*member
 }
 
-func (c *cluster) add(name string) *member {
+func (c *group) add(name string) *member {
 	c.t.Helper()
 	m := newMember(c.t, c.p, name, c.scheme, c.scheme)
 	if k := c.keys; k != nil {
@@ -33,7 +32,7 @@ func (c *cluster) add(name string) *member {
 }
 
 // initial returns the value of --initial-cluster.
-func (c *cluster) initial() string {
+func (c *group) initial() string {
 	var list []string
 	for _, m := range c.members {
 		list = append(list, m.name+"="+m.peer)
@@ -41,7 +40,7 @@ func (c *cluster) initial() string {
 	return strings.Join(list, ",")
 }
 
-func (c *cluster) ctl(members ...*member) ctl {
+func (c *group) ctl(members ...*member) ctl {
 	var endpoints []string
 	for _, m := range members {
 		endpoints = append(endpoints, m.client)
@@ -56,7 +55,7 @@ func (c *cluster) ctl(members ...*member) ctl {
 // testCluster bootstraps a cluster with three command lines, restarts it and adds
 // members. Finally it kills all members and recovers the cluster from one of them.
 func testCluster(t *testing.T, p programs, scheme string, keys *authority.Authority) {
-	c := &cluster{t: t, p: p, scheme: scheme, keys: keys}
+	c := &group{t: t, p: p, scheme: scheme, keys: keys}
 	a, b, d := c.add("a"), c.add("b"), c.add("d")
 	founders := c.initial()
 	for i, m := range c.members {
@@ -89,7 +88,7 @@ func testCluster(t *testing.T, p programs, scheme string, keys *authority.Author
 	all.want("OK", "put", "while-a-is-away", "x")
 	a.start(a.flags("--initial-cluster", founders, "--initial-cluster-token", "tkn", "--initial-cluster-state=new")...)
 	a.ready()
-	_ = b.end(syscall.SIGKILL)
+	b.process.Kill()
 	b.start(b.flags("--initial-cluster", "nonsense")...)
 	b.ready()
 	c.ctl(a).want("x", "get", "while-a-is-away")
@@ -99,7 +98,7 @@ func testCluster(t *testing.T, p programs, scheme string, keys *authority.Author
 
 // testUnixPeers starts a cluster whose members connect over Unix sockets.
 func testUnixPeers(t *testing.T, p programs) {
-	c := &cluster{t: t, p: p, scheme: "http"}
+	c := &group{t: t, p: p, scheme: "http"}
 	for _, name := range []string{"a", "b", "d"} {
 		c.add(name).peer = "unix://" + filepath.Join(t.TempDir(), "s")
 	}
@@ -117,7 +116,7 @@ func testUnixPeers(t *testing.T, p programs) {
 
 // testRejectedClients checks that clients without a certificate, or without TLS, are
 // rejected.
-func (c *cluster) testRejectedClients(m *member) {
+func (c *group) testRejectedClients(m *member) {
 	c.t.Helper()
 	quick := []string{"--command-timeout=3s", "--endpoints"}
 	for name, flags := range map[string][]string{
@@ -132,7 +131,7 @@ func (c *cluster) testRejectedClients(m *member) {
 
 // replaceCertificate checks that a member uses a replaced certificate without a
 // restart.
-func (c *cluster) replaceCertificate(m *member) {
+func (c *group) replaceCertificate(m *member) {
 	c.t.Helper()
 	before, err := os.ReadFile(c.keys.Path("server"))
 	if err != nil {
@@ -143,7 +142,7 @@ func (c *cluster) replaceCertificate(m *member) {
 		c.t.Fatal("the member still uses the old certificate", err)
 	}
 	c.ctl(m).want("OK", "put", "new-certificate", "x")
-	if !strings.Contains(m.log.all(), "certificates reloaded") {
+	if !strings.Contains(m.process.Output(), "certificates reloaded") {
 		c.t.Error("the log does not report the reloaded certificate")
 	}
 }
@@ -152,7 +151,7 @@ var added = regexp.MustCompile(`Member +([0-9a-f]+) added`)
 
 // grow adds a voter, and a learner that is then promoted, with the settings that
 // etcdctl prints.
-func (c *cluster) grow(through *member, others ...*member) {
+func (c *group) grow(through *member, others ...*member) {
 	c.t.Helper()
 	all := c.ctl(append(others, through)...)
 	uninvited := c.add("uninvited")
@@ -172,12 +171,12 @@ func (c *cluster) grow(through *member, others ...*member) {
 		flags := m.flags("--initial-cluster", c.initial(), "--initial-cluster-state", "existing", "--initial-cluster-token", "tkn")
 		m.start(flags...)
 		m.ready()
-		all.until(id[1]+", started, "+name, "member", "list")
+		all.repeat(id[1]+", started, "+name, "member", "list")
 		if name == "learner" {
 			c.ctl(m).want(`"isLearner":true`, "endpoint", "status", "-w", "json")
-			all.until("promoted", "member", "promote", id[1])
+			all.repeat("promoted", "member", "promote", id[1])
 		}
-		c.ctl(m).until("x", "get", "by-a")
+		c.ctl(m).repeat("x", "get", "by-a")
 		m.stop()
 		m.start(flags...)
 		m.ready()
@@ -201,12 +200,12 @@ func (c *cluster) grow(through *member, others ...*member) {
 }
 
 // testForceNewCluster kills all members and recovers the cluster from one of them.
-func (c *cluster) testForceNewCluster(m *member) {
+func (c *group) testForceNewCluster(m *member) {
 	c.t.Helper()
 	one := c.ctl(m)
 	one.want("OK", "put", "last", "x")
 	for _, m := range c.members {
-		_ = m.end(syscall.SIGKILL)
+		m.process.Kill()
 	}
 	m.start(m.flags("--force-new-cluster")...)
 	m.ready()

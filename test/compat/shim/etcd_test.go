@@ -1,19 +1,19 @@
 package shim
 
 import (
-	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
 )
 
@@ -26,20 +26,14 @@ type programs struct{ etcd, etcdctl, real string }
 // build builds the programs in a temporary directory of the test.
 func build(t *testing.T) programs {
 	t.Helper()
-	dir := t.TempDir()
-	p := programs{etcd: filepath.Join(dir, "etcd"), etcdctl: filepath.Join(dir, "etcdctl"), real: filepath.Join(dir, "etcd-itself")}
-	for _, b := range []struct{ program, dir, pkg string }{
-		{p.etcd, filepath.Join("..", "..", ".."), "./cmd/concord"},
-		{p.etcdctl, ".", "go.etcd.io/etcd/etcdctl/v3"},
-		{p.real, ".", "go.etcd.io/etcd/server/v3"},
-	} {
-		cmd := exec.CommandContext(t.Context(), "go", "build", "-o", b.program, b.pkg)
-		cmd.Dir = b.dir
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("build %s: %v\n%s", b.pkg, err, out)
-		}
+	etcd := filepath.Join(t.TempDir(), "etcd") // with this name, Concord runs its command etcd
+	if err := os.Rename(cluster.ConcordFor(t), etcd); err != nil {
+		t.Fatal(err)
 	}
-	return p
+	return programs{
+		etcd: etcd, etcdctl: cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage),
+		real: cluster.BuildFor(t, "etcd-itself", ".", cluster.EtcdPackage),
+	}
 }
 
 // reserve returns the URL of a free address.
@@ -56,54 +50,7 @@ type member struct {
 	client, peer string // URLs
 	name         string
 	env, args    []string
-	process      *exec.Cmd
-	ended        chan error
-	log          lines
-}
-
-// lines stores the log output of a process.
-type lines struct {
-	mu   sync.Mutex
-	text strings.Builder
-	wake chan struct{}
-}
-
-func (l *lines) read(r io.Reader) {
-	for s := bufio.NewScanner(r); s.Scan(); {
-		l.mu.Lock()
-		l.text.WriteString(s.Text() + "\n")
-		if l.wake != nil {
-			close(l.wake)
-			l.wake = nil
-		}
-		l.mu.Unlock()
-	}
-}
-
-func (l *lines) all() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
-// await waits until the log contains a text.
-func (l *lines) await(ctx context.Context, text string) error {
-	for {
-		l.mu.Lock()
-		if l.wake == nil {
-			l.wake = make(chan struct{})
-		}
-		found, wake := strings.Contains(l.text.String(), text), l.wake
-		l.mu.Unlock()
-		if found {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%q is not in the log: %w", text, ctx.Err())
-		case <-wake:
-		}
-	}
+	process      *cluster.Process // of the last start
 }
 
 func newMember(t *testing.T, p programs, name, clientScheme, peerScheme string) *member {
@@ -127,59 +74,20 @@ func (m *member) flags(more ...string) []string {
 // start starts the process with these arguments and does not wait until it serves.
 func (m *member) start(args ...string) {
 	m.t.Helper()
-	m.process = exec.Command(m.program, args...)
-	m.process.Env = append(os.Environ(), m.env...)
-	m.process.Dir = filepath.Dir(m.dir)
-	pipe, err := m.process.StderrPipe()
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	m.log = lines{}
-	if err := m.process.Start(); err != nil {
-		m.t.Fatal(err)
-	}
-	m.ended = make(chan error, 1)
-	process, ended, log := m.process, m.ended, &m.log
-	go func() {
-		log.read(pipe)
-		ended <- process.Wait()
-	}()
-	m.t.Cleanup(func() {
-		if m.process == process {
-			m.end(syscall.SIGKILL)
-		}
-		if m.t.Failed() {
-			m.t.Logf("log of %s:\n%s", m.name, m.log.all())
-		}
-	})
+	cmd := exec.Command(m.program, args...)
+	cmd.Env, cmd.Dir = append(os.Environ(), m.env...), filepath.Dir(m.dir)
+	cmd.Stdout = io.Discard // only the log on the standard error counts
+	m.process = cluster.StartFor(m.t, cmd)
+	m.t.Cleanup(m.process.Kill)
 }
+
+var readyMessage = regexp.MustCompile("ready to serve client requests")
 
 // ready waits for etcd's log message that the member serves clients.
 func (m *member) ready() {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), patience)
-	defer cancel()
-	if err := m.log.await(ctx, "ready to serve client requests"); err != nil {
-		m.t.Fatalf("%s: %v\n%s", m.name, err, m.log.all())
-	}
-}
-
-// end sends a signal to the process and returns its exit error.
-func (m *member) end(sig os.Signal) error {
-	m.t.Helper()
-	if m.process == nil {
-		return nil
-	}
-	process := m.process
-	m.process = nil
-	_ = process.Process.Signal(sig) // the process may have exited already
-	select {
-	case err := <-m.ended:
-		return err
-	case <-time.After(patience):
-		_ = process.Process.Kill()
-		m.t.Errorf("%s did not exit after signal %v", m.name, sig)
-		return <-m.ended
+	if _, err := m.process.WaitFor(readyMessage); err != nil {
+		m.t.Fatalf("%s: %v", m.name, err)
 	}
 }
 
@@ -187,8 +95,8 @@ func (m *member) end(sig os.Signal) error {
 // without an error.
 func (m *member) stop() {
 	m.t.Helper()
-	if err := m.end(syscall.SIGTERM); err != nil {
-		m.t.Errorf("%s exited with %v\n%s", m.name, err, m.log.all())
+	if err := m.process.Terminate(); err != nil {
+		m.t.Errorf("%s exited with %v", m.name, err)
 	}
 }
 
@@ -196,14 +104,9 @@ func (m *member) stop() {
 func (m *member) fails(want string, args ...string) {
 	m.t.Helper()
 	m.start(args...)
-	m.process = nil
-	select {
-	case err := <-m.ended:
-		if err == nil || !strings.Contains(m.log.all(), want) {
-			m.t.Errorf("%s %q exited with %v, want the message %q:\n%s", m.name, args, err, want, m.log.all())
-		}
-	case <-time.After(patience):
-		m.t.Fatalf("%s %q did not exit\n%s", m.name, args, m.log.all())
+	var exit *exec.ExitError
+	if err := m.process.Wait(); !errors.As(err, &exit) || !strings.Contains(m.process.Output(), want) {
+		m.t.Errorf("%s %q exited with %v, want the message %q", m.name, args, err, want)
 	}
 }
 
@@ -238,17 +141,13 @@ func (c ctl) want(text string, args ...string) {
 	}
 }
 
-// until repeats a command until its output contains a text.
-func (c ctl) until(text string, args ...string) {
+// repeat runs a command until its output contains a text.
+func (c ctl) repeat(text string, args ...string) {
 	c.t.Helper()
-	deadline := time.Now().Add(patience)
-	for {
-		out, err := c.try(args...)
-		if err == nil && strings.Contains(out, text) {
-			return
+	cluster.Until(c.t, fmt.Sprintf("etcdctl %q", args), func(context.Context) error {
+		if out, err := c.try(args...); err != nil || !strings.Contains(out, text) {
+			return fmt.Errorf("printed %q, want %q (%v)", out, text, err)
 		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("etcdctl %q printed %q, want %q (%v)", args, out, text, err)
-		}
-	}
+		return nil
+	})
 }

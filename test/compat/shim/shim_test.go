@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/concord-kv/concord/test/compat/authority"
@@ -161,18 +160,18 @@ func testSingleMember(t *testing.T, p programs) {
 		t.Error("the gRPC address serves HTTP although HTTP has a separate address")
 	}
 	for _, flag := range []string{"snapshot-count", "pre-vote"} {
-		if n := strings.Count(m.log.all(), `"flag":"`+flag+`"`); n != 1 {
+		if n := strings.Count(m.process.Output(), `"flag":"`+flag+`"`); n != 1 {
 			t.Errorf("--%s is logged %d times", flag, n)
 		}
 	}
-	if strings.Contains(m.log.all(), "max-wals") {
+	if strings.Contains(m.process.Output(), "max-wals") {
 		t.Error("the log contains a flag with its default value")
 	}
 	m.stop()
 	m.start(args...)
 	m.ready()
 	c.want("a\n1\n", "get", "a")
-	_ = m.end(syscall.SIGKILL) // SIGKILL leaves the socket file
+	m.process.Kill() // SIGKILL leaves the socket file
 	m.start(append(args, "--force-new-cluster")...)
 	m.ready()
 	c.want("a\n1\n", "get", "a")
@@ -192,7 +191,7 @@ func testEnvironment(t *testing.T, p programs) {
 	m.start("--log-level=info")
 	m.ready()
 	for _, want := range []string{"ignoring unknown environment variable", "ETCD_UNHEARD_OF", "ignoring environment variable because the flag is set"} {
-		if !strings.Contains(m.log.all(), want) {
+		if !strings.Contains(m.process.Output(), want) {
 			t.Errorf("%q is not in the log", want)
 		}
 	}
@@ -232,7 +231,7 @@ auto-compaction-retention: "1000"
 	m.ready()
 	c := ctl{t, p.etcdctl, []string{"--endpoints", m.client}}
 	c.want("file", "member", "list")
-	if !strings.Contains(m.log.all(), "color") {
+	if !strings.Contains(m.process.Output(), "color") {
 		t.Error("an unknown setting is not in the log")
 	}
 	m.stop()

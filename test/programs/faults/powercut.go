@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -45,15 +46,17 @@ func cutPower(d *cluster.Disk) error {
 // errors as long as another mount namespace still uses the old mount. Each "ip netns exec" creates
 // such a namespace for a short time, so restorePower retries.
 func restorePower(d *cluster.Disk) error {
-	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		err := errors.Join(d.Mount(), checkWritable(d.Dir))
-		if !errors.Is(err, unix.EIO) {
-			return err
+	var other error
+	err := cluster.Retry(context.Background(), time.Minute, func(context.Context) error {
+		if other = errors.Join(d.Mount(), checkWritable(d.Dir)); errors.Is(other, unix.EIO) {
+			return other
 		}
-		if time.Now().After(end) {
-			return fmt.Errorf("another mount namespace still uses the file system %s one minute after the file system was shut down: %w", d.Dir, err)
-		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("another mount namespace still uses the file system %s after it was shut down: %w", d.Dir, err)
 	}
+	return other
 }
 
 // checkWritable creates and deletes a file in a directory.

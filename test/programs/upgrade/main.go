@@ -61,7 +61,8 @@ func (t *upgradeTest) run(ctx context.Context, release string) error {
 		return err
 	}
 	if t.released == "" {
-		if err := t.buildRelease(ctx, release); err != nil {
+		t.released = filepath.Join(t.Dir, "concord-released")
+		if err := cluster.BuildCommit(ctx, release, filepath.Join(t.Dir, "released-source"), t.released); err != nil {
 			return err
 		}
 	}
@@ -76,21 +77,6 @@ func checkCommit(commit string) error {
 		return fmt.Errorf("commit %s of the released version is not in the history of this clone: run 'git fetch --unshallow' (%w)", commit, err)
 	}
 	return nil
-}
-
-func (t *upgradeTest) buildRelease(ctx context.Context, commit string) error {
-	source, archive := filepath.Join(t.Dir, "released-source"), filepath.Join(t.Dir, "released.tar")
-	if err := os.MkdirAll(source, 0o700); err != nil {
-		return err
-	}
-	if _, err := cluster.Run("git", "archive", "--output", archive, commit); err != nil {
-		return err
-	}
-	if _, err := cluster.Run("tar", "-x", "-f", archive, "-C", source); err != nil {
-		return err
-	}
-	t.released = filepath.Join(t.Dir, "concord-released")
-	return cluster.Build(ctx, source, "./cmd/concord", t.released)
 }
 
 func (t *upgradeTest) test(ctx context.Context) error {

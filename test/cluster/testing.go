@@ -1,0 +1,65 @@
+package cluster
+
+import (
+	"context"
+	"os/exec"
+	"path/filepath"
+	"testing"
+)
+
+// Packages of the programs that Concord is compared with. The module of the test must require them.
+const (
+	EtcdPackage    = "go.etcd.io/etcd/server/v3"
+	EtcdctlPackage = "go.etcd.io/etcd/etcdctl/v3"
+)
+
+// ConcordFor builds Concord in a directory of the test, and returns the path of the program.
+func ConcordFor(tb testing.TB) string {
+	tb.Helper()
+	root, err := Root()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return BuildFor(tb, "concord", root, "./cmd/concord")
+}
+
+// BuildFor is like [Build], but writes the program to a directory of the test and returns its path.
+func BuildFor(tb testing.TB, name, module, pkg string, flags ...string) string {
+	tb.Helper()
+	program := filepath.Join(tb.TempDir(), name)
+	if err := Build(tb.Context(), module, pkg, program, flags...); err != nil {
+		tb.Fatal(err)
+	}
+	return program
+}
+
+// StartFor starts a process that runs until the end of the test, unless the test stops it earlier.
+// The test fails if the process ends with an error that the test has not received from a method of
+// Process. If the test fails, StartFor logs the end of the output.
+func StartFor(tb testing.TB, cmd *exec.Cmd) *Process {
+	tb.Helper()
+	p, err := Start(cmd, "")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() {
+		if !p.awaited.Load() {
+			if err := p.Terminate(); err != nil {
+				tb.Errorf("%s: %v", cmd, err)
+			}
+		}
+		if out := p.Output(); tb.Failed() {
+			tb.Logf("output of %s:\n%s", cmd, out[max(0, len(out)-4000):])
+		}
+	})
+	return p
+}
+
+// Until is [Retry] for tests: it ends the test if try does not succeed within two minutes.
+func Until(tb testing.TB, what string, try func(context.Context) error) {
+	tb.Helper()
+	// The context of a test has ended when its cleanup functions run, which may also wait.
+	if err := Retry(context.WithoutCancel(tb.Context()), startTimeout, try); err != nil {
+		tb.Fatalf("%s: %v", what, err)
+	}
+}
