@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// program is a build of Concord. Its methods pass only arguments with which the program neither
+// connects to a member nor starts one.
+type program struct {
+	path string
+	dir  string // working directory
+}
+
+// run returns the output of the program, which receives only the environment variables in env.
+func (p program) run(ctx context.Context, env []string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, p.path, args...)
+	cmd.Dir, cmd.Env = p.dir, append([]string{"HOME=" + p.dir}, env...)
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+// parse lets a command parse a flag and exit. The flag is the last argument, so that a flag without
+// a value cannot take another argument as its value.
+func (p program) parse(ctx context.Context, path []string, flag string) (string, error) {
+	exit := "--help"
+	if slices.Equal(path, []string{"etcd"}) {
+		exit = "--version" // package flag stops parsing at --help
+	}
+	return p.run(ctx, nil, append(slices.Clone(path), exit, flag)...)
+}
+
+// samples contains one value of each type that probeType can detect. No type accepts the sample of
+// an earlier type.
+var samples = []struct{ typ, value string }{
+	{"string", "text"}, {"int", "7"}, {"duration", "3s"}, {"urls", "http://127.0.0.1:7"},
+}
+
+// probeType returns the type of a flag according to the values that the command accepts, or "" if
+// the command accepts none.
+func (p program) probeType(ctx context.Context, path []string, flag string) string {
+	switch out, err := p.parse(ctx, path, flag); {
+	case err == nil:
+		return "bool"
+	case !strings.Contains(out, "needs an argument"):
+		return ""
+	}
+	for _, s := range samples {
+		if _, err := p.parse(ctx, path, flag+"="+s.value); err == nil {
+			return s.typ
+		}
+	}
+	return ""
+}
+
+// loadSettings returns the error message of 'concord serve' with a settings file and environment
+// variables. An invalid flag ends the command after it has read its settings.
+func (p program) loadSettings(ctx context.Context, env []string, file string) string {
+	out, _ := p.run(ctx, env, "serve", "--config", file, "--log-format=invalid", "--client-addr=127.0.0.1:0", "--data-dir=data")
+	return out
+}
+
+// etcdTypes returns the result of probeType for each of these flags of 'concord etcd'.
+func (p program) etcdTypes(ctx context.Context, flags []string) []string {
+	types := make([]string, len(flags))
+	var group errgroup.Group
+	group.SetLimit(8)
+	for i, flag := range flags {
+		group.Go(func() error {
+			types[i] = p.probeType(ctx, []string{"etcd"}, flag)
+			return nil
+		})
+	}
+	_ = group.Wait() // no function fails
+	return types
+}
