@@ -2,6 +2,7 @@ package filter
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -39,8 +40,8 @@ const filterBytes, bytesPerCharacter, bytesPerInstruction = 512, 48, 96
 type compiler struct {
 	filter *Filter
 	depth  int // number of enclosing functions with a condition, such as any
-	// instructions is the total size of the regular expressions that were compiled so far.
-	instructions int
+	// instructions and classCost are sums for the regular expressions that were compiled so far.
+	instructions, classCost int
 }
 
 // Compile returns the filter for an expression. The error for an invalid expression contains the
@@ -199,6 +200,9 @@ func (c *compiler) unary(n *ast.UnaryNode) (term, error) {
 	return term{kind: numberKind, cost: t.cost + 1, eval: func(r *run) any {
 		switch v := t.eval(r).(type) {
 		case int64:
+			if negative && v == math.MinInt64 {
+				return uint64(1 << 63)
+			}
 			if negative {
 				return -v
 			}

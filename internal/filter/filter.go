@@ -43,11 +43,6 @@ const (
 	smallJSON = 1 << 10
 	// maxCost limits the time to evaluate a filter for one key, in units of about 10 ns.
 	maxCost = 2_000_000
-	// maxPattern is the maximum number of instructions of one compiled regular expression.
-	maxPattern = 500
-	// maxInstructions and maxBytes limit the total instructions and memory of all regular expressions
-	// in a filter. They bound the time that a [Set] needs to compile one filter.
-	maxInstructions, maxBytes = 2000, 2 << 20
 )
 
 // Reasons why a key does not match, returned by [Filter.Match].
@@ -87,12 +82,23 @@ func (f *Filter) UsesValue() bool { return f.usesValue }
 
 // Match reports whether k matches the filter. If the filter cannot be evaluated, k does not
 // match, and the error is [ErrNoFields] or [ErrTooExpensive].
-func (f *Filter) Match(k *kv.KeyValue) (bool, error) { return f.match(k, nil) }
+func (f *Filter) Match(k *kv.KeyValue) (bool, error) { return f.MatchContext(context.Background(), k) }
 
-// match is like Match. If seen is not nil, match adds the JSON field names of k's value to seen.
-func (f *Filter) match(k *kv.KeyValue, seen *seenFields) (bool, error) {
+// MatchContext is like [Filter.Match], but returns the error of ctx if ctx has ended. A loop over many
+// keys needs it, because the budget limits only the time for one key.
+func (f *Filter) MatchContext(ctx context.Context, k *kv.KeyValue) (bool, error) {
+	return f.match(ctx, k, nil)
+}
+
+// match is like MatchContext. If seen is not nil, match adds the JSON field names of k's value to seen.
+func (f *Filter) match(ctx context.Context, k *kv.KeyValue, seen *seenFields) (bool, error) {
+	if err := ctx.Err(); err != nil {
+		return false, err
+	}
 	if size := int64(len(k.Value)); size > smallJSON && size <= maxJSON && f.usesValue && f.decoding != nil {
-		_ = f.decoding.Acquire(context.Background(), size) // fails only if the context ends
+		if err := f.decoding.Acquire(ctx, size); err != nil {
+			return false, err
+		}
 		defer f.decoding.Release(size)
 	}
 	r := run{key: k, filter: f, budget: maxCost}

@@ -30,7 +30,7 @@ type Result struct {
 
 // Find returns the keys in the range r that match f, all at one revision. r.Limit is the maximum
 // number of keys in the result. Find calls r.Reserve for each key that it adds to the result, with the
-// total size of the result.
+// total size of the result. If ctx ends, Find stops before the next key.
 func Find(ctx context.Context, s kv.KV, r kv.Range, f *Filter) (Result, error) {
 	var out Result
 	limit := r.Limit
@@ -42,7 +42,10 @@ func Find(ctx context.Context, s kv.KV, r kv.Range, f *Filter) (Result, error) {
 		for i := range page.KVs {
 			k := &page.KVs[i]
 			out.Scanned++
-			match, err := f.match(k, &seen)
+			match, err := f.match(ctx, k, &seen)
+			if err != nil && ctx.Err() != nil {
+				return false, ctx.Err()
+			}
 			if err != nil {
 				out.Skipped++
 			}

@@ -2,8 +2,6 @@ package filter
 
 import (
 	"fmt"
-	"regexp"
-	"regexp/syntax"
 	"strings"
 
 	"github.com/expr-lang/expr/ast"
@@ -120,45 +118,4 @@ func (c *compiler) logical(n *ast.BinaryNode) (term, error) {
 		}
 		return b.eval(r) == true
 	}}, err
-}
-
-// matches compiles the operator "matches". The cost of a search is the length of the text
-// multiplied by the number of instructions of the regular expression.
-func (c *compiler) matches(n *ast.BinaryNode) (term, error) {
-	text, err := c.node(n.Left)
-	if err != nil {
-		return term{}, err
-	}
-	pattern, ok := n.Right.(*ast.StringNode)
-	if !ok {
-		return term{}, nodeError{n.Right, `matches requires a regular expression in quotes`}
-	}
-	parsed, err := syntax.Parse(pattern.Value, syntax.Perl)
-	if err != nil {
-		return term{}, nodeError{n.Right, err.Error()}
-	}
-	program, err := syntax.Compile(parsed.Simplify())
-	if err != nil {
-		return term{}, nodeError{n.Right, err.Error()}
-	}
-	instructions := len(program.Inst)
-	if instructions > maxPattern {
-		return term{}, nodeError{n.Right, fmt.Sprintf("the regular expression has %d instructions; the limit is %d", instructions, maxPattern)}
-	}
-	c.filter.bytes += bytesPerInstruction * int64(instructions)
-	for i := range program.Inst {
-		c.filter.bytes += 12 * int64(len(program.Inst[i].Rune)) // a class such as \pL has hundreds of ranges, and is copied
-	}
-	c.instructions += instructions
-	if c.instructions > maxInstructions || c.filter.bytes > maxBytes {
-		return term{}, nodeError{n.Right, "the regular expressions are too large together; use fewer of them, or fewer repetitions"}
-	}
-	re, err := regexp.Compile(pattern.Value)
-	if err != nil {
-		return term{}, nodeError{n.Right, err.Error()}
-	}
-	return term{kind: boolKind, cost: text.cost + 1, eval: func(r *run) any {
-		s, ok := text.eval(r).(string)
-		return ok && r.spend(1+int64(len(s))*int64(instructions)) && re.MatchString(s)
-	}}, nil
 }

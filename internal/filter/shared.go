@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"context"
 	"hash/maphash"
 	"runtime"
 	"sync"
@@ -24,16 +25,19 @@ type Set struct {
 // that filter is still in use, Compile returns the same filter.
 func (s *Set) Compile(expression string) (*Filter, error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if f := s.filters[expression].Value(); f != nil {
-		if f.results.Load() == nil {
-			f.results.Store(&results{seed: maphash.MakeSeed()})
-		}
+	f := s.share(expression)
+	s.mu.Unlock()
+	if f != nil {
 		return f, nil
 	}
-	f, err := Compile(expression)
+	f, err := Compile(expression) // without the mutex, so that a slow expression delays no other caller
 	if err != nil {
 		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if other := s.share(expression); other != nil {
+		return other, nil
 	}
 	if s.filters == nil {
 		s.filters, s.decoding = map[string]weak.Pointer[Filter]{}, semaphore.NewWeighted(maxJSON)
@@ -42,6 +46,16 @@ func (s *Set) Compile(expression string) (*Filter, error) {
 	s.filters[expression] = weak.Make(f)
 	runtime.AddCleanup(f, s.remove, expression)
 	return f, nil
+}
+
+// share returns the filter for an expression with its cache of results enabled, or nil if no such filter
+// is in use. The caller holds s.mu.
+func (s *Set) share(expression string) *Filter {
+	f := s.filters[expression].Value()
+	if f != nil && f.results.Load() == nil {
+		f.results.Store(&results{seed: maphash.MakeSeed()})
+	}
+	return f
 }
 
 // remove removes a filter that is no longer in use.
@@ -66,19 +80,22 @@ type result struct {
 	match    bool
 }
 
-// matchShared is like [Filter.Match], but uses a cached result for the same key and revision.
-func (f *Filter) matchShared(k *kv.KeyValue) bool {
+// matchShared is like [Filter.MatchContext], but uses a cached result for the same key and revision.
+func (f *Filter) matchShared(ctx context.Context, k *kv.KeyValue) bool {
 	all := f.results.Load()
 	if all == nil {
-		match, _ := f.Match(k)
+		match, _ := f.MatchContext(ctx, k)
 		return match
 	}
 	r := &all.slots[(maphash.Bytes(all.seed, k.Key)+uint64(k.ModRevision))%uint64(len(all.slots))]
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.revision != k.ModRevision || r.key != string(k.Key) {
-		r.match, _ = f.Match(k)
-		r.revision, r.key = k.ModRevision, string(k.Key)
+		match, err := f.MatchContext(ctx, k)
+		if err != nil && ctx.Err() != nil { // the result is not valid for other watches
+			return false
+		}
+		r.match, r.revision, r.key = match, k.ModRevision, string(k.Key)
 	}
 	return r.match
 }

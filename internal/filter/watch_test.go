@@ -170,18 +170,18 @@ func TestSetEvaluatesEachVersionOnce(t *testing.T) {
 	var running sync.WaitGroup
 	for range 8 {
 		running.Go(func() {
-			if !first.matchShared(&k) {
+			if !first.matchShared(t.Context(), &k) {
 				t.Error("the key does not match")
 			}
 		})
 	}
 	running.Wait()
 	k.Value = nil // a second evaluation would return false
-	if !second.matchShared(&k) {
+	if !second.matchShared(t.Context(), &k) {
 		t.Error("the filter evaluated the same version again")
 	}
 	k.ModRevision = 8
-	if second.matchShared(&k) {
+	if second.matchShared(t.Context(), &k) {
 		t.Error("the filter returned the result of another version")
 	}
 }

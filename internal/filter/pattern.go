@@ -1,0 +1,138 @@
+package filter
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"regexp/syntax"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/expr-lang/expr/ast"
+)
+
+// Limits of the regular expressions of one filter. They bound the time and memory of [Compile].
+const (
+	// maxPattern is the maximum number of instructions of one compiled regular expression.
+	maxPattern = 500
+	// maxInstructions and maxBytes limit the instructions and the memory of all regular expressions.
+	maxInstructions, maxBytes = 2000, 2 << 20
+	// maxClassCost limits the sum of [classCost] to about 30 ms of parsing.
+	maxClassCost = 600_000
+	// unicodeClassCost is the cost of a class such as \pL, whose ranges the parser copies and sorts.
+	unicodeClassCost = 2000
+	// lastFolded is the last character that has an upper and a lower case.
+	lastFolded = 0x1e943
+)
+
+var errLargePatterns = errors.New("the regular expressions are too large together; use fewer of them, or fewer repetitions")
+
+// matches compiles the operator "matches". The cost of a search is the length of the text
+// multiplied by the number of instructions of the regular expression.
+func (c *compiler) matches(n *ast.BinaryNode) (term, error) {
+	text, err := c.node(n.Left)
+	if err != nil {
+		return term{}, err
+	}
+	pattern, ok := n.Right.(*ast.StringNode)
+	if !ok {
+		return term{}, nodeError{n.Right, `matches requires a regular expression in quotes`}
+	}
+	re, instructions, err := c.pattern(pattern.Value)
+	if err != nil {
+		return term{}, nodeError{n.Right, err.Error()}
+	}
+	return term{kind: boolKind, cost: text.cost + 1, eval: func(r *run) any {
+		s, ok := text.eval(r).(string)
+		return ok && r.spend(1+int64(len(s))*int64(instructions)) && re.MatchString(s)
+	}}, nil
+}
+
+// pattern compiles a regular expression. It checks the cost of each step before that step, because the
+// limits of package regexp allow seconds and hundreds of megabytes.
+func (c *compiler) pattern(pattern string) (_ *regexp.Regexp, instructions int, _ error) {
+	c.classCost += classCost(pattern)
+	if c.classCost > maxClassCost {
+		return nil, 0, errors.New(`the character classes are too large together; use fewer classes such as \pL, or smaller ranges with (?i)`)
+	}
+	parsed, err := syntax.Parse(pattern, syntax.Perl)
+	if err != nil {
+		return nil, 0, err
+	}
+	if estimate := estimateInstructions(parsed); estimate > 4*maxPattern { // the exact number can be lower
+		return nil, 0, fmt.Errorf("the regular expression has about %d instructions; the limit is %d", estimate, maxPattern)
+	}
+	program, err := syntax.Compile(parsed.Simplify())
+	if err != nil {
+		return nil, 0, err
+	}
+	instructions = len(program.Inst)
+	if instructions > maxPattern {
+		return nil, 0, fmt.Errorf("the regular expression has %d instructions; the limit is %d", instructions, maxPattern)
+	}
+	c.filter.bytes += bytesPerInstruction * int64(instructions)
+	for i := range program.Inst {
+		c.filter.bytes += 12 * int64(len(program.Inst[i].Rune)) // a class such as \pL has hundreds of ranges, and is copied
+	}
+	c.instructions += instructions
+	if c.instructions > maxInstructions || c.filter.bytes > maxBytes {
+		return nil, 0, errLargePatterns
+	}
+	re, err := regexp.Compile(pattern)
+	return re, instructions, err
+}
+
+// estimateInstructions returns an upper bound of the instructions for re, without expanding its
+// repetitions. The parser limits the product of nested repetitions to 1,000.
+func estimateInstructions(re *syntax.Regexp) int {
+	size := 0
+	for _, sub := range re.Sub {
+		size += estimateInstructions(sub)
+	}
+	switch re.Op {
+	case syntax.OpLiteral:
+		return len(re.Rune)
+	case syntax.OpConcat:
+		return size
+	case syntax.OpRepeat:
+		return (size + 1) * max(1, re.Min, re.Max)
+	}
+	return size + len(re.Sub) + 1
+}
+
+// ignoreCase matches the flags of a pattern that can select matching without case, such as (?i).
+var ignoreCase = regexp.MustCompile(`\(\?[msU]*i`)
+
+// classCost returns an upper bound of the characters that the parser visits in the classes of a pattern.
+// With the flag i, the parser looks up the other case of each character in a range such as a-z.
+func classCost(pattern string) int {
+	cost := unicodeClassCost * (strings.Count(pattern, `\p`) + strings.Count(pattern, `\P`))
+	if !ignoreCase.MatchString(pattern) {
+		return cost
+	}
+	for previous := rune(0); pattern != ""; {
+		r, size := firstCharacter(pattern)
+		if pattern[0] == '-' {
+			last, _ := firstCharacter(pattern[1:])
+			cost += int(max(0, min(last, lastFolded)-previous))
+		}
+		previous, pattern = r, pattern[size:]
+	}
+	return cost
+}
+
+// firstCharacter decodes the first character of a pattern, which can have the form \x{10FFFF}. For
+// other escapes, which mean characters below 512, it returns a backslash.
+func firstCharacter(pattern string) (r rune, size int) {
+	if rest, ok := strings.CutPrefix(pattern, `\x{`); ok {
+		digits, _, closed := strings.Cut(rest, "}")
+		if n, err := strconv.ParseUint(digits, 16, 21); err == nil && closed {
+			return rune(n), len(`\x{}`) + len(digits)
+		}
+	}
+	if strings.HasPrefix(pattern, `\\`) {
+		return '\\', 2
+	}
+	return utf8.DecodeRuneInString(pattern)
+}
