@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"reflect"
 	"sync"
 
 	"github.com/concord-kv/concord/kv"
@@ -30,11 +31,15 @@ type Binding[T any] struct {
 // values are not valid.
 //
 // defaults contains the values of fields without a key. The key of a field is prefix, followed by the
-// name in the tag json, or by the name of the field in lower case. The fields of a nested struct have the
-// prefix NAME/, unless the key NAME exists: its value is then a JSON object. Other keys are ignored.
+// name in the tag json, or by the name of the field in lower case. A nested struct or map, or a pointer to
+// one, receives the keys with the prefix NAME/, unless the key NAME exists: its value is then a JSON object.
+// The fields of an embedded struct have no prefix of their own. Keys below the name of a slice are an
+// error. Other keys are ignored.
 //
 // The value of a key is the text of the field: a string, a number, true or false, a [time.Duration] such
-// as 1m30s, or the text of an [encoding.TextUnmarshaler]. Slices, maps and all other types are JSON.
+// as 1m30s, or the text of an [encoding.TextUnmarshaler]. An integer is decimal unless it starts with 0x,
+// 0o or 0b; an [io/fs.FileMode] such as 0644 is octal. Slices, maps and all other types are JSON. Pointers
+// and the type any accept JSON, and otherwise the text. A value that does not fit its type is an error.
 func Bind[T any](ctx context.Context, s kv.Store, prefix string, defaults T) (*Binding[T], error) {
 	return bind(ctx, s, prefix, false, func(v *View) (T, error) {
 		value := clone(defaults)
@@ -48,8 +53,8 @@ func BindJSON[T any](ctx context.Context, s kv.Store, key string, defaults T) (*
 	return bind(ctx, s, key, true, func(v *View) (T, error) {
 		value := clone(defaults)
 		if k, ok := v.Keys[""]; ok {
-			if err := decodeJSON(key, k.Value, &value); err != nil {
-				return value, err
+			if err := unmarshal(withoutMark(k.Value), reflect.ValueOf(&value).Elem()); err != nil {
+				return value, invalidValue(key, reflect.TypeFor[T](), err)
 			}
 		}
 		return value, validate(&value)

@@ -5,6 +5,7 @@ import (
 	"encoding"
 	"encoding/json"
 	"errors"
+	"io/fs"
 	"reflect"
 	"strconv"
 	"strings"
@@ -13,166 +14,130 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clone copies value with its maps and slices. It does not follow pointers.
-func clone[T any](value T) T {
-	copyContainers(reflect.ValueOf(&value).Elem(), false)
-	return value
-}
-
-// copyContainers replaces the maps and slices in v by copies. If the parameter pointers is true, it
-// also copies the values to which pointers in v refer.
-func copyContainers(v reflect.Value, pointers bool) {
-	switch v.Kind() {
-	case reflect.Struct:
-		for i := range v.NumField() {
-			if f := v.Field(i); f.CanSet() {
-				copyContainers(f, pointers)
-			}
-		}
-	case reflect.Slice:
-		if !v.IsNil() {
-			v.Set(reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, v.Len()), v))
-			for i := range v.Len() {
-				copyContainers(v.Index(i), pointers)
-			}
-		}
-	case reflect.Map:
-		if !v.IsNil() {
-			out := reflect.MakeMapWithSize(v.Type(), v.Len())
-			for pairs := v.MapRange(); pairs.Next(); {
-				out.SetMapIndex(pairs.Key(), pairs.Value())
-			}
-			v.Set(out)
-		}
-	case reflect.Pointer:
-		if pointers && !v.IsNil() {
-			out := reflect.New(v.Type().Elem())
-			out.Elem().Set(v.Elem())
-			copyContainers(out.Elem(), pointers)
-			v.Set(out)
-		}
-	}
-}
-
-// unmarshal decodes JSON into v. Pointers in v can refer to data that other values share, so
-// unmarshal first replaces this data by copies.
-func unmarshal(data []byte, v reflect.Value) error {
-	if v.Kind() == reflect.Slice {
-		v.SetZero() // package json would retain fields of the earlier elements
-	}
-	copyContainers(v, true)
-	return json.Unmarshal(data, v.Addr().Interface())
-}
-
-// fill sets the fields of the struct to which target points. It returns the errors of all keys.
-func fill(target any, prefix string, keys map[string]kv.KeyValue) error {
-	v := reflect.ValueOf(target).Elem()
-	if v.Kind() != reflect.Struct {
-		return kv.Errorf(kv.InvalidArgument, "config: the type %v is not a struct; use BindJSON for a single key", v.Type())
-	}
-	return fillStruct(v, prefix, "", keys)
-}
-
-// fillStruct sets each field of the struct v to the value of its key. The name of this key is the
-// concatenation of prefix, path and the field name.
-func fillStruct(v reflect.Value, prefix, path string, keys map[string]kv.KeyValue) error {
-	var errs []error
-	for i := range v.NumField() {
-		field := v.Type().Field(i)
-		name := fieldName(field)
-		switch {
-		case name == "-" || !field.IsExported() && !field.Anonymous:
-			continue
-		case field.Anonymous && field.Type.Kind() == reflect.Struct && field.Tag.Get("json") == "":
-			errs = append(errs, fillStruct(v.Field(i), prefix, path, keys))
-			continue
-		case !field.IsExported():
-			continue
-		}
-		if k, ok := keys[path+name]; ok {
-			errs = append(errs, setField(v.Field(i), prefix+path+name, k.Value))
-		} else if field.Type.Kind() == reflect.Struct && !decodesText(v.Field(i)) {
-			errs = append(errs, fillStruct(v.Field(i), prefix, path+name+"/", keys))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// fieldName returns the name that the struct field f has in keys, after the prefix. It returns "-"
-// if the field is not stored in a key.
-func fieldName(f reflect.StructField) string {
-	name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-	if name == "-" && options == "" {
-		return "-"
-	}
-	if name == "" {
-		return strings.ToLower(f.Name)
-	}
-	return name
-}
-
-func decodesText(v reflect.Value) bool {
-	_, ok := v.Addr().Interface().(encoding.TextUnmarshaler)
-	return ok
+func decodesText(t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
 // withoutMark removes a leading UTF-8 byte-order mark, which some Windows programs write.
 func withoutMark(value []byte) []byte { return bytes.TrimPrefix(value, []byte("\uFEFF")) }
 
-// setField sets a field to the value of a key.
-func setField(v reflect.Value, key string, data []byte) error {
+// decode sets v to the value of a key.
+func decode(v reflect.Value, data []byte) (err error) {
 	text := strings.TrimSpace(string(withoutMark(data)))
-	var err error
 	switch target := v.Addr().Interface().(type) {
 	case encoding.TextUnmarshaler:
+		unshare(v)
 		err = target.UnmarshalText([]byte(text))
 	case *time.Duration:
 		if *target, err = time.ParseDuration(text); err != nil {
 			err = errDuration
 		}
+	case *fs.FileMode:
+		*target, err = parseMode(text)
 	case *[]byte:
 		*target = data
 	default:
-		err = setKind(v, withoutMark(data), text)
+		err = decodeKind(v, withoutMark(data), text)
 	}
-	if err != nil {
-		return invalidValue(key, v.Type(), err)
-	}
-	return nil
+	return err
 }
 
-func setKind(v reflect.Value, data []byte, text string) (err error) {
-	switch v.Kind() {
-	case reflect.String:
+// decodeKind is decode for types without their own syntax. The parameter text is data without surrounding
+// white space.
+func decodeKind(v reflect.Value, data []byte, text string) (err error) {
+	switch {
+	case v.Kind() == reflect.String:
 		v.SetString(string(data))
-	case reflect.Bool:
+	case v.Kind() == reflect.Bool:
 		var b bool
 		b, err = strconv.ParseBool(text)
 		v.SetBool(b)
-	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
+	case v.CanInt():
 		var n int64
-		n, err = strconv.ParseInt(text, 10, v.Type().Bits())
+		n, err = strconv.ParseInt(text, baseOf(text), v.Type().Bits())
 		v.SetInt(n)
-	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
+	case v.CanUint():
 		var n uint64
-		n, err = strconv.ParseUint(text, 10, v.Type().Bits())
+		n, err = strconv.ParseUint(strings.TrimPrefix(text, "+"), baseOf(text), v.Type().Bits())
 		v.SetUint(n)
-	case reflect.Float32, reflect.Float64:
+	case v.CanFloat():
 		var n float64
-		n, err = strconv.ParseFloat(text, v.Type().Bits())
+		n, err = parseFloat(text, v.Type().Bits())
 		v.SetFloat(n)
+	case v.CanComplex():
+		var n complex128
+		n, err = strconv.ParseComplex(text, v.Type().Bits())
+		v.SetComplex(n)
+	case v.Kind() == reflect.Pointer && !isJSONFor(v.Type(), data, text):
+		fillPointer(v, func(target reflect.Value) bool { err = decode(target, data); return true })
+	case v.Kind() == reflect.Interface && v.NumMethod() == 0 && v.Elem().Kind() != reflect.Pointer && !json.Valid(data):
+		v.Set(reflect.ValueOf(string(data)))
 	default:
 		err = unmarshal(data, v)
 	}
 	return err
 }
 
-func decodeJSON(key string, data []byte, target any) error {
-	v := reflect.ValueOf(target).Elem()
-	if err := unmarshal(withoutMark(data), v); err != nil {
-		return invalidValue(key, v.Type(), err)
+// isJSONFor reports whether a value for the pointer type t is JSON, rather than the text of its target.
+func isJSONFor(t reflect.Type, data []byte, text string) bool {
+	target := withoutPointers(t)
+	if reflect.PointerTo(target).Implements(reflect.TypeFor[json.Unmarshaler]()) && !decodesText(target) {
+		return json.Valid(data)
 	}
-	return nil
+	if target == reflect.TypeFor[fs.FileMode]() {
+		return text == "null"
+	}
+	return json.Unmarshal(data, reflect.New(t).Interface()) == nil
+}
+
+// decodeName sets the key of a map to the last part of a key's name.
+func decodeName(key reflect.Value, name string) error {
+	switch {
+	case decodesText(key.Type()):
+	case key.Kind() == reflect.String:
+		key.SetString(name)
+		return nil
+	case key.Kind() != reflect.Bool && !key.CanInt() && !key.CanUint() && !key.CanFloat():
+		return errors.New("a name cannot be converted to a key of this map")
+	}
+	return decode(key, []byte(name))
+}
+
+// baseOf returns the base for [strconv.ParseInt]. Integers can have the forms of YAML and TOML, such as
+// 0x1f, 0o644 and 8_080. A leading zero alone does not select the base 8.
+func baseOf(text string) int {
+	if digits := strings.TrimLeft(text, "+-"); len(digits) > 1 && digits[0] == '0' && !strings.ContainsAny(digits[1:2], "xXoObB") {
+		return 10
+	}
+	return 0
+}
+
+// parseMode reads a number with a leading zero as octal. It rejects a decimal number such as 644, which is
+// not a valid mode and was probably meant as octal.
+func parseMode(text string) (fs.FileMode, error) {
+	const defined = fs.ModePerm | fs.ModeType | fs.ModeAppend | fs.ModeExclusive | fs.ModeTemporary |
+		fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
+	n, err := strconv.ParseUint(text, 0, 32)
+	if err == nil && text[0] != '0' && fs.FileMode(n)&^defined != 0 {
+		err = errors.New("write an octal mode with a leading zero, such as 0644")
+	}
+	return fs.FileMode(n), err
+}
+
+// parseFloat is like [strconv.ParseFloat], but also rejects a number that is so small that it would become 0.
+func parseFloat(text string, bits int) (float64, error) {
+	n, err := strconv.ParseFloat(text, bits)
+	if err != nil || n != 0 {
+		return n, err
+	}
+	text, exponent := strings.ToLower(text), "e"
+	if strings.Contains(text, "x") {
+		exponent = "p"
+	}
+	if mantissa, _, _ := strings.Cut(text, exponent); strings.Trim(mantissa, "+-0._x") != "" {
+		return 0, strconv.ErrRange
+	}
+	return n, nil
 }
 
 // errDuration replaces the error of time.ParseDuration. That error contains the invalid value,

@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"strconv"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -39,6 +40,52 @@ func Decode(data []byte) string {
 		return strings.ReplaceAll(text, "\r", "\n") // as some old programs end lines
 	}
 	return strings.ReplaceAll(text, "\r\n", "\n")
+}
+
+// BrokenUTF16 reports whether data is in UTF-16 and contains an incomplete character, which [Decode]
+// replaces or omits. The result line is the number of the first line with such a character.
+func BrokenUTF16(data []byte) (line int, broken bool) {
+	order := utf16Order(data)
+	if order == nil {
+		return 0, false
+	}
+	for line = 1; len(data) >= 2; data = data[2:] {
+		switch unit := rune(order.Uint16(data)); {
+		case unit == '\n':
+			line++
+		case !utf16.IsSurrogate(unit):
+		case len(data) < 4 || utf16.DecodeRune(unit, rune(order.Uint16(data[2:]))) == utf8.RuneError:
+			return line, true
+		default:
+			data = data[2:]
+		}
+	}
+	return line, len(data) > 0
+}
+
+// UnpairedSurrogate returns the offset of the first escape in valid JSON that is half of a character,
+// such as \ud800, or -1. Package json replaces such an escape by U+FFFD without an error.
+func UnpairedSurrogate(json []byte) int {
+	const size = len(`\ud800`)
+	unitAt := func(i int) rune {
+		if i+size > len(json) || json[i] != '\\' || json[i+1] != 'u' {
+			return 0
+		}
+		unit, _ := strconv.ParseUint(string(json[i+2:i+size]), 16, 16) // valid JSON has four digits here
+		return rune(unit)
+	}
+	for i := 0; i < len(json); i++ {
+		switch {
+		case json[i] != '\\':
+		case !utf16.IsSurrogate(unitAt(i)):
+			i++
+		case utf16.DecodeRune(unitAt(i), unitAt(i+size)) == utf8.RuneError:
+			return i
+		default:
+			i += 2*size - 1
+		}
+	}
+	return -1
 }
 
 // utf16Order returns the byte order if data is in UTF-16, and otherwise nil. Without a byte-order

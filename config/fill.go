@@ -1,0 +1,191 @@
+package config
+
+import (
+	"errors"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// fill sets the fields of the struct to which target points. It returns the errors of all keys.
+func fill(target any, prefix string, keys map[string]kv.KeyValue) error {
+	v := reflect.ValueOf(target).Elem()
+	if v.Kind() != reflect.Struct {
+		return kv.Errorf(kv.InvalidArgument, "config: the type %v is not a struct; use BindJSON for a single key", v.Type())
+	}
+	f := filler{prefix: prefix, keys: keys, names: slices.Sorted(maps.Keys(keys))}
+	f.fields(v, "", nil)
+	return errors.Join(f.errs...)
+}
+
+// filler assigns keys to the parts of a Go value. Its methods report whether they have found a key for the
+// value. All names and paths are relative to prefix; a path is empty or ends with a slash.
+type filler struct {
+	prefix string
+	keys   map[string]kv.KeyValue
+	names  []string // of keys, sorted
+	errs   []error
+}
+
+func (f *filler) fail(name string, t reflect.Type, err error) {
+	f.errs = append(f.errs, invalidValue(f.prefix+name, t, err))
+}
+
+// below returns the names that start with path.
+func (f *filler) below(path string) []string {
+	from, _ := slices.BinarySearch(f.names, path)
+	to := from
+	for to < len(f.names) && strings.HasPrefix(f.names[to], path) {
+		to++
+	}
+	return f.names[from:to]
+}
+
+// value sets v to the value of the key with this name. Without such a key, it uses the keys below the name.
+func (f *filler) value(v reflect.Value, name string) bool {
+	if k, ok := f.keys[name]; ok {
+		if err := decode(v, k.Value); err != nil {
+			f.fail(name, v.Type(), err)
+		}
+		return true
+	}
+	path := name + "/"
+	names := f.below(path)
+	if len(names) == 0 || decodesText(v.Type()) {
+		return false
+	}
+	switch v.Kind() {
+	case reflect.Struct:
+		return f.fields(v, path, nil)
+	case reflect.Map:
+		return f.elements(v, path, names)
+	case reflect.Pointer:
+		return fillPointer(v, func(target reflect.Value) bool { return f.value(target, name) })
+	case reflect.Interface:
+		if v.NumMethod() == 0 {
+			m, _ := v.Interface().(map[string]any)
+			found := f.elements(reflect.ValueOf(&m).Elem(), path, names)
+			v.Set(reflect.ValueOf(m))
+			return found
+		}
+	case reflect.Slice, reflect.Array:
+		f.fail(names[0], v.Type(), errors.New("a list is one key that contains JSON, not one key per element"))
+	}
+	return false
+}
+
+// fillPointer passes a copy of the target of p to fill. If fill finds a key, p then points to the copy.
+func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
+	target := copyTarget(p)
+	found := fill(target.Elem())
+	if found {
+		p.Set(target)
+	}
+	return found
+}
+
+// fields fills a struct. The parameter outer contains the structs in which it is embedded.
+func (f *filler) fields(v reflect.Value, path string, outer []reflect.Type) (found bool) {
+	if slices.Contains(outer, v.Type()) {
+		return false
+	}
+	outer = append(outer, v.Type())
+	for i := range v.NumField() {
+		field := v.Type().Field(i)
+		name, stored := fieldName(field)
+		_, hasKey := f.keys[path+name]
+		ownKey := hasKey && field.IsExported() && (field.Type.Kind() == reflect.Pointer || decodesText(field.Type))
+		switch {
+		case !stored:
+		case isEmbedded(field) && field.Tag.Get("json") == "" && !ownKey:
+			found = f.embedded(v.Field(i), path, outer) || found
+		case field.IsExported():
+			found = f.value(v.Field(i), path+name) || found
+		case isEmbedded(field):
+			found = f.embedded(v.Field(i), path+name+"/", outer) || found
+		}
+	}
+	return found
+}
+
+// embedded fills an embedded struct, or an embedded pointer to a struct.
+func (f *filler) embedded(v reflect.Value, path string, outer []reflect.Type) bool {
+	if v.Kind() == reflect.Struct {
+		return f.fields(v, path, outer)
+	}
+	if v.CanSet() {
+		return fillPointer(v, func(target reflect.Value) bool { return f.fields(target, path, outer) })
+	}
+	if f.fields(reflect.New(v.Type().Elem()).Elem(), path, outer) {
+		f.fail(path, v.Type(), errors.New("an embedded pointer to an unexported struct cannot be set; embed the struct itself"))
+	}
+	return false
+}
+
+// elements adds the keys with the given names, which start with path, to a copy of the map v.
+func (f *filler) elements(v reflect.Value, path string, names []string) (found bool) {
+	t, out := v.Type(), copyMap(v)
+	used := map[any]string{} // the name for each key of the map
+	for _, name := range names {
+		name = f.elementName(t.Elem(), path, name)
+		key := reflect.New(t.Key()).Elem()
+		if err := decodeName(key, name[len(path):]); err != nil {
+			f.fail(name, t, err)
+			continue
+		}
+		if other, exists := used[key.Interface()]; exists {
+			if other != name {
+				f.fail(name, t, errors.New("its name means the same element as the key "+f.prefix+other))
+			}
+			continue
+		}
+		used[key.Interface()] = name
+		element := reflect.New(t.Elem()).Elem()
+		if old := out.MapIndex(key); old.IsValid() {
+			element.Set(old)
+		}
+		if f.value(element, name) {
+			out.SetMapIndex(key, element)
+			found = true
+		}
+	}
+	if found {
+		v.Set(out)
+	}
+	return found
+}
+
+// elementName returns the name of the map element of type t that receives the key with the given name. If t
+// has no parts, or has its own key, the slashes belong to the name of the element.
+func (f *filler) elementName(t reflect.Type, path, name string) string {
+	first, _, _ := strings.Cut(name[len(path):], "/")
+	_, ownKey := f.keys[path+first]
+	t = withoutPointers(t)
+	if !decodesText(t) && (t.Kind() == reflect.Struct || t.Kind() == reflect.Map || t.Kind() == reflect.Interface && !ownKey) {
+		return path + first
+	}
+	return name
+}
+
+// fieldName returns the name that the struct field f has in keys, after the prefix.
+func fieldName(f reflect.StructField) (name string, stored bool) {
+	tag := f.Tag.Get("json")
+	if name, _, _ = strings.Cut(tag, ","); name == "" {
+		name = strings.ToLower(f.Name)
+	}
+	return name, tag != "-"
+}
+
+func isEmbedded(f reflect.StructField) bool {
+	return f.Anonymous && withoutPointers(f.Type).Kind() == reflect.Struct
+}
+
+func withoutPointers(t reflect.Type) reflect.Type {
+	for t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	return t
+}
