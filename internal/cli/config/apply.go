@@ -2,6 +2,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -27,11 +28,12 @@ command changes nothing and the exit code is 4.
 In a directory, each file is a key: the name of the key is the path of the file, and the
 value is the content. In a YAML, JSON, TOML or .env file, each value is a key: the name of
 the key contains the names of all levels, joined with /. Values are stored as written, for
-example "no" or "0644". A list is stored as JSON. See docs/CONFIGURATION.md for details.
+example "no" or "0644". A list is stored as JSON. The keys have no lease or TTL afterwards.
+See docs/CONFIGURATION.md for details.
 
 With --prune, the command also deletes keys that the files do not contain. It deletes only
-keys that an earlier apply with the same --name created, and that no other client has
-changed in the meantime.`
+keys that an earlier apply with the same --name and --prefix created, that no other client
+has changed in the meantime, and that no other configuration contains.`
 
 type applyOptions struct {
 	file, prefix, name, format string
@@ -44,7 +46,7 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 	var opts applyOptions
 	cmd := &cobra.Command{
 		Use: "apply -f FILE", Short: "Write a configuration from files, at one revision",
-		Long: applyHelp, Args: cobra.NoArgs,
+		Long: applyHelp, Args: noFileArguments,
 		Example: "  concord apply -f config/ --prefix app/\n  concord apply -f app.yaml --prefix app/ --prune\n" +
 			"  concord apply -f config/ --prefix app/ --check",
 	}
@@ -73,6 +75,18 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
+// noFileArguments rejects arguments, which are usually further files from a pattern such as *.yaml.
+func noFileArguments(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	hint := "Specify the directory or file with -f."
+	if cmd.Flags().Changed("file") {
+		hint = "-f accepts one directory or file. Apply each file separately, with its own --prefix or --name."
+	}
+	return cmdutil.Usage(fmt.Errorf("unexpected argument %q; nothing was written", args[0]), hint)
+}
+
 func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	if o.check && o.dryRun {
 		return cmdutil.Usagef("--check and --dry-run cannot be combined")
@@ -92,7 +106,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		}
 		slices.SortFunc(p.Changes, func(a, b apply.Change) int { return cmp.Compare(a.Key, b.Key) })
 		explainPlan(env.Streams, p)
-		if o.check || o.dryRun || len(p.Changes) == 0 {
+		if o.check || o.dryRun || p.Empty() {
 			if err := printChanges(&env.Printer, p, 0); err != nil || !o.check || len(p.Changes) == 0 {
 				return err
 			}
@@ -158,6 +172,16 @@ func explainPlan(std cmdutil.Streams, p *apply.Plan) {
 	for _, key := range p.Retained {
 		fmt.Fprintf(std.Err, "not deleted: %s, because another client has changed it\n", cmdutil.Printable([]byte(key)))
 	}
+	for _, key := range p.Released {
+		fmt.Fprintf(std.Err, "not deleted: %s, because another configuration contains it\n", cmdutil.Printable([]byte(key)))
+	}
+	for _, key := range p.Adopted {
+		fmt.Fprintf(std.Err, "note: %s is unchanged, and moves from another configuration to this one\n", cmdutil.Printable([]byte(key)))
+	}
+	if p.NoOtherRecords {
+		fmt.Fprintf(std.Err, "note: without permission to read the keys %sapply/*, --prune also deletes keys that other configurations contain\n",
+			kv.ReservedPrefix)
+	}
 	if p.NoRecord {
 		fmt.Fprintf(std.Err, "note: without permission for the keys %sapply/*, a later --prune does not delete the new keys\n", kv.ReservedPrefix)
 	}
@@ -171,13 +195,15 @@ type jsonChange struct {
 	OldBase64 string  `json:"old_base64,omitempty"`
 	New       *string `json:"new,omitempty"`
 	NewBase64 string  `json:"new_base64,omitempty"`
+	// Temporary is true if the change removes a lease or a TTL.
+	Temporary bool `json:"temporary,omitempty"`
 }
 
 // printChanges prints the differences. revision is 0 if nothing was written.
 func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision) error {
 	if printer.Format != "json" {
 		for _, c := range p.Changes {
-			if _, err := io.WriteString(printer.Out, valueDiff(c.Key, c.Old, c.New)); err != nil {
+			if _, err := io.WriteString(printer.Out, changeText(c)); err != nil {
 				return err
 			}
 		}
@@ -186,7 +212,7 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 	}
 	changes := make([]jsonChange, len(p.Changes))
 	for i, c := range p.Changes {
-		out := jsonChange{Change: "update"}
+		out := jsonChange{Change: "update", Temporary: c.Temporary}
 		out.Key, out.KeyBase64 = cmdutil.JSONText([]byte(c.Key))
 		if c.Old == nil {
 			out.Change = "create"
@@ -200,8 +226,19 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 		}
 		changes[i] = out
 	}
+	retained := append([]string{}, slices.Concat(p.Retained, p.Released)...)
 	return cmdutil.PrintJSON(printer.Out,
-		map[string]any{"changes": changes, "unchanged": p.Unchanged, "revision": int64(revision), "retained": append([]string{}, p.Retained...)})
+		map[string]any{"changes": changes, "unchanged": p.Unchanged, "revision": int64(revision), "retained": retained})
+}
+
+func changeText(c apply.Change) (text string) {
+	if !c.Temporary || !bytes.Equal(c.Old, c.New) {
+		text = valueDiff(c.Key, c.Old, c.New)
+	}
+	if c.Temporary {
+		text += "~ " + cmdutil.Printable([]byte(c.Key)) + ": the lease or TTL is removed\n"
+	}
+	return text
 }
 
 func planSummary(p *apply.Plan) string {
@@ -223,7 +260,7 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s kv.Store, p *apply.Plan
 			return err
 		}
 	}
-	if env.Interactive() {
+	if env.Interactive() && len(p.Changes) > 0 {
 		if err := env.Confirm(ctx, fmt.Sprintf("write %d changes", len(p.Changes))); err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/configfile"
@@ -21,8 +22,9 @@ type Request struct {
 	// Name identifies the configuration. The list of the keys that the configuration has created is
 	// stored under this name.
 	Name string
-	// Prune deletes the keys that an earlier configuration with this Name created and that are not in
-	// Entries. A key is retained if another client has changed it since then.
+	// Prune deletes the keys that an earlier configuration with this Name and Prefix created and that
+	// are not in Entries. A key is retained if another client has changed it since then, or if another
+	// configuration contains it.
 	Prune bool
 }
 
@@ -32,6 +34,8 @@ type Change struct {
 	// Old and New are the values before and after the change. Old is nil only for a new key. New is
 	// nil only for a deleted key.
 	Old, New []byte
+	// Temporary is true if the key has a lease or a TTL, which the new value does not retain.
+	Temporary bool
 }
 
 // Plan contains the changes that make the store equal to a configuration.
@@ -42,9 +46,19 @@ type Plan struct {
 	// Retained contains the keys that [Request.Prune] would delete, but that remain because another
 	// client has changed them.
 	Retained []string
+	// Adopted contains the unchanged keys that another configuration has created. The plan writes their
+	// values again, so that the other configuration cannot prune them.
+	Adopted []string
+	// Released contains the keys that [Request.Prune] would delete, but that another configuration contains.
+	Released []string
 	// NoRecord is true if the caller has no permission to read the stored list of created keys.
 	NoRecord bool
+	// NoOtherRecords is true if the plan deletes keys, and the caller has no permission to check whether
+	// other configurations contain them.
+	NoOtherRecords bool
 
+	record  *record
+	others  otherRecords
 	compare []kv.Compare
 	ops     []kv.Op
 }
@@ -52,14 +66,15 @@ type Plan struct {
 // New compares the store with a configuration.
 func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	keys := make([]string, len(r.Entries))
-	for i := range r.Entries {
-		keys[i] = r.Prefix + r.Entries[i].Key
+	for i, e := range r.Entries {
+		keys[i] = r.Prefix + e.Key
 		if strings.HasPrefix(keys[i], kv.ReservedPrefix) {
-			return nil, kv.Errorf(kv.InvalidArgument, "%s: the key %q starts with %s, which is reserved for Concord", r.Entries[i].Source, keys[i], kv.ReservedPrefix)
+			return nil, kv.Errorf(kv.InvalidArgument, "%s: the key %q starts with %s, which is reserved for Concord",
+				e.Source, keys[i], kv.ReservedPrefix)
 		}
 	}
-	p := &Plan{}
-	record, err := loadRecord(ctx, s, r.Name)
+	record, err := loadRecord(ctx, s, r.Name, r.Prefix)
+	p := &Plan{record: record, others: otherRecords{store: s, except: record.key}}
 	if kv.CodeOf(err) == kv.PermissionDenied && err != nil && !r.Prune {
 		p.NoRecord = true
 	} else if err != nil {
@@ -72,64 +87,86 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	wanted := make(map[string]bool, len(keys))
 	for i, key := range keys {
 		wanted[key] = true
-		p.write(key, r.Entries[i].Value, current.KVs[i], record)
-	}
-	if r.Prune {
-		if err := p.prune(ctx, s, wanted, record); err != nil {
+		if err := p.write(ctx, key, r.Entries[i].Value, current.KVs[i]); err != nil {
 			return nil, err
 		}
 	}
-	if len(p.Changes) > 0 && !p.NoRecord {
+	if r.Prune {
+		if err := p.prune(ctx, s, wanted); err != nil {
+			return nil, err
+		}
+	}
+	if (len(p.ops) > 0 || record.moved) && !p.NoRecord {
 		p.compare = append(p.compare, unchanged(record.key, record.revision))
-		p.ops = append(p.ops, record.op()...)
+		p.ops = append(p.ops, record.op())
 	}
 	return p, nil
 }
+
+// Empty reports whether [Plan.Commit] would write nothing. A plan without Changes is not empty if a key
+// moves to another configuration.
+func (p *Plan) Empty() bool { return len(p.ops) == 0 }
 
 // unchanged returns the condition that key has the modification revision rev (0: does not exist).
 func unchanged(key string, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
 }
 
-// write adds a put to the plan, unless the key already has this value. The parameter current is the
-// key in the store, or nil if the key does not exist.
-func (p *Plan) write(key string, value []byte, current *kv.KeyValue, record *record) {
+// write adds a put to the plan, unless the key is already a permanent key with this value. The parameter
+// current is the key in the store, or nil if the key does not exist.
+func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
 	change := Change{Key: key, New: append([]byte{}, value...)}
-	var rev kv.Revision
-	if current != nil {
-		if bytes.Equal(current.Value, value) {
-			p.Unchanged++
-			return
+	owned, adopted := current == nil || p.record.claim(key, current), false
+	if !owned && !p.NoRecord {
+		versions, err := p.others.versions(ctx, key)
+		if err != nil {
+			return err
 		}
-		change.Old, rev = append([]byte{}, current.Value...), current.ModRevision
+		adopted = slices.Contains(versions, versionOf(current))
 	}
-	record.written(key, current)
-	p.Changes = append(p.Changes, change)
-	p.compare = append(p.compare, unchanged(key, rev))
+	if current != nil {
+		change.Old, change.Temporary = append([]byte{}, current.Value...), current.Lease != 0 || current.Expires != 0
+	}
+	if current == nil || change.Temporary || !bytes.Equal(current.Value, value) {
+		p.Changes = append(p.Changes, change)
+	} else {
+		p.Unchanged++
+		if !adopted {
+			return nil
+		}
+		p.Adopted = append(p.Adopted, key)
+	}
+	p.record.written(key, current, owned || adopted)
+	p.compare = append(p.compare, unchanged(key, versionOf(current).Changed))
 	p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: value})
+	return nil
 }
 
 // prune adds deletions to the plan for the keys that the configuration created but no longer has.
-func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool, record *record) error {
-	var keys []string
-	for _, key := range record.sorted() {
-		if !wanted[key] {
-			keys = append(keys, key)
-		}
-	}
+func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error {
+	keys := slices.DeleteFunc(p.record.sorted(), func(key string) bool { return wanted[key] || !p.record.hasPrefix(key) })
 	current, err := kv.GetKeys(ctx, s, 0, keys...)
 	if err != nil {
 		return err
 	}
 	for i, key := range keys {
 		found := current.KVs[i]
+		if found == nil { // another client has deleted it
+			delete(p.record.keys, key)
+			continue
+		}
+		versions, err := p.others.versions(ctx, key)
 		switch {
-		case found == nil: // another client has deleted it
-			delete(record.keys, key)
-		case record.keys[key] != versionOf(found):
+		case err != nil:
+			return err
+		case slices.ContainsFunc(versions, func(v version) bool { return v.Created == found.CreateRevision }):
+			delete(p.record.keys, key)
+			p.Released, p.record.moved = append(p.Released, key), true
+		case p.record.keys[key].version != versionOf(found):
 			p.Retained = append(p.Retained, key)
 		default:
-			delete(record.keys, key)
+			delete(p.record.keys, key)
+			p.NoOtherRecords = p.others.denied
 			p.Changes = append(p.Changes, Change{Key: key, Old: append([]byte{}, found.Value...)})
 			p.compare = append(p.compare, unchanged(key, found.ModRevision))
 			p.ops = append(p.ops, kv.Op{Kind: kv.OpDelete, Key: []byte(key)})

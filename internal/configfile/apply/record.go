@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -28,12 +30,22 @@ func versionOf(k *kv.KeyValue) version {
 	return version{Created: k.CreateRevision, Changed: k.ModRevision}
 }
 
-// record lists the keys that a configuration has created. For each key, it contains the revisions
-// that the key had after the configuration last wrote it.
+// record lists the keys that a configuration has created, or has adopted from another configuration.
 type record struct {
 	key      string
 	revision kv.Revision // of the last change of the record; 0 if it does not exist
-	keys     map[string]version
+	keys     map[string]entry
+	// prefix is the prefix of the current request. Requests with different prefixes can share a record.
+	prefix string
+	// moved is true if a key has moved to another configuration or prefix, so the record must be written.
+	moved bool
+}
+
+// entry describes a key after the configuration last wrote it.
+type entry struct {
+	version
+	// PrefixBytes is the length of the request's prefix at the start of the key. It is optional.
+	PrefixBytes *int `json:"prefix_bytes,omitempty"`
 }
 
 // storedRecord is the format of a record: JSON.
@@ -43,38 +55,60 @@ type storedRecord struct {
 
 type storedKey struct {
 	Key []byte `json:"key"` // in base64, because keys can contain all bytes
-	version
+	entry
 }
 
 // loadRecord reads the list of keys that the named configuration has created. The result is never
 // nil: it is an empty list after an error, or if no list is stored.
-func loadRecord(ctx context.Context, s kv.KV, name string) (*record, error) {
-	r := &record{key: recordPrefix + name, keys: map[string]version{}}
+func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, error) {
+	r := &record{key: recordPrefix + name, keys: map[string]entry{}, prefix: prefix}
 	res, err := s.Range(ctx, kv.Range{Key: []byte(r.key)})
 	if err != nil || len(res.KVs) == 0 {
 		return r, err
 	}
 	r.revision = res.KVs[0].ModRevision
-	var stored storedRecord
-	if err := json.Unmarshal(res.KVs[0].Value, &stored); err != nil {
-		return r, fmt.Errorf("the key %s does not contain a valid list of the keys that 'concord apply' has created: %w", r.key, err)
+	keys, err := decodeRecord(&res.KVs[0])
+	for _, k := range keys {
+		r.keys[string(k.Key)] = k.entry
 	}
-	for _, k := range stored.Keys {
-		r.keys[string(k.Key)] = version{Created: cmp.Or(k.Created, r.revision), Changed: cmp.Or(k.Changed, r.revision)}
-	}
-	return r, nil
+	return r, err
 }
 
-// written updates the list of created keys when the plan writes a key. The parameter before is the
-// previous state of the key, or nil for a new key. The list never contains a key that another
-// client has created.
-func (r *record) written(key string, before *kv.KeyValue) {
-	switch {
-	case before == nil:
-		r.keys[key] = version{}
-	case r.keys[key].Created == before.CreateRevision:
-		r.keys[key] = version{Created: before.CreateRevision}
-	default:
+func decodeRecord(k *kv.KeyValue) ([]storedKey, error) {
+	var stored storedRecord
+	if err := json.Unmarshal(k.Value, &stored); err != nil {
+		return nil, fmt.Errorf("the key %s does not contain a valid list of the keys that 'concord apply' has created: %w", k.Key, err)
+	}
+	for i, key := range stored.Keys {
+		stored.Keys[i].version = version{Created: cmp.Or(key.Created, k.ModRevision), Changed: cmp.Or(key.Changed, k.ModRevision)}
+	}
+	return stored.Keys, nil
+}
+
+// hasPrefix reports whether a listed key belongs to the prefix of the current request.
+func (r *record) hasPrefix(key string) bool {
+	size := r.keys[key].PrefixBytes
+	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
+}
+
+// claim reports whether the record lists an existing key of the current request. If so, claim assigns the key
+// to the prefix of the request.
+func (r *record) claim(key string, current *kv.KeyValue) bool {
+	e := r.keys[key]
+	if e.Created != current.CreateRevision {
+		return false
+	}
+	r.moved = r.moved || !r.hasPrefix(key)
+	r.keys[key] = entry{e.version, new(len(r.prefix))}
+	return true
+}
+
+// written updates the list when the plan writes a key. The parameter before is the previous state of the
+// key, or nil for a new key. The list contains only the keys that the configuration owns.
+func (r *record) written(key string, before *kv.KeyValue, owned bool) {
+	if owned {
+		r.keys[key] = entry{version{Created: versionOf(before).Created}, new(len(r.prefix))}
+	} else {
 		delete(r.keys, key)
 	}
 }
@@ -83,17 +117,49 @@ func (r *record) sorted() []string { return slices.Sorted(maps.Keys(r.keys)) }
 
 // op returns the operation that stores the list of created keys. If the list is empty, the
 // operation deletes the stored list.
-func (r *record) op() []kv.Op {
+func (r *record) op() kv.Op {
 	if len(r.keys) == 0 {
-		return []kv.Op{{Kind: kv.OpDelete, Key: []byte(r.key)}}
+		return kv.Op{Kind: kv.OpDelete, Key: []byte(r.key)}
 	}
 	var stored storedRecord
 	for _, key := range r.sorted() {
-		stored.Keys = append(stored.Keys, storedKey{Key: []byte(key), version: r.keys[key]})
+		stored.Keys = append(stored.Keys, storedKey{Key: []byte(key), entry: r.keys[key]})
 	}
 	value, err := json.Marshal(stored)
 	if err != nil {
 		panic(fmt.Sprintf("apply: encode the record: %v", err)) // strings and numbers have an encoding
 	}
-	return []kv.Op{{Kind: kv.OpPut, Key: []byte(r.key), Value: value}}
+	return kv.Op{Kind: kv.OpPut, Key: []byte(r.key), Value: value}
+}
+
+// otherRecords reads the records of all other configurations when they are first needed.
+type otherRecords struct {
+	store  kv.KV
+	except string // the key of the configuration's own record
+	keys   map[string][]version
+	denied bool // the caller has no permission for all records
+}
+
+// versions returns the version of key in each record that lists it.
+func (o *otherRecords) versions(ctx context.Context, key string) ([]version, error) {
+	if o.keys != nil {
+		return o.keys[key], nil
+	}
+	o.keys = map[string][]version{}
+	for page, err := range pager.Pages(ctx, o.store, pager.Prefix(recordPrefix)) {
+		o.denied = err != nil && kv.CodeOf(err) == kv.PermissionDenied
+		if err != nil && !o.denied {
+			return nil, fmt.Errorf("read the lists of keys that other configurations have created: %w", err)
+		}
+		for i := range page.KVs {
+			if string(page.KVs[i].Key) == o.except {
+				continue
+			}
+			keys, _ := decodeRecord(&page.KVs[i]) // a configuration with an invalid record cannot prune
+			for _, k := range keys {
+				o.keys[string(k.Key)] = append(o.keys[string(k.Key)], k.version)
+			}
+		}
+	}
+	return o.keys[key], nil
 }
