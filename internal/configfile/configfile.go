@@ -37,8 +37,13 @@ const (
 // Formats contains all formats.
 var Formats = []Format{YAML, JSON, TOML, Env}
 
-// MaxBytes is the maximum size of an input. It is the maximum size of a gRPC request.
-const MaxBytes = 1<<31 - 1
+// File is the content of a configuration file.
+type File struct {
+	Entries []Entry
+	// Warnings describes the parts of the file that are in no entry, although the author probably expects
+	// them there. Each warning starts with its line number.
+	Warnings []string
+}
 
 // FormatOf returns the format of a file by its name, or an error if the name has no known extension.
 func FormatOf(path string) (Format, error) {
@@ -59,34 +64,50 @@ func FormatOf(path string) (Format, error) {
 // Parse converts the content of a configuration file to entries, one for each leaf of its nested
 // maps. The key of an entry is the path to the leaf, with "/" between the names.
 // docs/CONFIGURATION.md describes how values are converted. An error contains the line number.
-func Parse(format Format, data []byte) ([]Entry, error) {
-	text := textfile.Decode(data)
-	if err := checkEncoding(text); err != nil {
-		return nil, err
+func Parse(format Format, data []byte) (File, error) {
+	text, err := decodeText(data)
+	if err != nil {
+		return File{}, err
 	}
 	if format == Env {
 		return parseEnv(text)
 	}
+	root, err := parseTree(format, text)
+	if err != nil || root == nil {
+		return File{}, err
+	}
+	if root.kind != mapNode {
+		return File{}, fmt.Errorf("line %d: the file must contain a map of names and values", max(1, root.line))
+	}
+	var out collector
+	if err := root.flattenMap(nil, &out); err != nil {
+		return File{}, err
+	}
+	return out.File, nil
+}
+
+// parseTree returns the values of a file, or nil for a file without content. The tree is within the
+// limits also if its shared nodes are expanded.
+func parseTree(format Format, text string) (*node, error) {
 	parse := map[Format]func(string) (*node, error){YAML: parseYAML, JSON: parseJSON, TOML: parseTOML}[format]
 	if parse == nil {
 		return nil, fmt.Errorf("unknown format %q", format)
 	}
 	root, err := parse(text)
-	if err != nil {
+	if err != nil || root == nil {
 		return nil, err
 	}
-	if root == nil {
-		return nil, nil
+	b := newBudget(text)
+	b.values-- // the root is not a value
+	return root, b.measure(root, 0, 0)
+}
+
+func decodeText(data []byte) (string, error) {
+	if line, broken := textfile.BrokenUTF16(data); broken {
+		return "", fmt.Errorf("line %d: the line contains an incomplete UTF-16 character; save the file with the encoding UTF-8", line)
 	}
-	if root.kind != mapNode {
-		return nil, fmt.Errorf("line %d: the file must contain a map of names and values", max(1, root.line))
-	}
-	var out collector
-	budget := maxNodes
-	if err := root.flattenMap("", &out, &budget); err != nil {
-		return nil, err
-	}
-	return out.entries, nil
+	text := textfile.Decode(data)
+	return text, checkEncoding(text)
 }
 
 func checkEncoding(text string) error {
@@ -118,29 +139,47 @@ func lastWord(text string) string {
 func lineAt(text string, offset int) int { return 1 + strings.Count(text[:offset], "\n") }
 
 type collector struct {
-	entries []Entry
-	index   map[string]int
+	File
+	index map[string]int
 }
 
 func (c *collector) add(e Entry) error {
 	if e.Key == "" {
 		return fmt.Errorf("%s: the name is empty", e.Source)
 	}
+	if len(c.Entries) == maxValues {
+		return fmt.Errorf("%s: %w", e.Source, errTooManyValues)
+	}
 	if c.index == nil {
 		c.index = map[string]int{}
 	}
 	if first, ok := c.index[e.Key]; ok {
-		return fmt.Errorf("%s: the key %q exists already, in %s", e.Source, e.Key, c.entries[first].Source)
+		return fmt.Errorf("%s: the key %q exists already, in %s", e.Source, e.Key, c.Entries[first].Source)
 	}
-	c.index[e.Key] = len(c.entries)
-	c.entries = append(c.entries, e)
+	c.index[e.Key] = len(c.Entries)
+	c.Entries = append(c.Entries, e)
 	return nil
+}
+
+// warnOfSyntax adds the warning for a text such as #1e90ff that the format does not treat as a value.
+func (c *collector) warnOfSyntax(line int, key string, start byte) {
+	c.warn(line, "the text that starts with %c is not stored in %q; if it belongs to the value, write it in quotes", start, key)
+}
+
+func (c *collector) warn(line int, format string, args ...any) {
+	c.Warnings = append(c.Warnings, fmt.Sprintf("line %d: ", line)+fmt.Sprintf(format, args...))
+}
+
+// looksLikeValue reports whether a comment has no space after its #.
+func looksLikeValue(comment string) bool {
+	return len(comment) > 1 && comment[0] == '#' && !strings.ContainsAny(comment[1:2], "# \t")
 }
 
 // checkUnquoted returns an error if a name or value without quotes starts with a typographic quote,
 // or starts or ends with an invisible character. Such text is usually copied from a web page or a
 // document, and the user does not see the difference.
 func checkUnquoted(text string, line int) error {
+	const advice = "delete it, or write the text in quotes"
 	first, _ := utf8.DecodeRuneInString(text)
 	last, _ := utf8.DecodeLastRuneInString(text)
 	switch {
@@ -150,9 +189,14 @@ func checkUnquoted(text string, line int) error {
 		return fmt.Errorf("line %d: %s starts with the typographic quote %c (%U); type quotes as \" or '. "+
 			"If the text really starts with this character, write the text in quotes", line, shorten(text), first, first)
 	case invisible(first):
-		return fmt.Errorf("line %d: %q starts with the invisible character %U; delete it, or write the text in quotes", line, shorten(text), first)
+		return fmt.Errorf("line %d: %q starts with the invisible character %U; %s", line, shorten(text), first, advice)
 	case invisible(last):
-		return fmt.Errorf("line %d: %q ends with the invisible character %U; delete it, or write the text in quotes", line, shorten(text), last)
+		return fmt.Errorf("line %d: %q ends with the invisible character %U; %s", line, shorten(text), last, advice)
+	}
+	if value, _, found := strings.Cut(text, "# "); found { // a comment starts only after a normal space
+		if r, _ := utf8.DecodeLastRuneInString(value); invisible(r) {
+			return invisibleError(line, r)
+		}
 	}
 	return nil
 }

@@ -14,23 +14,32 @@ type Directory struct {
 	Entries []Entry
 	// Ignored contains the paths of skipped files and directories, such as hidden files.
 	Ignored []string
+	// Empty contains the paths of subdirectories without files, for which no key exists.
+	Empty []string
 }
 
 // ReadDirectory reads a directory with one file per key. The key is the path of the file, relative to the
 // directory and with slashes. The value contains all bytes of the file.
 func ReadDirectory(dir string) (Directory, error) {
-	r := directoryReader{root: dir, left: MaxBytes}
+	r := directoryReader{root: dir, left: MaxBytes, visited: map[string]bool{}}
 	if err := r.read("", nil); err != nil {
 		return Directory{}, err
 	}
-	return Directory{Entries: r.out.entries, Ignored: r.ignored}, nil
+	return Directory{Entries: r.out.Entries, Ignored: r.ignored, Empty: r.empty}, nil
 }
 
+// maxRepeated is the maximum number of names that [ReadDirectory] reads again, because several symbolic
+// links lead to their directory. Nested links can repeat a directory billions of times.
+const maxRepeated = 100_000
+
 type directoryReader struct {
-	root    string
-	out     collector
-	ignored []string
-	left    int64 // bytes until MaxBytes is reached
+	root     string
+	out      collector
+	ignored  []string
+	empty    []string
+	left     int64           // bytes until MaxBytes is reached
+	visited  map[string]bool // the resolved paths of directories
+	repeated int
 }
 
 // read reads the directory path, which is relative to r.root. parents contains the resolved paths
@@ -48,6 +57,16 @@ func (r *directoryReader) read(path string, parents []string) error {
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return err
+	}
+	if r.visited[resolved] {
+		r.repeated += len(files)
+	}
+	r.visited[resolved] = true
+	if r.repeated > maxRepeated {
+		return fmt.Errorf("the symbolic links in %s repeat more than 100,000 files and directories", r.root)
+	}
+	if len(files) == 0 && path != "" {
+		r.empty = append(r.empty, path)
 	}
 	for _, f := range files {
 		name := filepath.Join(path, f.Name())

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2"
 	"go.yaml.in/yaml/v3"
@@ -19,7 +21,7 @@ func Encode(format Format, entries []Entry) ([]byte, error) {
 	}
 	parsed, err := Parse(format, data)
 	if err == nil {
-		err = equalEntries(parsed, entries)
+		err = equalEntries(parsed.Entries, entries)
 	}
 	if err == nil {
 		return data, nil
@@ -32,11 +34,11 @@ func Encode(format Format, entries []Entry) ([]byte, error) {
 func firstInvalid(format Format, entries []Entry, err error) error {
 	for _, e := range entries {
 		data, invalid := encode(format, []Entry{e})
-		var parsed []Entry
+		var parsed File
 		if invalid == nil {
 			parsed, invalid = Parse(format, data)
 		}
-		if invalid != nil || equalEntries(parsed, []Entry{e}) != nil {
+		if invalid != nil || equalEntries(parsed.Entries, []Entry{e}) != nil {
 			return &KeyError{Key: e.Key, Err: errNotLossless}
 		}
 	}
@@ -47,49 +49,72 @@ func encode(format Format, entries []Entry) ([]byte, error) {
 	if format == Env {
 		return encodeEnv(entries)
 	}
-	root := nested(entries)
 	var out bytes.Buffer
 	var err error
 	switch format {
 	case YAML:
 		enc := yaml.NewEncoder(&out)
 		enc.SetIndent(2)
-		err = enc.Encode(root)
+		err = enc.Encode(nested[yamlText](entries))
 	case JSON:
 		enc := json.NewEncoder(&out)
 		enc.SetEscapeHTML(false)
 		enc.SetIndent("", "  ")
-		err = enc.Encode(root)
+		err = enc.Encode(nested[string](entries))
 	case TOML:
-		err = toml.NewEncoder(&out).Encode(root)
+		err = toml.NewEncoder(&out).Encode(nested[string](entries))
 	default:
 		err = fmt.Errorf("unknown format %q", format)
 	}
 	return out.Bytes(), err
 }
 
+// maxLevels is the maximum depth of the maps in a written file, whose indentation grows with the depth.
+// The names in the last level contain the remaining slashes.
+const maxLevels = 100
+
 // nested converts the entries to nested maps. If possible, key "a/b" becomes {"a": {"b": value}}.
-func nested(entries []Entry) map[string]any {
+func nested[Text ~string](entries []Entry) map[Text]any {
 	keys := make([]string, len(entries))
 	for i := range entries {
 		keys[i] = entries[i].Key
 	}
-	root := map[string]any{}
+	root := map[Text]any{}
 	for i, path := range splitKeys(keys) {
-		level, last := root, len(path)-1
+		level, last := root, min(len(path), maxLevels)-1
 		for _, name := range path[:last] {
-			next, ok := level[name].(map[string]any)
+			next, ok := level[Text(name)].(map[Text]any)
 			if !ok {
-				next = map[string]any{}
-				level[name] = next
+				next = map[Text]any{}
+				level[Text(name)] = next
 			}
 			level = next
 		}
-		level[path[last]] = string(entries[i].Value)
+		level[Text(strings.Join(path[last:], "/"))] = Text(entries[i].Value)
 	}
 	return root
 }
 
+// yamlText is a name or value in a written YAML file.
+type yamlText string
+
+// MarshalYAML selects double quotes for the texts that [Parse] would reject or change in the style that
+// the library selects.
+func (t yamlText) MarshalYAML() (any, error) {
+	text := string(t)
+	special := func(r rune) bool { return r != '\n' && r != '\t' && !unicode.IsGraphic(r) }
+	indented := strings.Contains(text, "\n") && strings.ContainsAny(text[:1], " \t\n")
+	if utf8.ValidString(text) && (text == "<<" || indented || strings.ContainsFunc(text, special) || checkUnquoted(text, 0) != nil) {
+		return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: text}, nil
+	}
+	return text, nil
+}
+
+// doubleQuoted escapes a text for double quotes, with only the escapes that POSIX shells know. A line
+// continuation separates CR from LF, because [Parse] treats CR LF as one line end.
+var doubleQuoted = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, "`", "\\`", "\r\n", "\r\\\n\n")
+
+// encodeEnv returns a file from which [Parse] and POSIX shells read the same values.
 func encodeEnv(entries []Entry) ([]byte, error) {
 	var out bytes.Buffer
 	for _, e := range entries {
@@ -98,7 +123,7 @@ func encodeEnv(entries []Entry) ([]byte, error) {
 		}
 		value := string(e.Value)
 		if strings.ContainsAny(value, "'\r") {
-			value = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "\r", `\r`, "$", `\$`).Replace(value) + `"`
+			value = `"` + doubleQuoted.Replace(value) + `"`
 		} else if value != "" {
 			value = "'" + value + "'"
 		}

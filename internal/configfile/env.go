@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/textfile"
 )
@@ -15,78 +16,108 @@ var envName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]*$`)
 // VariableName matches the names of environment variables that every shell accepts.
 var VariableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-var envComment = regexp.MustCompile(`(^|[ \t])#.*$`)
+// envComment matches a comment after an unquoted value. As in shells, it starts only after a space.
+var envComment = regexp.MustCompile(`[ \t](#.*)$`)
 
-// parseEnv reads lines of the form NAME=VALUE. It does not expand variables such as $HOME.
-func parseEnv(text string) ([]Entry, error) {
-	var out collector
-	for number := 1; text != ""; {
-		line, rest, _ := strings.Cut(text, "\n")
-		if textfile.Content(line) == "" {
-			text, number = rest, number+1
-			continue
-		}
-		name, value, ok := strings.Cut(line, "=")
-		name = strings.TrimSpace(name)
-		if fields := strings.Fields(name); len(fields) == 2 && fields[0] == "export" {
-			name = fields[1]
-		}
-		switch {
-		case !ok:
-			return nil, fmt.Errorf("line %d: the line %q contains no =; write NAME=VALUE", number, shorten(strings.TrimSpace(line)))
-		case !envName.MatchString(name):
-			return nil, fmt.Errorf("line %d: invalid name %q: use letters, digits and underscores", number, shorten(name))
-		}
-		value, lines, err := envValue(value, rest, number)
-		if err != nil {
-			return nil, err
-		}
-		if err := out.add(Entry{Key: name, Value: []byte(value), Source: fmt.Sprintf("line %d", number)}); err != nil {
-			return nil, err
-		}
-		for range lines {
-			_, rest, _ = strings.Cut(rest, "\n")
-		}
-		text, number = rest, number+1+lines
-	}
-	return out.entries, nil
+// The characters after a backslash in double quotes, and their meaning.
+const envEscapes, envEscaped = "nrt\"\\$`", "\n\r\t\"\\$`"
+
+// envParser reads lines of the form NAME=VALUE. It does not expand variables such as $HOME.
+type envParser struct {
+	rest string // the text that is not yet read
+	line int    // the number of the first line in rest
+	out  collector
 }
 
-// envValue parses the value of a variable. The parameter text is the part of the line after the
-// equals sign. The parameter rest contains the following lines, in which a quoted value can
-// continue. envValue also returns how many of these lines belong to the value.
-func envValue(text, rest string, line int) (value string, lines int, err error) {
-	text = strings.TrimLeft(text, " \t")
-	if text == "" || text[0] != '"' && text[0] != '\'' {
-		text = strings.TrimSpace(envComment.ReplaceAllString(text, ""))
-		return text, 0, checkUnquoted(text, line)
+func parseEnv(text string) (File, error) {
+	p := envParser{rest: text, line: 1}
+	for ; p.rest != ""; p.line++ {
+		if line, rest, _ := strings.Cut(p.rest, "\n"); textfile.Content(line) == "" {
+			p.rest = rest
+		} else if err := p.variable(line); err != nil {
+			return File{}, err
+		}
 	}
-	quote, all := text[0], text[1:]
-	if rest != "" {
-		all += "\n" + rest
+	return p.out.File, nil
+}
+
+// variable reads the variable that starts in line, which is the first line of p.rest.
+func (p *envParser) variable(line string) error {
+	name, value, ok := strings.Cut(line, "=")
+	name = strings.TrimSpace(name)
+	if fields := strings.Fields(name); len(fields) == 2 && fields[0] == "export" {
+		name = fields[1]
 	}
+	switch {
+	case !ok:
+		return fmt.Errorf("line %d: the line %q contains no =; write NAME=VALUE", p.line, shorten(strings.TrimSpace(line)))
+	case !envName.MatchString(name):
+		return fmt.Errorf("line %d: invalid name %q: use letters, digits and underscores", p.line, shorten(name))
+	}
+	source := fmt.Sprintf("line %d", p.line)
+	var err error
+	if start := strings.TrimLeft(value, " \t"); start != "" && (start[0] == '"' || start[0] == '\'') {
+		value, err = p.quoted(name, p.rest[len(line)-len(start):])
+	} else {
+		_, p.rest, _ = strings.Cut(p.rest, "\n")
+		value, err = p.unquoted(name, value)
+	}
+	if err != nil {
+		return err
+	}
+	return p.out.add(Entry{Key: name, Value: []byte(value), Source: source})
+}
+
+// unquoted returns the value in text, which is the part of a line after the equals sign.
+func (p *envParser) unquoted(name, text string) (string, error) {
+	comment := ""
+	if at := envComment.FindStringSubmatchIndex(text); at != nil {
+		text, comment = text[:at[0]], text[at[2]:]
+	}
+	value := strings.Trim(text, " \t\r")
+	switch {
+	case value == "" && looksLikeValue(comment):
+		p.out.warnOfSyntax(p.line, name, '#')
+	case strings.HasPrefix(value, "#") && strings.ContainsAny(value, " \t"):
+		return "", fmt.Errorf("line %d: the text after = can be a value or a comment; write a value in quotes, or a space before #", p.line)
+	case strings.Contains(value, "\r"):
+		return "", fmt.Errorf("line %d: the line contains a carriage return; save the file with one kind of line ends", p.line)
+	}
+	return value, checkUnquoted(value, p.line)
+}
+
+// quoted returns the value at the start of text, and skips the rest of its last line.
+func (p *envParser) quoted(name, text string) (string, error) {
+	quote, first := text[0], p.line
 	var b strings.Builder
-	for i := 0; i < len(all); i++ {
-		switch c := all[i]; {
+	for i := 1; i < len(text); i++ {
+		switch c := text[i]; {
 		case c == quote:
-			end, _, _ := strings.Cut(all[i+1:], "\n")
+			var end string
+			end, p.rest, _ = strings.Cut(text[i+1:], "\n")
 			if textfile.Content(end) != "" {
-				return "", 0, fmt.Errorf("line %d: unexpected text %q after the closing quote", line+lines, shorten(strings.TrimSpace(end)))
+				return "", fmt.Errorf("line %d: unexpected text %q after the closing quote", p.line, shorten(strings.TrimSpace(end)))
 			}
-			return b.String(), lines, nil
-		case c == '\\' && quote == '"' && i+1 < len(all):
+			if looksLikeValue(end) {
+				p.out.warnOfSyntax(p.line, name, '#')
+			}
+			return b.String(), nil
+		case c == '\\' && quote == '"' && i+1 < len(text):
 			i++
-			escaped := strings.IndexByte(`nrt"\$`, all[i])
-			if escaped < 0 {
-				return "", 0, fmt.Errorf("line %d: unknown escape \\%c; write \\\\ for a backslash, or use single quotes", line+lines, all[i])
+			if escape := strings.IndexByte(envEscapes, text[i]); escape >= 0 {
+				b.WriteByte(envEscaped[escape])
+			} else if text[i] == '\n' { // as in shells, the value continues without a line end
+				p.line++
+			} else {
+				r, _ := utf8.DecodeRuneInString(text[i:])
+				return "", fmt.Errorf("line %d: unknown escape \\%c; write \\\\ for a backslash, or use single quotes", p.line, r)
 			}
-			b.WriteByte("\n\r\t\"\\$"[escaped])
 		default:
 			if c == '\n' {
-				lines++
+				p.line++
 			}
 			b.WriteByte(c)
 		}
 	}
-	return "", 0, fmt.Errorf("line %d: missing closing quote %c", line, quote)
+	return "", fmt.Errorf("line %d: missing closing quote %c", first, quote)
 }

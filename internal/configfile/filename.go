@@ -75,7 +75,8 @@ func fileNames(keys []string) ([]string, error) {
 		each(parts, func(name, folded string) { encoded = append(encoded, fileName(name, len(names[folded]) > 1)) })
 		for _, name := range encoded {
 			if len(name) > maxNameBytes {
-				return nil, &KeyError{Key: keys[i], Err: fmt.Errorf("the file name would have %d bytes; file systems allow %d", len(name), maxNameBytes)}
+				err := fmt.Errorf("the file name would have %d bytes; file systems allow %d", len(name), maxNameBytes)
+				return nil, &KeyError{Key: keys[i], Err: err}
 			}
 		}
 		out[i] = strings.Join(encoded, "/")

@@ -1,6 +1,7 @@
 package configfile
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,11 +17,14 @@ func parseJSON(text string) (*node, error) {
 	if strings.TrimSpace(text) == "" {
 		return nil, nil
 	}
-	var any json.RawMessage
-	if err := json.Unmarshal([]byte(text), &any); err != nil {
+	data := []byte(text)
+	if err := json.Unmarshal(data, new(json.RawMessage)); err != nil {
 		return nil, jsonError(text, err)
 	}
-	p := jsonParser{dec: json.NewDecoder(strings.NewReader(text)), text: text, lines: newLines(text)}
+	if i := textfile.UnpairedSurrogate(data); i >= 0 {
+		return nil, fmt.Errorf("line %d: %s is an incomplete character (an unpaired surrogate)", lineAt(text, i), text[i:i+len(`\ud800`)])
+	}
+	p := jsonParser{dec: json.NewDecoder(strings.NewReader(text)), lines: newLines(text), budget: newBudget(text)}
 	p.dec.UseNumber()
 	return p.value()
 }
@@ -30,36 +34,48 @@ func jsonError(text string, err error) error {
 	if !errors.As(err, &syntax) {
 		return err
 	}
+	line := lineAt(text, errorOffset(text, syntax))
+	return fmt.Errorf("line %d: %w", line, cmp.Or(JSONMistake(text, syntax), err))
+}
+
+// errorOffset returns the start of the character in text that has caused the error.
+func errorOffset(text string, syntax *json.SyntaxError) int {
 	at := min(max(0, int(syntax.Offset)-1), len(text))
 	for at > 0 && at < len(text) && !utf8.RuneStart(text[at]) {
 		at--
 	}
-	line := lineAt(text, at)
+	return at
+}
+
+// JSONMistake describes the common mistake in text that has caused a syntax error. It returns nil for other causes.
+func JSONMistake(text string, syntax *json.SyntaxError) error {
+	at := errorOffset(text, syntax)
 	r, _ := utf8.DecodeRuneInString(text[at:])
 	switch {
 	case strings.ContainsRune(textfile.TypographicQuotes, r):
-		return fmt.Errorf("line %d: typographic quote %c (%U); type quotes as \"", line, r, r)
+		return fmt.Errorf("typographic quote %c (%U); type quotes as \"", r, r)
 	case strings.ContainsRune("}]", r) && strings.HasSuffix(strings.TrimSpace(text[:at]), ","):
-		return fmt.Errorf("line %d: JSON allows no comma before %c", line, r)
+		return fmt.Errorf("JSON allows no comma before %c", r)
 	case strings.ContainsRune("/#", r):
-		return fmt.Errorf("line %d: JSON allows no comments", line)
+		return errors.New("JSON allows no comments")
 	case r == '\'':
-		return fmt.Errorf("line %d: JSON requires double quotes (\") instead of single quotes", line)
+		return errors.New(`JSON requires double quotes (") instead of single quotes`)
+	case invisible(r):
+		return fmt.Errorf("invisible character %U; type a space instead", r)
 	case r >= utf8.RuneSelf:
-		return fmt.Errorf("line %d: invalid character %q", line, r)
+		return fmt.Errorf("invalid character %q", r)
 	}
-	return fmt.Errorf("line %d: %w", line, err)
+	return nil
 }
 
 // jsonParser converts valid JSON to nodes.
 type jsonParser struct {
-	dec   *json.Decoder
-	text  string
-	lines lines
+	dec    *json.Decoder
+	lines  lines
+	budget *budget
 }
 
 func (p *jsonParser) value() (*node, error) {
-	from := p.dec.InputOffset()
 	token, err := p.dec.Token()
 	if err != nil {
 		return nil, err
@@ -74,7 +90,6 @@ func (p *jsonParser) value() (*node, error) {
 		return out, p.children(out)
 	case string:
 		out.text = token
-		return out, p.checkString(token, from, out.line)
 	case json.Number:
 		out.text, out.literal = token.String(), true
 	case bool:
@@ -95,6 +110,9 @@ func (p *jsonParser) children(out *node) error {
 			}
 		}
 		child, err := p.value()
+		if err == nil {
+			err = p.budget.spend(child.line, 0)
+		}
 		if err != nil {
 			return err
 		}
@@ -106,19 +124,6 @@ func (p *jsonParser) children(out *node) error {
 	}
 	_, err := p.dec.Token() // the closing bracket
 	return err
-}
-
-// checkString returns an error if encoding/json has replaced an unpaired UTF-16 surrogate, such as
-// \ud800, in value. The JSON text of value starts after the offset from.
-func (p *jsonParser) checkString(value string, from int64, line int) error {
-	if !strings.ContainsRune(value, utf8.RuneError) {
-		return nil
-	}
-	raw := strings.ToLower(p.text[from:p.dec.InputOffset()])
-	if strings.Count(value, string(utf8.RuneError)) > strings.Count(raw, string(utf8.RuneError))+strings.Count(raw, `\ufffd`) {
-		return fmt.Errorf("line %d: %q contains an incomplete character (an unpaired surrogate, \\ud800 to \\udfff)", line, shorten(value))
-	}
-	return nil
 }
 
 // lines contains the byte offsets at which the lines of a text end.

@@ -112,8 +112,8 @@ func TestEncodeIsLossless(t *testing.T) {
 				t.Fatalf("%s, seed %d: the error names no key: %v\n%s", format, seed, err, sortedText(entries))
 			}
 			got, err := Parse(format, data)
-			if err != nil || sortedText(got) != sortedText(entries) {
-				t.Fatalf("%s, seed %d: %v\ngot\n%s\nwant\n%s\nfile\n%s", format, seed, err, sortedText(got), sortedText(entries), data)
+			if err != nil || sortedText(got.Entries) != sortedText(entries) {
+				t.Fatalf("%s, seed %d: %v\ngot\n%s\nwant\n%s\nfile\n%s", format, seed, err, sortedText(got.Entries), sortedText(entries), data)
 			}
 			stored[format]++
 		}
@@ -194,7 +194,8 @@ func FuzzParse(f *testing.F) {
 		if format < 0 || format >= len(Formats) {
 			return
 		}
-		entries, err := Parse(Formats[format], data)
+		file, err := Parse(Formats[format], data)
+		entries := file.Entries
 		if err != nil || len(entries) == 0 {
 			return
 		}

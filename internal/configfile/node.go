@@ -2,9 +2,9 @@ package configfile
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
+	"unicode/utf8"
 )
 
 type nodeKind uint8
@@ -15,21 +15,18 @@ const (
 	mapNode
 )
 
-// maxNodes is the maximum number of values in a file. Aliases in YAML can repeat the same values, so
-// a small file can contain more values than fit into memory.
-const maxNodes = 1_000_000
-
-var errTooManyNodes = errors.New("the file contains more than 1,000,000 values")
-
-// node is a value in a YAML, JSON or TOML file.
+// node is a value in a YAML, JSON or TOML file. The aliases of a YAML value share its children.
 type node struct {
 	kind nodeKind
 	line int
-	// The field text is the value of a scalar. The field literal is true if that value is a JSON
-	// number or a JSON boolean. The field null is true if the value is missing; the text is then
-	// empty.
-	text          string
-	literal, null bool
+	// text is the value of a scalar.
+	text string
+	// literal is true if text is a JSON number or a JSON boolean.
+	literal bool
+	// null is true if the value is missing; text is then empty.
+	null bool
+	// swallowed is # or & if a comment or an anchor is in the place of the missing value, otherwise 0.
+	swallowed byte
 	// children contains the values of a list or map, in file order. names contains the keys of a map,
 	// in the same order. index maps each key to its position.
 	children []*node
@@ -46,7 +43,7 @@ func (n *node) child(name string) *node {
 
 func (n *node) set(name string, child *node) error {
 	if first := n.child(name); first != nil {
-		return fmt.Errorf("line %d: the name %q exists already, in line %d", child.line, shorten(name), first.line)
+		return &duplicateError{name: shorten(name), line: child.line, firstLine: first.line}
 	}
 	if n.index == nil {
 		n.index = map[string]int{}
@@ -56,48 +53,57 @@ func (n *node) set(name string, child *node) error {
 	return nil
 }
 
-func (n *node) flattenMap(prefix string, out *collector, budget *int) error {
+// duplicateError means that a map contains a name twice.
+type duplicateError struct {
+	name            string
+	line, firstLine int
+}
+
+func (e *duplicateError) Error() string {
+	return fmt.Sprintf("line %d: the name %q exists already, in line %d", e.line, e.name, e.firstLine)
+}
+
+func (n *node) flattenMap(prefix []byte, out *collector) error {
 	for i, name := range n.names {
-		if err := n.children[i].flatten(prefix+name, out, budget); err != nil {
+		path := append(prefix, name...)
+		if err := n.children[i].flatten(path, out); err != nil {
 			return err
 		}
+		prefix = path[:len(prefix)] // the next name reuses the memory
 	}
 	return nil
 }
 
 // flatten adds one entry to out for each leaf of n. A list counts as a single leaf, and its value
 // is the list encoded as JSON.
-func (n *node) flatten(path string, out *collector, budget *int) error {
-	*budget--
-	if *budget < 0 {
-		return errTooManyNodes
-	}
-	source := fmt.Sprintf("line %d", n.line)
-	switch n.kind {
-	case scalarNode:
-		return out.add(Entry{Key: path, Value: []byte(n.text), Source: source})
-	case listNode:
+func (n *node) flatten(path []byte, out *collector) error {
+	value := n.text
+	switch {
+	case n.kind == mapNode && len(n.children) == 0:
+		out.warn(n.line, "the map %q is empty, so no key is written for it; to store the text {}, write it in quotes", string(path))
+		return nil
+	case n.kind == mapNode:
+		return n.flattenMap(append(path, '/'), out)
+	case n.kind == listNode:
 		var b strings.Builder
-		if err := n.writeJSON(&b, budget); err != nil {
+		if err := n.writeJSON(&b); err != nil {
 			return err
 		}
-		return out.add(Entry{Key: path, Value: []byte(b.String()), Source: source})
+		value = b.String()
+	case n.swallowed != 0:
+		out.warnOfSyntax(n.line, string(path), n.swallowed)
 	}
-	return n.flattenMap(path+"/", out, budget)
+	return out.add(Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line)})
 }
 
-func (n *node) writeJSON(b *strings.Builder, budget *int) error {
-	*budget--
-	if *budget < 0 {
-		return errTooManyNodes
-	}
+func (n *node) writeJSON(b *strings.Builder) error {
 	switch {
 	case n.null:
 		b.WriteString("null")
 	case n.literal:
 		b.WriteString(n.text)
 	case n.kind == scalarNode:
-		writeString(b, n.text)
+		return writeString(b, n.text, n.line)
 	default:
 		brackets := "[]"
 		if n.kind == mapNode {
@@ -109,10 +115,12 @@ func (n *node) writeJSON(b *strings.Builder, budget *int) error {
 				b.WriteByte(',')
 			}
 			if n.kind == mapNode {
-				writeString(b, n.names[i])
+				if err := writeString(b, n.names[i], child.line); err != nil {
+					return err
+				}
 				b.WriteByte(':')
 			}
-			if err := child.writeJSON(b, budget); err != nil {
+			if err := child.writeJSON(b); err != nil {
 				return err
 			}
 		}
@@ -122,12 +130,16 @@ func (n *node) writeJSON(b *strings.Builder, budget *int) error {
 }
 
 // writeString writes text as a JSON string.
-func writeString(b *strings.Builder, text string) {
-	var line strings.Builder
-	enc := json.NewEncoder(&line)
+func writeString(b *strings.Builder, text string, line int) error {
+	if !utf8.ValidString(text) {
+		return fmt.Errorf("line %d: a list is stored as JSON, which cannot contain binary data; remove !!binary to store the base64 text", line)
+	}
+	var encoded strings.Builder
+	enc := json.NewEncoder(&encoded)
 	enc.SetEscapeHTML(false)
-	_ = enc.Encode(text) // every string has an encoding in JSON
-	b.WriteString(strings.TrimSuffix(line.String(), "\n"))
+	err := enc.Encode(text)
+	b.WriteString(strings.TrimSuffix(encoded.String(), "\n"))
+	return err
 }
 
 func isNumber(text string) bool {

@@ -60,8 +60,8 @@ func TestParse(t *testing.T) {
 	} {
 		for name, data := range variants(c.input) {
 			got, err := Parse(c.format, data)
-			if err != nil || text(got) != c.want {
-				t.Errorf("%s, %s, %q:\ngot  %q, %v\nwant %q", c.format, name, c.input, text(got), err, c.want)
+			if err != nil || text(got.Entries) != c.want {
+				t.Errorf("%s, %s, %q:\ngot  %q, %v\nwant %q", c.format, name, c.input, text(got.Entries), err, c.want)
 			}
 		}
 	}
@@ -90,7 +90,7 @@ func TestParseErrors(t *testing.T) {
 		{JSON, "{\n “a”: 1}", "line 2: typographic quote “ (U+201C); type quotes as \""},
 		{JSON, "{\n 'a': 1}", "line 2: JSON requires double quotes"},
 		{JSON, "{\"a\": 1,\n \"a\": 2}", `line 2: the name "a" exists already, in line 1`},
-		{JSON, "{\"a\": \"\\ud800\"}", "line 1: \"\ufffd\" contains an incomplete character"},
+		{JSON, "{\"a\": \"\\ud800\"}", `line 1: \ud800 is an incomplete character`},
 		{JSON, "[1]", "line 1: the file must contain a map"},
 		{TOML, "a = 1\na = 2\n", "line 2: "},
 		{TOML, "a = 1\nb = “x”\n", "line 2: “x” starts with the typographic quote"},

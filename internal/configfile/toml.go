@@ -1,7 +1,6 @@
 package configfile
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,16 +13,16 @@ import (
 // parseTOML returns nil for a file without content. It has its own check for duplicate names,
 // because the check in toml.Unmarshal needs quadratic time.
 func parseTOML(text string) (*node, error) {
-	t := tomlTree{lines: newLines(text), root: &node{kind: mapNode, line: 1}, origins: map[*node]tomlOrigin{}}
+	t := tomlTree{lines: newLines(text), root: &node{kind: mapNode, line: 1}, origins: map[*node]tomlOrigin{}, budget: newBudget(text)}
 	t.parser.Reset([]byte(text))
 	table := t.root
 	for t.parser.NextExpression() {
 		var err error
 		switch e := t.parser.Expression(); e.Kind {
 		case unstable.Table:
-			table, err = t.header(t.names(e.Key()), byHeader)
+			table, err = t.header(e.Key(), byHeader)
 		case unstable.ArrayTable:
-			table, err = t.header(t.names(e.Key()), byListHeader)
+			table, err = t.header(e.Key(), byListHeader)
 		case unstable.KeyValue:
 			err = t.keyValue(table, e)
 		}
@@ -31,8 +30,8 @@ func parseTOML(text string) (*node, error) {
 			return nil, err
 		}
 	}
-	if err := t.parser.Error(); err != nil { // only the error of Unmarshal contains the line
-		return nil, tomlError(text, cmp.Or(toml.Unmarshal([]byte(text), new(map[string]any)), err))
+	if err := t.parser.Error(); err != nil {
+		return nil, t.syntaxError(text, err)
 	}
 	if len(t.root.children) == 0 {
 		return nil, nil
@@ -40,20 +39,19 @@ func parseTOML(text string) (*node, error) {
 	return t.root, nil
 }
 
-func tomlError(text string, err error) error {
-	var invalid *toml.DecodeError
+// syntaxError adds the line and the probable cause to an error of the parser.
+func (t *tomlTree) syntaxError(text string, err error) error {
+	var invalid *unstable.ParserError
 	if !errors.As(err, &invalid) {
 		return err
 	}
-	line, column := invalid.Position()
-	message := strings.TrimPrefix(invalid.Error(), "toml: ")
-	if all := strings.Split(text, "\n"); line >= 1 && line <= len(all) {
-		rest := all[line-1][min(max(0, column-1), len(all[line-1])):]
-		if err := checkUnquoted(rest, line); err != nil {
-			return err
-		}
+	offset := min(max(0, cap(t.parser.Data())-cap(invalid.Highlight)), len(text)-1) // Highlight is a part of Data
+	line := t.lines.at(offset)
+	rest, _, _ := strings.Cut(text[offset:], "\n")
+	if err := checkUnquoted(rest, line); err != nil {
+		return err
 	}
-	return fmt.Errorf("line %d: %s", line, message)
+	return fmt.Errorf("line %d: %s", line, invalid.Message)
 }
 
 // tomlOrigin is the syntax that has created a node. It determines which later lines may add values to the node.
@@ -74,15 +72,17 @@ type tomlTree struct {
 	lines   lines
 	root    *node
 	origins map[*node]tomlOrigin
+	budget  *budget
 }
 
 // names returns the parts of a dotted name.
-func (t *tomlTree) names(key unstable.Iterator) (path []*node) {
-	for key.Next() {
+func (t *tomlTree) names(key unstable.Iterator) (path []*node, err error) {
+	for err == nil && key.Next() {
 		n := key.Node()
 		path = append(path, &node{line: t.lines.at(int(n.Raw.Offset)), text: string(n.Data)})
+		err = checkDepth(path[0].line, len(path))
 	}
-	return path
+	return path, err
 }
 
 // open returns the child of parent that has the given name. The child is a map or a list. If it
@@ -91,6 +91,9 @@ func (t *tomlTree) names(key unstable.Iterator) (path []*node) {
 func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOrigin) (*node, error) {
 	if child := parent.child(name.text); child != nil && slices.Contains(allowed, t.origins[child]) {
 		return child, nil
+	}
+	if err := t.budget.spend(name.line, 0); err != nil {
+		return nil, err
 	}
 	child := &node{kind: mapNode, line: name.line}
 	if origin == byListHeader {
@@ -101,7 +104,11 @@ func (t *tomlTree) open(parent, name *node, origin tomlOrigin, allowed ...tomlOr
 }
 
 // header returns the map that a TOML header, [table] or [[table]], opens for the following lines.
-func (t *tomlTree) header(path []*node, origin tomlOrigin) (n *node, err error) {
+func (t *tomlTree) header(key unstable.Iterator, origin tomlOrigin) (*node, error) {
+	path, err := t.names(key)
+	if err != nil {
+		return nil, err
+	}
 	n, last := t.root, path[len(path)-1]
 	for _, name := range path[:len(path)-1] {
 		if n, err = t.open(n, name, byLongHeader, byLongHeader, byHeader, byListHeader, byDottedName); err != nil {
@@ -117,13 +124,19 @@ func (t *tomlTree) header(path []*node, origin tomlOrigin) (n *node, err error) 
 		return n, err
 	}
 	list, err := t.open(n, last, byListHeader, byListHeader)
+	if err != nil {
+		return nil, err
+	}
 	n = &node{kind: mapNode, line: last.line}
 	list.children = append(list.children, n)
-	return n, err
+	return n, t.budget.spend(n.line, 0)
 }
 
-func (t *tomlTree) keyValue(table *node, e *unstable.Node) (err error) {
-	path := t.names(e.Key())
+func (t *tomlTree) keyValue(table *node, e *unstable.Node) error {
+	path, err := t.names(e.Key())
+	if err != nil {
+		return err
+	}
 	last := path[len(path)-1]
 	for _, name := range path[:len(path)-1] {
 		if table, err = t.open(table, name, byDottedName, byDottedName); err != nil {
@@ -170,5 +183,5 @@ func (t *tomlTree) value(n *unstable.Node, line int) (*node, error) {
 		}
 		out.literal = isNumber(out.text)
 	}
-	return out, nil
+	return out, t.budget.spend(line, 0)
 }

@@ -2,118 +2,109 @@ package configfile
 
 import (
 	"encoding/base64"
-	"errors"
 	"fmt"
-	"io"
 	"regexp"
-	"strconv"
+	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
 
 // parseYAML returns nil for a file without content.
 func parseYAML(text string) (*node, error) {
-	dec := yaml.NewDecoder(strings.NewReader(text))
-	var document, second yaml.Node
-	if err := dec.Decode(&document); errors.Is(err, io.EOF) {
-		return nil, nil
-	} else if err != nil {
-		return nil, yamlError(text, err)
+	documents, err := yamlDocuments(text)
+	switch {
+	case err != nil || len(documents) == 0:
+		return nil, err
+	case len(documents) > 1:
+		return nil, fmt.Errorf("line %d: a second document starts here; a file can contain only one YAML document", documents[1].Line)
 	}
-	if err := dec.Decode(&second); err == nil {
-		return nil, fmt.Errorf("line %d: a second document starts here; write each document to its own file", second.Line)
-	} else if !errors.Is(err, io.EOF) {
-		return nil, yamlError(text, err)
-	}
-	budget := maxNodes
-	root, err := convertYAML(&document, &budget)
+	t := yamlTree{budget: newBudget(text), anchors: map[*yaml.Node]*node{}}
+	root, err := t.block(documents[0].Content[0])
 	if err != nil || root.null {
 		return nil, err
 	}
 	return root, nil
 }
 
-var yamlLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
-
-// yamlError rewrites an error of the YAML library and removes the library's name from it. The line
-// number in such an error is not reliable: the library omits it for line 1, and sometimes reports
-// the next line.
-func yamlError(text string, err error) error {
-	message := err.Error()
-	prefix := yamlLine.FindStringSubmatch(message)
-	if prefix == nil {
-		return err
-	}
-	number, _ := strconv.Atoi(prefix[1]) // 0 without a line
-	number = max(1, number)
-	all := strings.Split(text, "\n")
-	for n := min(number, len(all)); n >= max(1, number-1); n-- {
-		line := all[n-1]
-		if indent := line[:len(line)-len(strings.TrimLeft(line, " \t"))]; strings.Contains(indent, "\t") {
-			return fmt.Errorf("line %d: the line starts with a tab; use spaces for the indentation", n)
-		}
-		if i := strings.IndexFunc(line, invisible); i >= 0 {
-			r, _ := utf8.DecodeRuneInString(line[i:])
-			return fmt.Errorf("line %d: the line contains the invisible character %U; type a space instead", n, r)
-		}
-	}
-	return fmt.Errorf("line %d: %s", number, message[len(prefix[0]):])
+// yamlTree converts the nodes of the YAML library. It converts a value with an anchor only once.
+type yamlTree struct {
+	// budget counts the names in all maps, because aliases and merge keys repeat them.
+	budget *budget
+	// anchors contains the converted values that have an anchor. A value is nil during its conversion.
+	anchors map[*yaml.Node]*node
 }
 
-func convertYAML(n *yaml.Node, budget *int) (*node, error) {
-	*budget--
-	if *budget < 0 {
-		return nil, errTooManyNodes
+// swallowedSyntax matches a text that would be a list item or a map if a normal space followed.
+var swallowedSyntax = regexp.MustCompile(`^(?:-|[\w./-]+:)([^\x00-\x7f])`)
+
+// block converts a value in a position where a map or list can start.
+func (t *yamlTree) block(n *yaml.Node) (*node, error) {
+	if n.Kind == yaml.ScalarNode && n.Style == 0 {
+		if found := swallowedSyntax.FindStringSubmatch(n.Value); found != nil && invisible([]rune(found[1])[0]) {
+			return nil, invisibleError(n.Line, []rune(found[1])[0])
+		}
 	}
+	return t.value(n)
+}
+
+func (t *yamlTree) value(n *yaml.Node) (*node, error) {
+	line := n.Line
+	if n.Kind == yaml.AliasNode {
+		n = n.Alias
+	}
+	if n.Anchor == "" {
+		return t.convert(n)
+	}
+	shared, known := t.anchors[n]
+	if known && shared == nil {
+		return nil, fmt.Errorf("line %d: the alias *%s refers to a value that contains it", line, n.Anchor)
+	}
+	if !known {
+		t.anchors[n] = nil
+		var err error
+		if shared, err = t.convert(n); err != nil {
+			return nil, err
+		}
+		t.anchors[n] = shared
+	}
+	out := *shared
+	out.line = line
+	return &out, nil
+}
+
+func (t *yamlTree) convert(n *yaml.Node) (*node, error) {
 	switch n.Kind {
-	case yaml.DocumentNode:
-		return convertYAML(n.Content[0], budget)
-	case yaml.AliasNode:
-		return convertYAML(n.Alias, budget)
 	case yaml.ScalarNode:
 		return yamlScalar(n)
-	case yaml.SequenceNode:
-		out := &node{kind: listNode, line: n.Line}
-		for _, item := range n.Content {
-			child, err := convertYAML(item, budget)
-			if err != nil {
-				return nil, err
-			}
-			out.children = append(out.children, child)
-		}
-		return out, checkTag(n, "!!seq")
+	case yaml.MappingNode:
+		return t.mapping(n)
 	}
-	return yamlMap(n, budget)
+	out := &node{kind: listNode, line: n.Line}
+	for _, item := range n.Content {
+		child, err := t.block(item)
+		if err != nil {
+			return nil, err
+		}
+		out.children = append(out.children, child)
+	}
+	return out, checkTag(n, "!!seq")
 }
 
-func yamlMap(n *yaml.Node, budget *int) (*node, error) {
+func (t *yamlTree) mapping(n *yaml.Node) (*node, error) {
 	if err := checkTag(n, "!!map"); err != nil {
 		return nil, err
 	}
 	out := &node{kind: mapNode, line: n.Line}
 	var merged []*node
-	for i := 0; i+1 < len(n.Content); i += 2 {
-		child, err := convertYAML(n.Content[i+1], budget)
+	for pair := range slices.Chunk(n.Content, 2) {
+		name, child, err := t.pair(pair[0], pair[1])
+		if err == nil && pair[0].ShortTag() == "!!merge" {
+			merged, err = t.appendMerged(merged, child)
+		} else if err == nil {
+			err = out.set(name, child)
+		}
 		if err != nil {
-			return nil, err
-		}
-		if n.Content[i].ShortTag() == "!!merge" {
-			if merged, err = appendMerged(merged, child, n.Content[i].Line); err != nil {
-				return nil, err
-			}
-			continue
-		}
-		name, err := convertYAML(n.Content[i], budget)
-		switch {
-		case err != nil:
-			return nil, err
-		case name.kind != scalarNode:
-			return nil, fmt.Errorf("line %d: a name must be a text, not a list or map", name.line)
-		}
-		child.line = max(child.line, name.line)
-		if err := out.set(name.text, child); err != nil {
 			return nil, err
 		}
 	}
@@ -127,19 +118,62 @@ func yamlMap(n *yaml.Node, budget *int) (*node, error) {
 	return out, nil
 }
 
+// pair converts a name in a map and its value.
+func (t *yamlTree) pair(key, value *yaml.Node) (string, *node, error) {
+	name, err := t.value(key)
+	switch {
+	case err != nil:
+		return "", nil, err
+	case name.kind != scalarNode:
+		return "", nil, fmt.Errorf("line %d: a name must be a text, not a list or map", name.line)
+	case name.null && key.Kind == yaml.AliasNode:
+		name.text = key.Alias.Value
+	case name.null: // null and ~ are normal names
+		name.text = key.Value
+	}
+	convert := t.value
+	if value.Line > key.Line {
+		convert = t.block
+	}
+	child, err := convert(value)
+	if err != nil {
+		return "", nil, err
+	}
+	child.swallowed = swallowed(key, value)
+	return name.text, child, t.budget.spend(name.line, len(name.text))
+}
+
+// swallowed returns the first character of a text such as #1e90ff or &secret that is in the place of a
+// value, but is a comment or an anchor. Otherwise it returns 0.
+func swallowed(key, value *yaml.Node) byte {
+	switch {
+	case !isOmitted(value):
+		return 0
+	case value.Anchor != "":
+		return '&'
+	case looksLikeValue(key.LineComment + value.LineComment):
+		return '#'
+	}
+	return 0
+}
+
 // appendMerged appends the maps of a merge key (<<), whose value is a map or a list of maps.
-func appendMerged(merged []*node, value *node, line int) ([]*node, error) {
+func (t *yamlTree) appendMerged(merged []*node, value *node) ([]*node, error) {
 	maps := []*node{value}
 	if value.kind == listNode {
 		maps = value.children
 	}
 	for _, m := range maps {
 		if m.kind != mapNode {
-			return nil, fmt.Errorf("line %d: the value of << must be a map", line)
+			return nil, fmt.Errorf("line %d: the value of << must be a map", value.line)
 		}
-		merged = append(merged, m)
+		for _, name := range append([]string{"<<"}, m.names...) { // an empty map also costs time
+			if err := t.budget.spend(value.line, len(name)); err != nil {
+				return nil, err
+			}
+		}
 	}
-	return merged, nil
+	return append(merged, maps...), nil
 }
 
 // yamlScalar returns the text as written, for example "no", "0x10" or "1e3". Other YAML libraries
@@ -153,6 +187,9 @@ func yamlScalar(n *yaml.Node) (*node, error) {
 	}
 	switch tag := n.ShortTag(); tag {
 	case "!!null":
+		if !slices.Contains([]string{"", "~", "null", "Null", "NULL"}, n.Value) {
+			return nil, fmt.Errorf("line %d: a value of the type !!null must be empty", n.Line)
+		}
 		return &node{line: n.Line, null: true}, nil
 	case "!!binary":
 		data, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(n.Value), ""))
@@ -172,11 +209,8 @@ func yamlScalar(n *yaml.Node) (*node, error) {
 
 // checkTag returns an error unless the YAML type of n, such as !!str, is in tags.
 func checkTag(n *yaml.Node, tags ...string) error {
-	tag := n.ShortTag()
-	for _, t := range tags {
-		if tag == t {
-			return nil
-		}
+	if tag := n.ShortTag(); !slices.Contains(tags, tag) {
+		return fmt.Errorf("line %d: unknown type %s; write a text that starts with ! in quotes", n.Line, tag)
 	}
-	return fmt.Errorf("line %d: unknown type %s", n.Line, tag)
+	return nil
 }

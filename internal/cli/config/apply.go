@@ -137,7 +137,7 @@ func readEntries(std cmdutil.Streams, o *applyOptions) ([]configfile.Entry, erro
 		if format == "" {
 			return nil, cmdutil.Usagef("standard input has no file name; specify its format with --format")
 		}
-		if data, err = io.ReadAll(io.LimitReader(std.In, configfile.MaxBytes)); err != nil {
+		if data, err = configfile.ReadAll(std.In, configfile.MaxBytes); err != nil {
 			return nil, fmt.Errorf("read standard input: %w", err)
 		}
 	case err != nil:
@@ -146,6 +146,9 @@ func readEntries(std cmdutil.Streams, o *applyOptions) ([]configfile.Entry, erro
 		dir, err := configfile.ReadDirectory(o.file)
 		if len(dir.Ignored) > 0 {
 			fmt.Fprintf(std.Err, "ignored hidden and temporary files: %s\n", strings.Join(dir.Ignored, ", "))
+		}
+		if len(dir.Empty) > 0 {
+			fmt.Fprintf(std.Err, "ignored empty directories: %s\n", strings.Join(dir.Empty, ", "))
 		}
 		warnOfMarks(std, dir.Entries)
 		return dir.Entries, err
@@ -161,11 +164,14 @@ func readEntries(std cmdutil.Streams, o *applyOptions) ([]configfile.Entry, erro
 			return nil, err
 		}
 	}
-	entries, err := configfile.Parse(format, data)
+	file, err := configfile.Parse(format, data)
 	if err != nil {
 		return nil, cmdutil.Usage(fmt.Errorf("%s: %w", o.file, err), "Correct the file. Nothing was written.")
 	}
-	return entries, nil
+	for _, warning := range file.Warnings {
+		fmt.Fprintf(std.Err, "warning: %s: %s\n", o.file, warning)
+	}
+	return file.Entries, nil
 }
 
 func explainPlan(std cmdutil.Streams, p *apply.Plan) {

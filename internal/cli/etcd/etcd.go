@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -16,12 +17,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/serve"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/configfile"
 )
 
 // etcdVersion is the version of etcd whose flags are supported.
@@ -152,28 +152,27 @@ var sectionKeys = map[string]string{
 
 // readFile reads etcd's YAML settings file, which contains flag names and sections for TLS.
 func (v etcdValues) readFile(path string) (notes []startupWarning, err error) {
-	data, err := os.ReadFile(path)
-	if err != nil {
+	settings, err := configfile.ReadSettings(path)
+	if errors.As(err, new(*fs.PathError)) {
 		return nil, fmt.Errorf("read settings file: %w", err)
-	}
-	settings := map[string]yaml.Node{} // the text of the values, not numbers or dates
-	if err := yaml.Unmarshal([]byte(textfile.Decode(data)), &settings); err != nil {
+	} else if err != nil {
 		return nil, cmdutil.Usagef("read settings file %s: %w", path, err)
 	}
-	for key, value := range settings {
-		prefix, isSection := etcdFileSections[key]
-		section := map[string]yaml.Node{}
+	for _, setting := range settings {
+		prefix, isSection := etcdFileSections[setting.Name]
+		section, isMap := setting.Section()
 		if !isSection {
-			notes, err = v.setKey(notes, key, &value)
-		} else if value.Decode(&section) != nil {
-			err = fmt.Errorf("invalid %s", key)
+			section = nil
+			notes, err = v.setKey(notes, setting.Name, setting)
+		} else if !isMap {
+			err = fmt.Errorf("invalid %s", setting.Name)
 		}
-		for key, value := range section {
-			name := prefix + cmp.Or(sectionKeys[key], key)
-			if prefix == "" && sectionKeys[key] != "" {
+		for _, value := range section {
+			name := prefix + cmp.Or(sectionKeys[value.Name], value.Name)
+			if prefix == "" && sectionKeys[value.Name] != "" {
 				name = "client-" + name
 			}
-			if notes, err = v.setKey(notes, name, &value); err != nil {
+			if notes, err = v.setKey(notes, name, value); err != nil {
 				break
 			}
 		}
@@ -186,19 +185,19 @@ func (v etcdValues) readFile(path string) (notes []startupWarning, err error) {
 
 // setKey sets the flag called name to a value from the settings file. Durations in the file
 // are in nanoseconds.
-func (v etcdValues) setKey(notes []startupWarning, name string, value *yaml.Node) ([]startupWarning, error) {
+func (v etcdValues) setKey(notes []startupWarning, name string, value configfile.Setting) ([]startupWarning, error) {
 	f := v[name]
 	if f == nil || name == "config-file" {
 		return append(notes, startupWarning{"ignoring unknown setting in the settings file", []any{"setting", name}}), nil
 	}
-	text, err := serve.YAMLText(value)
+	text, err := value.Text()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && f.kind == durationFlag {
 		text = time.Duration(n).String()
 	}
-	if text == "" && (f.kind != textFlag || value.Tag == "!!null") { // the same as a missing key
+	if text == "" && (f.kind != textFlag || value.IsNull()) { // the same as a missing key
 		return notes, nil
 	}
 	if err := f.Set(text); err != nil {

@@ -90,6 +90,9 @@ func TestSettingsFile(t *testing.T) {
 		"\uFEFFname: a\r\nexpect: 3\r\n": "map[expect:3 name:a]", "join: []": "map[join:]", "join: [a, b]\nname:": "map[join:a,b name:]",
 		"": "map[]", "# nothing\n": "map[]", "name: a\n---\nname: b\n": "only one YAML document", "name: a\nname: b\n": "set twice",
 		"name: {a: b}": "must be text or a list", "- a": "no settings", "names: a": "unknown setting", "name: 'a": "read settings file",
+		"join: &a [*a]": "refers to a value that contains it", "name:\u00a0a\nexpect: 3\n": "line 1: the line contains the invisible character",
+		"name: a\n---\n": "map[name:a]", "name: &n a\njoin: [*n, b]": "map[join:a,b name:a]", "name: caf\xe9": "not in UTF-8",
+		"#" + strings.Repeat("x", 1<<20): "more than 1048576 bytes",
 	} {
 		path := filepath.Join(t.TempDir(), "settings.yaml")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

@@ -1,0 +1,69 @@
+package configfile
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/concord-kv/concord/internal/textfile"
+)
+
+var errNoDocument = errors.New("it contains no map and no list")
+
+// DocumentFormat returns [JSON] or [YAML] if a value is a document in this format, otherwise "".
+func DocumentFormat(value []byte) Format {
+	for _, format := range []Format{JSON, YAML} {
+		if CheckDocument(format, value) == nil {
+			return format
+		}
+	}
+	return ""
+}
+
+// CheckDocument returns an error unless a value is valid JSON or YAML and contains a map or a list. A
+// single word is also valid YAML, but is not a document. The value belongs to another program, so it can
+// contain several YAML documents and any tags.
+func CheckDocument(format Format, value []byte) error {
+	text := textfile.Decode(value)
+	if format == JSON {
+		if start := strings.TrimSpace(text); start == "" {
+			return errNoDocument
+		} else if err := json.Unmarshal([]byte(text), new(json.RawMessage)); err != nil {
+			return jsonError(text, err)
+		} else if start[0] != '{' && start[0] != '[' {
+			return errNoDocument
+		}
+		return nil
+	}
+	documents, err := yamlDocuments(text)
+	if err != nil {
+		return err
+	}
+	result := errNoDocument
+	for _, d := range documents {
+		if err := walkYAML(d, checkUniqueNames); err != nil {
+			return err
+		}
+		if d.Content[0].Kind != yaml.ScalarNode {
+			result = nil
+		}
+	}
+	return result
+}
+
+func checkUniqueNames(n *yaml.Node) error {
+	if n.Kind != yaml.MappingNode {
+		return nil
+	}
+	var names node
+	for i := 0; i < len(n.Content); i += 2 {
+		if name := n.Content[i]; name.Kind == yaml.ScalarNode && name.Tag != "!!merge" {
+			if err := names.set(name.Value, &node{line: name.Line}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
