@@ -3,7 +3,6 @@ package config
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -14,10 +13,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
 
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -60,8 +59,8 @@ func runEdit(ctx context.Context, printer *cmdutil.Printer, s kv.Store, key stri
 	if err != nil {
 		return err
 	}
-	format := documentFormat([]byte(textfile.Decode(old.Value)))
-	path, err := cmdutil.WriteTemporary("concord-edit-*."+cmp.Or(format, "txt"), old.Value) // the extension selects the syntax highlighting
+	format := configfile.DocumentFormat(old.Value)
+	path, err := cmdutil.WriteTemporary("concord-edit-*."+cmp.Or(string(format), "txt"), old.Value) // editors select the syntax by the name
 	if err != nil {
 		return err
 	}
@@ -71,7 +70,7 @@ func runEdit(ctx context.Context, printer *cmdutil.Printer, s kv.Store, key stri
 		return os.Remove(path)
 	}
 	if err == nil {
-		err = checkDocument(format, strings.TrimPrefix(value, "\uFEFF"))
+		err = checkDocument(format, value)
 	}
 	if err != nil {
 		return cmdutil.WithHint(err, "Nothing was written. Your text is in "+path+"; 'concord put KEY < FILE' writes a file.")
@@ -124,7 +123,7 @@ func editFile(ctx context.Context, std cmdutil.Streams, path, old string) (strin
 	if decoded := textfile.Decode(data); !strings.HasPrefix(old, "\uFEFF") && (strings.HasPrefix(text, "\uFEFF") || !utf8.Valid(data)) {
 		text = decoded
 	}
-	if !utf8.ValidString(text) {
+	if _, broken := textfile.BrokenUTF16(data); broken || !utf8.ValidString(text) {
 		return "", errors.New("the text is not in UTF-8")
 	}
 	if !strings.HasSuffix(old, "\n") {
@@ -133,42 +132,13 @@ func editFile(ctx context.Context, std cmdutil.Streams, path, old string) (strin
 	return text, nil
 }
 
-// documentFormat returns json or yaml if a value is a document in this format, otherwise "". A single
-// line such as "hello" is also valid YAML, but is not a document.
-func documentFormat(value []byte) string {
-	var document any
-	switch first := strings.TrimSpace(string(value)); {
-	case first == "":
-		return ""
-	case json.Valid(value) && strings.ContainsAny(first[:1], "{["):
-		return "json"
-	case yaml.Unmarshal(value, &document) != nil:
-		return ""
+// checkDocument returns an error if the old value had a format and the new value is no document in it.
+func checkDocument(format configfile.Format, value string) error {
+	if format == "" {
+		return nil
 	}
-	switch document.(type) {
-	case map[string]any, map[any]any, []any:
-		return "yaml"
-	}
-	return ""
-}
-
-func checkDocument(format, value string) error {
-	var document any
-	var err error
-	switch format {
-	case "json":
-		if err = json.Unmarshal([]byte(value), &document); err == nil {
-			return nil
-		}
-		if syntax := (*json.SyntaxError)(nil); errors.As(err, &syntax) {
-			line := 1 + strings.Count(value[:min(len(value), int(syntax.Offset))], "\n")
-			err = fmt.Errorf("line %d: %w", line, err)
-		}
-	case "yaml":
-		err = yaml.Unmarshal([]byte(value), &document)
-	}
-	if err != nil {
-		return fmt.Errorf("the new value is not valid %s: %w", strings.ToUpper(format), err)
+	if err := configfile.CheckDocument(format, []byte(value)); err != nil {
+		return fmt.Errorf("the new value is not valid %s: %w", strings.ToUpper(string(format)), err)
 	}
 	return nil
 }
