@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"sync"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"unicode/utf16"
 
@@ -52,10 +54,39 @@ func TestParseLineErrors(t *testing.T) {
 		`{"key":"\ud800","value":""}`:           "incomplete character",
 		`{"key":"a","value":"","ttl_ms":-1}`:    "invalid ttl_ms",
 		`{"key":"a","value":"","lease":"x"}`:    "invalid lease ID",
+
+		`{"key":"a","value":"","ttl_ms":18446744073710}`: "invalid ttl_ms", // 448 µs after an overflow
+		`{"key":"a","value":"\\ufffd\ud800"}`:            "incomplete character",
+		`{"key":"a","value":"b","Key":"c"}`:              "the field Key twice",
+		`[`:                                              "the input is a JSON list",
+		`[{"key":"a","flags":0,"value":"YQ=="}]`:         "consul kv export",
+		"```json":                                        "Markdown",
+		"{\"key\":\u00a0\"a\"}":                          "invisible character U+00A0",
+		`{'key':'a'}`:                                    "double quotes",
+		`{"key":"a",}`:                                   "no comma before }",
 	} {
 		if _, err := parseLine([]byte(line)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", line, err, want)
 		}
+	}
+}
+
+func TestCheckRejectsDamagedInput(t *testing.T) {
+	var utf16LE []byte
+	for _, c := range []byte(`{"key":"a","value":"?"}`) {
+		utf16LE = append(utf16LE, c, 0)
+	}
+	for want, input := range map[string]io.Reader{
+		"line 1: the line contains an incomplete UTF-16": strings.NewReader(strings.Replace(string(utf16LE), "?\x00", "\x00\xd8", 1)),
+		"line 2: the line contains a zero byte":          strings.NewReader("\n" + strings.Repeat("\x00", 1<<20)),
+		"line 1: " + errStopped.Error():                  io.MultiReader(strings.NewReader(`{"key":`), iotest.ErrReader(errStopped)),
+	} {
+		if _, _, err := Check(t.Context(), input, ""); err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+	if _, err := newScanner(strings.NewReader(strings.Repeat("x", 1<<20))).line(1<<20 - 1); err == nil {
+		t.Error("no error for a line above the limit")
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
+	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -55,8 +57,11 @@ func parseLine(data []byte) (kv.Op, error) {
 	if !utf8.Valid(data) {
 		return kv.Op{}, errors.New("the line is not in UTF-8; write other bytes with key_base64 and value_base64")
 	}
-	if bytes.Contains(data, []byte(`\u`)) && hasIncompleteEscape(data, &l) {
-		return kv.Op{}, errors.New("the line contains an incomplete character (an unpaired surrogate, \\ud800 to \\udfff)")
+	if err := checkFields(data); err != nil {
+		return kv.Op{}, err
+	}
+	if l.TTLMillis < 0 || l.TTLMillis > kv.MaxTTL.Milliseconds() {
+		return kv.Op{}, errors.New("invalid ttl_ms")
 	}
 	op := kv.Op{Kind: kv.OpPut, TTL: time.Duration(l.TTLMillis) * time.Millisecond}
 	var err error
@@ -98,8 +103,6 @@ func checkOp(op *kv.Op) error {
 		return errors.New("the key is empty")
 	case len(op.Key) > maxKeyBytes:
 		return fmt.Errorf("the key has %d bytes; no member accepts more than %d", len(op.Key), maxKeyBytes)
-	case op.TTL < 0 || op.TTL > kv.MaxTTL:
-		return errors.New("invalid ttl_ms")
 	}
 	return nil
 }
@@ -120,34 +123,48 @@ func decodeField(name string, text, encoded *string) ([]byte, error) {
 	return data, nil
 }
 
-// hasIncompleteEscape reports whether the key or the value in data contains an unpaired UTF-16
-// surrogate, such as \ud800. encoding/json replaces such an escape by U+FFFD without an error.
-func hasIncompleteEscape(data []byte, l *line) bool {
-	written := strings.Count(string(data), string(utf8.RuneError)) + strings.Count(strings.ToLower(string(data)), `\ufffd`)
-	decoded := 0
-	var value string
-	if json.Unmarshal(l.Value, &value) == nil {
-		decoded = strings.Count(value, string(utf8.RuneError))
+// checkFields returns an error if package json has lost a part of a valid line: one of two fields with the
+// same name, or half of a character in a text.
+func checkFields(data []byte) error {
+	dec := json.NewDecoder(bytes.NewReader(data))
+	if _, err := dec.Token(); err != nil {
+		return err
 	}
-	if l.Key != nil {
-		decoded += strings.Count(*l.Key, string(utf8.RuneError))
+	var names []string
+	for dec.More() {
+		token, err := dec.Token()
+		var value json.RawMessage
+		if err := errors.Join(err, dec.Decode(&value)); err != nil {
+			return err
+		}
+		name, _ := token.(string)
+		if slices.ContainsFunc(names, func(other string) bool { return strings.EqualFold(other, name) }) {
+			return fmt.Errorf("the line contains the field %s twice", name)
+		}
+		if value[0] == '"' && textfile.UnpairedSurrogate(value) >= 0 {
+			return errors.New("the line contains an incomplete character (an unpaired surrogate, \\ud800 to \\udfff)")
+		}
+		names = append(names, name)
 	}
-	return decoded > written
+	return nil
 }
 
 // lineError replaces the JSON error of an input line by a clearer message for common mistakes.
 func lineError(data []byte, err error) error {
 	var syntax *json.SyntaxError
+	if bytes.HasPrefix(data, []byte("[")) {
+		return errors.New(`the input is a JSON list; write one object per line, for example with: jq -c '.[]'. ` +
+			`For the output of 'consul kv export', use: jq -c '.[] | {key, value_base64: (.value // "")}'`)
+	}
+	if bytes.HasPrefix(data, []byte("```")) {
+		return errors.New("the line with ``` is from a Markdown document; delete it")
+	}
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("the JSON object does not end in this line; write one object per line")
 	}
 	if errors.As(err, &syntax) {
-		at := min(max(0, int(syntax.Offset)-1), len(data))
-		for at > 0 && at < len(data) && !utf8.RuneStart(data[at]) {
-			at--
-		}
-		if r, _ := utf8.DecodeRune(data[at:]); strings.ContainsRune(textfile.TypographicQuotes, r) {
-			return fmt.Errorf("typographic quote %c (%U); type quotes as \"", r, r)
+		if cause := configfile.JSONMistake(string(data), syntax); cause != nil {
+			return cause
 		}
 		return fmt.Errorf("the line is not a JSON object such as {\"key\":\"a\",\"value\":\"b\"}: %w", err)
 	}
@@ -157,27 +174,51 @@ func lineError(data []byte, err error) error {
 type scanner struct {
 	in     *bufio.Reader
 	number int
+	utf16  bool
 }
 
 func newScanner(r io.Reader) *scanner {
 	in := bufio.NewReaderSize(r, 256<<10)
+	start, _ := in.Peek(2)
+	utf16 := slices.Contains([]string{"{\x00", "\xff\xfe", "\xfe\xff"}, string(start))
 	fallback := encoding.Nop.NewDecoder()
-	if start, _ := in.Peek(2); string(start) == "{\x00" { // without a byte-order mark
+	if utf16 { // for an input without a byte-order mark
 		fallback = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewDecoder()
 	}
-	return &scanner{in: bufio.NewReaderSize(transform.NewReader(in, unicode.BOMOverride(fallback)), 256<<10)}
+	return &scanner{in: bufio.NewReaderSize(transform.NewReader(in, unicode.BOMOverride(fallback)), 256<<10), utf16: utf16}
 }
 
 // next returns the next line that is not blank, with its number. At the end it returns [io.EOF].
 func (s *scanner) next() (data []byte, number int, err error) {
-	for {
-		data, err := s.in.ReadBytes('\n')
-		s.number++
-		if data = bytes.TrimSpace(data); len(data) > 0 {
-			return data, s.number, nil
-		}
+	for len(data) == 0 {
 		if err != nil {
 			return nil, s.number, err
+		}
+		data, err = s.line(configfile.MaxBytes)
+		data = bytes.TrimSpace(data)
+	}
+	if s.utf16 && bytes.Contains(data, []byte(string(utf8.RuneError))) { // the decoder's result for an incomplete character
+		return nil, s.number, errors.New("the line contains an incomplete UTF-16 character or U+FFFD; save the file with the encoding UTF-8")
+	}
+	return data, s.number, nil
+}
+
+// line reads a line with at most limit bytes. It returns data together with an error only at the end of the input.
+func (s *scanner) line(limit int) (data []byte, err error) {
+	s.number++
+	for {
+		part, err := s.in.ReadSlice('\n')
+		switch {
+		case len(part) > limit-len(data):
+			return nil, fmt.Errorf("the line has more than %d bytes", limit)
+		case bytes.IndexByte(part, 0) >= 0:
+			return nil, errors.New("the line contains a zero byte; the input is not a text file")
+		case errors.Is(err, bufio.ErrBufferFull):
+			data = append(data, part...)
+		case err != nil && !errors.Is(err, io.EOF):
+			return nil, err
+		default:
+			return append(data, part...), err
 		}
 	}
 }
