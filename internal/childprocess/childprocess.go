@@ -18,9 +18,12 @@ type Options struct {
 	// Grace is the time from SIGTERM to SIGKILL after the context has ended; 0 means 5 seconds.
 	Grace time.Duration
 	// Deadline, if not nil, returns the latest time for SIGKILL; it has priority over Grace. The
-	// result may change until the context ends. After a suspension (Ctrl-Z), Run checks Deadline
-	// again, and kills the program instead of resuming it if the deadline has passed.
+	// result may increase until the context ends. A guard process enforces the deadline while this
+	// process is suspended, and kills the program and its descendants if this process is killed.
 	Deadline func() time.Time
+	// Marker is an optional entry NAME=VALUE of the program's environment that no unrelated process
+	// has. On Linux, the guard process uses it to find descendants whose parent has ended.
+	Marker string
 	// WholeGroup means that Run returns only after all processes in the process group have ended.
 	// Otherwise, Run returns when the program has ended, and its background processes continue.
 	WholeGroup bool
@@ -34,6 +37,11 @@ type Options struct {
 	// program. Setting BeforeStop also changes the receiver of Ctrl-C: this process receives it
 	// instead of the program, until the program first reads from the terminal.
 	BeforeStop func()
+	// Reloads means that the program decides what SIGHUP and SIGQUIT mean, as servers do. While the
+	// program runs, these signals do not end the context of [NotifyContext].
+	Reloads bool
+	// Signals is an optional source of signals for the program. Its children do not receive them.
+	Signals <-chan os.Signal
 }
 
 const defaultGrace = 5 * time.Second
@@ -44,29 +52,38 @@ type Status struct {
 	// program, 127 if the program was not found, and 126 if it could not be executed.
 	Code int
 
-	interrupted bool // by Ctrl-C
+	keyboard syscall.Signal // SIGINT or SIGQUIT if a key of the terminal ended the program; otherwise 0
+	direct   bool           // whether only the program's process group received that signal
 }
 
 // Run starts the program and waits until it has ended. It returns an error only if it could not start
 // the program. cmd must come from [exec.Command], and its Env, Dir, files and writers are used.
 //
-// The program runs in a new process group. If this process is in the foreground of a terminal, the new
-// group is in the foreground instead, so the program can read from the terminal and receives Ctrl-C.
-// Run forwards all other signals that this process receives. If the user suspends the program with
-// Ctrl-Z, Run also suspends this process. When the user resumes this process, Run resumes the program.
+// The program runs in a new process group. That group controls the terminal from the start, or, if this
+// process is part of a pipeline, as soon as the program uses the terminal. Run forwards signals to the
+// program. If the program is suspended, for example with Ctrl-Z, Run also suspends this process. When
+// the user resumes this process, Run resumes the program.
 //
-// When ctx ends, Run sends SIGTERM to the whole process group, and then SIGKILL. It returns after all
-// processes of the group have ended. On Linux and FreeBSD, the system also kills the program if this
-// process ends first, for example after kill -9. The system does not kill the children of the program.
+// When ctx ends, Run sends SIGTERM and then SIGKILL to the program and its descendants, and returns after
+// they have ended. The descendants also end after a program that was asked to stop, for example with
+// SIGTERM. After a normal exit, descendants outside the process group, such as daemons, continue.
 //
-// A process that has left the process group, as daemons and the jobs of an interactive shell do, is not
-// stopped.
+// Only on Linux does Run find descendants outside the process group. On Linux and FreeBSD, the system
+// kills the program if this process ends first, for example after kill -9.
 func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if errors.Is(cmd.Err, exec.ErrDot) {
 		cmd.Err = nil // the user's PATH contains the current directory; a shell starts the program too
 	}
 	if o.Grace == 0 {
 		o.Grace = defaultGrace
+	}
+	if o.Reloads {
+		reloading.Add(1)
+		defer reloading.Add(-1)
+	}
+	if exclusive.Load() {
+		running.Lock()
+		defer running.Unlock()
 	}
 	return run(ctx, cmd, o)
 }

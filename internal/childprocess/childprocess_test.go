@@ -24,13 +24,20 @@ import (
 // this to send signals to the process that calls Run.
 func TestMain(m *testing.M) {
 	if os.Getenv("RUN_PROGRAM") == "" {
+		// The children of this process must not inherit an ignored signal, for example from nohup.
+		for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT} {
+			if signal.Ignored(s) {
+				signal.Notify(make(chan os.Signal, 1), s)
+			}
+		}
+		os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE")) // the default is one second
 		os.Exit(m.Run())
 	}
-	cmd := exec.Command(os.Args[1], os.Args[2:]...)
-	cmd.Env = append(os.Environ(), "RUN_PROGRAM=")
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	o := childprocess.Options{WholeGroup: os.Getenv("WHOLE_GROUP") != ""}
+	ctx, _ := childprocess.NotifyContext(context.Background())
+	o := childprocess.Options{WholeGroup: os.Getenv("WHOLE_GROUP") != "", Interrupted: ctx}
+	o.OnRemaining = func() { os.Stderr.WriteString("remaining\n") }
 	if file := os.Getenv("EXPIRED_IF"); file != "" {
+		o.Marker = "EXPIRED_IF=" + file
 		o.Deadline = func() time.Time {
 			if _, err := os.Stat(file); err == nil {
 				return time.Now().Add(-time.Second)
@@ -38,12 +45,27 @@ func TestMain(m *testing.M) {
 			return time.Now().Add(time.Hour)
 		}
 	}
+	if script := os.Getenv("RUN_BEFORE"); script != "" {
+		runProgram(childprocess.Options{}, "sh", "-c", script)
+	}
+	code := runProgram(o, os.Args[1], os.Args[2:]...)
+	if os.Getenv("READ_AFTER") != "" {
+		os.Stdout.WriteString("idle\n")
+		_, _ = io.Copy(io.Discard, os.Stdin)
+	}
+	os.Exit(code)
+}
+
+func runProgram(o childprocess.Options, name string, args ...string) (code int) {
+	cmd := exec.Command(name, args...)
+	cmd.Env = append(os.Environ(), "RUN_PROGRAM=")
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	status, err := childprocess.Run(context.Background(), cmd, o)
 	if err != nil {
 		os.Stderr.WriteString(err.Error() + "\n")
 	}
 	status.Raise()
-	os.Exit(status.Code)
+	return status.Code
 }
 
 func TestExitCode(t *testing.T) {
@@ -162,11 +184,7 @@ func TestForwardSignals(t *testing.T) {
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1} {
 		cmd, out := command(t, os.Args[0], "sh", "-c", `trap "exit 40" INT TERM HUP QUIT USR1; echo ready; while :; do sleep 0.01; done`)
 		cmd.Env = append(os.Environ(), "RUN_PROGRAM=1")
-		caught := make(chan os.Signal, 1)
-		signal.Notify(caught, s) // otherwise the program inherits an ignored signal, for example from nohup
-		err := cmd.Start()
-		signal.Stop(caught)
-		if err != nil {
+		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
 		readLine(t, out, "ready")

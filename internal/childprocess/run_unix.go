@@ -9,19 +9,16 @@ import (
 	"os/exec"
 	"os/signal"
 	"runtime"
-	"slices"
+	"sync"
 	"syscall"
 	"time"
 )
 
-// forwarded lists the signals that Run forwards to the program, except those that this process ignores.
-var forwarded = []os.Signal{
-	syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT,
-}
-
 const (
-	// firstPoll and maxPoll limit the time between two checks whether the process group has ended.
+	// firstPoll and maxPoll limit the time between two checks whether the descendants have ended.
 	firstPoll, maxPoll = time.Millisecond, 100 * time.Millisecond
+	// inspectInterval is the time between two checks whether a descendant waits for the terminal.
+	inspectInterval = 500 * time.Millisecond
 	// outputTime is the maximum time to wait for more output after the program has ended. The limit
 	// is needed because another process can keep the output pipe open.
 	outputTime = time.Second
@@ -30,84 +27,94 @@ const (
 // process is a running program. Only the goroutine of Run uses it.
 type process struct {
 	Options
+	family
 	cmd      *exec.Cmd
-	group    int       // the process group; also the process ID of the program
 	terminal *terminal // nil if this process has no controlling terminal
+	guard    *guard    // nil without a deadline
 
-	signals chan os.Signal
-	kill    <-chan time.Time // when to send SIGKILL; nil if the processes need not end
-	poll    <-chan time.Time // when to check whether the group has ended
-	delay   time.Duration    // until the next poll
-	status  Status           // valid if ended
-	ended   bool             // whether the program has ended; other processes can still run
+	signals  chan os.Signal
+	children chan os.Signal   // SIGCHLD
+	kill     <-chan time.Time // when to send SIGKILL; nil if the processes need not end
+	poll     <-chan time.Time // when to check whether the descendants have ended
+	extend   <-chan time.Time // when to send the deadline to the guard
+	resume   <-chan time.Time // when to continue the program if no SIGCONT arrives
+	inspect  <-chan time.Time // when to check whether a descendant waits for the terminal
+	delay    time.Duration    // until the next poll
+	reports  sync.WaitGroup   // the call of OnRemaining
+
+	status Status // valid if ended
+	ended  bool   // whether the program has ended; other processes can still run
+	// sent contains the signals that Run has sent to the program for the user or to terminate it.
+	sent map[syscall.Signal]bool
+	// stopping is true if the user has asked the program to end.
+	stopping bool
+	// halted is true if the program was suspended and this process has not continued it.
+	halted bool
+	// suspending is true if this process has forwarded a signal that suspends the program.
+	suspending bool
 	// foreground is true if the program must get control of the terminal whenever the shell runs
 	// this process in the foreground.
 	foreground bool
 }
 
-// prepareSignals permanently installs handlers for the signals that Run forwards and that Go
-// ignores by default. Run then does not need to install and remove these handlers. Each such change
-// would cost two thread switches in the Go runtime.
-func prepareSignals() {
-	for _, s := range []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT} {
-		if !signal.Ignored(s) {
-			signal.Notify(make(chan os.Signal, 1), s)
-		}
-	}
-}
-
 func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
-	p := &process{Options: o, cmd: cmd, signals: make(chan os.Signal, 16), delay: firstPoll}
-	signal.Notify(p.signals, slices.DeleteFunc(slices.Clone(forwarded), signal.Ignored)...)
-	defer signal.Stop(p.signals)
+	runtime.LockOSThread() // the system sends the death signal when this thread ends
+	defer runtime.UnlockOSThread()
+	p := &process{
+		Options: o, family: family{group: noGroup}, cmd: cmd, delay: firstPoll, sent: map[syscall.Signal]bool{},
+		signals: make(chan os.Signal, 32), children: make(chan os.Signal, 1),
+	}
+	defer p.reports.Wait()
+	p.catchSignals()
+	defer p.releaseSignals()
 	if o.Interrupted != nil && o.Interrupted.Err() != nil {
 		return interruptedStatus(), context.Cause(o.Interrupted)
 	}
 	if ctx.Err() != nil {
 		return Status{Code: 126}, context.Cause(ctx)
 	}
-	p.terminal = openTerminal()
+	if exclusive.Load() {
+		p.adoptOrphans()
+		reapBetweenPrograms()
+	}
+	if o.Deadline != nil {
+		p.guard = startGuard(o.Marker, &p.family)
+		defer p.guard.stop()
+		p.extendGuard()
+	}
+	p.terminal = openTerminal(p.signals)
 	defer p.terminal.close()
-	changes, err := p.start()
-	if err != nil {
+	if err := p.start(); err != nil {
 		return startStatus(err), err
 	}
-	p.wait(ctx, changes)
+	p.wait(ctx)
 	p.cmd.WaitDelay = outputTime
-	_ = p.cmd.Wait() // only closes the pipes, because start has read the status
+	_ = p.cmd.Wait() // only closes the pipes, because collect has read the status
 	return p.status, nil
 }
 
-// start starts the program. The returned channel receives a status each time that the program is
-// suspended, and a final status when the program ends.
-func (p *process) start() (<-chan syscall.WaitStatus, error) {
+func (p *process) start() error {
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	setDeathSignal(p.cmd.SysProcAttr)
-	p.foreground = p.BeforeStop == nil
+	p.foreground = p.BeforeStop == nil && !p.terminal.isShared()
 	if p.foreground && p.terminal.isForeground() {
 		p.cmd.SysProcAttr.Foreground, p.cmd.SysProcAttr.Ctty = true, p.terminal.fd
 		p.terminal.lent = true
 	}
-	started, changes := make(chan error), make(chan syscall.WaitStatus)
-	go func() {
-		runtime.LockOSThread() // the system sends the death signal when this thread ends
-		defer runtime.UnlockOSThread()
-		err := p.cmd.Start()
-		if errors.Is(err, syscall.ENOEXEC) { // a script without a #! line; shells run it with sh
-			p.cmd = withShell(p.cmd)
-			err = p.cmd.Start()
-		}
-		started <- err
-		if err == nil {
-			waitForChanges(p.cmd.Process.Pid, changes)
-		}
-	}()
-	if err := <-started; err != nil {
-		p.terminal.reclaim()
-		return nil, err
+	err := p.cmd.Start()
+	if errors.Is(err, syscall.ENOEXEC) { // a script without a #! line; shells run it with sh
+		p.cmd = withShell(p.cmd)
+		err = p.cmd.Start()
+	}
+	if err != nil {
+		return err
 	}
 	p.group = p.cmd.Process.Pid
-	return changes, nil
+	p.extendGuard()
+	if p.terminal != nil {
+		p.inspect = time.After(inspectInterval)
+	}
+	return nil
 }
 
 func withShell(cmd *exec.Cmd) *exec.Cmd {
@@ -118,154 +125,184 @@ func withShell(cmd *exec.Cmd) *exec.Cmd {
 	}
 }
 
-func waitForChanges(pid int, changes chan<- syscall.WaitStatus) {
-	for {
-		var status syscall.WaitStatus
-		_, err := syscall.Wait4(pid, &status, syscall.WUNTRACED, nil)
-		if errors.Is(err, syscall.EINTR) {
-			continue
-		}
-		changes <- status
-		if err != nil || !status.Stopped() {
-			return
-		}
-	}
-}
-
-// wait returns after the program has ended. If WholeGroup is set or ctx has ended, wait returns
-// only after all other processes of the process group have ended too.
-func (p *process) wait(ctx context.Context, changes <-chan syscall.WaitStatus) {
+// wait returns after the program has ended, and with it all processes that must not outlive it.
+func (p *process) wait(ctx context.Context) {
 	canceled := ctx.Done()
 	for {
 		select {
-		case status := <-changes:
-			if status.Stopped() {
-				p.suspend(ctx, status.StopSignal())
-				continue
+		case <-p.children:
+			wasRunning := !p.ended
+			p.collect(ctx)
+			if wasRunning && p.ended {
+				if p.finished(ctx) {
+					return
+				}
+				p.reportRemaining()
 			}
-			p.setEnded(status)
-			if !p.WholeGroup && p.kill == nil && ctx.Err() == nil || groupEnded(p.group) {
-				return
-			}
-			if p.OnRemaining != nil && ctx.Err() == nil {
-				p.OnRemaining()
-			}
-			p.poll = time.After(p.delay)
 		case <-p.poll:
-			if groupEnded(p.group) {
+			if p.finished(ctx) {
 				return
 			}
-			p.delay = min(2*p.delay, maxPoll)
-			p.poll = time.After(p.delay)
 		case s := <-p.signals:
 			p.forward(ctx, s.(syscall.Signal))
+		case s := <-p.Signals:
+			p.signalProgram(s.(syscall.Signal))
+		case <-p.resume:
+			p.continueProgram(ctx)
+		case <-p.inspect:
+			p.inspectGroup(ctx)
+		case <-p.extend:
+			p.extendGuard()
 		case <-canceled:
 			canceled = nil
 			p.terminate()
 		case <-p.kill:
-			p.signal(syscall.SIGKILL)
+			p.signalAll(syscall.SIGKILL)
 			p.kill = time.After(maxPoll) // again, for processes that started in between
 		}
 	}
 }
 
-func (p *process) setEnded(status syscall.WaitStatus) {
-	p.ended = true
-	p.status.Code = status.ExitStatus()
-	if status.Signaled() {
-		p.status.Code = 128 + int(status.Signal())
-		p.status.interrupted = status.Signal() == syscall.SIGINT && p.terminal.isLent()
+// collect handles the child processes that have ended or were suspended.
+func (p *process) collect(ctx context.Context) {
+	for {
+		target := p.group
+		if exclusive.Load() {
+			target = -1
+		} else if p.ended {
+			target = -p.group // orphans, if this process has PID 1
+		}
+		var status syscall.WaitStatus
+		pid, err := syscall.Wait4(target, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
+		switch {
+		case errors.Is(err, syscall.EINTR):
+		case pid <= 0:
+			return
+		case status.Stopped():
+			if pid == p.group || p.ended && p.inGroup(pid) {
+				p.suspend(ctx, status.StopSignal())
+			}
+		case pid == p.group && !p.ended:
+			p.setEnded(status)
+		}
 	}
-	p.terminal.reclaim()
 }
 
-// terminate sends SIGTERM to the group, and sets the time of SIGKILL.
+// reapBetweenPrograms starts a goroutine that reaps the orphans that end while no program runs. It
+// runs until this process ends.
+var reapBetweenPrograms = sync.OnceFunc(func() {
+	children := make(chan os.Signal, 1)
+	signal.Notify(children, syscall.SIGCHLD)
+	go func() {
+		for range children {
+			running.Lock()
+			reapChildren()
+			running.Unlock()
+		}
+	}()
+})
+
+// reapChildren reaps all child processes that have ended, and reports whether others remain.
+func reapChildren() (remaining bool) {
+	for {
+		pid, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil)
+		if pid <= 0 && !errors.Is(err, syscall.EINTR) {
+			return err == nil
+		}
+	}
+}
+
+func (p *process) setEnded(status syscall.WaitStatus) {
+	p.ended, p.foreground = true, false
+	p.status.Code = status.ExitStatus()
+	if status.Signaled() {
+		s := status.Signal()
+		p.status.Code = 128 + int(s)
+		direct := p.terminal.isLent() && !p.sent[s]
+		if (s == syscall.SIGINT || s == syscall.SIGQUIT) && (direct || p.sent[s] && p.terminal.isForeground()) {
+			p.status.keyboard, p.status.direct = s, direct
+		}
+	}
+	// A shell reports the signal that ended its child in its own exit code.
+	p.stopping = p.stopping || p.sent[syscall.Signal(p.status.Code-128)] || p.status.keyboard != 0
+	p.stopping = p.stopping || p.status.Code != 0 && p.terminal.isClosed()
+	p.terminal.reclaim()
+	switch {
+	case !p.stopping:
+	case p.WholeGroup:
+		p.terminateGroup() // the group may take as long as it needs
+	default:
+		p.terminate()
+	}
+}
+
+// lastSignal is the highest number of a standard signal.
+const lastSignal = 31
+
+// finished reports whether Run can return; if not, it schedules the next check. The program has ended.
+func (p *process) finished(ctx context.Context) bool {
+	p.collect(ctx)
+	if ctx.Err() != nil {
+		p.terminate()
+	}
+	if p.kill == nil && (!p.WholeGroup || p.groupEnded()) {
+		signaled := p.status.Code > 128 && p.status.Code <= 128+lastSignal
+		if !p.stopping && (!p.WholeGroup || !signaled) {
+			return true // a normal exit
+		}
+		p.terminate()
+	}
+	if p.kill != nil && p.allEnded() {
+		return true
+	}
+	p.poll = time.After(p.delay)
+	p.delay = min(2*p.delay, maxPoll)
+	return false
+}
+
+// reportRemaining calls OnRemaining in another goroutine, because a write to the output can block.
+func (p *process) reportRemaining() {
+	if p.OnRemaining != nil && p.kill == nil {
+		p.reports.Go(p.OnRemaining)
+	}
+}
+
+// terminate sends SIGTERM to the program and its descendants, and sets the time of SIGKILL. Further
+// calls have no effect.
 func (p *process) terminate() {
+	if p.kill != nil {
+		return
+	}
 	grace := p.Grace
 	if p.Deadline != nil {
 		grace = min(grace, time.Until(p.Deadline()))
 	}
 	p.kill = time.After(grace)
 	if grace <= 0 {
-		p.signal(syscall.SIGKILL)
+		p.signalAll(syscall.SIGKILL)
 		return
 	}
-	p.signal(syscall.SIGTERM)
-	p.signal(syscall.SIGCONT) // a stopped process does not receive SIGTERM
+	others := p.others() // first, because the end of a parent can hide its children
+	p.terminateGroup()
+	signalEach(others, syscall.SIGTERM)
+	signalEach(others, syscall.SIGCONT)
 }
 
-func (p *process) forward(ctx context.Context, s syscall.Signal) {
-	switch {
-	case s == syscall.SIGCONT:
-		p.continueProgram(ctx)
-	case p.ended && (s == syscall.SIGINT || s == syscall.SIGTERM || s == syscall.SIGHUP):
-		p.terminate() // background processes of a shell script ignore SIGINT
-	default:
-		if p.BeforeStop != nil && (s == syscall.SIGINT || s == syscall.SIGTERM || s == syscall.SIGQUIT) {
-			p.BeforeStop()
-		}
-		p.signal(s)
+// terminateGroup sends SIGTERM to the process group, but only once: many programs abort their
+// shutdown at a second signal.
+func (p *process) terminateGroup() {
+	if !p.sent[syscall.SIGTERM] {
+		p.sent[syscall.SIGTERM] = true
+		p.signalGroup(syscall.SIGTERM)
 	}
+	p.signalGroup(syscall.SIGCONT) // a suspended process does not receive SIGTERM
 }
 
-// suspend is called after a signal has suspended the program, for example after Ctrl-Z. It suspends
-// this process too, so that the shell regains control of the terminal.
-func (p *process) suspend(ctx context.Context, by syscall.Signal) {
-	if p.terminal == nil || p.kill != nil {
-		return // SIGCONT to the program continues it
-	}
-	background := by == syscall.SIGTTIN || by == syscall.SIGTTOU
-	p.foreground = p.foreground || background
-	if background && p.terminal.isForeground() || !p.terminal.hasShell() {
-		// Resume the program instead of suspending this process. There are two cases. In the first,
-		// the shell has already moved this process to the foreground, without sending SIGCONT. In
-		// the second, there is no shell that could resume this process.
-		p.continueProgram(ctx)
-		return
-	}
-	p.terminal.reclaim()
-	_ = syscall.Kill(0, syscall.SIGTSTP) // all processes of the job, as the terminal does
-}
-
-// continueProgram continues the program after this process was suspended. If the deadline has passed in
-// the meantime, continueProgram kills the program instead.
-func (p *process) continueProgram(ctx context.Context) {
-	if p.Deadline != nil && !time.Now().Before(p.Deadline()) {
-		p.signal(syscall.SIGKILL)
-		return
-	}
-	if ctx.Err() != nil {
-		return // terminate continues the program
-	}
-	if !p.ended && p.foreground && p.terminal.isForeground() {
-		p.terminal.lend(p.group)
-	}
-	p.signal(syscall.SIGCONT)
-}
-
-// signal sends s to all processes of the group. An error means that the group has ended.
-func (p *process) signal(s syscall.Signal) { _ = syscall.Kill(-p.group, s) }
-
-// Raise ends this process with SIGINT if Ctrl-C ended the program. Otherwise, it does nothing. The
-// signal also interrupts a shell script that started this process, as if the script had started the
-// program directly. Call Raise immediately before this process exits with s.Code.
-func (s Status) Raise() {
-	if !s.interrupted {
-		return
-	}
-	signal.Reset(syscall.SIGINT)
-	if syscall.Kill(0, syscall.SIGINT) == nil {
-		time.Sleep(time.Second) // the signal ends this process in the meantime
-	}
-}
-
-// reapGroup reaps the zombie processes in the process group that are children of this process.
-// These can include orphans: if this process has PID 1 in a container, it becomes the parent of all
-// orphans.
-func reapGroup(group int) {
-	for {
-		if pid, err := syscall.Wait4(-group, nil, syscall.WNOHANG, nil); pid <= 0 && !errors.Is(err, syscall.EINTR) {
-			return
-		}
+// extendGuard sends the current deadline to the guard, and schedules the next call well before it.
+func (p *process) extendGuard() {
+	if p.guard != nil {
+		deadline := p.Deadline()
+		p.guard.send(p.group, deadline)
+		p.extend = time.After(max(time.Until(deadline)/4, 10*time.Millisecond))
 	}
 }

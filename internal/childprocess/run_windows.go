@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"syscall"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
@@ -53,7 +54,8 @@ func newJob() (windows.Handle, error) {
 	info := windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION{
 		BasicLimitInformation: windows.JOBOBJECT_BASIC_LIMIT_INFORMATION{LimitFlags: windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE},
 	}
-	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation, uintptr(unsafe.Pointer(&info)), uint32(unsafe.Sizeof(info)))
+	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,
+		uintptr(unsafe.Pointer(&info)), uint32(unsafe.Sizeof(info)))
 	if err != nil {
 		_ = windows.CloseHandle(job)
 		return 0, os.NewSyscallError("SetInformationJobObject", err)
@@ -75,3 +77,9 @@ func (Status) Raise() {}
 
 // prepareSignals does nothing, because Run forwards no signals on Windows.
 func prepareSignals() {}
+
+// exitBy ends this process with the exit code that shells report for the signal s.
+func exitBy(s syscall.Signal) { os.Exit(128 + int(s)) }
+
+// exitIfOutputBlocks does nothing, because Windows cannot poll a pipe.
+func exitIfOutputBlocks(context.Context, syscall.Signal) {}

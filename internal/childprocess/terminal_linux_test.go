@@ -2,17 +2,17 @@ package childprocess_test
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/concord-kv/concord/internal/childprocess/processtest"
 )
 
 // console is an interactive shell in a terminal.
@@ -25,21 +25,7 @@ type console struct {
 
 func openConsole(t *testing.T, env ...string) *console {
 	t.Helper()
-	file, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	number, err := unix.IoctlGetInt(int(file.Fd()), unix.TIOCGPTN)
-	if err == nil {
-		err = unix.IoctlSetPointerInt(int(file.Fd()), unix.TIOCSPTLCK, 0)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	tty, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	file, tty := processtest.OpenTerminal(t)
 	defer tty.Close()
 	shell := exec.Command("sh", "-i")
 	shell.Env = append(append(os.Environ(), "PS1=$ ", "ENV=", "RUN="+os.Args[0]), env...)
@@ -141,6 +127,94 @@ func TestDeadlineWhileSuspended(t *testing.T) {
 	}
 	c.send("fg\n", "$ ")
 	c.send("echo code=$?\n", "\ncode=137")
+}
+
+// gate returns the path of a named pipe, and a function that lets one "read x <PATH" continue.
+func gate(t *testing.T) (path string, open func()) {
+	path = filepath.Join(t.TempDir(), "gate")
+	if err := syscall.Mkfifo(path, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	return path, func() { f.WriteString("\n") }
+}
+
+// number waits for the output "=NUMBER;".
+func (c *console) number() int {
+	c.t.Helper()
+	text := c.send("", ";\r\n")
+	n, err := strconv.Atoi(text[strings.LastIndexByte(text, '=')+1:])
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return n
+}
+
+// TestPipeline checks that a pager can read from the terminal before and after the program does.
+func TestPipeline(t *testing.T) {
+	path, open := gate(t)
+	c := openConsole(t, "GATE="+path,
+		`PROGRAM=echo; read x <$GATE; read x; echo "program:$x" >&2; echo; read x <$GATE`,
+		`PAGER=for i in 1 2; do read x; echo "pager$i?"; read x </dev/tty; echo "pager$i:$x"; done`)
+	c.send(`RUN_PROGRAM=1 "$RUN" sh -c "$PROGRAM" | sh -c "$PAGER"`+"\n", "pager1?")
+	c.send("a\n", "pager1:a")
+	open()
+	c.send("b\n", "program:b")
+	c.send("c\n", "pager2:c")
+	open()
+	c.send("", "$ ")
+}
+
+// TestPipelineKeys checks the keys of the terminal while the program does not control it.
+func TestPipelineKeys(t *testing.T) {
+	c := openConsole(t, `PROGRAM=echo "=$$;"; exec sleep 1000`)
+	c.send(`RUN_PROGRAM=1 "$RUN" sh -c "$PROGRAM" | cat`+"\n", "")
+	program := c.number()
+	c.send(ctrlZ, "Stopped")
+	processtest.AwaitSuspended(t, program, true)
+	c.send("fg\n", "cat")
+	processtest.AwaitSuspended(t, program, false)
+	c.send(ctrlC, "$ ")
+	processtest.AwaitEnd(t, program)
+}
+
+// TestTerminalBelowTimeout checks that a process gets the terminal although its parent ignores SIGTTIN.
+func TestTerminalBelowTimeout(t *testing.T) {
+	c := openConsole(t, `PROGRAM=echo ready; read x; echo "program:$x"`)
+	c.send(`RUN_PROGRAM=1 "$RUN" timeout 1000 sh -c "$PROGRAM" | cat`+"\n", "ready")
+	c.send("a\n", "program:a")
+}
+
+// TestNestedTerminal checks that the terminal reaches a program through two calls of Run in a pipeline.
+func TestNestedTerminal(t *testing.T) {
+	c := openConsole(t, `PROGRAM=echo ready; read x; echo "program:$x"`)
+	c.send(`RUN_PROGRAM=1 "$RUN" env RUN_PROGRAM=1 "$RUN" sh -c "$PROGRAM" | cat`+"\n", "ready")
+	c.send("a\n", "program:a")
+}
+
+// TestSignalsAfterTerminal checks that a second program inherits no ignored signal of job control, and
+// that Ctrl-Z still works when no program runs.
+func TestSignalsAfterTerminal(t *testing.T) {
+	c := openConsole(t, "RUN_BEFORE=true", "READ_AFTER=1")
+	c.send(`RUN_PROGRAM=1 "$RUN" grep SigIgn /proc/self/status`+"\n", "SigIgn:\t")
+	mask, err := strconv.ParseUint(c.send("", "\r\n"), 16, 64)
+	if err != nil || mask&(1<<(syscall.SIGTTIN-1)|1<<(syscall.SIGTTOU-1)) != 0 {
+		t.Errorf("ignored signals = %x, %v; want neither SIGTTIN nor SIGTTOU", mask, err)
+	}
+	c.send("", "idle")
+	c.send(ctrlZ, "Stopped")
+}
+
+// TestQuitScript checks that Ctrl-\ also ends the shell script that started the command.
+func TestQuitScript(t *testing.T) {
+	c := openConsole(t, `PROGRAM=echo ready; exec cat`)
+	c.send(`ulimit -c 0; sh -c 'RUN_PROGRAM=1 "$RUN" sh -c "$PROGRAM"; exit 0'`+"\n", "ready\r\n")
+	c.send("\x1c", "$ ")
+	c.send("echo code=$?\n", "code=131")
 }
 
 // TestParentDeath checks that the program ends when the process that runs it is killed.

@@ -3,50 +3,88 @@
 package childprocess
 
 import (
+	"os"
 	"os/signal"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// terminal is the controlling terminal of this process. All methods accept nil, which means that there
-// is no controlling terminal.
+// terminal is the controlling terminal of this process. All methods except lend accept nil, which means
+// that there is no controlling terminal.
 type terminal struct {
-	fd   int
-	own  int  // the process group of this process
-	lent bool // whether the program is in the foreground instead of this process
+	fd      int
+	own     int              // the process group of this process
+	lent    bool             // whether the program is in the foreground instead of this process
+	signals chan<- os.Signal // receives SIGTTOU
 }
 
-func openTerminal() *terminal {
+func openTerminal(signals chan<- os.Signal) *terminal {
 	fd, err := unix.Open("/dev/tty", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil
 	}
-	return &terminal{fd: fd, own: unix.Getpgrp()}
+	return &terminal{fd: fd, own: unix.Getpgrp(), signals: signals}
 }
 
 func (t *terminal) close() {
 	if t != nil {
+		t.reclaim()
 		_ = unix.Close(t.fd)
 	}
 }
+
+// foregroundGroup returns the foreground process group of the terminal fd. It fails if fd is not the
+// controlling terminal, or if the terminal was closed.
+func foregroundGroup(fd int) (int, error) { return unix.IoctlGetInt(fd, unix.TIOCGPGRP) }
 
 func (t *terminal) isForeground() bool {
 	if t == nil {
 		return false
 	}
-	group, err := unix.IoctlGetInt(t.fd, unix.TIOCGPGRP)
+	group, err := foregroundGroup(t.fd)
 	return err == nil && group == t.own
 }
 
-// hasShell reports whether a shell with job control started this process. Without such a shell, for
-// example in a container, nothing would resume this process after Ctrl-Z.
-func (t *terminal) hasShell() bool {
-	session, err := unix.Getsid(0)
-	return err == nil && session != t.own
+func (t *terminal) isClosed() bool {
+	if t == nil {
+		return false
+	}
+	_, err := foregroundGroup(t.fd)
+	return err != nil
+}
+
+// isShared reports whether other processes of the job may use the terminal while the program runs. This
+// is the case in a pipeline, and for a background command of a script, whose input is /dev/null.
+func (t *terminal) isShared() bool {
+	if t == nil {
+		return false
+	}
+	for _, fd := range []int{1, 2} {
+		var stat unix.Stat_t
+		if unix.Fstat(fd, &stat) == nil && (stat.Mode&unix.S_IFMT == unix.S_IFIFO || stat.Mode&unix.S_IFMT == unix.S_IFSOCK) {
+			return true
+		}
+	}
+	_, err := foregroundGroup(0)
+	return err != nil
 }
 
 func (t *terminal) isLent() bool { return t != nil && t.lent }
+
+// checkLent notices if the shell has taken the terminal from the program, as it does after SIGSTOP.
+func (t *terminal) checkLent(group int) {
+	if !t.isLent() {
+		return
+	}
+	current, err := foregroundGroup(t.fd)
+	if err != nil || current == group {
+		return
+	}
+	shell, _ := unix.Getpgid(os.Getppid())
+	session, _ := unix.Getsid(0)
+	t.lent = current != t.own && current != shell && current != session
+}
 
 func (t *terminal) lend(group int) {
 	t.setForeground(group)
@@ -62,9 +100,7 @@ func (t *terminal) reclaim() {
 
 // setForeground ignores errors: if the terminal was closed, the processes receive SIGHUP anyway.
 func (t *terminal) setForeground(group int) {
-	if !signal.Ignored(syscall.SIGTTOU) { // the default action stops a background process
-		signal.Ignore(syscall.SIGTTOU)
-		defer signal.Reset(syscall.SIGTTOU)
-	}
+	signal.Ignore(syscall.SIGTTOU) // otherwise the call fails in a background process
+	defer signal.Notify(t.signals, syscall.SIGTTOU)
 	_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group)
 }

@@ -1,0 +1,71 @@
+//go:build unix
+
+package childprocess
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Raise ends this process if Ctrl-C or Ctrl-\ ended the program. Otherwise, it does nothing. The
+// signal also interrupts a shell script that started this process, as if the script had started the
+// program directly. Call Raise immediately before this process exits with s.Code.
+func (s Status) Raise() {
+	if s.keyboard == 0 {
+		return
+	}
+	if s.direct {
+		signal.Notify(make(chan os.Signal, 1), s.keyboard)
+		_ = syscall.Kill(0, s.keyboard)
+		if s.keyboard == syscall.SIGQUIT {
+			os.Exit(s.Code) // while the handler is installed
+		}
+	}
+	exitBy(s.keyboard)
+}
+
+// startedIgnoringInterrupt is true for a background command of a script. [signal.Reset] then ignores
+// SIGINT again.
+var startedIgnoringInterrupt = signal.Ignored(syscall.SIGINT)
+
+// exitBy ends this process with the signal s, or else with the exit code that shells report for s.
+func exitBy(s syscall.Signal) {
+	// At SIGQUIT, Go would print the stacks of all goroutines. PID 1 cannot end itself with a signal.
+	if s != syscall.SIGQUIT && os.Getpid() != 1 && (s != syscall.SIGINT || !startedIgnoringInterrupt) {
+		signal.Reset(s)
+		if syscall.Kill(os.Getpid(), s) == nil {
+			time.Sleep(time.Second) // the signal ends this process in the meantime
+		}
+	}
+	os.Exit(128 + int(s))
+}
+
+// blockedOutputTime is how long an interrupted command waits for the reader of its output.
+const blockedOutputTime = time.Second
+
+// exitIfOutputBlocks ends this process with s if no program runs and the standard output or standard
+// error accepts no data. The command would otherwise remain in its write. It returns when ctx ends.
+func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
+	ticker := time.NewTicker(blockedOutputTime / 10)
+	defer ticker.Stop()
+	for blocked := 0; blocked < 10; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		n, err := unix.Poll([]unix.PollFd{{Fd: 1, Events: unix.POLLOUT}, {Fd: 2, Events: unix.POLLOUT}}, 0)
+		if err == nil && n < 2 && running.TryLock() {
+			running.Unlock()
+			blocked++
+		} else {
+			blocked = 0
+		}
+	}
+	exitBy(s)
+}

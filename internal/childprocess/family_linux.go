@@ -1,0 +1,148 @@
+package childprocess
+
+import (
+	"bytes"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// adoptOrphans makes this process the parent of all orphans among its descendants, so that they remain
+// in the family. It is called before the program starts: the existing descendants, such as the daemons
+// of an earlier program, are unrelated.
+func (f *family) adoptOrphans() {
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // without it, only the orphans in the group are found
+	f.unrelated = map[int]bool{}
+	if !reapChildren() {
+		return
+	}
+	self := os.Getpid()
+	all, _ := listProcesses()
+	for _, p := range withDescendants(all, func(p processInfo) bool { return p.parent == self }) {
+		f.unrelated[p.group], f.unrelated[p.id] = true, true // it may still start its own group
+	}
+}
+
+// members returns the processes of the family, or false if /proc is not available.
+//
+// Zombies count as ended, because in many containers no process reaps orphans. The exception is a child
+// of this process: it may have started another process after /proc was listed, and is reaped soon.
+func (f *family) members() ([]processInfo, bool) {
+	all, ok := listProcesses()
+	self := os.Getpid()
+	members := withDescendants(all, func(p processInfo) bool {
+		return p.group == f.group || f.unrelated != nil && p.parent == self && !f.unrelated[p.group] || p.hasVariable(f.marker)
+	})
+	return slices.DeleteFunc(members, func(p processInfo) bool {
+		// A daemon of another user cannot be ended, so waiting for it would never end.
+		return p.zombie && p.parent != self || p.group != f.group && syscall.Kill(p.id, 0) != nil
+	}), ok
+}
+
+// others returns the processes of the family that are outside its process group.
+func (f *family) others() (pids []int) {
+	members, _ := f.members()
+	for _, p := range members {
+		if p.group != f.group {
+			pids = append(pids, p.id)
+		}
+	}
+	return pids
+}
+
+func (f *family) groupEnded() bool {
+	if f.groupEmpty() {
+		return true
+	}
+	members, ok := f.members()
+	return ok && !slices.ContainsFunc(members, func(p processInfo) bool { return p.group == f.group })
+}
+
+func (f *family) allEnded() bool {
+	members, ok := f.members()
+	return ok && len(members) == 0 || !ok && f.groupEmpty()
+}
+
+// hidesSuspension reports whether a process of the group is suspended, while SIGTTIN cannot suspend the
+// program.
+func (f *family) hidesSuspension() bool {
+	if program, ok := readProcess(strconv.Itoa(f.group)); !ok || !program.handlesTTIN {
+		return false
+	}
+	all, _ := listProcesses()
+	return slices.ContainsFunc(all, func(p processInfo) bool { return p.group == f.group && p.suspended })
+}
+
+type processInfo struct {
+	id, parent, group int
+	zombie, suspended bool
+	handlesTTIN       bool // the process ignores or catches SIGTTIN
+}
+
+// listProcesses returns all processes. It returns false if /proc is missing, or if it belongs to another
+// PID namespace, whose numbers would identify the wrong processes.
+func listProcesses() (all []processInfo, ok bool) {
+	if self, err := os.Readlink("/proc/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
+		return nil, false
+	}
+	entries, err := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if p, ok := readProcess(entry.Name()); ok {
+			all = append(all, p)
+		}
+	}
+	return all, err == nil
+}
+
+// readProcess reads /proc/PID/stat, which proc(5) describes.
+func readProcess(pid string) (p processInfo, ok bool) {
+	id, err := strconv.Atoi(pid)
+	if err != nil {
+		return p, false
+	}
+	stat, err := os.ReadFile("/proc/" + pid + "/stat")
+	const state, parent, group, threads, ignored, caught = 0, 1, 2, 17, 30, 31 // the fields after the name
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	if err != nil || len(fields) <= caught {
+		return p, false // the process has ended
+	}
+	number := func(field int) int {
+		n, _ := strconv.Atoi(fields[field])
+		return n
+	}
+	return processInfo{
+		id: id, parent: number(parent), group: number(group),
+		zombie:      strings.ContainsAny(fields[state], "ZX") && number(threads) <= 1, // the state is that of the first thread
+		suspended:   fields[state] == "T",
+		handlesTTIN: (number(ignored)|number(caught))&(1<<(syscall.SIGTTIN-1)) != 0,
+	}, true
+}
+
+// hasVariable reports whether the process was started with the entry NAME=VALUE in its environment.
+func (p processInfo) hasVariable(entry string) bool {
+	if entry == "" {
+		return false
+	}
+	environment, err := os.ReadFile("/proc/" + strconv.Itoa(p.id) + "/environ")
+	return err == nil && slices.Contains(strings.Split(string(environment), "\x00"), entry)
+}
+
+// withDescendants returns the processes for which isRoot is true, and their descendants.
+func withDescendants(all []processInfo, isRoot func(processInfo) bool) (found []processInfo) {
+	children := map[int][]processInfo{}
+	for _, p := range all {
+		if isRoot(p) {
+			found = append(found, p)
+		} else {
+			children[p.parent] = append(children[p.parent], p)
+		}
+	}
+	for i := 0; i < len(found); i++ {
+		found = append(found, children[found[i].id]...)
+	}
+	return found
+}

@@ -1,0 +1,191 @@
+package childprocess_test
+
+import (
+	"bufio"
+	"io"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/concord-kv/concord/internal/childprocess/processtest"
+)
+
+// runner is a process that runs a shell script with package childprocess.
+type runner struct {
+	*exec.Cmd
+	t   *testing.T
+	in  io.WriteCloser
+	out *bufio.Reader
+}
+
+// sleeper is a script that prints its process ID and then waits.
+const sleeper = `SLEEPER=echo $$; exec sleep 1000`
+
+func newRunner(t *testing.T, script string, env ...string) *runner {
+	t.Helper()
+	cmd, out := command(t, os.Args[0], "sh", "-c", script)
+	cmd.Env = append(append(os.Environ(), "RUN_PROGRAM=1", "RUN="+os.Args[0], sleeper), env...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // without the terminal of the test
+	cmd.Stderr = nil
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &runner{cmd, t, in, out}
+}
+
+func (r *runner) start() *runner {
+	r.t.Helper()
+	if err := r.Start(); err != nil {
+		r.t.Fatal(err)
+	}
+	r.Stdout.(*os.File).Close()
+	r.t.Cleanup(func() {
+		_ = r.Process.Kill()
+		_ = r.Wait()
+	})
+	return r
+}
+
+// readPID reads the ID of a process from the output.
+func (r *runner) readPID() int {
+	r.t.Helper()
+	line, _ := r.out.ReadString('\n')
+	pid, err := strconv.Atoi(strings.TrimSpace(line))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	processtest.KillAtEnd(r.t, pid)
+	return pid
+}
+
+func (r *runner) signal(s syscall.Signal) {
+	r.t.Helper()
+	if err := r.Process.Signal(s); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *runner) awaitExit(want int) {
+	r.t.Helper()
+	processtest.AwaitEnd(r.t, r.Process.Pid)
+	_ = r.Wait()
+	if code := r.ProcessState.ExitCode(); code != want {
+		r.t.Errorf("exit code = %d; want %d", code, want)
+	}
+}
+
+// TestDaemon checks which ends of a program also end a daemon that it has started.
+func TestDaemon(t *testing.T) {
+	for _, test := range []struct {
+		end      string
+		code     int
+		survives bool
+	}{
+		{"exit 0", 0, true},
+		{"exit 1", 1, true},
+		{"exit 255", 255, true},
+		{"kill -KILL $$", 137, false},
+		{"exit 130", 130, false},
+		{`trap "exit 0" TERM; kill -TERM $PPID; while :; do sleep 0.01; done`, 0, false},
+	} {
+		t.Run(test.end, func(t *testing.T) {
+			r := newRunner(t, `(setsid env -i sh -c "$SLEEPER" &); read x; `+test.end, "WHOLE_GROUP=1", "EXPIRED_IF="+t.TempDir()+"/never").start()
+			daemon := r.readPID()
+			r.in.Close()
+			r.awaitExit(test.code)
+			if ended := processtest.Ended(daemon); ended == test.survives {
+				t.Errorf("daemon has ended = %v; want %v", ended, !test.survives)
+			}
+		})
+	}
+}
+
+// TestEarlierDaemon checks that the end of a program does not affect the daemon of an earlier program.
+func TestEarlierDaemon(t *testing.T) {
+	r := newRunner(t, `setsid sh -c "$SLEEPER" & wait`, `RUN_BEFORE=setsid sh -c "$SLEEPER" & read x`).start()
+	earlier := r.readPID()
+	r.in.Close()
+	later := r.readPID()
+	r.signal(syscall.SIGTERM)
+	r.awaitExit(143)
+	if processtest.Ended(earlier) || !processtest.Ended(later) {
+		t.Errorf("ended: earlier daemon %v, later daemon %v; want false, true", processtest.Ended(earlier), processtest.Ended(later))
+	}
+}
+
+// TestOrphansAreReaped checks that an orphan is adopted and leaves no zombie, as PID 1 must ensure.
+func TestOrphansAreReaped(t *testing.T) {
+	for name, rest := range map[string]string{"during the program": "echo idle; read x", "after the program": "true"} {
+		t.Run(name, func(t *testing.T) {
+			r := newRunner(t, `(sleep 1000 & echo $!); `+rest, "READ_AFTER=1").start()
+			orphan := r.readPID()
+			readLine(t, r.out, "idle")
+			status, err := os.ReadFile("/proc/" + strconv.Itoa(orphan) + "/status")
+			if want := "PPid:\t" + strconv.Itoa(r.Process.Pid) + "\n"; err != nil || !strings.Contains(string(status), want) {
+				t.Fatalf("status of the orphan = %q, %v; want %q", status, err, want)
+			}
+			if err := syscall.Kill(orphan, syscall.SIGKILL); err != nil {
+				t.Fatal(err)
+			}
+			processtest.Await(t, "the removal of the zombie", func() bool { return processtest.State(orphan) == 0 })
+		})
+	}
+}
+
+// TestNestedRun checks that the program of an inner Run does not outlive the outer Run.
+func TestNestedRun(t *testing.T) {
+	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+		dir := t.TempDir()
+		r := newRunner(t, `RUN_PROGRAM=1 EXPIRED_IF=$INNER "$RUN" sh -c 'setsid sh -c "$SLEEPER" & wait'; true`,
+			"WHOLE_GROUP=1", "EXPIRED_IF="+dir+"/outer", "INNER="+dir+"/inner").start()
+		worker := r.readPID()
+		r.signal(s)
+		processtest.AwaitEnd(t, worker)
+	}
+}
+
+// TestSlowShutdown checks that SIGTERM reaches the process group once, and that Run waits for the group.
+func TestSlowShutdown(t *testing.T) {
+	r := newRunner(t, `sh -c "$SERVER"; true`, "WHOLE_GROUP=1",
+		`SERVER=trap "stop=1; trap - TERM" TERM; echo $PPID; until [ "$stop" ]; do sleep 0.01; done; read x; echo done`).start()
+	program := r.readPID()
+	r.signal(syscall.SIGTERM)
+	processtest.Await(t, "the end of the program", func() bool { return processtest.State(program) == 0 })
+	r.in.Close()
+	readLine(t, r.out, "done")
+	r.awaitExit(143)
+}
+
+// TestClosedOutput checks that a message to a closed pipe does not end this process before the group.
+func TestClosedOutput(t *testing.T) {
+	r := newRunner(t, `sh -c "$SLEEPER" & exit 7`, "WHOLE_GROUP=1")
+	closed, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	closed.Close()
+	defer w.Close()
+	r.Stderr = w
+	r.start()
+	worker := r.readPID()
+	processtest.Await(t, "the adoption of the worker", func() bool {
+		status, _ := os.ReadFile("/proc/" + strconv.Itoa(worker) + "/status")
+		return strings.Contains(string(status), "PPid:\t"+strconv.Itoa(r.Process.Pid)+"\n")
+	})
+	if err := syscall.Kill(worker, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	r.awaitExit(7)
+}
+
+// TestSuspensionWithoutShell checks that SIGTSTP has no lasting effect if no shell could resume the job.
+func TestSuspensionWithoutShell(t *testing.T) {
+	r := newRunner(t, `trap "exit 7" CONT; sleep 1000 & echo $!; wait`).start()
+	r.readPID()
+	r.signal(syscall.SIGTSTP)
+	r.awaitExit(7)
+}

@@ -1,0 +1,126 @@
+//go:build unix
+
+package childprocess
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+	"os"
+	"os/exec"
+	"os/signal"
+	"runtime"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// guard is a second process that kills a family when this process cannot: after SIGKILL or a crash, and
+// while it is suspended. The guard reads the process group and the deadline from a pipe. It acts when
+// the deadline passes or the pipe is closed.
+type guard struct {
+	cmd  *exec.Cmd
+	pipe int // does not block, so that a suspended guard cannot block Run
+	file *os.File
+}
+
+const (
+	// guardName is the first argument of a guard. It does not contain the name of the executable, so
+	// that a command such as pkill -f does not kill both processes.
+	guardName = "lock-guard"
+	// markerVariable passes [Options.Marker] to the guard.
+	markerVariable = "MARKER"
+	// messageSize is the size of the process group and the deadline. A pipe never splits so short a write.
+	messageSize = 16
+)
+
+// The guard is this executable. It starts in init, so that every program that uses Run also contains
+// the guard, including tests.
+func init() {
+	if len(os.Args) == 1 && os.Args[0] == guardName {
+		runGuard()
+		os.Exit(0)
+	}
+}
+
+// startGuard returns nil if the guard cannot be started, for example without /proc. The program then
+// runs without a guard.
+func startGuard(marker string, f *family) *guard {
+	path := "/proc/self/exe" // also valid after an upgrade has replaced the file
+	if runtime.GOOS != "linux" {
+		path, _ = os.Executable() // Start fails without a path
+	}
+	r, w, err := os.Pipe()
+	if err != nil {
+		return nil
+	}
+	defer r.Close()
+	g := &guard{file: w, pipe: int(w.Fd()), cmd: &exec.Cmd{
+		Path: path, Args: []string{guardName}, Env: []string{"GOMAXPROCS=1", markerVariable + "=" + marker}, Stdin: r,
+		SysProcAttr: &syscall.SysProcAttr{Setsid: true}, // signals for the job do not reach it
+	}}
+	if unix.SetNonblock(g.pipe, true) != nil || g.cmd.Start() != nil {
+		_ = w.Close()
+		return nil
+	}
+	if f.unrelated != nil {
+		f.unrelated[g.cmd.Process.Pid] = true
+	}
+	return g
+}
+
+func (g *guard) send(group int, deadline time.Time) {
+	message := binary.NativeEndian.AppendUint64(nil, uint64(group))
+	message = binary.NativeEndian.AppendUint64(message, uint64(systemClock()+time.Until(deadline)))
+	_, _ = unix.Write(g.pipe, message) // fails only if the guard was killed or suspended
+}
+
+// stop ends the guard without an effect on the family. It accepts nil.
+func (g *guard) stop() {
+	if g != nil {
+		_ = g.cmd.Process.Kill()
+		_ = g.cmd.Wait()
+		_ = g.file.Close()
+	}
+}
+
+// systemClock returns a monotonic time that is the same in all processes.
+func systemClock() time.Duration {
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // cannot fail
+	return time.Duration(now.Nano())
+}
+
+func runGuard() {
+	signal.Ignore(endSignals...) // a service manager sends SIGTERM to all processes of a service
+	f := family{group: awaitDeadline(), marker: os.Getenv(markerVariable)}
+	for range 100 { // repeated for processes that start in between; some processes cannot be killed
+		f.signalAll(syscall.SIGKILL)
+		time.Sleep(10 * time.Millisecond)
+		if f.allEnded() {
+			return
+		}
+	}
+}
+
+// awaitDeadline reads messages from standard input until the last deadline has passed or the pipe is
+// closed. It returns the process group.
+func awaitDeadline() int {
+	group, deadline := noGroup, time.Duration(math.MaxInt64)
+	for {
+		timeout := min(time.Hour, max(0, deadline-systemClock()))
+		n, err := unix.Poll([]unix.PollFd{{Fd: 0, Events: unix.POLLIN}}, int(timeout.Milliseconds()))
+		switch {
+		case errors.Is(err, unix.EINTR), n == 0 && timeout >= time.Millisecond:
+			continue
+		case n <= 0:
+			return group
+		}
+		var message [messageSize]byte
+		if n, _ := os.Stdin.Read(message[:]); n != messageSize {
+			return group
+		}
+		group, deadline = int(binary.NativeEndian.Uint64(message[:])), time.Duration(binary.NativeEndian.Uint64(message[8:]))
+	}
+}

@@ -1,0 +1,170 @@
+//go:build unix
+
+package childprocess
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+)
+
+var (
+	// endSignals end a Go program by default. SIGPIPE is not forwarded: Run only prevents that a
+	// message to a closed pipe ends this process before the program.
+	endSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE}
+	// quietSignals have no effect on a Go program by default.
+	quietSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGCONT}
+	// suspendSignals suspend a process by default.
+	suspendSignals = []os.Signal{syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU}
+)
+
+// prepareSignals permanently installs handlers for the signals that Run handles and that Go
+// ignores by default. Run then does not need to install and remove these handlers. Each such change
+// would cost two thread switches in the Go runtime.
+func prepareSignals() {
+	signal.Notify(make(chan os.Signal, 1), append(slices.Clone(quietSignals), syscall.SIGCHLD)...)
+}
+
+func (p *process) catchSignals() {
+	signal.Notify(p.signals, slices.DeleteFunc(slices.Concat(endSignals, quietSignals), signal.Ignored)...)
+	signal.Notify(p.children, syscall.SIGCHLD)
+	catchSuspension(p.signals)
+}
+
+func (p *process) releaseSignals() {
+	releaseSuspension()
+	signal.Stop(p.signals)
+	signal.Stop(p.children)
+}
+
+// forward handles a signal that this process has received. The whole process group receives the signals
+// that a terminal sends, and SIGTERM. Only the program receives the others: a server can handle
+// SIGHUP or SIGUSR1, but the signal would end its workers.
+func (p *process) forward(ctx context.Context, s syscall.Signal) {
+	switch s {
+	case syscall.SIGPIPE:
+	case syscall.SIGCONT:
+		p.terminal.checkLent(p.group)
+		p.continueProgram(ctx)
+	case syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU:
+		p.forwardSuspension(s)
+	case syscall.SIGWINCH:
+		p.signalGroup(s)
+	case syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT:
+		if p.BeforeStop != nil {
+			p.BeforeStop()
+		}
+		p.forwardEnd(s)
+	default:
+		if s == syscall.SIGHUP && (p.ended || p.terminal.isClosed()) {
+			p.forwardEnd(s)
+			return
+		}
+		p.sent[s] = true
+		p.signalProgram(s)
+	}
+}
+
+// forwardEnd forwards a signal that asks the program to end.
+func (p *process) forwardEnd(s syscall.Signal) {
+	p.stopping = p.stopping || s != syscall.SIGHUP // a program may continue without its terminal
+	if p.ended {
+		p.terminate() // background processes of a shell script ignore SIGINT
+		return
+	}
+	p.sent[s] = true
+	p.signalGroup(s)
+	if p.halted {
+		p.halted = false
+		p.signalGroup(syscall.SIGCONT) // a suspended process does not receive the signal
+	}
+}
+
+// forwardSuspension handles a signal that would suspend this process. This process must not be
+// suspended before the program, because it could not suspend the program afterwards.
+func (p *process) forwardSuspension(s syscall.Signal) {
+	switch {
+	case s != syscall.SIGTSTP && p.terminal.isLent():
+		// Another process of the job needs the terminal, for example a pager.
+		p.foreground = false
+		p.terminal.reclaim()
+		_ = syscall.Kill(0, syscall.SIGCONT)
+	case s != syscall.SIGTSTP && p.terminal.isForeground(): // that process has the terminal already
+	case p.kill != nil:
+	default:
+		p.signalGroup(s)
+		p.suspending = true
+		if p.ended || p.halted {
+			p.suspendSelf(s)
+		}
+	}
+}
+
+// suspend is called after a signal has suspended the program, for example after Ctrl-Z. It suspends
+// this process too, so that the shell regains control of the terminal.
+func (p *process) suspend(ctx context.Context, by syscall.Signal) {
+	p.halted = true
+	needsTerminal := by == syscall.SIGTTIN || by == syscall.SIGTTOU
+	switch {
+	case p.kill != nil:
+	case p.suspending:
+		p.suspendSelf(by)
+	case p.terminal == nil, by == syscall.SIGSTOP && !p.terminal.isLent():
+		// The sender of the signal continues the program.
+	case needsTerminal && p.terminal.isForeground():
+		p.foreground = true
+		p.continueProgram(ctx)
+	default:
+		p.foreground = p.foreground || needsTerminal
+		p.suspendSelf(by)
+	}
+}
+
+// inspectGroup gives the terminal to the process group if one of its processes waits for it. The system
+// does not report this if the program itself ignores SIGTTIN, as timeout(1) does.
+func (p *process) inspectGroup(ctx context.Context) {
+	if !p.foreground && !p.halted && p.terminal.isForeground() && p.hidesSuspension() {
+		p.suspend(ctx, syscall.SIGTTIN)
+	}
+	p.inspect = time.After(inspectInterval)
+}
+
+// suspendSelf suspends this process. If only the program has received the signal, it also suspends the
+// other processes of the job, as the terminal does.
+func (p *process) suspendSelf(by syscall.Signal) {
+	if by == syscall.SIGSTOP {
+		by = syscall.SIGTSTP
+	}
+	if p.Deadline == nil || p.guard != nil { // only the guard can enforce the deadline in the meantime
+		p.terminal.reclaim()
+		p.extendGuard()
+		suspendProcess(by, !p.suspending, p.signals)
+	}
+	// If no shell can resume this process, it was not suspended and receives no SIGCONT.
+	p.resume = time.After(maxPoll)
+}
+
+// continueProgram continues the program after this process was suspended. If the deadline has passed in
+// the meantime, continueProgram kills the program instead.
+func (p *process) continueProgram(ctx context.Context) {
+	p.suspending, p.halted, p.resume = false, false, nil
+	if p.Deadline != nil && !time.Now().Before(p.Deadline()) {
+		p.signalAll(syscall.SIGKILL)
+		return
+	}
+	if ctx.Err() != nil {
+		p.terminate()
+	} else if p.foreground && p.terminal.isForeground() {
+		p.terminal.lend(p.group)
+	}
+	p.signalGroup(syscall.SIGCONT)
+}
+
+func (p *process) signalProgram(s syscall.Signal) {
+	if !p.ended {
+		_ = syscall.Kill(p.group, s)
+	}
+}

@@ -1,0 +1,79 @@
+package childprocess
+
+import (
+	"os"
+	"os/signal"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// suspendable reports whether Ctrl-Z may suspend this process. A shell that could not resume a command,
+// as in a command substitution, starts it with SIGTSTP ignored.
+var suspendable = sync.OnceValue(func() bool {
+	const ignore = 1 // SIG_IGN
+	return swapHandler(syscall.SIGTSTP, nil) != ignore
+})
+
+// suspensions returns the signals of job control that Run handles.
+func suspensions() []os.Signal {
+	return slices.DeleteFunc(slices.Clone(suspendSignals), func(s os.Signal) bool { return s == syscall.SIGTSTP && !suspendable() })
+}
+
+// catchSuspension sends the signals that would suspend this process to the channel instead.
+func catchSuspension(signals chan<- os.Signal) { signal.Notify(signals, suspensions()...) }
+
+// releaseSuspension lets signals suspend this process again.
+func releaseSuspension() {
+	for _, s := range suspensions() {
+		restoreDefault(s.(syscall.Signal))
+	}
+}
+
+// restoreDefault restores the default action of s. [signal.Reset] cannot do this for the signals of job
+// control: it leaves a handler that discards them.
+func restoreDefault(s syscall.Signal) {
+	signal.Ignore(s) // the next signal.Notify installs its handler again
+	swapHandler(s, &action{})
+}
+
+// action has room for the struct sigaction of any architecture. The zero value means SIG_DFL.
+type action [8]uintptr
+
+// swapHandler sets the action of s, unless next is nil, and returns the previous handler.
+func swapHandler(s syscall.Signal, next *action) uintptr {
+	var previous action
+	handler, setSize := 0, uintptr(8)
+	if strings.HasPrefix(runtime.GOARCH, "mips") {
+		handler, setSize = 1, 16
+	}
+	_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(s), uintptr(unsafe.Pointer(next)), uintptr(unsafe.Pointer(&previous)),
+		setSize, 0, 0)
+	return previous[handler]
+}
+
+// suspendProcess suspends this process with s, or its whole process group, and returns after SIGCONT. It
+// returns immediately in an orphaned process group, where the system discards s. The calling goroutine
+// must be locked to its thread.
+func suspendProcess(s syscall.Signal, wholeGroup bool, signals chan<- os.Signal) {
+	if !suspendable() {
+		return
+	}
+	restoreDefault(s)
+	defer catchSuspension(signals)
+	// The signal for this thread is delivered when it is unblocked, so the function cannot return too early.
+	// SIGCONT discards it if the signal for the group has suspended this process first.
+	var blocked, before unix.Sigset_t
+	blocked.Val[0] = 1 << (s - 1)
+	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, &before)
+	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), s)
+	if wholeGroup {
+		_ = unix.Kill(0, s)
+	}
+	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
+}
