@@ -77,11 +77,7 @@ func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if o.Grace == 0 {
 		o.Grace = defaultGrace
 	}
-	if o.Reloads {
-		reloading.Add(1)
-		defer reloading.Add(-1)
-	}
-	if exclusive.Load() {
+	if command.Load() != nil {
 		running.Lock()
 		defer running.Unlock()
 	}

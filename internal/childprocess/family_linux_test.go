@@ -26,6 +26,7 @@ const sleeper = `SLEEPER=echo $$; exec sleep 1000`
 
 func newRunner(t *testing.T, script string, env ...string) *runner {
 	t.Helper()
+	processtest.ResetSignals()
 	cmd, out := command(t, os.Args[0], "sh", "-c", script)
 	cmd.Env = append(append(os.Environ(), "RUN_PROGRAM=1", "RUN="+os.Args[0], sleeper), env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // without the terminal of the test
@@ -146,6 +147,20 @@ func TestNestedRun(t *testing.T) {
 		r.signal(s)
 		processtest.AwaitEnd(t, worker)
 	}
+}
+
+// TestDeadlineWithoutRun checks that all descendants end at the deadline while Run is suspended.
+func TestDeadlineWithoutRun(t *testing.T) {
+	expired := t.TempDir() + "/expired"
+	r := newRunner(t, `timeout 1000 sh -c "$SLEEPER" & wait`, "EXPIRED_IF="+expired)
+	r.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a job, which SIGTSTP can suspend
+	r.start()
+	worker := r.readPID()
+	if err := os.WriteFile(expired, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.signal(syscall.SIGTSTP)
+	processtest.AwaitEnd(t, worker)
 }
 
 // TestSlowShutdown checks that SIGTERM reaches the process group once, and that Run waits for the group.

@@ -2,9 +2,9 @@ package childprocess
 
 import (
 	"context"
-	"errors"
 	"os"
 	"os/signal"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -12,20 +12,22 @@ import (
 
 // Signals and child processes belong to the whole process, so this state is global.
 var (
-	// exclusive is true if only Run starts child processes. This process can then adopt orphans, and
-	// wait for any child.
-	exclusive atomic.Bool
-	// running is locked during Run if exclusive is true.
+	// command is set by NotifyContext. Only Run starts child processes then, so this process can adopt
+	// orphans and wait for any child.
+	command atomic.Pointer[interruption]
+	// running is locked during Run if command is set.
 	running sync.Mutex
-	// reloading is the number of running programs with [Options.Reloads].
-	reloading atomic.Int32
 )
 
-// interruption is the cause of a context that a signal has ended.
-type interruption struct{ signal syscall.Signal }
-
-func (i interruption) Error() string { return i.signal.String() + " signal received" }
-func (i interruption) Unwrap() error { return context.Canceled }
+// interruption receives the signals that end a command.
+type interruption struct {
+	ctx context.Context
+	// signal is the signal that has ended ctx, or 0.
+	signal atomic.Int32
+	// optional receives optionalSignals, except while a program with [Options.Reloads] runs.
+	optional        chan os.Signal
+	optionalSignals []os.Signal
+}
 
 // NotifyContext returns a context that ends at SIGINT, SIGTERM, SIGHUP or SIGQUIT. While no program runs,
 // a second signal ends this process immediately. One signal is sufficient if the output is blocked.
@@ -33,47 +35,54 @@ func (i interruption) Unwrap() error { return context.Canceled }
 // Only the main function may call NotifyContext, and the process must then start all its children with
 // [Run], one at a time. In return, Run adopts and reaps the orphans of the program.
 func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
-	exclusive.Store(true)
-	signals := make(chan os.Signal, 4)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
-	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
-		signal.Notify(signals, syscall.SIGHUP)
-	}
 	active, stop := context.WithCancel(parent)
-	ctx, cancel := context.WithCancelCause(active)
+	ctx, cancel := context.WithCancel(active)
+	i := &interruption{
+		ctx: ctx, optional: make(chan os.Signal, 1),
+		optionalSignals: slices.DeleteFunc([]os.Signal{syscall.SIGHUP, syscall.SIGQUIT}, signal.Ignored), // nohup ignores SIGHUP
+	}
+	always := make(chan os.Signal, 1)
+	signal.Notify(always, syscall.SIGINT, syscall.SIGTERM)
+	i.notifyOptional()
+	command.Store(i)
 	go func() {
-		s := nextInterruption(active, signals)
-		cancel(interruption{s})
-		signal.Stop(signals)
-		exitIfOutputBlocks(active, s)
+		var s os.Signal = syscall.Signal(0)
+		select {
+		case s = <-always:
+		case s = <-i.optional:
+		case <-active.Done():
+		}
+		i.signal.Store(int32(s.(syscall.Signal)))
+		cancel()
+		signal.Stop(always)
+		signal.Stop(i.optional)
+		exitIfOutputBlocks(active, s.(syscall.Signal))
 	}()
 	return ctx, stop
 }
 
-// nextInterruption returns the next signal that ends the command, or 0 if ctx has ended.
-func nextInterruption(ctx context.Context, signals <-chan os.Signal) syscall.Signal {
-	for {
-		select {
-		case <-ctx.Done():
-			return 0
-		case s := <-signals:
-			if reloading.Load() == 0 || s != syscall.SIGHUP && s != syscall.SIGQUIT {
-				return s.(syscall.Signal)
-			}
-		}
+func (i *interruption) notifyOptional() {
+	if i.ctx.Err() == nil && len(i.optionalSignals) > 0 { // an empty list would select all signals
+		signal.Notify(i.optional, i.optionalSignals...)
 	}
 }
 
 // ExitOnSignal lets the signal that ends the context of [NotifyContext] end this process, until stop is
 // called. It is for calls that block and accept no context, such as a read from a pipe. Deferred
-// functions do not run.
-func ExitOnSignal(ctx context.Context) (stop func()) {
+// functions do not run, but cleanup does unless it is nil.
+func ExitOnSignal(cleanup func()) (stop func()) {
+	i := command.Load()
+	if i == nil {
+		return func() {}
+	}
 	done := make(chan struct{})
-	cancel := context.AfterFunc(ctx, func() {
+	cancel := context.AfterFunc(i.ctx, func() {
 		defer close(done)
-		var cause interruption
-		if errors.As(context.Cause(ctx), &cause) {
-			exitBy(cause.signal)
+		if s := i.signal.Load(); s != 0 {
+			if cleanup != nil {
+				cleanup()
+			}
+			exitBy(syscall.Signal(s))
 		}
 	})
 	return func() {

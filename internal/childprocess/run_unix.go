@@ -73,7 +73,7 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if ctx.Err() != nil {
 		return Status{Code: 126}, context.Cause(ctx)
 	}
-	if exclusive.Load() {
+	if command.Load() != nil {
 		p.adoptOrphans()
 		reapBetweenPrograms()
 	}
@@ -167,7 +167,7 @@ func (p *process) wait(ctx context.Context) {
 func (p *process) collect(ctx context.Context) {
 	for {
 		target := p.group
-		if exclusive.Load() {
+		if command.Load() != nil {
 			target = -1
 		} else if p.ended {
 			target = -p.group // orphans, if this process has PID 1

@@ -32,9 +32,15 @@ func (p *process) catchSignals() {
 	signal.Notify(p.signals, slices.DeleteFunc(slices.Concat(endSignals, quietSignals), signal.Ignored)...)
 	signal.Notify(p.children, syscall.SIGCHLD)
 	catchSuspension(p.signals)
+	if i := command.Load(); i != nil && p.Reloads {
+		signal.Stop(i.optional)
+	}
 }
 
 func (p *process) releaseSignals() {
+	if i := command.Load(); i != nil && p.Reloads {
+		i.notifyOptional()
+	}
 	releaseSuspension()
 	signal.Stop(p.signals)
 	signal.Stop(p.children)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"os/signal"
 	"syscall"
 	"testing"
 	"time"
@@ -11,10 +12,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// ResetSignals ensures that new child processes inherit no ignored signal of the terminal, even if the
+// tests were started with nohup or in a command substitution.
+func ResetSignals() {
+	status, _ := os.ReadFile("/proc/self/status")
+	_, field, _ := bytes.Cut(status, []byte("SigIgn:"))
+	var ignored uint64
+	_, _ = fmt.Sscanf(string(field), "%x", &ignored)
+	for _, s := range []syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU} {
+		if ignored&(1<<(s-1)) != 0 {
+			signal.Notify(make(chan os.Signal, 1), s) // execve resets a handled signal to its default
+		}
+	}
+}
+
 // OpenTerminal returns both ends of a new pseudo-terminal. The test types on keyboard and reads the output
 // from it; closing keyboard closes the terminal. A process uses tty.
 func OpenTerminal(t testing.TB) (keyboard, tty *os.File) {
 	t.Helper()
+	ResetSignals()
 	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
 		t.Fatal(err)
