@@ -133,11 +133,8 @@ func (p *process) wait(ctx context.Context) {
 		case <-p.children:
 			wasRunning := !p.ended
 			p.collect(ctx)
-			if wasRunning && p.ended {
-				if p.finished(ctx) {
-					return
-				}
-				p.reportRemaining()
+			if wasRunning && p.ended && p.finished(ctx) {
+				return
 			}
 		case <-p.poll:
 			if p.finished(ctx) {
@@ -255,15 +252,18 @@ func (p *process) finished(ctx context.Context) bool {
 	if p.kill != nil && p.allEnded() {
 		return true
 	}
+	p.reportRemaining()
 	p.poll = time.After(p.delay)
 	p.delay = min(2*p.delay, maxPoll)
 	return false
 }
 
-// reportRemaining calls OnRemaining in another goroutine, because a write to the output can block.
+// reportRemaining calls OnRemaining once, in another goroutine because a write to the output can block.
+// After a request to stop, the processes first get a moment to end.
 func (p *process) reportRemaining() {
-	if p.OnRemaining != nil && p.kill == nil {
+	if p.OnRemaining != nil && p.kill == nil && (!p.stopping || p.delay == maxPoll) {
 		p.reports.Go(p.OnRemaining)
+		p.OnRemaining = nil
 	}
 }
 
