@@ -74,6 +74,9 @@ func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if errors.Is(cmd.Err, exec.ErrDot) {
 		cmd.Err = nil // the user's PATH contains the current directory; a shell starts the program too
 	}
+	if f := File(cmd.Stdin); f != nil {
+		cmd.Stdin = f // the program reads the file itself, not a copy of its data
+	}
 	if o.Grace == 0 {
 		o.Grace = defaultGrace
 	}

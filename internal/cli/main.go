@@ -16,6 +16,7 @@ import (
 
 	"google.golang.org/grpc/grpclog"
 
+	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/etcd"
@@ -25,8 +26,7 @@ import (
 // Main runs the command in the arguments of this process, and returns its exit code.
 func Main() int {
 	args := etcd.CommandArgs(os.Args)
-	std, flush := cmdutil.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}, func() {}
-	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	std, flush := cmdutil.Streams{In: childprocess.Input(os.Stdin), Out: os.Stdout, Err: os.Stderr}, func() {}
 	command := memberCommand(args)
 	if command != "" {
 		if command != "dev" {
@@ -35,17 +35,7 @@ func Main() int {
 		daemon.TuneRuntime()
 		std, flush = daemon.MemberOutput()
 	}
-	// A closed terminal ends a command in order, so that it deletes its temporary files. For serve
-	// and etcd, SIGHUP requests a reload. nohup ignores the signal.
-	if command != "serve" && command != "etcd" && !signal.Ignored(syscall.SIGHUP) {
-		signals = append(signals, syscall.SIGHUP)
-		if command == "dev" {
-			// The shell and the kernel can each send SIGHUP. The second one must not end the deletion of the data.
-			signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
-		}
-	}
-	ctx, stop := signal.NotifyContext(context.Background(), signals...)
-	context.AfterFunc(ctx, stop) // a second signal ends the program immediately
+	ctx, stop := signalContext(command)
 	discardGRPCLog()
 	var background sync.WaitGroup
 	if command != "" {
@@ -56,6 +46,24 @@ func Main() int {
 	background.Wait()
 	flush()
 	return code
+}
+
+// signalContext returns a context that ends at a signal. command is the result of memberCommand.
+func signalContext(command string) (ctx context.Context, stop func()) {
+	if command == "" {
+		return childprocess.NotifyContext(context.Background())
+	}
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	// A closed terminal ends dev in order, so that it deletes its data. For serve and etcd, SIGHUP
+	// requests a reload. nohup ignores the signal.
+	if command == "dev" && !signal.Ignored(syscall.SIGHUP) {
+		signals = append(signals, syscall.SIGHUP)
+		// The shell and the kernel can each send SIGHUP. The second one must not end the deletion of the data.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+	}
+	ctx, stop = signal.NotifyContext(context.Background(), signals...)
+	context.AfterFunc(ctx, stop) // a second signal ends the program immediately
+	return ctx, stop
 }
 
 // memberCommand returns the command in args if it runs members (serve, etcd or dev), otherwise "".

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -84,6 +85,7 @@ func newBackupVerifyCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 func runBackupVerify(printer *cmdutil.Printer, file string) error {
+	defer childprocess.ExitOnSignal(nil)()
 	f, size, err := openBackup(file)
 	if err != nil {
 		return fmt.Errorf("verify: %w", err)
@@ -177,6 +179,7 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 	} else if len(peers) > 0 {
 		return cmdutil.Usagef("--peers does not contain this member, %s: add %s=HOST:PORT", opts.name, opts.name)
 	}
+	defer childprocess.ExitOnSignal(nil)() // the next restore removes an incomplete one
 	f, size, err := openBackup(file)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)

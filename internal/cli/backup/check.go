@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -24,6 +25,7 @@ func NewCheckCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord check data",
 	}
 	return cmdutil.DataDirCommand(printer, cmd, func(dir string) error {
+		defer childprocess.ExitOnSignal(nil)()
 		report, err := backup.Check(dir)
 		if err != nil && report.Member.ID == 0 && len(report.Damage) == 0 {
 			return err // the directory could not be read

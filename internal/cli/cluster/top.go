@@ -165,7 +165,7 @@ const (
 )
 
 func (t *top) runInteractive(ctx context.Context) error {
-	in, out := t.printer.In.(*os.File), t.printer.Out.(*os.File)
+	in, out := cmdutil.Terminal(t.printer.In), cmdutil.Terminal(t.printer.Out)
 	state, err := term.MakeRaw(int(in.Fd()))
 	if err != nil {
 		return fmt.Errorf("set the terminal to raw mode: %w", err)

@@ -30,7 +30,7 @@ func (env *Env) Confirm(ctx context.Context, text string) error {
 	answers := make(chan string, 1)
 	go func() { // after an interrupt, it runs until the process ends
 		line := make([]byte, 64)
-		n, _ := env.In.Read(line) // a terminal returns one line
+		n, _ := Terminal(env.In).Read(line) // a terminal returns one line
 		answers <- strings.ToLower(strings.TrimSpace(string(line[:n])))
 	}()
 	select {

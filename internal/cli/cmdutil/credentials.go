@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"strings"
 	"unicode/utf8"
 
@@ -14,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -72,7 +72,7 @@ func (std Streams) ReadPassword(user, variable, suffix string) (name, password s
 	if password, found = os.LookupEnv(variable); found {
 		return name, password, nil
 	}
-	terminal := asTerminal(std.In)
+	terminal := Terminal(std.In)
 	if terminal == nil {
 		return name, "", Usagef("missing password of user %s%s: set %s, or run the command on a terminal", name, suffix, variable)
 	}
@@ -82,11 +82,11 @@ func (std Streams) ReadPassword(user, variable, suffix string) (name, password s
 
 // readTokenFile returns the first line of a file. It fails if other users can read the file.
 func readTokenFile(path string) (string, error) {
-	f, err := os.Open(path)
+	f, closeFile, err := OpenInput(path)
 	if err != nil {
 		return "", fmt.Errorf("read token file: %w", err)
 	}
-	defer f.Close()
+	defer closeFile()
 	err = certs.CheckSecretFile(path)
 	if exposed := (*certs.ExposedError)(nil); errors.As(err, &exposed) {
 		return "", Usage(
@@ -126,7 +126,7 @@ func ParseAccessToken(secret string) (kv.TokenID, error) {
 // ReadNewPassword prompts for a new password twice. Without a terminal, it returns the
 // first line of standard input.
 func (std Streams) ReadNewPassword(prompt string) (string, error) {
-	terminal := asTerminal(std.In)
+	terminal := Terminal(std.In)
 	if terminal == nil {
 		line, err := textfile.FirstLine(std.In, func(line string) string { return strings.TrimRight(line, "\r\n") })
 		switch {
@@ -160,37 +160,23 @@ func missingPassword(text string) error {
 		"'concord user add NAME --no-password' adds a user without a password.")
 }
 
-var errInterrupted = errors.New("interrupted")
-
-// promptPassword reads a line that the terminal does not display. An interrupt ends the
-// prompt and restores the terminal.
+// promptPassword reads a line that the terminal does not display. A signal restores the terminal and
+// ends the process.
 func promptPassword(terminal *os.File, out io.Writer, prompt string) (string, error) {
 	fd := int(terminal.Fd())
 	state, err := term.GetState(fd)
 	if err != nil {
 		return "", fmt.Errorf("read password: %w", err)
 	}
-	interrupt := make(chan os.Signal, 1)
-	signal.Notify(interrupt, os.Interrupt)
-	defer signal.Stop(interrupt)
 	fmt.Fprint(out, prompt+": ")
 	defer fmt.Fprintln(out)
-	type result struct {
-		line []byte
-		err  error
+	defer childprocess.ExitOnSignal(func() {
+		_ = term.Restore(fd, state) // fails if the terminal was closed
+		fmt.Fprintln(out)
+	})()
+	line, err := term.ReadPassword(fd)
+	if err != nil {
+		return "", fmt.Errorf("read password: %w", err)
 	}
-	results := make(chan result, 1)
-	go func() { // after an interrupt, it runs until the process ends
-		line, err := term.ReadPassword(fd)
-		results <- result{line, err}
-	}()
-	select {
-	case r := <-results:
-		if r.err != nil {
-			return "", fmt.Errorf("read password: %w", r.err)
-		}
-		return string(r.line), nil
-	case <-interrupt:
-		return "", errors.Join(errInterrupted, term.Restore(fd, state))
-	}
+	return string(line), nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -60,11 +59,11 @@ func NewTxnCommand(std cmdutil.Streams) *cobra.Command {
 func runTxn(ctx context.Context, env *cmdutil.Env, lock *locks.Condition, args []string) error {
 	in := env.In
 	if len(args) == 1 && args[0] != "-" {
-		f, err := os.Open(args[0])
+		f, closeFile, err := cmdutil.OpenInput(args[0])
 		if err != nil {
 			return fmt.Errorf("read the transaction: %w", err)
 		}
-		defer f.Close()
+		defer closeFile()
 		in = f
 	}
 	text, err := io.ReadAll(in)
