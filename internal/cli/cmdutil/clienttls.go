@@ -12,11 +12,13 @@ import (
 
 type clientTLS struct{ ca, cert, key, serverName string }
 
-func (c *clientTLS) addFlags(flags *pflag.FlagSet) {
-	for _, f := range []struct {
-		to               *string
-		name, env, usage string
-	}{
+type tlsFlag struct {
+	to               *string
+	name, env, usage string
+}
+
+func (c *clientTLS) flags() []tlsFlag {
+	return []tlsFlag{
 		{
 			&c.ca, "tls-ca", "CONCORD_CLIENT_TLS_CA",
 			"CA certificates to verify the members (default: those of the system); endpoints without a scheme then use https",
@@ -27,7 +29,11 @@ func (c *clientTLS) addFlags(flags *pflag.FlagSet) {
 			&c.serverName, "tls-server-name", "CONCORD_CLIENT_TLS_SERVER_NAME",
 			"expected name in the certificates of the members (default: the host name of the endpoint)",
 		},
-	} {
+	}
+}
+
+func (c *clientTLS) addFlags(flags *pflag.FlagSet) {
+	for _, f := range c.flags() {
 		flags.StringVar(f.to, f.name, os.Getenv(f.env), f.usage+" ("+f.env+")")
 	}
 }

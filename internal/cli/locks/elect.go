@@ -77,7 +77,7 @@ func NewElectCommand(std cmdutil.Streams) *cobra.Command {
 			if opts.watch {
 				return watchElection(ctx, &env.Printer, e, name, int64(opts.limit))
 			}
-			return lead(ctx, &env.Printer, e, &opts, name, program)
+			return lead(ctx, env, e, &opts, name, program)
 		})
 	})
 }
@@ -86,7 +86,7 @@ const campaignPause = time.Second
 
 // lead runs the user's program while this process is the leader. If the leadership is lost, lead
 // campaigns again and restarts the program. It returns when the program exits by itself.
-func lead(ctx context.Context, printer *cmdutil.Printer, e *coord.Election, opts *electOptions, name string, program []string) error {
+func lead(ctx context.Context, env *cmdutil.Env, e *coord.Election, opts *electOptions, name string, program []string) error {
 	what := "election " + cmdutil.Printable([]byte(name))
 	for {
 		l, err := e.Campaign(ctx, opts.value)
@@ -94,7 +94,7 @@ func lead(ctx context.Context, printer *cmdutil.Printer, e *coord.Election, opts
 			return cmdutil.Exit(exitInterrupted)
 		}
 		if err == nil {
-			h := &holder{printer: printer, what: what, lock: l, options: &opts.programOptions}
+			h := &holder{env: env, what: what, lock: l, options: &opts.programOptions}
 			if len(program) == 0 {
 				result := electResult{lockResult{name, l.Key(), int64(l.Token()), l.Lease().ID().String()}, opts.value}
 				return h.untilInterrupted(ctx, result, l.Key())
@@ -105,7 +105,7 @@ func lead(ctx context.Context, printer *cmdutil.Printer, e *coord.Election, opts
 		if !errors.Is(err, coord.ErrLost) && (err == nil || code != kv.Unavailable && code != kv.ResourceExhausted) {
 			return err
 		}
-		fmt.Fprintf(printer.Err, "%v; trying to become the leader again\n", err)
+		fmt.Fprintf(env.Err, "%v; trying to become the leader again\n", err)
 		select {
 		case <-ctx.Done():
 			return cmdutil.Exit(exitInterrupted)

@@ -46,7 +46,7 @@ type programInfo struct {
 
 // holder runs a program while this process holds a lock.
 type holder struct {
-	printer *cmdutil.Printer
+	env     *cmdutil.Env
 	what    string // the lock or election, for messages
 	lock    *coord.Lock
 	options *programOptions
@@ -56,16 +56,28 @@ type holder struct {
 // It returns an error that wraps [coord.ErrLost] if the lock was lost.
 func (h *holder) run(ctx context.Context, program []string) error {
 	status, err := childprocess.Run(h.lock.Context(), h.command(program[0], program[1:]...), childprocess.Options{
-		Deadline: h.killTime, WholeGroup: true, Interrupted: ctx,
+		Deadline: h.killTime, WholeGroup: true, Interrupted: ctx, Reloads: true, Marker: h.lockEntry(),
 		OnRemaining: func() {
-			fmt.Fprintf(h.printer.Err,
+			fmt.Fprintf(h.env.Err,
 				"%s: %s has ended, but processes that it started are still running; the lock is held until they end\n", h.what, program[0])
 		},
 	})
+	h.awaitLoss()
 	if lost := h.end(ctx); lost != nil {
 		return lost
 	}
-	return cmdutil.ProgramResult(ctx, h.printer.Streams, program[0], status, err)
+	return cmdutil.ProgramResult(ctx, h.env.Streams, program[0], status, err)
+}
+
+// awaitLoss waits for the end of the lock's context if the lease has passed its deadline. After a
+// suspension of this process, the end of the killed program can be noticed before the loss of the lock.
+func (h *holder) awaitLoss() {
+	if time.Now().After(h.lock.Lease().Deadline()) {
+		select {
+		case <-h.lock.Context().Done():
+		case <-time.After(time.Second): // a renewal has succeeded at the last moment
+		}
+	}
 }
 
 // killTime returns the time at which the user's program is killed if the lease is not renewed. This
@@ -78,7 +90,7 @@ func (h *holder) killTime() time.Time {
 // untilInterrupted prints the result of the command. It then holds the lock until ctx ends or the
 // lock is lost.
 func (h *holder) untilInterrupted(ctx context.Context, result any, value string) error {
-	err := h.printer.PrintValue(result, value)
+	err := h.env.PrintValue(result, value)
 	if err == nil {
 		select {
 		case <-ctx.Done():
@@ -105,7 +117,7 @@ func (h *holder) end(ctx context.Context) error {
 	defer cancel()
 	if err := h.lock.Release(release); err != nil && lost == nil {
 		left := max(0, time.Until(h.lock.Lease().Expires())).Round(time.Second)
-		fmt.Fprintf(h.printer.Err, "%s: not released, but other clients can acquire it in at most %v: %v\n", h.what, left, err)
+		fmt.Fprintf(h.env.Err, "%s: not released, but other clients can acquire it in at most %v: %v\n", h.what, left, err)
 	}
 	if lost == nil {
 		return nil
@@ -121,14 +133,19 @@ func (h *holder) runOnLost(ctx context.Context) {
 	cmd := h.command(name, args...)
 	status, err := childprocess.Run(context.WithoutCancel(ctx), cmd, childprocess.Options{Interrupted: ctx})
 	if err != nil || status.Code != 0 {
-		fmt.Fprintf(h.printer.Err, "%s: the command of --on-lost failed with exit code %d\n", h.what, status.Code)
+		fmt.Fprintf(h.env.Err, "%s: the command of --on-lost failed with exit code %d\n", h.what, status.Code)
 	}
 }
 
-// command returns a command whose environment contains the lock's key and fencing token.
+// lockEntry returns the entry of the environment that contains the lock's key. Each holder has its own key.
+func (h *holder) lockEntry() string { return lockVariable + "=" + h.lock.Key() }
+
+// command returns a command whose environment contains the connection flags, and the lock's key and
+// fencing token.
 func (h *holder) command(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
-	cmd.Env = append(os.Environ(), lockVariable+"="+h.lock.Key(), fenceVariable+"="+strconv.FormatInt(int64(h.lock.Token()), 10))
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = h.printer.In, h.printer.Out, h.printer.Err
+	cmd.Env = append(os.Environ(), h.env.ConnectionVariables()...)
+	cmd.Env = append(cmd.Env, h.lockEntry(), fenceVariable+"="+strconv.FormatInt(int64(h.lock.Token()), 10))
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = h.env.In, h.env.Out, h.env.Err
 	return cmd
 }

@@ -23,15 +23,16 @@ returns the exit code of the program.
 The lock is lost if, for example, the connection to the cluster is interrupted for too
 long. The command then sends SIGTERM and later SIGKILL to the program and all processes
 that it started. These processes end before another client can acquire the lock. The
-command forwards Ctrl-C and SIGTERM to the program, and releases the lock when the program
-has ended.
+command forwards signals to the program, and releases the lock when the program has ended.
+Only a normal exit of the program leaves its daemons running.
 
 Without PROGRAM, the command prints the key of the lock and holds the lock until it is
 interrupted.
 
 The program receives two environment variables: CONCORD_LOCK is the key of the lock, and
 CONCORD_FENCE is the fencing token, a number that increases with each new holder. 'concord
-put --with-lock NAME' uses both variables, and writes nothing if the lock is lost.
+put --with-lock NAME' uses both variables, and writes nothing if the lock is lost. The
+program also receives the connection flags as variables, except for passwords and tokens.
 
 Additional exit codes:
   4    the lock was not acquired (--try, --wait), or it was lost
@@ -120,7 +121,7 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 		if err != nil {
 			return fmt.Errorf("lock %s: %w", cmdutil.Printable([]byte(name)), err)
 		}
-		h := &holder{printer: &env.Printer, what: "lock " + cmdutil.Printable([]byte(name)), lock: l, options: &opts.programOptions}
+		h := &holder{env: env, what: "lock " + cmdutil.Printable([]byte(name)), lock: l, options: &opts.programOptions}
 		if len(program) == 0 {
 			return h.untilInterrupted(ctx, lockResult{name, l.Key(), int64(l.Token()), l.Lease().ID().String()}, l.Key())
 		}

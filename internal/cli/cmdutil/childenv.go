@@ -1,0 +1,45 @@
+package cmdutil
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// ConnectionVariables returns the environment variables that give a child process the connection flags
+// of this command. They contain no secret: --token and --user NAME:PASSWORD are not passed on.
+func (env *Env) ConnectionVariables() (variables []string) {
+	set := func(name, value string) { variables = append(variables, name+"="+value) }
+	if env.Endpoints != cmp.Or(os.Getenv("CONCORD_ENDPOINTS"), DefaultEndpoint) {
+		set("CONCORD_ENDPOINTS", env.Endpoints)
+	}
+	for _, f := range env.clientTLS.flags() {
+		switch {
+		case *f.to == os.Getenv(f.env):
+		case f.to == &env.clientTLS.serverName:
+			set(f.env, *f.to)
+		default:
+			set(f.env, absolute(*f.to))
+		}
+	}
+	// A variable with a higher priority must not replace the caller that the flags have selected.
+	switch c := env.credentials; {
+	case c.tokenFile != "":
+		set("CONCORD_TOKEN", "")
+		set("CONCORD_TOKEN_FILE", absolute(c.tokenFile))
+	case c.user != "" && !strings.Contains(c.user, ":"):
+		set("CONCORD_TOKEN", "")
+		set("CONCORD_TOKEN_FILE", "")
+		set("CONCORD_USER", c.user)
+	}
+	return variables
+}
+
+// absolute returns a path that remains valid if the child process changes its directory.
+func absolute(path string) string {
+	if full, err := filepath.Abs(path); err == nil && path != "" {
+		return full
+	}
+	return path
+}

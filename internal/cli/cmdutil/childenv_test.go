@@ -1,0 +1,35 @@
+package cmdutil
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+func TestConnectionVariables(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	t.Setenv("CONCORD_ENDPOINTS", "a:1")
+	t.Setenv("CONCORD_CLIENT_TLS_CA", "ca.pem")
+	for flags, want := range map[string]string{
+		"":                         "",
+		"--endpoints b:1,c:1":      "CONCORD_ENDPOINTS=b:1,c:1",
+		"--token secret":           "",
+		"--user ann:secret":        "",
+		"--user ann":               "CONCORD_TOKEN= CONCORD_TOKEN_FILE= CONCORD_USER=ann",
+		"--token-file t":           "CONCORD_TOKEN= CONCORD_TOKEN_FILE=DIR/t",
+		"--tls-ca=":                "CONCORD_CLIENT_TLS_CA=",
+		"--tls-server-name n":      "CONCORD_CLIENT_TLS_SERVER_NAME=n",
+		"--tls-cert c --tls-key k": "CONCORD_CLIENT_TLS_CERT=DIR/c CONCORD_CLIENT_TLS_KEY=DIR/k",
+	} {
+		env, cmd := NewEnv(Streams{}), &cobra.Command{}
+		env.AddConnectionFlags(cmd)
+		if err := cmd.ParseFlags(strings.Fields(flags)); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.ReplaceAll(strings.Join(env.ConnectionVariables(), " "), dir, "DIR"); got != want {
+			t.Errorf("variables for %q = %q; want %q", flags, got, want)
+		}
+	}
+}
