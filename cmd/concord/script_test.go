@@ -22,6 +22,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
@@ -32,6 +33,7 @@ const raceOptions = "GORACE"
 
 // TestMain makes the test binary also the program concord, which the scripts run.
 func TestMain(m *testing.M) {
+	childprocess.RunGuard()
 	// With the race detector, a process waits for one second before it exits, unless
 	// this option is set. Source: go.dev/doc/articles/race_detector, "Options".
 	if err := os.Setenv(raceOptions, cmp.Or(os.Getenv(raceOptions), "atexit_sleep_ms=10")); err != nil {

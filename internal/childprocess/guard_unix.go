@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"os/signal"
 	"runtime"
+	"slices"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -26,27 +28,35 @@ type guard struct {
 }
 
 const (
-	// guardName is the first argument of a guard. It does not contain the name of the executable, so
-	// that a command such as pkill -f does not kill both processes.
-	guardName = "lock-guard"
 	// markerVariable passes [Options.Marker] to the guard.
 	markerVariable = "MARKER"
 	// messageSize is the size of the process group and the deadline. A pipe never splits so short a write.
 	messageSize = 16
 )
 
-// The guard is this executable. It starts in init, so that every program that uses Run also contains
-// the guard, including tests.
-func init() {
-	if len(os.Args) == 1 && os.Args[0] == guardName {
-		runGuard()
+// guardArgs are the arguments of a guard. The name of the executable is not among them, so that a command
+// such as pkill -f does not kill both processes. A test that lacks [RunGuard] rejects the flag.
+var guardArgs = []string{"lock-guard", "--guard"}
+
+// guardAvailable is true if this executable calls RunGuard.
+var guardAvailable atomic.Bool
+
+// RunGuard does the work of the guard process and exits, if [Run] has started this process as a guard.
+// Otherwise, it returns immediately. The main function must call it first, or Run starts no guard.
+func RunGuard() {
+	if slices.Equal(os.Args, guardArgs) {
+		guardFamily()
 		os.Exit(0)
 	}
+	guardAvailable.Store(true)
 }
 
 // startGuard returns nil if the guard cannot be started, for example without /proc. The program then
 // runs without a guard.
 func startGuard(marker string, f *family) *guard {
+	if !guardAvailable.Load() {
+		return nil
+	}
 	path := "/proc/self/exe" // also valid after an upgrade has replaced the file
 	if runtime.GOOS != "linux" {
 		path, _ = os.Executable() // Start fails without a path
@@ -57,7 +67,7 @@ func startGuard(marker string, f *family) *guard {
 	}
 	defer r.Close()
 	g := &guard{file: w, pipe: int(w.Fd()), cmd: &exec.Cmd{
-		Path: path, Args: []string{guardName}, Env: []string{"GOMAXPROCS=1", markerVariable + "=" + marker}, Stdin: r,
+		Path: path, Args: guardArgs, Env: []string{"GOMAXPROCS=1", markerVariable + "=" + marker}, Stdin: r,
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true}, // signals for the job do not reach it
 	}}
 	if unix.SetNonblock(g.pipe, true) != nil || g.cmd.Start() != nil {
@@ -92,7 +102,7 @@ func systemClock() time.Duration {
 	return time.Duration(now.Nano())
 }
 
-func runGuard() {
+func guardFamily() {
 	signal.Ignore(endSignals...) // a service manager sends SIGTERM to all processes of a service
 	f := family{group: awaitDeadline(), marker: os.Getenv(markerVariable)}
 	for range 100 { // repeated for processes that start in between; some processes cannot be killed

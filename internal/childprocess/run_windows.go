@@ -72,6 +72,9 @@ func assign(job windows.Handle, pid int) error {
 	return os.NewSyscallError("AssignProcessToJobObject", windows.AssignProcessToJobObject(job, process))
 }
 
+// RunGuard does nothing on Windows, where the job object ends with this process.
+func RunGuard() {}
+
 // Raise does nothing on Windows, where Ctrl-C also reaches the shell.
 func (Status) Raise() {}
 

@@ -25,6 +25,7 @@ import (
 
 // Main runs the command in the arguments of this process, and returns its exit code.
 func Main() int {
+	childprocess.RunGuard()
 	args := etcd.CommandArgs(os.Args)
 	std, flush := cmdutil.Streams{In: childprocess.Input(os.Stdin), Out: os.Stdout, Err: os.Stderr}, func() {}
 	command := memberCommand(args)
