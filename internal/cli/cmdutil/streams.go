@@ -38,9 +38,3 @@ func OpenInput(path string) (in io.Reader, closeFile func() error, err error) {
 	}
 	return childprocess.Input(f), f.Close, nil
 }
-
-// ReadInput returns the contents of a file that the user has named. See [OpenInput].
-func ReadInput(path string) ([]byte, error) {
-	defer childprocess.ExitOnSignal(nil)()
-	return os.ReadFile(path)
-}

@@ -92,10 +92,10 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 	if err := o.check(); err != nil {
 		return err
 	}
-	var sendSignal func() error
+	var reload os.Signal
 	if o.signal != "" {
 		var err error
-		if sendSignal, err = signalSender(o.signal); err != nil {
+		if reload, err = parseSignal(o.signal); err != nil {
 			return err
 		}
 	}
@@ -109,7 +109,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 			return err
 		}
 		defer stop()
-		r := runner{std: env.Streams, runOptions: o, keys: keys, program: program, sendSignal: sendSignal}
+		r := runner{std: env.Streams, runOptions: o, keys: keys, program: program, reload: reload, signals: make(chan os.Signal, 1)}
 		if r.entries, _, err = keys.entries(); err != nil {
 			return err
 		}
@@ -121,9 +121,10 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 type runner struct {
 	std cmdutil.Streams
 	*runOptions
-	keys       *runKeys
-	program    []string
-	sendSignal func() error
+	keys    *runKeys
+	program []string
+	reload  os.Signal      // the value of --signal
+	signals chan os.Signal // for the program
 
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
@@ -154,7 +155,7 @@ func (r *runner) run(ctx context.Context) error {
 		cmd := exec.Command(r.program[0], r.program[1:]...)
 		cmd.Env = append(os.Environ(), env...)
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = r.std.In, r.std.Out, r.std.Err
-		status, err := childprocess.Run(running, cmd, childprocess.Options{Grace: r.grace, Interrupted: ctx})
+		status, err := childprocess.Run(running, cmd, childprocess.Options{Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals})
 		endWatch()
 		<-watched
 		restart := errors.Is(context.Cause(running), errRestart)
@@ -205,11 +206,13 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 			stop(errRestart)
 			return
 		}
-		if err = r.writeFiles(); err == nil {
-			err = r.sendSignal()
-		}
-		if err != nil {
+		if err := r.writeFiles(); err != nil {
 			fmt.Fprintf(r.std.Err, "concord run: %v\n", err)
+			continue
+		}
+		select {
+		case r.signals <- r.reload:
+		default: // the program has yet to receive the previous signal
 		}
 	}
 }

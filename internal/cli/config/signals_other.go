@@ -2,8 +2,12 @@
 
 package config
 
-import "github.com/concord-kv/concord/internal/cli/cmdutil"
+import (
+	"os"
 
-func signalSender(string) (send func() error, err error) {
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+func parseSignal(string) (os.Signal, error) {
 	return nil, cmdutil.Usagef("--signal is not supported on this operating system; omit it to restart the program")
 }
