@@ -1,0 +1,501 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/childprocess/processtest"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/cluster"
+)
+
+// programCommand is a command that runs a program. In args, NAME is a name that only one test uses.
+type programCommand struct {
+	source  string // the file below internal/cli that starts the program
+	args    string
+	locks   bool // the command holds a lock for the program
+	reloads bool // the command continues if the program survives SIGHUP
+	// endCode, if not nil, is the exit code after a signal has ended the program. Otherwise, the command
+	// returns the exit code of the program.
+	endCode *int
+}
+
+var programCommands = map[string]programCommand{
+	"lock":        {source: "locks/holder.go", args: "lock NAME --ttl 1h -- sh job", locks: true, reloads: true},
+	"elect":       {source: "locks/holder.go", args: "elect NAME --ttl 1h -- sh job", locks: true, reloads: true},
+	"run":         {source: "config/run.go", args: "run --prefix NAME/ --random-delay 0 -- sh job", reloads: true},
+	"service run": {source: "services/run.go", args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 -- sh job", reloads: true},
+	"watch":       {source: "keys/watchexec.go", args: "watch NAME/key --rev 1 --exec $VISUAL", endCode: new(0)},
+	"edit":        {source: "config/edit.go", args: "edit NAME/key", endCode: new(1)},
+}
+
+// inputCommands maps the commands that read input to the file that reads it. Their standard input is the
+// named pipe in.env.
+var inputCommands = map[string]string{
+	"put key -":                           "keys/put.go",
+	"txn":                                 "keys/txn.go",
+	"txn in.env":                          "keys/txn.go",
+	"load -":                              "config/load.go",
+	"apply --prefix a/ -f - --format env": "config/apply.go",
+	"user add ann":                        "cmdutil/credentials.go",
+	"user passwd ann":                     "cmdutil/credentials.go",
+	"get key --token-file in.env":         "cmdutil/credentials.go",
+	"token revoke -":                      "auth/token.go",
+	"can - read key":                      "auth/token.go",
+	"backup verify in.env":                "backup/backup.go",
+	"backup restore in.env --data-dir d":  "backup/backup.go",
+}
+
+// terminalCommands are the commands that read only from a terminal. prompt is their last output before that.
+var terminalCommands = []struct{ source, args, prompt string }{
+	{"cmdutil/credentials.go", "user add ann", "Password of ann: "},
+	{"cmdutil/credentials.go", "get key --user ann", "Password of ann: "},
+	{"cmdutil/confirm.go", "del --all", "[y/N] "},
+	{"cluster/top.go", "top", "\x1b[?1049h"},
+}
+
+var endSignals = []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT}
+
+// TestSignalTablesAreComplete fails if a file of the command line starts a program or uses the standard
+// input, but none of the tables above names it.
+func TestSignalTablesAreComplete(t *testing.T) {
+	t.Parallel()
+	// These files only pass the input on.
+	tested := []string{"root.go", "main.go", "cmdutil/completion.go", "cmdutil/streams.go", "daemon/logwriter.go"}
+	for _, c := range programCommands {
+		tested = append(tested, c.source)
+	}
+	for _, source := range inputCommands {
+		tested = append(tested, source)
+	}
+	for _, c := range terminalCommands {
+		tested = append(tested, c.source)
+	}
+	uses := regexp.MustCompile(`childprocess\.Run\(|exec\.Command|\.In\b[^(]|os\.Stdin[^.]|InOrStdin`)
+	sources := os.DirFS("../../internal/cli")
+	err := fs.WalkDir(sources, ".", func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			return err
+		}
+		text, err := fs.ReadFile(sources, path)
+		if use := uses.Find(text); use != nil && !slices.Contains(tested, path) {
+			t.Errorf("internal/cli/%s contains %q; add its command to a table in this file", path, use)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// jobScript starts three workers: in its own process group, in another group, and as a daemon. It handles
+// the signals in TRAPS.
+const jobScript = `ulimit -c 0
+worker='echo "worker $$."; exec sleep 1000'
+sh -c "$worker" &
+timeout 1000 sh -c "$worker" &
+(setsid sh -c "$worker" &)
+for s in $TRAPS; do trap "echo received $s" $s; done
+echo "program $$."
+[ "$TRAPS" ] || exec sleep 1000
+until wait; do :; done
+`
+
+// signalServer is a member for the tests of signals.
+type signalServer struct {
+	node *concord.Node
+	addr string
+}
+
+func startSignalServer(t *testing.T) *signalServer {
+	processtest.ResetSignals()
+	node, err := concord.Open(t.Context(), t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr, stop := startServer(t, node)
+	t.Cleanup(func() {
+		stop()
+		node.Close()
+	})
+	return &signalServer{node, addr}
+}
+
+// invocation is one process of concord.
+type invocation struct {
+	t        *testing.T
+	server   *signalServer
+	name     string
+	cmd      *exec.Cmd
+	output   cluster.Process // only records the output
+	keyboard *os.File        // nil without a terminal
+	program  int
+	workers  []int
+}
+
+// command prepares a command as a job of its own, in a new directory.
+func (s *signalServer) command(t *testing.T, args string, env ...string) *invocation {
+	t.Helper()
+	dir := t.TempDir()
+	c := &invocation{t: t, server: s, name: "n" + strconv.FormatInt(signalTests.Add(1), 10)}
+	_, port, _ := net.SplitHostPort(s.addr)
+	const shellJob = "exec sh job"
+	var words []string
+	for word := range strings.FieldsSeq(args) {
+		words = append(words, strings.NewReplacer("NAME", c.name, "PORT", port, "$VISUAL", shellJob).Replace(word))
+	}
+	c.cmd = exec.Command("concord", words...)
+	c.cmd.Dir, c.cmd.SysProcAttr = dir, &syscall.SysProcAttr{Setpgid: true}
+	c.cmd.Env = append(env, "PATH="+os.Getenv("PATH"), raceOptions+"="+os.Getenv(raceOptions), "TMPDIR="+dir, "TERM=xterm",
+		"CONCORD_ENDPOINTS="+s.addr, "VISUAL="+shellJob)
+	if !strings.HasPrefix(args, "backup") {
+		c.cmd.Args = slices.Insert(c.cmd.Args, 1, "--timeout=1m") // for a busy machine
+	}
+	return c
+}
+
+var signalTests atomic.Int64
+
+// useTerminal makes the command the first process of a terminal, as with ssh -t.
+func (c *invocation) useTerminal() (tty *os.File) {
+	c.keyboard, tty = processtest.OpenTerminal(c.t)
+	c.cmd.Stdin, c.cmd.Stdout, c.cmd.Stderr = tty, tty, tty
+	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	go io.Copy(&c.output, c.keyboard)
+	return tty
+}
+
+func (c *invocation) check(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *invocation) start() {
+	c.t.Helper()
+	if c.cmd.Stderr == nil {
+		r, w, err := os.Pipe()
+		c.check(err)
+		defer w.Close()
+		c.t.Cleanup(func() { r.Close() })
+		go io.Copy(&c.output, r)
+		c.cmd.Stdout, c.cmd.Stderr = cmp.Or(c.cmd.Stdout, io.Writer(w)), w
+	}
+	c.check(c.cmd.Start())
+	c.t.Cleanup(func() {
+		_ = c.cmd.Process.Kill()
+		_ = c.cmd.Wait()
+		if c.t.Failed() {
+			c.t.Logf("output of %q:\n%s", c.cmd.Args, c.output.Output())
+		}
+	})
+}
+
+// startJob starts a command that runs jobScript, and waits for all processes of the job.
+func (c *invocation) startJob() {
+	c.t.Helper()
+	c.check(os.WriteFile(filepath.Join(c.cmd.Dir, "job"), []byte(jobScript), 0o600))
+	c.put("1")
+	c.start()
+	c.awaitJob(1)
+}
+
+func (c *invocation) put(value string) {
+	c.t.Helper()
+	_, err := kv.Put(c.t.Context(), c.server.node, c.name+"/key", value)
+	c.check(err)
+}
+
+var jobProcess = regexp.MustCompile(`(program|worker) (\d+)\.`)
+
+// awaitJob waits for the given start of the job, and records its processes.
+func (c *invocation) awaitJob(start int) {
+	c.t.Helper()
+	const processes = 4
+	var matches [][]string
+	processtest.Await(c.t, "the start of the job", func() bool {
+		matches = jobProcess.FindAllStringSubmatch(c.output.Output(), -1)
+		return len(matches) >= start*processes
+	})
+	c.workers = nil
+	for _, match := range matches[(start-1)*processes : start*processes] {
+		pid, _ := strconv.Atoi(match[2])
+		processtest.KillAtEnd(c.t, pid)
+		if match[1] == "program" {
+			c.program = pid
+		} else {
+			c.workers = append(c.workers, pid)
+		}
+	}
+}
+
+func (c *invocation) signal(s syscall.Signal) {
+	c.t.Helper()
+	c.check(c.cmd.Process.Signal(s))
+}
+
+func (c *invocation) awaitOutput(text string) {
+	c.t.Helper()
+	processtest.Await(c.t, fmt.Sprintf("the output %q", text), func() bool { return strings.Contains(c.output.Output(), text) })
+}
+
+// awaitExit waits for the end of the command, and returns its exit code as a shell reports it.
+func (c *invocation) awaitExit() int {
+	c.t.Helper()
+	processtest.AwaitEnd(c.t, c.cmd.Process.Pid)
+	_ = c.cmd.Wait()
+	if status := c.cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signaled() {
+		return 128 + int(status.Signal())
+	}
+	return c.cmd.ProcessState.ExitCode()
+}
+
+// wantEnd checks the exit code of the command, and that its job has ended before it.
+func (c *invocation) wantEnd(code int) {
+	c.t.Helper()
+	if got := c.awaitExit(); got != code {
+		c.t.Errorf("exit code = %d; want %d", got, code)
+	}
+	c.wantEnded(true, append(c.workers, c.program)...)
+}
+
+func (c *invocation) wantEnded(want bool, pids ...int) {
+	c.t.Helper()
+	for _, pid := range pids {
+		if pid != 0 && processtest.Ended(pid) != want {
+			c.t.Errorf("process %d has ended = %v; want %v", pid, !want, want)
+		}
+	}
+}
+
+// breakLock releases the lock of the command by force.
+func (c *invocation) breakLock() {
+	c.t.Helper()
+	breaker := c.server.command(c.t, "lock break "+c.name+" --yes")
+	breaker.start()
+	breaker.wantEnd(0)
+}
+
+func (p programCommand) codeAfter(s syscall.Signal) int {
+	return *cmp.Or(p.endCode, new(128+int(s)))
+}
+
+// programEvents returns a test for each signal and each event of a terminal.
+func programEvents() map[string]func(*invocation, programCommand) {
+	events := map[string]func(*invocation, programCommand){
+		"closed terminal": func(c *invocation, p programCommand) {
+			c.useTerminal()
+			c.startJob()
+			c.check(c.keyboard.Close())
+			c.wantEnd(p.codeAfter(syscall.SIGHUP))
+		},
+		"SIGKILL": func(c *invocation, p programCommand) {
+			c.startJob()
+			c.signal(syscall.SIGKILL)
+			processtest.AwaitEnd(c.t, c.program)
+			for _, pid := range c.workers {
+				if p.locks {
+					processtest.AwaitEnd(c.t, pid)
+				}
+			}
+		},
+		"suspension":      testSuspension,
+		"handled signals": testHandledSignals,
+	}
+	for _, s := range endSignals {
+		events[unix.SignalName(s)] = func(c *invocation, p programCommand) {
+			c.startJob()
+			c.signal(s)
+			c.wantEnd(p.codeAfter(s))
+		}
+	}
+	for key, s := range map[string]syscall.Signal{"\x03": syscall.SIGINT, "\x1c": syscall.SIGQUIT} {
+		events["key for "+unix.SignalName(s)] = func(c *invocation, p programCommand) {
+			c.useTerminal()
+			c.startJob()
+			_, err := c.keyboard.WriteString(key)
+			c.check(err)
+			if p.source == "config/edit.go" { // it reports where the text is
+				c.wantEnd(1)
+			} else {
+				c.wantEnd(128 + int(s))
+			}
+		}
+	}
+	return events
+}
+
+// testSuspension checks that the command and its program are suspended and continued together.
+func testSuspension(c *invocation, p programCommand) {
+	c.startJob()
+	for _, s := range []syscall.Signal{syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU} {
+		c.signal(s)
+		processtest.AwaitSuspended(c.t, c.cmd.Process.Pid, true)
+		processtest.AwaitSuspended(c.t, c.program, true)
+		c.signal(syscall.SIGCONT)
+		processtest.AwaitSuspended(c.t, c.program, false)
+	}
+	c.signal(syscall.SIGTERM)
+	c.wantEnd(p.codeAfter(syscall.SIGTERM))
+}
+
+// testHandledSignals checks that signals which a program handles end neither the command nor the workers.
+func testHandledSignals(c *invocation, p programCommand) {
+	signals := []syscall.Signal{syscall.SIGPIPE, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH}
+	if p.reloads {
+		signals = append(signals, syscall.SIGHUP)
+	}
+	c.cmd.Env = append(c.cmd.Env, "TRAPS=USR1 USR2 ALRM WINCH HUP")
+	c.startJob()
+	for _, s := range signals {
+		c.signal(s)
+		if s != syscall.SIGPIPE { // it concerns only the command's own output
+			c.awaitOutput("received " + strings.TrimPrefix(unix.SignalName(s), "SIG"))
+		}
+	}
+	c.wantEnded(false, c.workers...)
+	first := append(c.workers, c.program)
+	switch c.cmd.Args[2] { // the command still does its work
+	case "lock":
+		c.breakLock()
+		c.wantEnd(4)
+		return
+	case "elect":
+		c.breakLock()
+		c.awaitJob(2)
+		c.wantEnded(true, first...)
+	case "run":
+		c.put("2")
+		c.awaitJob(2)
+		c.wantEnded(true, first...)
+	}
+	c.signal(syscall.SIGTERM)
+	c.wantEnd(p.codeAfter(syscall.SIGTERM))
+}
+
+// TestProgramSignals tests each command that runs a program against each event.
+func TestProgramSignals(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t)
+	for name, p := range programCommands {
+		for event, test := range programEvents() {
+			t.Run(name+"/"+event, func(t *testing.T) {
+				t.Parallel()
+				test(server.command(t, p.args), p)
+			})
+		}
+	}
+}
+
+// TestReloadSignal checks that only the program receives the signal of 'concord run --signal', and that
+// the signal does not count as a request to stop.
+func TestReloadSignal(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t)
+	for _, name := range []string{"HUP", "TERM"} {
+		c := server.command(t, "run --prefix NAME/ --random-delay 0 --files conf --signal "+name+" -- sh job", "TRAPS="+name)
+		c.startJob()
+		c.put("2")
+		c.awaitOutput("received " + name)
+		c.wantEnded(false, c.workers...)
+		c.signal(syscall.SIGINT)
+		c.wantEnd(130)
+	}
+}
+
+// TestInputSignals checks that one signal ends each command that waits for input.
+func TestInputSignals(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t)
+	for args := range inputCommands {
+		for _, s := range endSignals {
+			t.Run(args+"/"+unix.SignalName(s), func(t *testing.T) {
+				t.Parallel()
+				c := server.command(t, args)
+				path := filepath.Join(c.cmd.Dir, "in.env")
+				c.check(syscall.Mkfifo(path, 0o600))
+				pipe, err := os.OpenFile(path, os.O_RDWR, 0)
+				c.check(err)
+				defer pipe.Close()
+				_, err = pipe.WriteString("x")
+				c.check(err)
+				c.cmd.Stdin = pipe
+				c.start()
+				processtest.Await(t, "the first read", func() bool { return unread(pipe) == 0 })
+				c.signal(s)
+				c.wantEnd(128 + int(s))
+			})
+		}
+	}
+}
+
+// unread returns the number of bytes in a pipe.
+func unread(pipe *os.File) int {
+	n, _ := unix.IoctlGetInt(int(pipe.Fd()), unix.TIOCINQ)
+	return n
+}
+
+// TestPromptSignals checks that one signal ends each command that waits for a key, and that the terminal
+// has its old settings afterwards.
+func TestPromptSignals(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t)
+	for _, command := range terminalCommands {
+		for _, s := range endSignals {
+			t.Run(command.args+"/"+unix.SignalName(s), func(t *testing.T) {
+				t.Parallel()
+				c := server.command(t, command.args)
+				tty := c.useTerminal()
+				c.cmd.SysProcAttr.Setctty = false // the terminal then remains usable after the command
+				echoes := func() bool {
+					settings, err := unix.IoctlGetTermios(int(tty.Fd()), unix.TCGETS)
+					c.check(err)
+					return settings.Lflag&unix.ECHO != 0
+				}
+				c.put("1")
+				c.start()
+				c.awaitOutput(command.prompt)
+				processtest.Await(t, "the end of the echo", func() bool { return command.source == "cmdutil/confirm.go" || !echoes() })
+				c.signal(s)
+				if code := c.awaitExit(); code == 2 || !echoes() { // Go exits with 2 after it has printed all stacks
+					t.Errorf("exit code %d, echo %v; want a regular end with echo", code, echoes())
+				}
+			})
+		}
+	}
+}
+
+// TestBlockedOutput checks that one signal ends a command whose output is not read.
+func TestBlockedOutput(t *testing.T) {
+	t.Parallel()
+	c := startSignalServer(t).command(t, "watch NAME/key --rev 1")
+	r, w, err := os.Pipe()
+	c.check(err)
+	defer r.Close()
+	defer w.Close()
+	size, err := unix.FcntlInt(w.Fd(), unix.F_SETPIPE_SZ, 1) // one page
+	c.check(err)
+	c.put(strings.Repeat("x", 4*size))
+	c.cmd.Stdout = w
+	c.start()
+	processtest.Await(t, "the first output", func() bool { return unread(r) > 0 })
+	c.signal(syscall.SIGTERM)
+	c.wantEnd(143)
+}
