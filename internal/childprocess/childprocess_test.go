@@ -51,6 +51,7 @@ func TestMain(m *testing.M) {
 	}
 	code := runProgram(o, os.Args[1], os.Args[2:]...)
 	if os.Getenv("READ_AFTER") != "" {
+		context.AfterFunc(ctx, func() { os.Stdout.WriteString("interrupted\n") })
 		os.Stdout.WriteString("idle\n")
 		_, _ = io.Copy(io.Discard, os.Stdin)
 	}

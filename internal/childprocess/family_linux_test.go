@@ -197,6 +197,17 @@ func TestClosedOutput(t *testing.T) {
 	r.awaitExit(7)
 }
 
+// TestSecondHangup checks that the second SIGHUP of a closed terminal does not abort the end of a command.
+func TestSecondHangup(t *testing.T) {
+	r := newRunner(t, "true", "READ_AFTER=1").start()
+	readLine(t, r.out, "idle")
+	r.signal(syscall.SIGHUP)
+	readLine(t, r.out, "interrupted")
+	r.signal(syscall.SIGHUP)
+	r.in.Close()
+	r.awaitExit(0)
+}
+
 // TestSuspensionWithoutShell checks that SIGTSTP has no lasting effect if no shell could resume the job.
 func TestSuspensionWithoutShell(t *testing.T) {
 	r := newRunner(t, `trap "exit 7" CONT; sleep 1000 & echo $!; wait`).start()

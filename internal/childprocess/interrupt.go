@@ -54,6 +54,9 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 		}
 		i.signal.Store(int32(s.(syscall.Signal)))
 		cancel()
+		if s == syscall.SIGHUP { // for a closed terminal, both the shell and the system can send it
+			signal.Notify(make(chan os.Signal, 1), s)
+		}
 		signal.Stop(always)
 		signal.Stop(i.optional)
 		exitIfOutputBlocks(active, s.(syscall.Signal))
