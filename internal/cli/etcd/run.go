@@ -45,16 +45,9 @@ func runEtcd(
 	if err != nil {
 		return err
 	}
-	opts, err := v.nodeOptions(log, started)
+	opts, err := v.memberOptions(log, started)
 	if err != nil {
 		return err
-	}
-	peers, err := v.peerTLS(log)
-	if err != nil {
-		return err
-	}
-	if peers != nil {
-		opts = append(opts, peers)
 	}
 	limits, err := etcdLimits()
 	if err != nil {
@@ -99,6 +92,19 @@ func runEtcd(
 		return nil // ServeClients returns the error of a failed member
 	})
 	return group.Wait()
+}
+
+// memberOptions is like nodeOptions, but includes TLS between members.
+func (v etcdValues) memberOptions(log *slog.Logger, started bool) ([]concord.Option, error) {
+	opts, err := v.nodeOptions(log, started)
+	if err != nil {
+		return nil, err
+	}
+	peers, err := v.peerTLS(log)
+	if err != nil || peers == nil {
+		return opts, err
+	}
+	return append(opts, peers), nil
 }
 
 // etcdLimits returns Concord's defaults for the limits that have no flag in etcd.

@@ -32,7 +32,8 @@ type LimitSettings struct {
 }
 
 const (
-	minMemoryLimit     = 64 << 20
+	minMemoryLimit = 64 << 20
+	// DefaultMemoryLimit is the default of --memory-limit.
 	DefaultMemoryLimit = "75%"
 )
 
