@@ -44,7 +44,9 @@ func (f *filteredWatch) Take(b kv.WatchBatch, err error) (more bool) {
 	if err != nil || len(b.Events) == 0 {
 		return f.to.Take(b, err)
 	}
-	b.Events = f.selection.Select(b.Events)
+	if b.Events, err = f.selection.SelectContext(f.to.stream.ctx, b.Events); err != nil {
+		return f.to.Take(b, err)
+	}
 	if len(b.Events) == 0 && !f.notificationDue() {
 		return f.to.skip(b.Revision)
 	}

@@ -48,7 +48,11 @@ func (ws *watch) sendState(res *kv.RangeResult, reset, more bool) error {
 	selected := res.KVs[:0]
 	for _, k := range res.KVs {
 		if where := ws.selection.Where; where != nil {
-			if match, _ := where.Match(&k); !match { // a key that cannot be evaluated does not match
+			match, _ := where.MatchContext(ws.stream.Context(), &k) // a key that cannot be evaluated does not match
+			if err := ws.stream.Context().Err(); err != nil {
+				return err
+			}
+			if !match {
 				continue
 			}
 		}

@@ -256,7 +256,10 @@ var eventBuffers = sync.Pool{New: func() any { return new([eventBytes]byte) }}
 // argument progress is true, deliver sends an event that has only an ID.
 func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) error {
 	if ws.selection != (filter.Selection{}) {
-		events = ws.selection.Select(events)
+		var err error
+		if events, err = ws.selection.SelectContext(ws.stream.Context(), events); err != nil {
+			return err
+		}
 	}
 	switch {
 	case len(events) > 0:
