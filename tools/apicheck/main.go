@@ -8,7 +8,7 @@
 //	apicheck -write FILE     write the API of this directory to FILE
 //
 // A type that was renamed or moved, and whose earlier name is an alias of it, is
-// no change.
+// no change. Neither is a new value of the constant concord.Version.
 package main
 
 import (
@@ -204,7 +204,8 @@ func incompatible(released, current map[string]*types.Package) (changes []string
 	}
 	for _, path := range kept {
 		for _, c := range apidiff.Changes(released[path], current[path]).Changes {
-			if !c.Compatible {
+			newVersion := path == module && strings.HasPrefix(c.Message, "Version: value changed")
+			if !c.Compatible && !newVersion {
 				changes = append(changes, path+": "+c.Message)
 			}
 		}
