@@ -86,6 +86,9 @@ func checkCommands(t *testing.T, p program) {
 			}
 			continue
 		}
+		if slices.Equal(path, []string{"ls"}) && name == "--consistency" && want == "bool" {
+			continue // the help of a1e7b4b0 shows the flag --level under this wrong name
+		}
 		got := c.flagTypes()[name]
 		if got == "" { // the flag is hidden, or has a new name
 			got = p.probeType(t.Context(), path, name)
