@@ -26,31 +26,53 @@ func (s Selection) Select(events []kv.Event) []kv.Event {
 // error of ctx.
 func (s Selection) SelectContext(ctx context.Context, events []kv.Event) ([]kv.Event, error) {
 	var out []kv.Event
+	var selected map[string]int // the last position of each key in out, for revisions with several events
 	for i := range events {
-		match := s.effect(ctx, &events[i])
+		ev := &events[i]
+		var earlier *kv.Event
+		if at, ok := selected[string(ev.KV.Key)]; ok && out[at].KV.ModRevision == ev.KV.ModRevision {
+			earlier = &out[at]
+		}
+		match := s.effect(ctx, ev, earlier)
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if match != 0 {
-			out = append(out, events[i])
-			out[len(out)-1].Match = match
+		if match == 0 {
+			continue
 		}
+		if i+1 < len(events) && events[i+1].KV.ModRevision == ev.KV.ModRevision {
+			if selected == nil {
+				selected = map[string]int{}
+			}
+			selected[string(ev.KV.Key)] = len(out)
+		}
+		out = append(out, *ev)
+		out[len(out)-1].Match = match
 	}
 	return out, nil
 }
 
 // effect returns how the event ev affects its key: the key starts to match, stops matching, or
 // still matches. The result is 0 if the event is not selected.
-func (s Selection) effect(ctx context.Context, ev *kv.Event) kv.Match {
-	compacted := ev.Prev == nil && (ev.Type == kv.DeleteEvent || ev.KV.Version > 1)
-	before := ev.Prev != nil && s.match(ctx, ev.Prev)
+//
+// earlier is the last selected event of the same key and transaction, or nil. It replaces ev.Prev,
+// which is the state before the whole transaction.
+func (s Selection) effect(ctx context.Context, ev, earlier *kv.Event) kv.Match {
+	prev := ev.Prev
+	var before, compacted bool
+	if earlier != nil {
+		prev, before = &earlier.KV, earlier.Match != kv.MatchLeave
+	} else {
+		compacted = prev == nil && (ev.Type == kv.DeleteEvent || ev.KV.Version > 1)
+		before = prev != nil && s.match(ctx, prev)
+	}
 	after := ev.Type == kv.PutEvent && s.match(ctx, &ev.KV)
 	switch {
 	case after && !before:
 		return kv.MatchEnter
 	case !after && (before || compacted):
 		return kv.MatchLeave
-	case !after, s.Changed && bytes.Equal(ev.KV.Value, ev.Prev.Value):
+	case !after, s.Changed && bytes.Equal(ev.KV.Value, prev.Value):
 		return 0
 	}
 	return kv.MatchChange
