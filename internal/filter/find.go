@@ -5,10 +5,10 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -96,52 +96,22 @@ func Find(ctx context.Context, s kv.KV, r kv.Range, f *Filter) (Result, error) {
 // keyOverhead is the approximate memory of a [kv.KeyValue] without its key and value.
 const keyOverhead = 100
 
-// PageBytes is the maximum size of the keys that [Find] reads at once, unless a single key is larger.
-const PageBytes = 1 << 20
-
-// maxPageKeys is the maximum number of keys that [Find] reads at once.
-const maxPageKeys = 10_000
-
-// errLargePage aborts a range request of [Find] whose result exceeds PageBytes.
-var errLargePage = errors.New("page is too large")
-
 // scan reads the range r in pages, in key order and at one revision. It passes each page to the
 // callback, and stops when the callback returns false. scan does not apply the limit, the sort
 // order or the filter; the caller must do that.
 func scan(ctx context.Context, s kv.KV, r kv.Range, f *Filter, take func(kv.RangeResult) (bool, error)) error {
-	page := r
-	page.Sort, page.CountOnly, page.NoCount = kv.Sort{}, false, true
-	page.KeysOnly = r.KeysOnly && f != nil && !f.UsesValue() && r.Sort.By != kv.SortByValue
-	page.Limit = 1000
-	page.Reserve = func(size int64) error {
-		if size > PageBytes && page.Limit > 1 {
-			return errLargePage
-		}
-		return nil
-	}
-	var header kv.Header
+	r.KeysOnly = r.KeysOnly && f != nil && !f.UsesValue() && r.Sort.By != kv.SortByValue
+	r.Sort, r.CountOnly, r.Limit, r.Reserve = kv.Sort{}, false, 1000, nil
+	pages := pager.Pager{Store: s, Rest: r}
 	for {
-		res, err := s.Range(ctx, page)
-		if errors.Is(err, errLargePage) {
-			page.Limit = max(1, page.Limit/4)
-			continue
-		}
+		page, err := pages.Next(ctx, 0)
 		if err != nil {
 			return err
 		}
-		if header.Revision == 0 {
-			header = res.Header
-			if page.Revision == 0 {
-				page.Revision = res.Revision
-			}
-		}
-		res.Header = header
-		more, err := take(res)
-		if err != nil || !more || !res.More || len(res.KVs) == 0 {
+		page.Header = pages.Header
+		if more, err := take(page); err != nil || !more || !page.More {
 			return err
 		}
-		page.Key = append(bytes.Clone(res.KVs[len(res.KVs)-1].Key), 0)
-		page.Limit = min(2*page.Limit, maxPageKeys)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -68,6 +69,36 @@ func TestSelect(t *testing.T) {
 		t.Fatal(err)
 	}
 	expectSelected(t, s, 4, Selection{Where: compile(t, "up"), Changed: true}, "3: ", "4: enter b", "5: change b", "6: ", "7: ", "8: leave a", "9: leave b")
+}
+
+// TestSelectKeyChangedTwice selects the events of a transaction that changes a key twice. Both events have
+// the state before the transaction as their previous state.
+func TestSelectKeyChangedTwice(t *testing.T) {
+	const up, down, deleted = `{"up":true}`, `{"up":false}`, ""
+	for _, c := range []struct{ before, first, second, want string }{
+		{down, up, deleted, "3: enter a, leave a"},
+		{up, down, deleted, "3: leave a"},
+		{up, deleted, up, "3: leave a, enter a"},
+		{up, deleted, down, "3: leave a"},
+		{down, deleted, up, "3: enter a"},
+		{up, up, deleted, "3: leave a"},
+	} {
+		var events []kv.Event
+		for _, value := range []string{c.first, c.second} {
+			ev := kv.Event{
+				KV:   kv.KeyValue{Key: []byte("a"), Value: []byte(value), ModRevision: 3},
+				Prev: &kv.KeyValue{Key: []byte("a"), Value: []byte(c.before), ModRevision: 2},
+			}
+			if value == deleted {
+				ev.Type = kv.DeleteEvent
+			}
+			events = append(events, ev)
+		}
+		selection := Selection{Where: compile(t, "up"), Changed: true}
+		if got := describe(kv.WatchBatch{Revision: 3, Events: selection.Select(events)}); got != c.want {
+			t.Errorf("%q, then %q and %q: got %q, want %q", c.before, c.first, c.second, got, c.want)
+		}
+	}
 }
 
 // TestSelectAfterCompaction selects a change whose previous value is compacted. The key may have matched.
@@ -138,7 +169,7 @@ type limitedStore struct{ kv.KV }
 
 func (s limitedStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if r.Limit > 2 {
-		if err := r.Reserve(PageBytes + 1); err != nil {
+		if err := r.Reserve(pager.MaxBytes + 1); err != nil {
 			return kv.RangeResult{}, err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/filter"
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -21,7 +22,7 @@ func (s *kvServer) find(ctx context.Context, r *pb.RangeRequest, x *extension.Re
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	releasePage, err := s.callerLimits.ReserveResult(ctx, OriginOf(ctx), filter.PageBytes, true)
+	releasePage, err := s.callerLimits.ReserveResult(ctx, OriginOf(ctx), pager.MaxBytes, true)
 	if err != nil {
 		return nil, toStatus(err)
 	}
