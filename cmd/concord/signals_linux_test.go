@@ -53,6 +53,8 @@ var inputCommands = map[string]string{
 	"txn in.env":                          "keys/txn.go",
 	"load -":                              "config/load.go",
 	"apply --prefix a/ -f - --format env": "config/apply.go",
+	"load in.env":                         "config/load.go",
+	"apply --prefix a/ -f in.env":         "config/apply.go",
 	"user add ann":                        "cmdutil/credentials.go",
 	"user passwd ann":                     "cmdutil/credentials.go",
 	"get key --token-file in.env":         "cmdutil/credentials.go",

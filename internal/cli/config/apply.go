@@ -160,7 +160,7 @@ func readEntries(std cmdutil.Streams, o *applyOptions) ([]configfile.Entry, erro
 				return nil, cmdutil.Usage(err, "Rename the file, or specify its format with --format.")
 			}
 		}
-		if data, err = os.ReadFile(o.file); err != nil {
+		if data, err = readFile(o.file); err != nil {
 			return nil, err
 		}
 	}
@@ -172,6 +172,15 @@ func readEntries(std cmdutil.Streams, o *applyOptions) ([]configfile.Entry, erro
 		fmt.Fprintf(std.Err, "warning: %s: %s\n", o.file, warning)
 	}
 	return file.Entries, nil
+}
+
+func readFile(path string) ([]byte, error) {
+	in, closeFile, err := cmdutil.OpenInput(path)
+	if err != nil {
+		return nil, err
+	}
+	defer closeFile()
+	return configfile.ReadAll(in, configfile.MaxBytes)
 }
 
 func explainPlan(std cmdutil.Streams, p *apply.Plan) {

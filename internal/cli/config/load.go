@@ -50,11 +50,11 @@ func NewLoadCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		in := env.In
 		if args[0] != "-" {
-			f, err := os.Open(args[0])
+			f, closeFile, err := cmdutil.OpenInput(args[0])
 			if err != nil {
 				return err
 			}
-			defer f.Close()
+			defer closeFile()
 			in = f
 		}
 		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return runLoad(ctx, &env.Printer, s, in, &opts, args[0]) })
