@@ -22,14 +22,23 @@ var selectingFlags = []string{
 func rejectRepeatedFlags(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		_, isList := f.Value.(pflag.SliceValue)
-		selectsPrunedKeys := f.Name == "name" && cmd.Name() == "apply"
-		if !isList && f.Value.Type() != "bool" && (slices.Contains(selectingFlags, f.Name) || selectsPrunedKeys) {
+		if !isList && f.Value.Type() != "bool" && isSelecting(cmd.Name(), f.Name) {
 			f.Value = &singleValue{Value: f.Value, flag: f}
 		}
 	})
 	for _, sub := range cmd.Commands() {
 		rejectRepeatedFlags(sub)
 	}
+}
+
+func isSelecting(command, flag string) bool {
+	switch {
+	case command == "apply" && flag == "name": // it selects the keys to prune
+		return true
+	case command == "serve": // the Helm chart lets an operator replace a setting with a second flag
+		return flag == "config"
+	}
+	return slices.Contains(selectingFlags, flag)
 }
 
 // singleValue is a flag value that cannot be replaced with a different value.

@@ -44,7 +44,13 @@ func checkRepeatedFlag(t *testing.T, cmd *cobra.Command, f *pflag.Flag) {
 		t.Errorf("%s twice with the same value: %v", name, err)
 	}
 	err := cmd.Flags().Parse([]string{flag, "first", flag, "second"})
+	// The Helm chart appends the operator's flags to its own, so that they replace them.
+	replacesSetting := cmd.Name() == "serve" && f.Name != "config"
 	switch {
+	case replacesSetting:
+		if err != nil || f.Value.String() != "second" {
+			t.Errorf("%s with two values: got %q and the error %v, want the last value", name, f.Value, err)
+		}
 	case slices.Contains(acceptOneValue, f.Name) || slices.Contains(acceptOneValue, cmd.Name()+" "+flag):
 		if err == nil || !strings.Contains(err.Error(), "only one value") {
 			t.Errorf("%s with two values: got the error %v, want a rejection", name, err)
