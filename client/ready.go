@@ -19,7 +19,7 @@ func (c *Client) Ready(ctx context.Context) error {
 		switch {
 		case err == nil, errors.Is(err, kv.ErrPermissionDenied): // the caller may not read this key
 			return nil
-		case c.ctx.Err() != nil, kv.CodeOf(err) != kv.Unavailable && kv.CodeOf(err) != kv.ResourceExhausted:
+		case c.ctx.Err() != nil, !retry.Temporary(err) && !errors.Is(err, kv.ErrClosed): // a member that has stopped can start again
 			return err
 		case !retry.Sleep(ctx, c.cfg.MaxBackoff):
 			return errors.Join(ctx.Err(), err)

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/concord-kv/concord/internal/retry"
 )
 
 const (
@@ -130,10 +132,7 @@ func (s *Server) pauseAfter(ctx context.Context, err error) {
 		return
 	}
 	s.warn("DNS server cannot receive queries", "error", err)
-	select {
-	case <-ctx.Done():
-	case <-time.After(retryDelay):
-	}
+	retry.Sleep(ctx, retryDelay)
 }
 
 // recoverPanic must be deferred. DNS clients are not authenticated, so a bug in the processing of

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/retry"
 )
 
 type topOptions struct {
@@ -116,10 +117,8 @@ func (t *top) addSample(next statusSample) {
 // print writes a table after each interval. If once is true, it writes only one table.
 func (t *top) print(ctx context.Context, once bool) error {
 	for first := true; ; first = false {
-		select {
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, t.interval) {
 			return nil
-		case <-time.After(t.interval):
 		}
 		next, err := t.client.status(ctx)
 		switch {

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -101,15 +102,12 @@ func lead(ctx context.Context, env *cmdutil.Env, e *coord.Election, opts *electO
 			}
 			err = h.run(ctx, program)
 		}
-		code := kv.CodeOf(err)
-		if !errors.Is(err, coord.ErrLost) && (err == nil || code != kv.Unavailable && code != kv.ResourceExhausted) {
+		if !errors.Is(err, coord.ErrLost) && !retry.TemporaryOrFull(err) {
 			return err
 		}
 		fmt.Fprintf(env.Err, "%v; trying to become the leader again\n", err)
-		select {
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, campaignPause) {
 			return cmdutil.Exit(exitInterrupted)
-		case <-time.After(campaignPause):
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -117,7 +118,7 @@ const (
 var errOtherImport = errors.New("another process is importing the same input; wait until that import has ended")
 
 func (l *lane) commit(ctx context.Context, t kv.Txn) error {
-	started, pause := time.Now(), firstPause
+	started, pause := time.Now(), retry.Backoff{First: firstPause, Max: maxPause}
 	for {
 		res, err := l.loader.store.Txn(ctx, t)
 		if err == nil && res.Succeeded {
@@ -132,13 +133,7 @@ func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 				return nil
 			}
 		}
-		if !l.repeatable(err) || time.Since(started) > patience {
-			return err
-		}
-		select {
-		case <-time.After(pause):
-			pause = min(2*pause, maxPause)
-		case <-ctx.Done():
+		if !l.repeatable(err) || time.Since(started) > patience || !pause.Wait(ctx) {
 			return err
 		}
 	}
@@ -146,13 +141,12 @@ func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 
 // repeatable reports whether a retry after err can succeed without writing keys twice.
 func (l *lane) repeatable(err error) bool {
-	switch kv.CodeOf(err) {
-	case kv.ResourceExhausted:
-		return !errors.Is(err, kv.ErrNoSpace)
-	case kv.Unavailable:
-		return l.loader.request.ID != "" || !errors.Is(err, kv.ErrUnavailable)
-	}
-	return false
+	return retry.Temporary(err) && (l.loader.request.ID != "" || !outcomeUnknown(err))
+}
+
+// outcomeUnknown reports whether a transaction that failed with err may have been applied.
+func outcomeUnknown(err error) bool {
+	return errors.Is(err, kv.ErrUnavailable) || kv.CodeOf(err) == kv.Canceled
 }
 
 // lineError adds the number of the input line that caused the transaction error err, if known.

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/limits"
 )
@@ -81,10 +82,7 @@ func (s *Splitter) Accept(ctx context.Context, l net.Listener) error {
 			// The process probably has no free file descriptors. Retry after a pause, as net/http does.
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 			s.cfg.Logger.Warn("cannot accept a connection", "err", err, "retry", pause)
-			select {
-			case <-time.After(pause):
-			case <-ctx.Done():
-			}
+			retry.Sleep(ctx, pause)
 		default:
 			return err
 		}
