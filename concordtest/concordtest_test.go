@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 func put(t *testing.T, db *concord.Node, key, value string) {
@@ -57,16 +58,6 @@ func (c *Cluster) checkAll(t *testing.T, key, want string) {
 	t.Helper()
 	for _, node := range c.running() {
 		checkKey(t, node, key, want)
-	}
-}
-
-// eventually waits until ok returns true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !ok(); time.Sleep(pollInterval) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v for %s", waitTimeout, what)
-		}
 	}
 }
 
@@ -139,7 +130,7 @@ func TestKill(t *testing.T) {
 		mu.Lock()
 		before := len(acked)
 		mu.Unlock()
-		eventually(t, "writes", func() bool { mu.Lock(); defer mu.Unlock(); return len(acked) > before+20 })
+		poll.Until(t, "writes", func() bool { mu.Lock(); defer mu.Unlock(); return len(acked) > before+20 })
 	}
 	for range 3 {
 		more()
@@ -186,7 +177,7 @@ func testMinority(t *testing.T) {
 		t.Errorf("write on the partitioned leader: got error %v, want kv.ErrUnavailable", err)
 	}
 	lost := ""
-	eventually(t, "the partitioned member to return kv.ErrNoLeader", func() bool {
+	poll.Until(t, "the partitioned member to return kv.ErrNoLeader", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		lost += "x"
@@ -340,7 +331,7 @@ func testAdd(t *testing.T) {
 	}
 	c.WaitReady()
 	c.checkAll(t, "key", "x")
-	eventually(t, "three voters", func() bool {
+	poll.Until(t, "three voters", func() bool {
 		members, err := c.Node(2).Members(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -405,7 +396,7 @@ func TestVirtualTime(t *testing.T) {
 		c.Heal()
 		c.WaitReady()
 		time.Sleep(10 * time.Second)
-		eventually(t, "the key to expire", func() bool {
+		poll.Until(t, "the key to expire", func() bool {
 			_, err := c.Node(0).Get(t.Context(), "key", kv.Strong)
 			return errors.Is(err, kv.ErrKeyNotFound)
 		})

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 func must(t *testing.T, err error) {
@@ -52,16 +53,6 @@ type leaderCluster struct{ kv.Cluster }
 
 func (leaderCluster) Status() kv.Status { return kv.Status{Member: 1, Leader: 1} }
 
-func waitUntil(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for until := time.Now().Add(time.Minute); !ok(); {
-		if time.Now().After(until) {
-			t.Fatalf("timeout after a minute: %s", what)
-		}
-		runtime.Gosched()
-	}
-}
-
 func heapBytes() int64 {
 	runtime.GC()
 	runtime.GC() // the second collection empties the pools
@@ -94,14 +85,14 @@ func TestIncompleteMemoryMatchesHeap(t *testing.T) {
 					want += grpcwire.FrameMemory(size)
 				}
 			}
-			waitUntil(t, "read all bytes", func() bool { return s.limits.Usage().IncompleteBytes >= want })
+			poll.Until(t, "read all bytes", func() bool { return s.limits.Usage().IncompleteBytes >= want })
 			counted, cost := s.limits.Usage().IncompleteBytes, heapBytes()-before
 			t.Logf("frames of %d bytes: counted %d KiB, the heap grew by %d KiB", size, counted>>10, cost>>10)
 			if cost > 3*counted/2+4<<20 {
 				t.Errorf("frames of %d bytes: counted %d bytes, the heap grew by %d", size, counted, cost)
 			}
 			must(t, c.Close())
-			waitUntil(t, "release all memory after the end", func() bool { return s.limits.Usage().IncompleteBytes == 0 })
+			poll.Until(t, "release all memory after the end", func() bool { return s.limits.Usage().IncompleteBytes == 0 })
 		})
 	}
 }
@@ -153,6 +144,6 @@ func TestIncompleteLimit(t *testing.T) {
 			t.Fatal("the server did not close the connections above the limit in a minute")
 		}
 	}
-	waitUntil(t, "fall below the limit", func() bool { return s.limits.Usage().IncompleteBytes <= limit })
+	poll.Until(t, "fall below the limit", func() bool { return s.limits.Usage().IncompleteBytes <= limit })
 	put(4 << 10)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // renewalStore counts renewals. Each renewal waits until the channel proceed is closed.
@@ -59,22 +60,22 @@ func TestQueuesOfStreams(t *testing.T) {
 		}
 	}
 	send()
-	waitUntil(t, "the requests to count", func() bool { return queuedMemory(s) > requests*grpcwire.RequestOverhead*9/10 })
+	poll.Until(t, "the requests to count", func() bool { return queuedMemory(s) > requests*grpcwire.RequestOverhead*9/10 })
 
 	close(store.proceed)
-	waitUntil(t, "all renewals", func() bool { return store.done.Load() == requests })
-	waitUntil(t, "the responses to count", func() bool { return queuedMemory(s) > 32<<10 }) // 53 KiB exceed the window
+	poll.Until(t, "all renewals", func() bool { return store.done.Load() == requests })
+	poll.Until(t, "the responses to count", func() bool { return queuedMemory(s) > 32<<10 }) // 53 KiB exceed the window
 	for id := range int64(requests) {
 		if resp, err := stream.Recv(); err != nil || resp.ID != id+1 {
 			t.Fatalf("response %v (error %v), want the response for lease %d", resp, err, id+1)
 		}
 	}
-	waitUntil(t, "empty queues after the client has read", func() bool { return queuedMemory(s) == 0 })
+	poll.Until(t, "empty queues after the client has read", func() bool { return queuedMemory(s) == 0 })
 
 	send()
-	waitUntil(t, "the further messages to count", func() bool { return queuedMemory(s) > 0 })
+	poll.Until(t, "the further messages to count", func() bool { return queuedMemory(s) > 0 })
 	cancel()
-	waitUntil(t, "empty queues after the end of the stream", func() bool { return queuedMemory(s) == 0 })
+	poll.Until(t, "empty queues after the end of the stream", func() bool { return queuedMemory(s) == 0 })
 }
 
 // The gateway must not read far more requests than the handler has received.
@@ -87,7 +88,7 @@ func TestQueuesOfTheGateway(t *testing.T) {
 	body := strings.Repeat(`{"ID":1}`, requests)
 	_, err = fmt.Fprintf(c, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 	must(t, err)
-	waitUntil(t, "a full window", func() bool { return s.gateway.QueuedRequests() == gateway.WindowMessages })
+	poll.Until(t, "a full window", func() bool { return s.gateway.QueuedRequests() == gateway.WindowMessages })
 	close(store.proceed)
 	responses, err := io.ReadAll(c)
 	if n := strings.Count(string(responses), `"ID":"1"`); err != nil || n != requests {
@@ -103,8 +104,8 @@ func TestLongHeadersCount(t *testing.T) {
 	const size = 50 << 10
 	_, err = fmt.Fprintf(c, "GET /version HTTP/1.1\r\nHost: localhost\r\nX-Long: %s", strings.Repeat("x", size))
 	must(t, err)
-	waitUntil(t, "the header to count", func() bool { return queuedMemory(s) > size })
+	poll.Until(t, "the header to count", func() bool { return queuedMemory(s) > size })
 	_, err = io.WriteString(c, "\r\n\r\n")
 	must(t, err)
-	waitUntil(t, "the end of the request", func() bool { return queuedMemory(s) == 0 })
+	poll.Until(t, "the end of the request", func() bool { return queuedMemory(s) == 0 })
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // blockingStore executes transactions on the key "large" only after next was received.
@@ -89,7 +90,7 @@ func TestLargeRequestsWait(t *testing.T) {
 	}()
 	for left := int64(4); left >= 0; left-- {
 		<-store.started
-		waitUntil(t, "wait for memory", func() bool {
+		poll.Until(t, "wait for memory", func() bool {
 			if len(results) > 0 {
 				t.Fatalf("a large request ended before the store executed it: %v", <-results)
 			}
@@ -99,7 +100,7 @@ func TestLargeRequestsWait(t *testing.T) {
 		store.next <- struct{}{}
 		must(t, <-results)
 	}
-	waitUntil(t, "release the memory", func() bool { return s.limits.Requests.Used() == 0 })
+	poll.Until(t, "release the memory", func() bool { return s.limits.Requests.Used() == 0 })
 }
 
 // TestCanceledLargeRequest checks that a request that is canceled while it waits for memory, or while the server
@@ -112,14 +113,14 @@ func TestCanceledLargeRequest(t *testing.T) {
 		go func() { results <- put(ctx, "large", 1<<20) }()
 	}
 	<-store.started
-	waitUntil(t, "wait for memory", func() bool { return s.limits.Requests.Waiting() == 1 })
+	poll.Until(t, "wait for memory", func() bool { return s.limits.Requests.Waiting() == 1 })
 	cancel()
 	for range 2 {
 		if err := <-results; err == nil {
 			t.Error("a canceled put succeeded")
 		}
 	}
-	waitUntil(t, "release the memory", func() bool {
+	poll.Until(t, "release the memory", func() bool {
 		return s.limits.Requests.Used() == 0 && s.limits.Requests.Waiting() == 0
 	})
 	store.next <- struct{}{}
@@ -135,7 +136,7 @@ func TestStalledLargeRequest(t *testing.T) {
 	client := http2test.NewClient(t, conn)
 	must(t, client.OpenStream(1))
 	must(t, client.WriteData(1, false, http2test.LengthPrefix(1<<20)))
-	waitUntil(t, "reserve memory for the request", func() bool { return s.limits.Requests.Used() > 0 })
+	poll.Until(t, "reserve memory for the request", func() bool { return s.limits.Requests.Used() > 0 })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	must(t, put(ctx, "other", 1<<20))

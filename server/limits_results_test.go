@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // reservingStore is a store that reserves 100 KiB for each result, although the response is small.
@@ -66,7 +67,7 @@ func TestSmallResponseReleasesMemory(t *testing.T) {
 		},
 	} {
 		must(t, call())
-		waitUntil(t, name+" releases its memory", func() bool { return s.limits.Results.Used() == 0 })
+		poll.Until(t, name+" releases its memory", func() bool { return s.limits.Results.Used() == 0 })
 	}
 }
 
@@ -141,9 +142,9 @@ func TestEventsWaitForMemory(t *testing.T) {
 		all := results.TryReserve(nil, results.Size())
 		received := make(chan error, 1)
 		go func() { received <- receive() }()
-		waitUntil(t, name+" waits for memory", func() bool { return results.Waiting() == 1 })
+		poll.Until(t, name+" waits for memory", func() bool { return results.Waiting() == 1 })
 		results.Release(all)
 		must(t, <-received)
-		waitUntil(t, name+" releases its memory", func() bool { return results.Used() == 0 })
+		poll.Until(t, name+" releases its memory", func() bool { return results.Used() == 0 })
 	}
 }

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // TestIdleWatchesHaveNoGoroutine checks that idle watches need no goroutine and
@@ -124,7 +125,7 @@ func TestManyWatchesOfOneKey(t *testing.T) {
 		}
 	}
 	must(t, <-written)
-	waitUntil(t, "the metric to count each response", func() bool { return sentMessages(t, p.Server) >= responses })
+	poll.Until(t, "the metric to count each response", func() bool { return sentMessages(t, p.Server) >= responses })
 }
 
 // writeAndCancel writes values of different sizes to the key "k". Between the writes, it requests

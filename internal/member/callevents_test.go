@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // nextEvent waits for the next event of a subscription. It must have the type E.
@@ -201,7 +202,7 @@ func TestSubscribe(t *testing.T) {
 		t.Error("the member does not measure calls although there is a subscription")
 	}
 	cancel()
-	eventually(t, "the subscription has ended", func() bool { return !n.events.Measures() })
+	poll.Until(t, "the subscription has ended", func() bool { return !n.events.Measures() })
 }
 
 // TestObserverPanic checks that panics of an observer do not affect the member, and that only the first one is logged.

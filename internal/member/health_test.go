@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // failingConditions maps the name of each failing condition of a member to its reason. It ignores the disk latency,
@@ -44,13 +45,13 @@ func TestConditions(t *testing.T) {
 			t.Errorf("conditions %q do not contain %q", names, want)
 		}
 	}
-	eventually(t, "no condition fails", func() bool { return len(failingConditions(c.nodes[0])) == 0 })
+	poll.Until(t, "no condition fails", func() bool { return len(failingConditions(c.nodes[0])) == 0 })
 	c.close(1)
 	c.close(2)
 	noLeader := regexp.MustCompile(`^no leader for [0-9]+m?s; 0 of 2 other members are connected; missing: n[0-9], n[0-9]$`)
-	eventually(t, "the condition leader fails", func() bool { return noLeader.MatchString(failingConditions(c.nodes[0])["leader"]) })
+	poll.Until(t, "the condition leader fails", func() bool { return noLeader.MatchString(failingConditions(c.nodes[0])["leader"]) })
 	c.start(1)
-	eventually(t, "no condition fails after a member has returned", func() bool { return len(failingConditions(c.nodes[0])) == 0 })
+	poll.Until(t, "no condition fails after a member has returned", func() bool { return len(failingConditions(c.nodes[0])) == 0 })
 }
 
 // TestDiskLatencyCondition checks that the condition fails only if many log writes are slow.

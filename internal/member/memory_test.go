@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // withHeap replaces the measurement of the memory that the process uses in addition to the state.
@@ -85,7 +86,7 @@ func TestMemoryLimit(t *testing.T) {
 			t.Fatalf("delete key %d: %v", i, err)
 		}
 	}
-	eventually(t, "the member accepts writes again", func() bool {
+	poll.Until(t, "the member accepts writes again", func() bool {
 		_, err := n.Put(ctx, "again", "x")
 		if err != nil && !errors.Is(err, kv.ErrNoMemory) {
 			t.Fatal(err)
@@ -149,7 +150,7 @@ func TestMemoryLimitOfOneMember(t *testing.T) {
 	ctx := t.Context()
 	waitPuts := func(condition string, want error) {
 		t.Helper()
-		eventually(t, condition, func() bool {
+		poll.Until(t, condition, func() bool {
 			for _, n := range c.nodes {
 				if n == nil {
 					continue
@@ -204,7 +205,7 @@ func TestBallast(t *testing.T) {
 	ballast := make([]byte, size)
 	runtime.GC() // updates the size of the heap
 	n := open(t, t.TempDir(), MemoryLimit(memlimit.Min), Ballast(size))
-	eventually(t, "the memory is measured", func() bool { _, used, _ := n.memory.Usage(); return used != 0 })
+	poll.Until(t, "the memory is measured", func() bool { _, used, _ := n.memory.Usage(); return used != 0 })
 	limit, used, full := n.memory.Usage()
 	if full {
 		t.Error("the memory is full")

@@ -13,18 +13,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/poll"
 )
-
-// eventually waits until ok returns true, for at most one minute.
-func eventually(t *testing.T, condition string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); {
-		if time.Now().After(end) {
-			t.Fatalf("condition not met within one minute: %s", condition)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-}
 
 func overviewOf(t *testing.T, n *Node) kv.Overview {
 	t.Helper()
@@ -254,7 +244,7 @@ func TestFollow(t *testing.T) {
 		}
 		return views[len(views)-1]
 	}
-	eventually(t, "Follow reports a leader and three members with names", func() bool {
+	poll.Until(t, "Follow reports a leader and three members with names", func() bool {
 		v := last()
 		return v.Leader != 0 && len(v.Members) == 3 && v.Members[0].Name != ""
 	})
@@ -266,7 +256,7 @@ func TestFollow(t *testing.T) {
 		}
 	}
 	c.waitFor(func() error { return n.MoveLeader(t.Context(), to) })
-	eventually(t, "Follow reports the new leader", func() bool { return last().Leader == to })
+	poll.Until(t, "Follow reports the new leader", func() bool { return last().Leader == to })
 	for v := range n.Follow(t.Context()) { // reports the current state immediately
 		if len(v.Members) != 3 {
 			t.Errorf("first report with %d members, want 3", len(v.Members))
@@ -278,7 +268,7 @@ func TestFollow(t *testing.T) {
 			c.waitFor(func() error { return n.RemoveMember(t.Context(), m.ID) })
 		}
 	}
-	eventually(t, "Follow reports the removal", func() bool { return len(last().Members) == 2 })
+	poll.Until(t, "Follow reports the removal", func() bool { return len(last().Members) == 2 })
 	c.close(0)
 	ended.Wait()
 	mu.Lock()

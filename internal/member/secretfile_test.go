@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // secretFileCluster is a cluster in which each member has its own copy of the secret file.
@@ -67,15 +68,6 @@ func (r *secretFileCluster) write(i int, text string) {
 	}
 }
 
-func (r *secretFileCluster) waitUntil(what string, ok func() bool) {
-	r.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !ok(); <-time.After(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			r.t.Fatalf("condition not met within two minutes: %s", what)
-		}
-	}
-}
-
 // usesSecrets reports whether the connections of a member in both directions to both other members were all
 // authenticated with the secrets in ring.
 func usesSecrets(n *Node, ring *secret.Ring) bool {
@@ -118,14 +110,14 @@ func TestChangeSecret(t *testing.T) {
 		for i, n := range r.nodes {
 			r.write(i, text)
 			want := fmt.Sprint(newRing(t, text).IDs())
-			r.waitUntil("the member has read the secret file", func() bool { return fmt.Sprint(n.keys.IDs()) == want })
+			poll.Until(r.t, "the member has read the secret file", func() bool { return fmt.Sprint(n.keys.IDs()) == want })
 			count := writes[i].Load()
-			r.waitUntil("20 more writes", func() bool { return writes[i].Load() > count+20 || t.Failed() })
+			poll.Until(r.t, "20 more writes", func() bool { return writes[i].Load() > count+20 || t.Failed() })
 		}
 	}
 	// Some connections used the old secret until the last member had the last file.
 	for _, n := range r.nodes {
-		r.waitUntil("all connections use the new secret", func() bool { return usesSecrets(n, newRing(t, next)) })
+		poll.Until(r.t, "all connections use the new secret", func() bool { return usesSecrets(n, newRing(t, next)) })
 	}
 	stop()
 	writers.Wait()
@@ -181,11 +173,11 @@ func TestRemovedSecretClosesConnections(t *testing.T) {
 		}
 	}()
 	client.SetPeer(uint64(node.id), r.addrs[0])
-	r.waitUntil("the client is connected", func() bool { return client.Peers()[0].Connected })
+	poll.Until(r.t, "the client is connected", func() bool { return client.Peers()[0].Connected })
 	for i := range r.nodes {
 		r.write(i, next)
 	}
-	r.waitUntil("the client is disconnected", func() bool { return !client.Peers()[0].Connected && client.Peers()[0].Err != nil })
+	poll.Until(r.t, "the client is disconnected", func() bool { return !client.Peers()[0].Connected && client.Peers()[0].Err != nil })
 	r.put(1, "after")
 }
 

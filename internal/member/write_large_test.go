@@ -8,6 +8,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // TestLargeValuesReplaceHistory writes a large value many times. The old revisions must not prevent a write.
@@ -44,7 +45,7 @@ func TestCanceledUpload(t *testing.T) {
 		}
 		cancel()
 		if err := <-result; err != nil {
-			eventually(t, "the pieces are removed", func() bool { return n.machine.UploadBytes() == 0 })
+			poll.Until(t, "the pieces are removed", func() bool { return n.machine.UploadBytes() == 0 })
 			return
 		}
 	}

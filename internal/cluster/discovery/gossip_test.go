@@ -16,6 +16,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // fakePeers implements [Config.Identify] for the processes of a test.
@@ -58,14 +60,14 @@ func TestGossipDistributesAnnouncements(t *testing.T) {
 	t.Parallel()
 	p := &fakePeers{}
 	hub := startProcess(t, 1, withGossip(p, 11))
-	eventually(t, "gossip", func() bool { return hub.GossipAddr() != "" })
+	poll.Until(t, "gossip", func() bool { return hub.GossipAddr() != "" })
 	p.add("10.0.0.1:2380", hub.Self)
 	var all []*testProcess
 	for id := range uint64(4) {
 		all = append(all, startProcess(t, id+2, withGossip(p, 11, "10.0.0.1")))
 	}
 	for _, l := range append(all, hub) {
-		eventually(t, "all other processes", func() bool { return len(l.Processes()) == 4 })
+		poll.Until(t, "all other processes", func() bool { return len(l.Processes()) == 4 })
 	}
 	for _, s := range all[0].Processes() {
 		if seed := s.ID == 1; seed != (s.Source == "seeds") || seed != (s.From != "") || s.GossipAddr == "" {
@@ -75,7 +77,7 @@ func TestGossipDistributesAnnouncements(t *testing.T) {
 	all[3].self.change(func(a *Announcement) { a.PeerAddrs, a.ClusterID = []string{"10.0.0.77:2380"}, 9 })
 	all[3].Announce()
 	for _, l := range append(all[:3:3], hub) {
-		eventually(t, "the changed announcement", func() bool {
+		poll.Until(t, "the changed announcement", func() bool {
 			return slices.ContainsFunc(l.Processes(), func(s Process) bool { return s.ID == 5 && s.ClusterID == 9 && s.PeerAddrs[0] == "10.0.0.77:2380" })
 		})
 	}
@@ -96,14 +98,14 @@ func TestGossipWithAnotherKey(t *testing.T) {
 	t.Parallel()
 	p := &fakePeers{}
 	hub := startProcess(t, 1, withGossip(p, 12))
-	eventually(t, "gossip", func() bool { return hub.GossipAddr() != "" })
+	poll.Until(t, "gossip", func() bool { return hub.GossipAddr() != "" })
 	p.add("10.0.0.1:2380", hub.Self)
 	otherKey := startProcess(t, 9, withGossip(p, 13, "10.0.0.1")) // knows the address of hub, but not its key
 	sameKey := startProcess(t, 2, withGossip(p, 12, "10.0.0.1"))
-	eventually(t, "a failed join", func() bool {
+	poll.Until(t, "a failed join", func() bool {
 		return slices.ContainsFunc(otherKey.Problems(), func(p Problem) bool { return p.Source == "gossip" && p.Target == hub.GossipAddr() })
 	})
-	eventually(t, "the process with the same key", func() bool { return slices.Equal(ids(hub.Processes()), []uint64{2}) && len(sameKey.Processes()) == 1 })
+	poll.Until(t, "the process with the same key", func() bool { return slices.Equal(ids(hub.Processes()), []uint64{2}) && len(sameKey.Processes()) == 1 })
 	if got := ids(otherKey.Processes()); !slices.Equal(got, []uint64{1}) {
 		t.Errorf("the process with another key knows %v, want only its seed", got)
 	}
@@ -115,7 +117,7 @@ func TestGossipAfterARestart(t *testing.T) {
 	t.Parallel()
 	p := &fakePeers{}
 	hub := startProcess(t, 1, withGossip(p, 14))
-	eventually(t, "gossip", func() bool { return hub.GossipAddr() != "" })
+	poll.Until(t, "gossip", func() bool { return hub.GossipAddr() != "" })
 	p.add("10.0.0.1:2380", hub.Self)
 	addr := ""
 	for incarnation, changes := uint64(0), 0; changes < 3; incarnation++ {
@@ -128,7 +130,7 @@ func TestGossipAfterARestart(t *testing.T) {
 				return a
 			}
 		})
-		eventually(t, "the new address", func() bool {
+		poll.Until(t, "the new address", func() bool {
 			known := hub.Processes()
 			return len(known) == 1 && known[0].GossipAddr != "" && known[0].GossipAddr == l.GossipAddr() && known[0].Incarnation == incarnation+1
 		})
@@ -204,10 +206,10 @@ func TestGossipFollowsAddressChange(t *testing.T) {
 	at := func(host string) func() bool {
 		return func() bool { return strings.HasPrefix(b.gossipAddr(), host+":") }
 	}
-	eventually(t, "the first address", at("127.0.0.1"))
+	poll.Until(t, "the first address", at("127.0.0.1"))
 	set("127.0.0.3")
 	signal(g.changed)
-	eventually(t, "the second address", at("127.0.0.3"))
+	poll.Until(t, "the second address", at("127.0.0.3"))
 	stop()
 	if err := <-done; err != nil {
 		t.Error(err)

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // fakeInterface returns an interface. flags contains u (up), m (multicast) and l
@@ -177,20 +179,6 @@ func multicastPort(t *testing.T) int {
 	return conn.LocalAddr().(*net.UDPAddr).Port
 }
 
-// eventually waits up to 60 s until ok returns true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for bound := time.After(60 * time.Second); !ok(); {
-		select {
-		case <-tick.C:
-		case <-bound:
-			t.Fatal("timeout waiting for " + what)
-		}
-	}
-}
-
 // startProcess starts a Discovery with real sockets on loopback.
 func startProcess(t *testing.T, id uint64, change func(*Config)) *testProcess {
 	t.Helper()
@@ -239,7 +227,7 @@ func TestMulticastOnOneMachine(t *testing.T) {
 		all = append(all, startProcess(t, id+1, air))
 	}
 	for _, l := range all {
-		eventually(t, "all other processes", func() bool { return len(l.Processes()) == 2 })
+		poll.Until(t, "all other processes", func() bool { return len(l.Processes()) == 2 })
 		for _, s := range l.Processes() {
 			if s.Source != "multicast4" && s.Source != "multicast6" || s.From == "" || s.PeerAddrs[0] != fmt.Sprintf("10.0.0.%d:2380", s.ID) {
 				t.Errorf("unexpected process %+v", s)

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/concord-kv/concord/test/poll"
 )
 
 func gossipKeys(of ...byte) (out [][]byte) {
@@ -63,7 +65,7 @@ func TestGossipKeyRotation(t *testing.T) {
 	t.Parallel()
 	p := &fakePeers{}
 	hub := startProcess(t, 1, withGossip(p, 1))
-	eventually(t, "gossip", func() bool { return hub.GossipAddr() != "" })
+	poll.Until(t, "gossip", func() bool { return hub.GossipAddr() != "" })
 	p.add("10.0.0.1:2380", hub.Self)
 	all := []*testProcess{hub, startProcess(t, 2, withGossip(p, 1, "10.0.0.1")), startProcess(t, 3, withGossip(p, 1, "10.0.0.1"))}
 	together := func(l *testProcess) bool {
@@ -75,7 +77,7 @@ func TestGossipKeyRotation(t *testing.T) {
 		return false
 	}
 	for _, l := range all {
-		eventually(t, "all other processes", func() bool { return len(l.Processes()) == 2 && together(l) })
+		poll.Until(t, "all other processes", func() bool { return len(l.Processes()) == 2 && together(l) })
 	}
 	round := uint64(0)
 	for _, step := range [][]byte{{1, 2}, {2, 1}, {2}} {
@@ -88,7 +90,7 @@ func TestGossipKeyRotation(t *testing.T) {
 			all[0].self.change(func(a *Announcement) { a.Name = string('a' + rune(round)) })
 			all[0].Announce()
 			for _, other := range all[1:] {
-				eventually(t, "the changed announcement", func() bool {
+				poll.Until(t, "the changed announcement", func() bool {
 					return slices.ContainsFunc(other.Processes(), func(s Process) bool { return s.ID == 1 && s.Name == string('a'+rune(round)) })
 				})
 			}
@@ -100,8 +102,8 @@ func TestGossipKeyRotation(t *testing.T) {
 		}
 	}
 	late := startProcess(t, 4, withGossip(p, 1, "10.0.0.1"))
-	eventually(t, "gossip", func() bool { return late.GossipAddr() != "" })
-	eventually(t, "a failed join", func() bool {
+	poll.Until(t, "gossip", func() bool { return late.GossipAddr() != "" })
+	poll.Until(t, "a failed join", func() bool {
 		return slices.ContainsFunc(late.Problems(), func(p Problem) bool { return p.Source == "gossip" && p.Target != "" })
 	})
 	if slices.ContainsFunc(hub.Processes(), func(s Process) bool { return s.ID == 4 }) {

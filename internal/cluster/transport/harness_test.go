@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/concord-kv/concord/test/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -148,7 +150,7 @@ func pair(t testing.TB, on network, change func(*Config, *testHandler)) (a, b *n
 // the member does not report the loss of the inbound link.
 func (n *node) waitForFirstFrame(t *testing.T) {
 	t.Helper()
-	eventually(t, "the first frame", func() bool { return n.Peers()[0].Received > 0 })
+	poll.Until(t, "the first frame", func() bool { return n.Peers()[0].Received > 0 })
 }
 
 // memoryNetwork consists of pipes, for tests with virtual time. After disconnect it drops

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // countingNetwork counts connection attempts and can reject them.
@@ -25,15 +27,6 @@ func (d *countingNetwork) dial(ctx context.Context, addr string) (net.Conn, erro
 		return nil, errors.New("certificate has expired")
 	}
 	return d.tcpNetwork.dial(ctx, addr)
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); <-time.After(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timeout waiting for %s", what)
-		}
-	}
 }
 
 // TestRenew renews links in both directions while messages are sent. No loss is reported,
@@ -79,7 +72,7 @@ func TestRenew(t *testing.T) {
 		before := on.made.Load()
 		a.Renew()
 		b.Renew()
-		eventually(t, "new links", func() bool { return on.made.Load() >= before+2*channels })
+		poll.Until(t, "new links", func() bool { return on.made.Load() >= before+2*channels })
 	}
 	stop()
 	wg.Wait()
@@ -91,7 +84,7 @@ func TestRenew(t *testing.T) {
 	for _, from := range []*node{a, b} {
 		me := from.cfg.ID
 		for ch := range Channel(channels) {
-			eventually(t, "the last message", func() bool {
+			poll.Until(t, "the last message", func() bool {
 				if arrived(me, ch) {
 					return true
 				}
@@ -115,15 +108,15 @@ func TestRenewFails(t *testing.T) {
 	on.refuse.Store(true)
 	before := on.made.Load()
 	a.Renew()
-	eventually(t, "attempts", func() bool { return on.made.Load() >= before+2*channels })
+	poll.Until(t, "attempts", func() bool { return on.made.Load() >= before+2*channels })
 	if !a.Send(2, Append, []byte("still")) {
 		t.Error("the old link was closed")
 	}
-	eventually(t, "a message on the old link", func() bool { return got.Load() == 1 })
+	poll.Until(t, "a message on the old link", func() bool { return got.Load() == 1 })
 	on.refuse.Store(false)
 	old := (*a.peers.Load())[2].link.Load()
-	eventually(t, "the new link", func() bool { l := (*a.peers.Load())[2].link.Load(); return l != nil && l != old })
-	eventually(t, "a message on the new link", func() bool { a.Send(2, Append, []byte("new")); return got.Load() > 1 })
+	poll.Until(t, "the new link", func() bool { l := (*a.peers.Load())[2].link.Load(); return l != nil && l != old })
+	poll.Until(t, "a message on the new link", func() bool { a.Send(2, Append, []byte("new")); return got.Load() > 1 })
 	a.noEvent(t)
 	b.noEvent(t)
 }
