@@ -82,12 +82,17 @@ func runEtcd(
 	serve.WaitUntilReady(ctx, node)
 	starting.Stop()
 	defer limits.AdjustRuntime(node)()
+	return v.serveClients(ctx, node, cfg, sd)
+}
+
+// serveClients serves clients until ctx ends, and logs when the member is ready.
+func (v etcdValues) serveClients(ctx context.Context, node *concord.Node, cfg server.Config, sd *serve.Systemd) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return serve.ServeClients(ctx, node, etcdCluster{node, v}, cfg, sd.Follow(node)) })
 	group.Go(func() error {
 		if node.Ready(ctx) == nil {
 			// Tools such as Testcontainers wait for this message or for this status in the log of etcd.
-			log.Info("ready to serve client requests", "urls", v.text("listen-client-urls"), "status", "SERVING")
+			cfg.Logger.Info("ready to serve client requests", "urls", v.text("listen-client-urls"), "status", "SERVING")
 		}
 		return nil // ServeClients returns the error of a failed member
 	})
