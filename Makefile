@@ -41,6 +41,7 @@ fuzz: ## run every fuzz test for FUZZ_TIME (2s)
 .PHONY: generate proto
 generate: proto ## write all generated files
 	go generate ./...
+	go -C test/kubernetes generate
 
 proto: ## generate the Go code and descriptors from api/*.proto
 	go -C tools generate ./protogen

@@ -1,7 +1,6 @@
 package kubernetes
 
 import (
-	"flag"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -16,8 +15,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-var update = flag.Bool("update", false, "write the manifests in deploy/kubernetes")
-
 const etcdValues = chartDir + "/values-etcd.yaml"
 
 func readFile(t *testing.T, name string) string {
@@ -27,24 +24,15 @@ func readFile(t *testing.T, name string) string {
 	return string(data)
 }
 
-// TestManifests checks that the plain manifests are the output of the chart. They have no namespace,
-// so that 'kubectl apply' can select one.
+// TestManifests checks that the plain manifests are the output of the chart.
 func TestManifests(t *testing.T) {
-	const header = "# Generated from " + chartDir + " by 'go -C test/kubernetes test -update'. See docs/KUBERNETES.md.\n"
-	plain, err := template("concord")
+	files, err := Manifests()
 	must(t, err)
-	monitored, err := template("concord", "--set", "serviceMonitor.enabled=true")
-	must(t, err)
-	for name, want := range map[string]string{
-		"deploy/kubernetes/concord.yaml":        header + join(plain),
-		"deploy/kubernetes/servicemonitor.yaml": header + monitored["servicemonitor.yaml"],
-	} {
-		want = strings.ReplaceAll(want, "\n  namespace: \""+namespace+"\"\n", "\n")
-		if *update {
-			must(t, os.WriteFile(filepath.Join(repository, name), []byte(want), 0o644))
-		}
-		if diff := cmp.Diff(want, readFile(t, name)); diff != "" {
-			t.Errorf("%s is outdated; run 'go -C test/kubernetes test -update' (-want +got):\n%s", name, diff)
+	for path, want := range files {
+		got, err := os.ReadFile(path)
+		must(t, err)
+		if diff := cmp.Diff(want, string(got)); diff != "" {
+			t.Errorf("%s is outdated; run 'go -C test/kubernetes generate' (-want +got):\n%s", path, diff)
 		}
 	}
 }
