@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/events"
-	"github.com/concord-kv/concord/internal/password"
+	"github.com/concord-kv/concord/internal/member/password"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"

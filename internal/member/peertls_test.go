@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cluster/peertls"
+	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/test/certstest"
 )
 

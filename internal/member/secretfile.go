@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cluster/peertls"
 	"github.com/concord-kv/concord/internal/cluster/secret"
+	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/kv"
 )
 
