@@ -18,53 +18,77 @@ var mayImport = map[string]string{
 
 	// These packages access the user's text files, child processes and the operating system.
 	"internal/textfile":     "",
-	"internal/configfile":   "kv internal/configfile internal/textfile",
+	"internal/configfile":   "kv internal/configfile internal/pager internal/retry internal/textfile",
 	"internal/childprocess": "",
 	"internal/spelling":     "",
 	"internal/descriptors":  "",
 	"internal/align":        "",
-	"internal/stack":        "internal/align",
+	"internal/memshare":     "",
 
 	// Storage, state and replication. These packages must not import those in the groups below.
 	"internal/storage":       "internal/storage/vfs",
 	"internal/testhooks":     "internal/storage/vfs",
-	"internal/cluster":       "internal/cluster/peertls internal/textfile",
+	"internal/cluster":       "internal/textfile",
 	"internal/state":         "kv",
 	"internal/state/machine": "kv internal/state",
 	"internal/replica":       "internal/align internal/cluster/transport internal/storage",
 	"internal/backup":        "kv internal/replica internal/state/machine internal/storage",
 
 	// A member.
-	"internal/leader":          "kv",
-	"internal/password":        "kv",
-	"internal/member":          "kv observe internal/align internal/backup internal/cluster internal/leader internal/member internal/password internal/replica internal/state internal/storage internal/testhooks internal/textfile",
+	"internal/leader": "kv",
+	"internal/member": "kv observe internal/align internal/backup internal/cluster internal/leader internal/member " +
+		"internal/replica internal/state internal/storage internal/testhooks internal/textfile",
 	"internal/member/events":   "kv observe internal/replica internal/state/machine internal/storage",
-	"internal/member/memlimit": "kv",
+	"internal/member/memlimit": "kv internal/memshare",
+	"internal/member/password": "kv",
+	"internal/member/peertls":  "",
 	"internal/member/stats":    "kv internal/replica internal/storage/snapshot",
 	"internal/member/watch":    "kv observe internal/state",
 	".":                        "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
 
+	// Packages for any kv.Store.
+	"internal/retry":   "kv",
+	"internal/pager":   "kv internal/retry",
+	"internal/follow":  "kv internal/pager internal/retry",
+	"internal/filter":  "kv internal/pager internal/spelling",
+	"internal/migrate": "kv internal/migrate/etcdfile internal/pager internal/retry",
+	"config":           "kv internal/follow internal/retry internal/textfile",
+	"coord":            "kv internal/pager internal/retry",
+
 	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
 	"internal/registry/target": "kv",
-	"service":                  "kv config service internal/registry/layout internal/registry/target",
-	"internal/registry":        "kv config service internal/api/dnsapi internal/descriptors internal/registry",
+	"service":                  "kv service internal/follow internal/pager internal/registry/layout internal/registry/target internal/retry",
+	"internal/registry":        "kv service internal/api/dnsapi internal/descriptors internal/follow internal/registry internal/retry",
 
-	// APIs. They use a member only through kv.
-	"api":                "",
-	"internal/filter":    "kv internal/spelling",
-	"internal/api":       "kv coord service internal/filter internal/api/extension internal/api/flat internal/api/handlers internal/api/httpapi internal/api/etcdapi/lockpb internal/migrate/etcdfile internal/spelling",
-	"internal/migrate":   "kv internal/migrate/etcdfile",
-	"internal/telemetry": "kv observe internal/api/handlers internal/descriptors",
-	"client":             "kv internal/filter internal/api/extension",
-	"config":             "kv",
-	"coord":              "kv",
-	"server":             "kv observe api internal/align internal/api internal/descriptors internal/stack internal/telemetry/metrics",
+	// APIs. They use a member only through kv, and do not import each other.
+	"api":                    "",
+	"api/internal/generate":  "kv internal/api/httpapi internal/api/wire internal/member",
+	"internal/api/extension": "",
+	"internal/api/handlers":  "",
+	"internal/api/gate":      "kv",
+	"internal/api/wire":      "kv coord service",
+	"internal/api/dnsapi":    "internal/retry",
+	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/handlers internal/api/wire " +
+		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
+	"internal/api/httpapi": "kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
+		"internal/spelling internal/textfile",
+	"client": "kv internal/api/extension internal/api/wire internal/filter internal/follow internal/retry",
 
-	// Programs.
+	// The server.
+	"internal/telemetry":        "kv observe internal/api/handlers internal/descriptors",
+	"internal/telemetry/docgen": "internal/telemetry/metrics",
+	"internal/server": "kv observe api internal/align internal/api internal/descriptors internal/memshare internal/retry " +
+		"internal/server internal/telemetry/metrics",
+	"server": "kv internal/api internal/server internal/telemetry/metrics",
+
+	// Programs. Commands use the HTTP API only through package client.
 	"internal/certs": "internal/storage/vfs internal/textfile",
-	"cmd/concord":    ". kv observe client coord service server internal/align internal/api/dnsapi internal/api/httpapi/adminapi internal/api/httpapi/servicesapi internal/backup internal/certs internal/childprocess internal/configfile internal/migrate internal/spelling internal/stack internal/telemetry/tracing internal/textfile",
-	"concordtest":    ". kv internal/storage/vfs internal/testhooks",
+	"internal/cli": ". kv client coord service server internal/align internal/api/dnsapi internal/api/wire internal/backup " +
+		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/migrate internal/pager " +
+		"internal/retry internal/spelling internal/telemetry/tracing internal/textfile",
+	"cmd/concord": "internal/cli",
+	"concordtest": ". kv internal/storage/vfs internal/testhooks",
 }
 
 func inDirectory(dir, parent string) bool {
@@ -120,7 +144,10 @@ func ownImport(quoted string) (dir string, ok bool) {
 
 // standardOnly lists packages that may import only the standard library and this module.
 // Programs can then embed them without dependencies, and reviewers can read all their code.
-var standardOnly = []string{"kv", "observe", "coord", "config", "service", "kv/kvtest", "internal/cluster/transport", "internal/cluster/bootstrap"}
+var standardOnly = []string{
+	"kv", "observe", "coord", "config", "service", "kv/kvtest", "internal/cluster/transport", "internal/cluster/bootstrap",
+	"internal/follow", "internal/pager", "internal/retry",
+}
 
 // checkStandardOnly reports imports of other modules in packages that must not have dependencies.
 func checkStandardOnly(t *tree) []finding {
