@@ -75,7 +75,42 @@ func (n *Node) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header, e
 }
 
 func (n *Node) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
+	if err := n.recordRevocation(ctx, id); err != nil {
+		return kv.Header{}, err
+	}
 	return n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
+}
+
+// RevokedTokenKey returns the key that exists after the revocation of a root token without expiry. The
+// auth tables cannot distinguish a revoked token from a token that never existed.
+func RevokedTokenKey(id kv.TokenID) string { return kv.ReservedPrefix + "revoked/" + id.String() }
+
+// recordRevocation writes the [RevokedTokenKey] if id is a root token without expiry, and the caller
+// may revoke it. It runs before the revocation, so that a crash cannot leave a revoked token without
+// the key. The key has no effect while the token exists.
+func (n *Node) recordRevocation(ctx context.Context, id kv.TokenID) error {
+	var permitted bool
+	tables, _, err := n.readAuth(ctx, func(s auth.Subject) error {
+		permitted = s.IsRoot()
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if token, _ := tables.AccessToken(id); !permitted || !tables.AccessTokenIsRoot(id) || token.Expires != 0 {
+		return nil
+	}
+	own, cancel := context.WithCancel(context.Background()) // without the caller and the request ID in ctx
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	_, err = n.Put(own, RevokedTokenKey(id), "")
+	if err == nil || kv.CodeOf(err) == kv.Unavailable {
+		return err
+	}
+	// A full store must not prevent a revocation.
+	n.log.Warn("cannot record the revocation of a root token; remove the token from --root-token-file on all members",
+		"token", id, "error", err)
+	return ctx.Err()
 }
 
 func (n *Node) Can(ctx context.Context, q kv.AccessQuery) (kv.AccessDecision, error) {

@@ -232,8 +232,13 @@ func TestBootstrapAuth(t *testing.T) {
 	for range 2 { // the second call has no effect
 		checkErr(t, "add a second root token", n.EnsureRootToken(ctx, id), nil)
 	}
+	_, err = n.RevokeAccessToken(anonymous, id)
+	checkErr(t, "revoke without a user", err, kv.ErrUserEmpty)
+	_, err = n.Get(ctx, RevokedTokenKey(id), kv.Strong)
+	checkErr(t, "read the record of a denied revocation", err, kv.ErrKeyNotFound)
 	_, err = n.RevokeAccessToken(WithToken(ctx, second), ids[root])
 	checkErr(t, "revoke the first root token", err, nil)
+	checkValue(t, n, RevokedTokenKey(ids[root]), "")
 	list, _, err := n.AccessTokens(WithToken(ctx, second))
 	checkErr(t, "list the access tokens", err, nil)
 	if len(list) != 1 || list[0].ID != id {

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -55,6 +56,9 @@ func (f *authBootstrap) run(ctx context.Context) {
 	for {
 		done, err := f.step(ctx)
 		if done {
+			if err != nil && ctx.Err() == nil {
+				f.log.Error("cannot add the token in --root-token-file", "file", f.file, "error", err)
+			}
 			return
 		}
 		if err != nil && ctx.Err() == nil {
@@ -76,7 +80,8 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 		return false, nil // no quorum
 	}
 	if f.node.Auth().Enabled {
-		return true, f.ensureRootToken(ctx)
+		err := f.ensureRootToken(ctx)
+		return kv.CodeOf(err) != kv.Unavailable, err
 	}
 	if s := f.node.Status(); s.Leader != s.Member || f.warned {
 		return false, nil // another member is the leader, or the operator must act
@@ -111,7 +116,7 @@ func (f *authBootstrap) step(ctx context.Context) (done bool, err error) {
 	return false, err
 }
 
-// ensureRootToken adds the token in f.file to the cluster, unless it exists there.
+// ensureRootToken adds the token in f.file to the cluster, unless it exists there or was revoked.
 func (f *authBootstrap) ensureRootToken(ctx context.Context) error {
 	if f.file == "" {
 		return nil
@@ -122,6 +127,13 @@ func (f *authBootstrap) ensureRootToken(ctx context.Context) error {
 	}
 	if _, err := f.node.TokenCaller(ctx, id); err == nil {
 		return nil
+	}
+	switch _, err := f.node.Get(ctx, member.RevokedTokenKey(id), kv.Strong); {
+	case err == nil:
+		f.log.Warn("the token in --root-token-file was revoked and remains invalid; replace it, or remove the flag", "file", f.file, "token", id)
+		return nil
+	case !errors.Is(err, kv.ErrKeyNotFound):
+		return err
 	}
 	f.log.Warn("the token in --root-token-file does not exist in the cluster; adding it with the role root", "file", f.file, "token", id)
 	return f.node.EnsureRootToken(ctx, id)
