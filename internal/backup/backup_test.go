@@ -254,8 +254,8 @@ func TestRevisionBump(t *testing.T) {
 	if _, err := Restore(dir, bytes.NewReader(b.Bytes()), Plan{Bump: -1}); err == nil {
 		t.Error("Restore accepted a negative bump")
 	}
-	r, err := Restore(dir, bytes.NewReader(b.Bytes()), Plan{Bump: DefaultBump})
-	if err != nil || r.Status.Revision != rev+DefaultBump {
+	r, err := Restore(dir, bytes.NewReader(b.Bytes()), Plan{Bump: 1000})
+	if err != nil || r.Status.Revision != rev+1000 {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	for round := range kv.Revision(2) {

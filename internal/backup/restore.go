@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -38,11 +39,31 @@ type Plan struct {
 	// clients start again. If Bump is 0, the cluster continues at the revision of the backup and
 	// retains the history. Use 0 only if nothing was written after the backup.
 	Bump kv.Revision
+	// Now replaces Bump unless it is zero. The cluster then starts at the number of microseconds from 1970
+	// to Now. This revision is higher than all revisions of a cluster that was restored earlier, if that
+	// cluster had less than one million revisions per second on average. It is below 2^53, and so exact
+	// in a JSON number, until the year 2255. All members of one cluster need the same value.
+	Now time.Time
 }
 
-// DefaultBump is the value for [Plan].Bump that the etcd documentation recommends. It equals more
-// than eleven days of revisions at 1,000 writes per second.
-const DefaultBump kv.Revision = 1_000_000_000
+const (
+	// fallbackBump is the increase of the revision if the clock is wrong. The etcd documentation
+	// recommends this value. It equals more than eleven days at 1,000 writes per second.
+	fallbackBump kv.Revision = 1_000_000_000
+	// A clock is wrong if its microseconds are outside of this range, from the year 2005 to 2255.
+	minClock, maxClock kv.Revision = 1 << 50, 1 << 53
+)
+
+// firstRevision returns the revision at which the new cluster starts, if its data has the revision old.
+func (p Plan) firstRevision(old kv.Revision) kv.Revision {
+	if p.Now.IsZero() {
+		return old + p.Bump
+	}
+	if clock := kv.Revision(p.Now.UnixMicro()); clock > max(old, minClock) && clock < maxClock {
+		return clock
+	}
+	return old + fallbackBump
+}
 
 // Restored is the result of [Restore].
 type Restored struct {
@@ -54,7 +75,7 @@ type Restored struct {
 }
 
 // Restore creates the data directory dir of a new cluster from a backup. Keys, leases and settings
-// are those of the backup. Later changes are lost. Revisions increase by p.Bump. Cluster time
+// are those of the backup. Later changes are lost. See [Plan] for the revisions. Cluster time
 // continues from the backup, so leases and TTLs retain their remaining time.
 //
 // dir must be empty or must not exist. It may be a mount point or a symbolic link. After an error or a
@@ -178,8 +199,9 @@ func buildFromBackup(fsys vfs.FS, dir string, backup io.Reader, p Plan) (Restore
 // buildDataDir creates a complete data directory for the member p.Self of a new cluster. The new
 // cluster has the data of m, but the cluster ID and the members of p.
 func buildDataDir(fsys vfs.FS, dir string, m *machine.Machine, p Plan) (kv.Status, error) {
-	if p.Bump > 0 {
-		m.AdvanceRevision(m.Status().Revision + p.Bump)
+	old := m.Status().Revision
+	if first := p.firstRevision(old); first > old {
+		m.AdvanceRevision(first)
 	}
 	m.Bootstrap(p.Cluster, p.Members)
 	voters := make([]uint64, len(p.Members))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"time"
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -44,7 +45,7 @@ func Inspect(dir string) (Salvaged, error) {
 // directory is damaged, if this member cannot copy the data from other members. It recovers the
 // newest valid snapshot and the log up to the first damage. Later entries are lost, even if they
 // were acknowledged to clients. As after [Restore], the result is a new cluster with one member,
-// and revisions increase by [DefaultBump]. The damaged directory is renamed, not deleted.
+// and its revision comes from the clock. The damaged directory is renamed, not deleted.
 //
 // Salvage may be repeated after an interruption or a crash. [FinishReplace] completes an interrupted
 // Salvage when the member starts.
@@ -162,7 +163,7 @@ func (s *salvage) replace() (err error) {
 	if name == "" {
 		name = "n1"
 	}
-	if s.done.Plan, err = (Plan{Members: []kv.Member{{Name: name}}, Bump: DefaultBump}).withDefaults(); err != nil {
+	if s.done.Plan, err = (Plan{Members: []kv.Member{{Name: name}}, Now: time.Now()}).withDefaults(); err != nil {
 		return err
 	}
 	build := filepath.Join(s.dir, buildingDir)

@@ -9,8 +9,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/kv"
 )
 
 // flipBit changes a bit of a file.
@@ -70,8 +72,9 @@ func TestSalvage(t *testing.T) {
 			if after := readTree(t, dir); !maps.Equal(before, after) {
 				t.Fatal("Inspect changed the directory")
 			}
+			clock := kv.Revision(time.Now().UnixMicro())
 			s, err := Salvage(dir)
-			if err != nil || s.Status.Revision != found.Status.Revision+DefaultBump || s.RenamedTo != dir+".aside-1" || s.Last != found.Last {
+			if err != nil || s.Status.Revision < clock || s.RenamedTo != dir+".aside-1" || s.Last != found.Last {
 				t.Fatalf("Salvage = %+v, %v; Inspect = %+v", s, err, found)
 			}
 			if old, after := relative(before, dir), readTree(t, s.RenamedTo); len(after) != len(old) {

@@ -132,6 +132,7 @@ type restoreOptions struct {
 	dataDir, name string
 	peers         []string
 	bump          int64
+	bumpSet       bool
 }
 
 func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
@@ -154,8 +155,12 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().StringVar(&opts.dataDir, "data-dir", "", "directory to create; it must be empty or not exist")
 	cmd.Flags().StringVar(&opts.name, "name", "n1", "name of the member")
 	cmd.Flags().StringSliceVar(&opts.peers, "peers", nil, "name and peer address of this member, as NAME=HOST:PORT")
-	cmd.Flags().Int64Var(&opts.bump, "bump-revision", int64(backup.DefaultBump), "number that is added to the revision of the backup")
-	cmd.RunE = func(_ *cobra.Command, args []string) error { return runBackupRestore(std, opts, args[0]) }
+	cmd.Flags().Int64Var(&opts.bump, "bump-revision", 0,
+		"number that is added to the revision of the backup (default: the revision becomes the Unix time in microseconds)")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		opts.bumpSet = cmd.Flags().Changed("bump-revision")
+		return runBackupRestore(std, opts, args[0])
+	}
 	return cmd
 }
 
@@ -190,7 +195,11 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 		return fmt.Errorf("restore: %w", err)
 	}
 	count := cmdutil.NewProgress(std.Err, "restore", "bytes", size)
-	restored, err := backup.Restore(dir, io.TeeReader(f, count), backup.Plan{Members: []kv.Member{self}, Bump: kv.Revision(opts.bump)})
+	plan := backup.Plan{Members: []kv.Member{self}, Bump: kv.Revision(opts.bump)}
+	if !opts.bumpSet {
+		plan.Now = time.Now()
+	}
+	restored, err := backup.Restore(dir, io.TeeReader(f, count), plan)
 	count.End()
 	if err != nil {
 		return explainDamage(file, err)
