@@ -38,6 +38,7 @@ type Node struct {
 	wal       *wal.Log
 	snapshots *snapshot.Store
 	machine   *machine.Machine
+	timeline  *timeline
 	replica   *replica.Replica
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name

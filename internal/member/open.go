@@ -244,9 +244,10 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.cfg.Hooks.WrapMachine != nil {
 		m = n.cfg.Hooks.WrapMachine(m)
 	}
+	n.timeline = newTimeline(m, n.machine, func() uint64 { return n.replica.Term() })
 	cfg := replica.Config{
 		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{n.wal, n}, Snapshots: snapshotStore{n.snapshots},
-		Machine: n.events.WrapMachine(n.id, m, n.machine, n.wal.LastIndex()),
+		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()),
 		Options: replica.Options{
 			HeartbeatInterval: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout,
 			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(),

@@ -20,7 +20,11 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	case level == kv.Leader && n.replica.LeaderRead():
 		return nil
 	}
-	return mapError(n.replica.ReadIndex(ctx))
+	err := n.replica.ReadIndex(ctx)
+	if err == nil && !n.timeline.caughtUp.Load() {
+		n.timeline.caughtUp.Store(true)
+	}
+	return mapError(err)
 }
 
 func (n *Node) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {

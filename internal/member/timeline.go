@@ -1,0 +1,134 @@
+package member
+
+import (
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// maxTimelineTerms is the number of terms that a timeline retains.
+const maxTimelineTerms = 64
+
+// timeline finds the revision at a past moment. The cluster time stops between the last entry of one term
+// and the start of the next term. The timeline measures these pauses with the clock of this member, while
+// it passes the log entries to the state machine.
+type timeline struct {
+	replica.Machine
+
+	// Set by newTimeline, then read only.
+	state       *machine.Machine
+	currentTerm func() uint64
+	opened      time.Time
+
+	// caughtUp is set by the first linearizable read. Earlier entries can have any age.
+	caughtUp atomic.Bool
+
+	// last is the last entry. Only the goroutine that applies entries uses it.
+	last replica.Position
+
+	mu    sync.Mutex
+	terms []termClock // oldest first; never empty
+}
+
+// termClock describes the cluster time during one term.
+type termClock struct {
+	// start and revision are the state before the first entry that this member has applied in the term.
+	start    kv.Time
+	revision kv.Revision
+	// offset is the local time minus the cluster time, for the entry that arrived with the least delay.
+	offset   kv.Time
+	measured bool // offset is valid
+}
+
+func newTimeline(m replica.Machine, state *machine.Machine, currentTerm func() uint64) *timeline {
+	return &timeline{Machine: m, state: state, currentTerm: currentTerm, opened: time.Now(), terms: make([]termClock, 1)}
+}
+
+func (l *timeline) Apply(at replica.Position, commands [][]byte, results []any) {
+	l.record(at)
+	l.Machine.Apply(at, commands, results)
+}
+
+func (l *timeline) ApplyMembers(at replica.Position, change []byte) any {
+	l.record(at)
+	return l.Machine.ApplyMembers(at, change)
+}
+
+// Restore discards all terms, because a snapshot does not show where its terms start.
+func (l *timeline) Restore(r io.Reader) error {
+	if err := l.Machine.Restore(r); err != nil {
+		return err
+	}
+	s := l.state.Status()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.last, l.terms = replica.Position{}, []termClock{{start: s.Time, revision: s.Revision}}
+	return nil
+}
+
+func (l *timeline) record(at replica.Position) {
+	last := l.last
+	l.last = at
+	if at.Term != last.Term {
+		s := l.state.Status()
+		l.mu.Lock()
+		l.terms = append(l.terms[max(0, len(l.terms)-maxTimelineTerms+1):], termClock{start: s.Time, revision: s.Revision})
+		l.mu.Unlock()
+	} else if at.Now == last.Now {
+		return
+	}
+	if at.Now == 0 || !l.caughtUp.Load() || at.Term != l.currentTerm() {
+		return
+	}
+	offset := kv.Time(time.Since(l.opened).Milliseconds() - at.Now)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if term := &l.terms[len(l.terms)-1]; !term.measured || offset < term.offset {
+		term.offset, term.measured = offset, true
+	}
+}
+
+// revisionAt returns the revision at the moment t, or 0 if it is unknown or compacted. t is the current
+// cluster time minus a real duration.
+func (l *timeline) revisionAt(t kv.Time) kv.Revision {
+	term, t, known := l.find(t)
+	rev := l.state.RevisionAt(t)
+	switch {
+	case !known && rev != term.revision:
+		return 0 // the moment is between t and term.start, and keys were written in this interval
+	case t == term.start:
+		rev = term.revision
+	case t > term.start:
+		rev = max(rev, term.revision) // the state machine has only samples of the revisions
+	}
+	if rev < l.state.CompactRevision() {
+		return 0
+	}
+	return rev
+}
+
+// find returns the term that contains the moment t, and the cluster time at this moment. For a moment
+// in a pause, it returns the start of the next term. If known is false, the moment is before the
+// returned term, and the returned time is only a lower bound.
+func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := len(l.terms) - 1; ; i-- {
+		term := l.terms[i]
+		if t >= term.start {
+			return term, t, true
+		}
+		if i == 0 || !term.measured || !l.terms[i-1].measured {
+			return term, t, false
+		}
+		t += max(0, term.offset-l.terms[i-1].offset)
+		if t >= term.start {
+			return term, term.start, true
+		}
+	}
+}
