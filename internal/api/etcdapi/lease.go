@@ -117,7 +117,12 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest)
 }
 
 // seconds converts d to seconds. It rounds up, so that a short TTL does not become 0.
-func seconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
+func seconds(d time.Duration) int64 {
+	if d%time.Second > 0 {
+		return int64(d/time.Second) + 1
+	}
+	return int64(d / time.Second)
+}
 
 func leaseFields(r *kv.LeaseResult) *extension.Lease {
 	return &extension.Lease{

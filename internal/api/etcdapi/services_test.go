@@ -193,6 +193,18 @@ func TestRangeStream(t *testing.T) {
 	}
 }
 
+func TestLongestLease(t *testing.T) {
+	m := model()
+	c := pb.NewLeaseClient(serve(t, m, leaderID, options{}))
+	if _, err := m.Grant(t.Context(), kv.Grant{ID: 5, TTL: kv.MaxTTL}); err != nil {
+		t.Fatal(err)
+	}
+	want := int64(kv.MaxTTL.Seconds())
+	if r, err := c.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 5}); err != nil || r.GrantedTTL != want || r.TTL <= 0 {
+		t.Errorf("got %v, %v; want the granted TTL %d", r, err, want)
+	}
+}
+
 func TestLease(t *testing.T) {
 	m := model()
 	c := pb.NewLeaseClient(serve(t, m, leaderID, options{}))
