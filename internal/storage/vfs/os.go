@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -141,7 +142,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	}
 	switch {
 	case err == errLocked:
-		return nil, errors.Join(&LockedError{Name: name, PID: readPID(f)}, f.Close())
+		return nil, errors.Join(&LockedError{Name: name, PID: readPID(f), Own: ownLocks.contains(f)}, f.Close())
 	case err != nil:
 		return nil, errors.Join(fmt.Errorf("lock %s: %w", name, err), f.Close())
 	}
@@ -155,7 +156,36 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	if err != nil && !IsNoSpace(err) { // the process ID is only informational
 		return nil, errors.Join(fmt.Errorf("lock %s: %w", name, err), f.Close())
 	}
-	return f, nil
+	ownLocks.files.Store(f, nil)
+	return heldLock{f}, nil
+}
+
+// ownLocks contains the files that this process has locked.
+var ownLocks lockSet
+
+type lockSet struct {
+	files sync.Map // the keys have the type *os.File
+}
+
+// contains reports whether f is one of the files, under any name.
+func (s *lockSet) contains(f *os.File) bool {
+	info, err := f.Stat()
+	if err != nil {
+		return false
+	}
+	for held := range s.files.Range {
+		if other, err := held.(*os.File).Stat(); err == nil && os.SameFile(info, other) {
+			return true
+		}
+	}
+	return false
+}
+
+type heldLock struct{ file *os.File }
+
+func (l heldLock) Close() error {
+	defer ownLocks.files.Delete(l.file)
+	return l.file.Close()
 }
 
 var errLocked = errors.New("locked")

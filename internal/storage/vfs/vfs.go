@@ -15,7 +15,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"syscall"
 )
 
@@ -87,13 +86,16 @@ type LockedError struct {
 	Name string
 	// PID is the ID of the process that holds the lock, or 0 if it is unknown.
 	PID int
+	// Own means that this process holds the lock. PID cannot show this, because processes in different
+	// containers can have the same ID.
+	Own bool
 }
 
 func (e *LockedError) Error() string {
 	if e.PID == 0 {
 		return fmt.Sprintf("%s is %v", e.Name, ErrLocked)
 	}
-	if e.PID == os.Getpid() {
+	if e.Own {
 		return e.Name + " is locked by this process, which has already opened it"
 	}
 	return fmt.Sprintf("%s is %v (pid %d)", e.Name, ErrLocked, e.PID)

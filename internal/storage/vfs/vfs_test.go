@@ -217,11 +217,19 @@ func TestLock(t *testing.T) {
 	if !errors.As(err, &le) || le.PID != cmd.Process.Pid || !strings.Contains(err.Error(), fmt.Sprint(le.PID)) {
 		t.Errorf("got error %v, want a LockedError with process ID %d", err, cmd.Process.Pid)
 	}
+	// In another container, the process can have the ID of this process.
+	must(t, os.WriteFile(name, fmt.Append(nil, os.Getpid()), 0o600))
+	if _, err := OS().Lock(name); err == nil || !strings.Contains(err.Error(), "another process") {
+		t.Errorf("got error %v, want one that names another process", err)
+	}
 	must(t, cmd.Process.Kill())
 	_ = in.Close()
 	_ = cmd.Wait()
 	l, err := OS().Lock(name)
 	must(t, err)
+	if _, err := OS().Lock(name); err == nil || !strings.Contains(err.Error(), "this process") {
+		t.Errorf("got error %v, want one that names this process", err)
+	}
 	must(t, l.Close())
 }
 
