@@ -16,7 +16,7 @@ import (
 func dialWith(c TLSConfig) func(context.Context, string) (net.Conn, error) {
 	n := &Node{}
 	if c.Client != nil {
-		n.peerTLS = peertls.New(new(tls.Config), c.Client, "")
+		n.peerTLS = peertls.New(new(tls.Config), c.Client, false)
 	}
 	return n.dialPeer
 }

@@ -32,17 +32,16 @@ func (n *Node) initSecurity() (err error) {
 		}
 	}
 	server, client := n.cfg.PeerTLS.Server, n.cfg.PeerTLS.Client
-	untrusted := "the certificates are signed by different authorities; use certificates of one authority on all members"
+	fromSecret := false
 	if text != "" || g.SecretFile != "" {
 		if n.keys, err = secret.NewRing(g.Name, text); err != nil {
 			return kv.Errorf(kv.InvalidArgument, "%w", err)
 		}
 		if server == nil {
-			server, client = n.keys.Server(), n.keys.Client
-			untrusted = "the process at this address uses another secret or another cluster name; use the same name and secret on all members"
+			server, client, fromSecret = n.keys.Server(), n.keys.Client, true
 		}
 	}
-	n.peerTLS = peertls.New(server, client, untrusted)
+	n.peerTLS = peertls.New(server, client, fromSecret)
 	return nil
 }
 

@@ -17,8 +17,8 @@ import (
 type TLS struct {
 	server *tls.Config
 	client func() *tls.Config
-	// untrusted is the error text to use when the certificate of a peer is not trusted.
-	untrusted string
+	// fromSecret means that the certificates are derived from the cluster secret.
+	fromSecret bool
 
 	mu   sync.Mutex
 	open []*conn
@@ -28,12 +28,12 @@ type TLS struct {
 //   - server is the configuration for inbound connections.
 //   - client is a function that returns the configuration for each outbound connection. If its
 //     ServerName is empty, the host of the dialed address is used.
-//   - untrusted is the error text to use when the certificate of a peer is not trusted.
-func New(server *tls.Config, client func() *tls.Config, untrusted string) *TLS {
+//   - fromSecret means that the certificates are derived from the cluster secret. It selects the error texts.
+func New(server *tls.Config, client func() *tls.Config, fromSecret bool) *TLS {
 	if server == nil {
 		return nil
 	}
-	return &TLS{server: server, client: client, untrusted: untrusted}
+	return &TLS{server: server, client: client, fromSecret: fromSecret}
 }
 
 // Listener returns a listener that accepts TLS connections. The handshake runs when the transport first
@@ -105,18 +105,33 @@ func (e *HandshakeError) Error() string { return e.Reason }
 // Permanent returns true: the handshake fails again until the settings of a member change.
 func (e *HandshakeError) Permanent() bool { return true }
 
-// explain returns a [HandshakeError] if the cause of err is known, otherwise err.
+const (
+	otherSecret    = "the process at this address uses another secret or another cluster name; use the same name and secret on all members"
+	otherAuthority = "the certificates are signed by different authorities; use certificates of one authority on all members"
+	// The alert of a peer does not contain the reason.
+	otherCause = "its log shows the reason, for example a name that it does not allow, an expired certificate or an unknown authority"
+)
+
+// explain returns a [HandshakeError] if the cause of err is known, otherwise err. The text includes err,
+// unless err is about an authority that is derived from the cluster secret.
 func (t *TLS) explain(err error) error {
 	var header tls.RecordHeaderError
 	var unknown x509.UnknownAuthorityError
 	var remote *net.OpError
 	switch {
 	case errors.As(err, &header):
-		return &HandshakeError{"the other process does not use TLS between members; use the same secret or certificates on all members"}
+		return &HandshakeError{fmt.Sprintf(
+			"the other process does not use TLS between members; use the same secret or certificates on all members (%v)", err)}
+	case errors.As(err, &unknown) && t.fromSecret:
+		return &HandshakeError{otherSecret}
 	case errors.As(err, &unknown):
-		return &HandshakeError{t.untrusted}
+		return &HandshakeError{fmt.Sprintf("%s (%v)", otherAuthority, err)}
 	case errors.As(err, &remote) && remote.Op == "remote error":
-		return &HandshakeError{fmt.Sprintf("the other process rejected the certificate of this member (%v); %s", remote.Err, t.untrusted)}
+		cause := otherCause
+		if t.fromSecret {
+			cause = otherSecret
+		}
+		return &HandshakeError{fmt.Sprintf("the other process rejected the certificate of this member (%v); %s", remote, cause)}
 	}
 	return err
 }
