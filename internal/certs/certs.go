@@ -250,6 +250,8 @@ func (s *Source) Server(protocols ...string) (*tls.Config, error) {
 	}
 	cfg := s.files.base()
 	cfg.NextProtos = protocols
+	// Handshakes use GetConfigForClient. GetCertificate provides the certificate to the metrics.
+	cfg.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.reload().cert, nil }
 	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return s.handshakeConfig(hello, protocols), nil
 	}

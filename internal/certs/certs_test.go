@@ -264,6 +264,22 @@ func (l logLines) Write(b []byte) (int, error) { l.lines <- string(b); return le
 
 // New files are used from the next handshake. Invalid files are ignored, and each error is logged
 // once.
+// The metric for the expiry reads the current certificate without a handshake.
+func TestCertificateWithoutHandshake(t *testing.T) {
+	ca := newAuthority(t, "ca")
+	cert, key := ca.issue("server", "first", "127.0.0.1")
+	cfg := serverConfig(t, Files{Cert: cert, Key: key, CA: ca.path("ca.pem"), RequireClient: true})
+	if cfg.GetCertificate == nil {
+		t.Fatal("the configuration does not provide its certificate")
+	}
+	for _, want := range []string{"first", "the second"} {
+		ca.issue("server", want, "127.0.0.1")
+		if got, err := cfg.GetCertificate(new(tls.ClientHelloInfo)); err != nil || got.Leaf.Subject.CommonName != want {
+			t.Errorf("got another certificate than %q, error %v", want, err)
+		}
+	}
+}
+
 func TestReload(t *testing.T) {
 	ca, next := newAuthority(t, "ca"), newAuthority(t, "next")
 	cert, key := ca.issue("server", "first", "127.0.0.1")
