@@ -44,6 +44,9 @@ func milliseconds(d time.Duration) uint64 {
 	return uint64((d-1)/time.Millisecond) + 1
 }
 
+// seconds rounds a positive duration up, also the longest one.
+func seconds(d time.Duration) int64 { return int64((d-1)/time.Second) + 1 }
+
 func fromDelete(op *kv.Op) *pb.DeleteRangeRequest {
 	return &pb.DeleteRangeRequest{Key: op.Key, RangeEnd: op.End, PrevKv: op.PrevKV}
 }

@@ -50,7 +50,7 @@ func (c *Client) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 }
 
 func (c *Client) grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
-	req := &pb.LeaseGrantRequest{ID: int64(g.ID), TTL: int64((g.TTL + time.Second - 1) / time.Second)}
+	req := &pb.LeaseGrantRequest{ID: int64(g.ID), TTL: seconds(g.TTL)}
 	extension.Set(req, &extension.WriteRequest{Wanted: true, TtlMs: proto.Uint64(milliseconds(g.TTL))})
 	resp, err := call(ctx, c, neverRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseGrant, req))
 	if err != nil {
