@@ -60,9 +60,9 @@ type Capabilities struct {
 	PeerScheme func() string
 	// Backup writes a backup in Concord's format. If it returns an error, the backup is incomplete.
 	Backup func(ctx context.Context, w io.Writer) error
-	// RevisionAt returns the latest revision that is known to have existed at the given cluster
-	// time, or 0 if no retained revision is that old. The result can be the revision of a few
-	// seconds before that time.
+	// RevisionAt returns the latest revision that is known to have existed at a past moment, or 0 if
+	// that revision is unknown or compacted. The argument is the current cluster time minus the time
+	// since that moment. The result can be the revision of a few seconds earlier.
 	RevisionAt func(Time) Revision
 	// Image returns a view of the complete state of this member at one moment. The
 	// caller must close the view.

@@ -39,7 +39,8 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	rev := a.Capabilities.RevisionAt(now - kv.Time(ago.Milliseconds()))
 	if rev == 0 {
 		return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the store has no state from this time (parameter \"at\")"),
-			"use a later time; 'concord cluster reads' shows how long old states are retained")
+			"use a later time; 'concord cluster reads' shows how long old states are retained, "+
+				"and a member does not know the times before its own start")
 	}
 	return rev, nil
 }
