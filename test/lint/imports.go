@@ -85,8 +85,8 @@ var mayImport = map[string]string{
 	// Programs. Commands use the HTTP API only through package client.
 	"internal/certs": "internal/storage/vfs internal/textfile",
 	"internal/cli": ". kv client coord service server internal/align internal/api/dnsapi internal/api/wire internal/backup " +
-		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/migrate internal/pager " +
-		"internal/retry internal/spelling internal/telemetry/tracing internal/textfile",
+		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +
+		"internal/pager internal/retry internal/spelling internal/telemetry/tracing internal/textfile",
 	"cmd/concord": "internal/cli",
 	"concordtest": ". kv internal/storage/vfs internal/testhooks",
 }
