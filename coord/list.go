@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/pager"
@@ -45,9 +46,21 @@ type LockInfo struct {
 // List returns the holders and waiters of all locks and elections whose name starts with prefix.
 // An empty prefix selects all. The result is sorted by name, and then in the order in which the
 // clients acquire the lock. List reads all keys that start with prefix.
+//
+// A client of the lock NAME needs a permission only for the keys that start with NAME/. If the caller may
+// read only these keys, List with the prefix NAME returns the lock NAME and the locks below it.
 func List(ctx context.Context, s kv.KV, prefix string) ([]LockInfo, error) {
+	all, err := listKeys(ctx, s, prefix, prefix)
+	if errors.Is(err, kv.ErrPermissionDenied) && prefix != "" && !strings.HasSuffix(prefix, "/") {
+		return listKeys(ctx, s, prefix+"/", prefix)
+	}
+	return all, err
+}
+
+// listKeys returns the clients whose key starts with keyPrefix, and whose lock name starts with prefix.
+func listKeys(ctx context.Context, s kv.KV, keyPrefix, prefix string) ([]LockInfo, error) {
 	queues := map[string][]kv.KeyValue{}
-	for page, err := range pager.Pages(ctx, s, pager.Prefix(prefix)) {
+	for page, err := range pager.Pages(ctx, s, pager.Prefix(keyPrefix)) {
 		if err != nil {
 			return nil, err
 		}
