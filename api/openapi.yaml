@@ -12,6 +12,12 @@ info:
     names of sizes with _bytes. An empty request body is equal to {}. Unknown fields are
     rejected. The routes for keys also reject unknown parameters.
 
+    A JSON body is rejected if it repeats a name in an object, or contains invalid UTF-8 or
+    an unpaired surrogate such as \ud800. A body with a Content-Encoding such as gzip
+    receives the status 415. If-Match and If-None-Match apply to requests for one key in
+    /v1/keys. Other requests with these headers receive the status 400, except reads with
+    ETags in If-None-Match.
+
     If authentication is enabled, every request needs the header Authorization with
     "Bearer " and a token: an access token, or a login token of etcd's method
     Authenticate (POST /v3/auth/authenticate). A client certificate is also
@@ -292,8 +298,9 @@ paths:
       description: |-
         The response has the status 409 if another client holds the lock. After a successful
         response, the client must renew the lock before ttl_ms has passed, for example once
-        per third of this time. If the client disconnects while it waits, it loses its place
-        in the queue. If it disconnects later, the lock is released after ttl_ms.
+        per third of this time. If the request fails while it waits, or the client disconnects,
+        the client loses its place in the queue. After a failure of the member, this takes about
+        10 seconds at most. If the client disconnects later, the lock is released after ttl_ms.
 
         The lease in the response identifies the holder: every member accepts requests to renew
         and to release the lock. To write only while the lock is held, use POST /v1/txn with the
@@ -343,7 +350,7 @@ paths:
       description: The caller needs the permission to read the prefix _concord/services/.
       parameters:
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: Only instances with this tag. The parameter can be repeated.}
-        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are not healthy.}
+        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are not healthy. This is the default for format=prometheus.}
         - {name: format, in: query, schema: {type: string, enum: [json, prometheus, hosts, text]}, description: 'hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.'}
         - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
       responses:
@@ -368,7 +375,7 @@ paths:
       parameters:
         - {name: instance, in: path, required: true, schema: {type: string}, description: 'The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/.'}
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: Only instances with this tag. The parameter can be repeated.}
-        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are not healthy.}
+        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are not healthy. This is the default for format=prometheus.}
         - {name: format, in: query, schema: {type: string, enum: [json, prometheus, hosts, text]}, description: 'hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.'}
         - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
         - {name: watch, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Respond with an event stream.}
@@ -423,6 +430,7 @@ paths:
       description: |
         The response body is the value. With "Accept: application/json", it is a JSON object
         with the value and the revisions. The ETag is the revision of the last change.
+        A missing key has the status 404, also if the request has If-Match.
       parameters:
         - {$ref: "#/components/parameters/rev"}
         - {$ref: "#/components/parameters/at"}
@@ -431,7 +439,7 @@ paths:
         - {$ref: "#/components/parameters/IfNoneMatch"}
       responses:
         "200": {$ref: "#/components/responses/Value"}
-        "304": {description: "The key has not changed since the revision in If-None-Match. A request for JSON always receives the status 200 instead.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
+        "304": {description: "The key has not changed since the revision in If-None-Match.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
     put:
@@ -453,6 +461,7 @@ paths:
         Fields of the patch replace those of the value, and null removes a field. If the key
         does not exist, the patch is merged into an empty object. Concurrent patches lose no
         changes. The key retains its lease and its TTL, unless the request sets one of them.
+        Other patch formats, such as JSON Patch, receive the status 415.
       parameters:
         - {$ref: "#/components/parameters/ttl"}
         - {$ref: "#/components/parameters/lease"}
@@ -479,7 +488,7 @@ paths:
       description: |
         Without key, the response is a list of all keys that start with prefix. A long list is
         sent while it is read. After an error, the response then ends early, and its JSON is
-        incomplete.
+        incomplete. A list has no ETag.
       parameters:
         - {$ref: "#/components/parameters/key"}
         - {name: prefix, in: query, schema: {type: string}, description: List the keys that start with this text.}
@@ -500,7 +509,7 @@ paths:
             application/json: {schema: {}}
             text/plain: {schema: {type: string}}
             application/octet-stream: {schema: {}}
-        "304": {description: "The key has not changed since the revision in If-None-Match. A request for JSON always receives the status 200 instead.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
+        "304": {description: "The key has not changed since the revision in If-None-Match.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
     put:
@@ -581,8 +590,8 @@ components:
         The request had no effect, unless the message states that the result is
         unknown. Status codes: 400 invalid request, 401 not authenticated, 403 no
         permission, 404 not found, 405 wrong method, 409 not possible in the current
-        state, 413 request too large, 429 too many requests, 501 not supported by
-        this member, 503 no quorum.
+        state, 413 request too large, 415 unsupported format of the body, 429 too many
+        requests, 501 not supported by this member, 503 no quorum.
       content:
         application/json: {schema: {$ref: "#/components/schemas/Error"}}
     Value:
@@ -1106,6 +1115,7 @@ components:
             - TOO_MANY_TOKENS
             - LAST_ROOT
             - CONDITION_FAILED
+            - UNSUPPORTED_MEDIA
             - OTHER
     Revision:
       type: object

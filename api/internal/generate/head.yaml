@@ -10,6 +10,12 @@ info:
     names of sizes with _bytes. An empty request body is equal to {}. Unknown fields are
     rejected. The routes for keys also reject unknown parameters.
 
+    A JSON body is rejected if it repeats a name in an object, or contains invalid UTF-8 or
+    an unpaired surrogate such as \ud800. A body with a Content-Encoding such as gzip
+    receives the status 415. If-Match and If-None-Match apply to requests for one key in
+    /v1/keys. Other requests with these headers receive the status 400, except reads with
+    ETags in If-None-Match.
+
     If authentication is enabled, every request needs the header Authorization with
     "Bearer " and a token: an access token, or a login token of etcd's method
     Authenticate (POST /v3/auth/authenticate). A client certificate is also
@@ -24,7 +30,7 @@ components:
         The request had no effect, unless the message states that the result is
         unknown. Status codes: 400 invalid request, 401 not authenticated, 403 no
         permission, 404 not found, 405 wrong method, 409 not possible in the current
-        state, 413 request too large, 429 too many requests, 501 not supported by
-        this member, 503 no quorum.
+        state, 413 request too large, 415 unsupported format of the body, 429 too many
+        requests, 501 not supported by this member, 503 no quorum.
       content:
         application/json: {schema: {$ref: "#/components/schemas/Error"}}

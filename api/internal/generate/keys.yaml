@@ -11,6 +11,7 @@ paths:
       description: |
         The response body is the value. With "Accept: application/json", it is a JSON object
         with the value and the revisions. The ETag is the revision of the last change.
+        A missing key has the status 404, also if the request has If-Match.
       parameters:
         - {$ref: "#/components/parameters/rev"}
         - {$ref: "#/components/parameters/at"}
@@ -19,7 +20,7 @@ paths:
         - {$ref: "#/components/parameters/IfNoneMatch"}
       responses:
         "200": {$ref: "#/components/responses/Value"}
-        "304": {description: "The key has not changed since the revision in If-None-Match. A request for JSON always receives the status 200 instead.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
+        "304": {description: "The key has not changed since the revision in If-None-Match.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
     put:
@@ -41,6 +42,7 @@ paths:
         Fields of the patch replace those of the value, and null removes a field. If the key
         does not exist, the patch is merged into an empty object. Concurrent patches lose no
         changes. The key retains its lease and its TTL, unless the request sets one of them.
+        Other patch formats, such as JSON Patch, receive the status 415.
       parameters:
         - {$ref: "#/components/parameters/ttl"}
         - {$ref: "#/components/parameters/lease"}
@@ -67,7 +69,7 @@ paths:
       description: |
         Without key, the response is a list of all keys that start with prefix. A long list is
         sent while it is read. After an error, the response then ends early, and its JSON is
-        incomplete.
+        incomplete. A list has no ETag.
       parameters:
         - {$ref: "#/components/parameters/key"}
         - {name: prefix, in: query, schema: {type: string}, description: List the keys that start with this text.}
@@ -88,7 +90,7 @@ paths:
             application/json: {schema: {}}
             text/plain: {schema: {type: string}}
             application/octet-stream: {schema: {}}
-        "304": {description: "The key has not changed since the revision in If-None-Match. A request for JSON always receives the status 200 instead.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
+        "304": {description: "The key has not changed since the revision in If-None-Match.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
     put:

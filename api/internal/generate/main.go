@@ -52,7 +52,7 @@ func main() {
 func routes() []httpapi.Route {
 	return slices.Concat(
 		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil), keysapi.Routes(keysapi.Config{}),
-		locksapi.Routes(context.Background()), servicesapi.Routes(servicesapi.Config{}),
+		locksapi.Routes(context.Background(), nil), servicesapi.Routes(servicesapi.Config{}),
 	)
 }
 

@@ -47,7 +47,7 @@ func BindWriter[Q, A any](e *wire.Endpoint[Q, A], handle func(http.ResponseWrite
 		if !hasBody {
 			return handle(w, r, body)
 		}
-		err := ReadJSON(r.Body, body)
+		err := r.ReadJSON(body)
 		switch {
 		case err == nil:
 			return handle(w, r, body)

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -252,7 +251,7 @@ func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 // AcceptsEvents reports whether the client requests an event stream, as the EventSource of a browser does.
-func AcceptsEvents(r *http.Request) bool { return strings.Contains(r.Header.Get("Accept"), eventType) }
+func AcceptsEvents(r *http.Request) bool { return Accepts(r.Header, eventType) }
 
 func failedEvent(err error) Event {
 	body, _ := wire.ErrorOf(err)

@@ -2,21 +2,11 @@ package httpapi
 
 import (
 	"encoding/base64"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
 	"net/http"
 	"slices"
-	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/text/encoding"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/kv"
 )
 
 // WriteJSON sends v as the response.
@@ -52,42 +42,6 @@ var (
 	jsonType = []string{"application/json"}
 	noStore  = []string{"no-store"}
 )
-
-// ReadJSON decodes a request body. It rejects unknown fields, and text that is not valid UTF-8, which
-// encoding/json would change. An empty body is equal to {}. See also [DecodeText].
-func ReadJSON(body io.Reader, into any) error {
-	d := json.NewDecoder(transform.NewReader(DecodeText(body), encoding.UTF8Validator))
-	d.DisallowUnknownFields()
-	err := d.Decode(into)
-	if errors.Is(err, io.EOF) {
-		return nil
-	}
-	if err == nil {
-		if _, err = d.Token(); errors.Is(err, io.EOF) {
-			return nil
-		}
-		if !errors.As(err, new(*http.MaxBytesError)) {
-			err = errors.New("unexpected data after the JSON value")
-		}
-	}
-	var tooLarge *http.MaxBytesError
-	var wrongType *json.UnmarshalTypeError
-	switch {
-	case errors.As(err, &tooLarge):
-		return errTooLarge(tooLarge.Limit)
-	case errors.Is(err, encoding.ErrInvalidUTF8):
-		err = errors.New("the text is not valid UTF-8")
-	case errors.As(err, &wrongType) && wrongType.Field != "":
-		err = fmt.Errorf("the field %s has a JSON value of the wrong type or range: %s", wrongType.Field, wrongType.Value)
-	}
-	return kv.Errorf(kv.InvalidArgument, "invalid request body: %s", strings.TrimPrefix(err.Error(), "json: "))
-}
-
-// DecodeText returns a reader for a request body that can be a file of a Windows program. If the body starts with
-// a byte-order mark, the reader removes the mark and converts UTF-16 to UTF-8.
-func DecodeText(body io.Reader) io.Reader {
-	return transform.NewReader(body, unicode.BOMOverride(transform.Nop))
-}
 
 // AppendText appends the JSON field for the key or value b to out: "name":"text", or
 // "name_base64":"…" if b is not valid UTF-8.

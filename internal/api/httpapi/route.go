@@ -64,6 +64,9 @@ type Route struct {
 	// Events is true for a route that calls [Request.Stream]. Such a route accepts the login token
 	// also in a cookie, because browsers cannot set a header for an event stream. It has no timeout.
 	Events bool
+	// Conditional is true for a route whose handler evaluates If-Match and If-None-Match. For other routes,
+	// the server calls [Request.RejectConditions].
+	Conditional bool
 	// Declaration is nil for the handwritten routes, which serve raw values and streams.
 	Declaration *Declaration
 }
@@ -156,6 +159,9 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 	if r.Params, err = parseParams(r.URL.RawQuery, route); err != nil {
 		return err
 	}
+	if err := route.checkHeaders(w, r); err != nil {
+		return err
+	}
 	if route.Events && r.Method == http.MethodHead {
 		w.Header().Set("Content-Type", eventType)
 		return nil
@@ -191,7 +197,7 @@ func NoRoute(routes []Route) http.HandlerFunc {
 			allowed = methods[parent+"/{name}"]
 		}
 		if allowed != nil {
-			WriteMethodNotAllowed(w, r, allowed)
+			ServeOtherMethod(w, r, allowed)
 			return
 		}
 		shown := shorten(r.URL.Path)
@@ -208,9 +214,17 @@ func NoRoute(routes []Route) http.HandlerFunc {
 	}
 }
 
-// WriteMethodNotAllowed rejects a request whose path has only routes with other methods.
-func WriteMethodNotAllowed(w http.ResponseWriter, r *http.Request, allowed []string) {
-	w.Header().Set("Allow", strings.Join(allowed, ", "))
+// ServeOtherMethod responds to a request whose path has only routes with other methods. It lists these
+// methods, with the status 200 for OPTIONS and 405 otherwise.
+func ServeOtherMethod(w http.ResponseWriter, r *http.Request, allowed []string) {
+	listed := allowed
+	if get := slices.Index(allowed, http.MethodGet); get >= 0 {
+		listed = slices.Insert(slices.Clone(allowed), get+1, http.MethodHead)
+	}
+	w.Header().Set("Allow", strings.Join(listed, ", "))
+	if r.Method == http.MethodOptions {
+		return
+	}
 	err := kv.Errorf(kv.Unsupported, "%s is not for %s", r.Method, r.URL.Path)
 	body, _ := wire.ErrorOf(kv.WithNextStep(err, "use "+strings.Join(allowed, " or ")))
 	WriteJSON(w, http.StatusMethodNotAllowed, body)

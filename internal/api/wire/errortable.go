@@ -12,6 +12,9 @@ import (
 // ErrConditionFailed is the error of an HTTP request whose conditions do not match the current state.
 var ErrConditionFailed = &kv.Error{Code: kv.FailedPrecondition, Message: "the condition is false"}
 
+// ErrUnsupportedMedia is the error of an HTTP request whose body has an unsupported type or content coding.
+var ErrUnsupportedMedia = &kv.Error{Code: kv.InvalidArgument, Message: "the format of the request body is not supported"}
+
 // errorTable has one row for each error variable of package kv. It is searched from the top with
 // errors.Is, so the row of an error must be above the rows of the errors that it wraps. Clients depend
 // on the reasons and statuses: never change them.
@@ -223,6 +226,7 @@ var errorTable = []errorRow{
 	{err: kv.ErrTooManyTokens, reason: "TOO_MANY_TOKENS"},
 	{err: kv.ErrLastRoot, reason: "LAST_ROOT"},
 	{err: ErrConditionFailed, reason: "CONDITION_FAILED", http: http.StatusPreconditionFailed},
+	{err: ErrUnsupportedMedia, reason: "UNSUPPORTED_MEDIA", http: http.StatusUnsupportedMediaType},
 }
 
 // codeTable contains the statuses of errors whose row does not specify one, or that have no row.

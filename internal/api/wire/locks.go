@@ -39,8 +39,9 @@ var (
 		Summary: "Acquire a lock.",
 		Description: `The response has the status 409 if another client holds the lock. After a successful
 response, the client must renew the lock before ttl_ms has passed, for example once
-per third of this time. If the client disconnects while it waits, it loses its place
-in the queue. If it disconnects later, the lock is released after ttl_ms.
+per third of this time. If the request fails while it waits, or the client disconnects,
+the client loses its place in the queue. After a failure of the member, this takes about
+10 seconds at most. If the client disconnects later, the lock is released after ttl_ms.
 
 The lease in the response identifies the holder: every member accepts requests to renew
 and to release the lock. To write only while the lock is held, use POST /v1/txn with the

@@ -56,7 +56,7 @@ func errorVariables(t *testing.T) map[string]*kv.Error {
 			}
 		}
 	}
-	if want := len(table) - 1; len(found) != want { // without wire.ErrConditionFailed
+	if want := len(table) - 2; len(found) != want { // without wire.ErrConditionFailed and wire.ErrUnsupportedMedia
 		t.Fatalf("found %d variables, want %d", len(found), want)
 	}
 	return found

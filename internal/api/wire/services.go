@@ -15,7 +15,7 @@ const (
 
 var serviceQuery = []Param{
 	{Name: "tag", Schema: Repeated, Description: "Only instances with this tag. The parameter can be repeated."},
-	{Name: "all", Schema: Flag, Description: "Also instances that are not healthy."},
+	{Name: "all", Schema: Flag, Description: "Also instances that are not healthy. This is the default for format=prometheus."},
 	{
 		Name: "format", Schema: "type: string, enum: [json, prometheus, hosts, text]",
 		Description: "hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.",

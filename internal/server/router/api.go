@@ -27,7 +27,7 @@ func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 		keysapi.Routes(keysapi.Config{
 			Store: store, Capabilities: cfg.Capabilities, Limits: cfg.Limits, RequireLeader: p.gate.RequireLeader,
 		}),
-		locksapi.Routes(p.gate.Stopping()),
+		locksapi.Routes(p.gate.Stopping(), p.gate.Renewing(store)),
 		servicesapi.Routes(servicesapi.Config{
 			Store: p.gate.Renewing(store), Members: cfg.Cluster.Members, RequireLeader: p.gate.RequireLeader,
 			EventMemory: func(request context.Context) func(context.Context, int64) (func(), error) {
@@ -40,8 +40,9 @@ func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 	for i := range all {
 		p.handleREST(&all[i])
 	}
-	p.Public("GET "+httpapi.Prefix+"openapi.yaml", serveOpenAPI)
-	p.Public(httpapi.Prefix, httpapi.NoRoute(all))
+	description := httpapi.Route{Method: http.MethodGet, Path: httpapi.Prefix + "openapi.yaml"}
+	p.Public(description.Method+" "+description.Path, serveOpenAPI)
+	p.Public(httpapi.Prefix, httpapi.NoRoute(append(slices.Clip(all), description)))
 }
 
 func serveOpenAPI(w http.ResponseWriter, _ *http.Request) {
@@ -60,7 +61,7 @@ func (m restRoutes) serveOtherMethod(w http.ResponseWriter, r *http.Request) {
 			allowed = append(allowed, method)
 		}
 	}
-	httpapi.WriteMethodNotAllowed(w, r, allowed)
+	httpapi.ServeOtherMethod(w, r, allowed)
 }
 
 func (p *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -235,7 +235,7 @@ func TestMinimalCluster(t *testing.T) {
 
 func TestNoRoute(t *testing.T) {
 	w := request(t, new(fakeCluster), "DELETE /v1/cluster/autopilot", "")
-	if w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") != "GET, PUT" {
+	if w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") != "GET, HEAD, PUT" {
 		t.Errorf("%d %v", w.Code, w.Header())
 	}
 	if w := request(t, new(fakeCluster), "GET /v1/cluster/state", ""); w.Code != http.StatusNotFound || !strings.Contains(w.Body.String(), "GET /v1/cluster/status") {
@@ -279,7 +279,7 @@ func FuzzRead(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body string) {
 		var which wire.MemberRef
-		if err := httpapi.ReadJSON(strings.NewReader(body), &which); err != nil && kv.CodeOf(err) != kv.InvalidArgument {
+		if err := httpapi.DecodeJSON([]byte(body), &which); err != nil && kv.CodeOf(err) != kv.InvalidArgument {
 			t.Errorf("%q: %v", body, err)
 		}
 	})

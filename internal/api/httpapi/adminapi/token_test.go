@@ -256,7 +256,7 @@ func FuzzToken(f *testing.F) {
 	f.Add(`{"sha256":"` + strings.Repeat("0f", 32) + `","roles":["root"]}`)
 	f.Fuzz(func(t *testing.T, body string) {
 		var request wire.NewToken
-		if httpapi.ReadJSON(strings.NewReader(body), &request) != nil {
+		if httpapi.DecodeJSON([]byte(body), &request) != nil {
 			return
 		}
 		g := &fakeTokenStore{}

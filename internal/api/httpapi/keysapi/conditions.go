@@ -48,7 +48,7 @@ func parseETags(name string, lines []string) (t etags, err error) {
 		t.any = true
 		return t, nil
 	}
-	for rest != "" {
+	for rest = strings.TrimLeft(rest, ", \t"); rest != ""; { // a list can have empty elements
 		weak := strings.HasPrefix(rest, "W/")
 		rest = strings.TrimPrefix(rest, "W/")
 		var tag string
@@ -67,7 +67,8 @@ func parseETags(name string, lines []string) (t etags, err error) {
 		switch {
 		case parseErr != nil && !quoted:
 			return t, errETag(name)
-		case parseErr == nil && !(weak && name == "If-Match"): // If-Match requires strong ETags
+		case strconv.FormatInt(n, 10) != tag: // ETags are compared as text, so "02" is not "2"
+		case !weak || name != "If-Match": // If-Match requires strong ETags
 			t.revisions = append(t.revisions, kv.Revision(n))
 		}
 		rest = strings.TrimLeft(rest, " \t")

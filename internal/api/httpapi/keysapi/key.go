@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"strings"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
@@ -19,7 +18,7 @@ var (
 	jsonType   = []string{"application/json"}
 	binaryType = []string{"application/octet-stream"}
 	noSniff    = []string{"nosniff"}
-	revalidate = []string{"no-cache"} // caches must ask the member whether the ETag is still valid
+	noStore    = []string{"no-store"}
 )
 
 func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
@@ -39,10 +38,7 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	if len(res.KVs) == 0 {
-		if conditions.ifMatch.set {
-			return conditionFailed(w, key, nil)
-		}
+	if len(res.KVs) == 0 { // this error has priority over the conditions (RFC 9110, section 13.2.1)
 		return notFound(key)
 	}
 	k := &res.KVs[0]
@@ -51,16 +47,15 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 	h := w.Header()
 	h["Etag"] = []string{etag(k.ModRevision)}
-	h["Cache-Control"] = revalidate
+	// The raw value and its JSON form have the same ETag, so a cache that revalidates one of them could
+	// return the other. Therefore caches must not store either.
+	h["Cache-Control"] = noStore
 	h["Vary"] = append(h["Vary"], "Accept")
-	accept := r.Header["Accept"]
-	asJSON := len(accept) > 0 && wantsJSON(accept)
-	// The raw value and its JSON form have the same ETag, so an HTTP cache could confuse them.
-	// Therefore the JSON form is not cacheable and never has the status 304.
-	if !asJSON && conditions.ifNoneMatch.contains(k.ModRevision) {
+	if conditions.ifNoneMatch.contains(k.ModRevision) {
 		w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
+	asJSON := httpapi.Accepts(r.Header, "application/json")
 	if asJSON && len(k.Value) > httpapi.PartBytes {
 		send := httpapi.JSONParts(w)
 		send(appendRevision(sendFields(send, []byte{'{'}, k, res.Time, true), res.Revision))
@@ -68,7 +63,6 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 	body := k.Value
 	if asJSON {
-		h["Cache-Control"] = []string{"no-store"}
 		h["Content-Type"] = jsonType
 		body = appendRevision(appendFields([]byte{'{'}, k, res.Time, true), res.Revision)
 	} else {
@@ -91,19 +85,6 @@ func shown(key []byte) string {
 		return strconv.Quote(string(key[:most])) + "…"
 	}
 	return strconv.Quote(string(key))
-}
-
-// wantsJSON reports whether the Accept header lists application/json. Wildcards do not count.
-func wantsJSON(accept []string) bool {
-	for _, line := range accept {
-		for part := range strings.SplitSeq(line, ",") {
-			kind, _, _ := strings.Cut(part, ";")
-			if strings.EqualFold(strings.TrimSpace(kind), "application/json") {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // contentType returns the media type of a value: JSON for objects and arrays, text, or binary data. It
@@ -130,10 +111,6 @@ func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
 	conditions, err := conditionsOf(r.Header)
 	if err != nil {
 		return err
-	}
-	if r.Header.Get("Content-Range") != "" { // RFC 9110, section 14.5
-		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "PUT cannot replace a part of a value; nothing was done"),
-			"send the complete value, without the header Content-Range")
 	}
 	if op.Value, err = r.ReadBody(); err != nil {
 		return err
@@ -218,9 +195,9 @@ func (a *api) deleteOrClear(w http.ResponseWriter, r *httpapi.Request) error {
 		return errKeyAndPrefix()
 	case len(prefix) == 0:
 		return errEmptyPrefix()
-	case r.Header.Get("If-Match") != "" || r.Header.Get("If-None-Match") != "":
-		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "If-Match and If-None-Match apply to one key, not to a prefix; nothing was deleted"),
-			"use POST /v1/txn")
+	}
+	if err := r.RejectConditions(); err != nil {
+		return err
 	}
 	res, err := r.Store.Txn(r.Context(), kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: prefix, End: kv.Prefix(prefix)}}})
 	if err != nil {

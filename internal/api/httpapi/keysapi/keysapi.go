@@ -54,7 +54,7 @@ func Routes(cfg Config) []httpapi.Route {
 		{Method: http.MethodPatch, Serve: a.patch, Params: []string{"ttl", "lease"}, Body: min(body, maxPatch)},
 		{Method: http.MethodDelete, Serve: a.delete},
 	} {
-		r.Path = singlePath
+		r.Path, r.Conditional = singlePath, true
 		all = append(all, r)
 		r.Path, r.Params = allPath, append([]string{"key"}, r.Params...)
 		switch r.Method {

@@ -37,6 +37,9 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 		}
 		return a.get(w, r)
 	}
+	if err := r.RejectConditions(); err != nil {
+		return err
+	}
 	l := list{
 		Pager: pager.Pager{Store: r.Store, OneMember: true, Rest: kv.Range{KeysOnly: p.Flag("keys-only"), NoCount: true}},
 		ctx:   r.Context(), store: r.Store, prefix: []byte(p.Text("prefix")), after: []byte(p.Text("start-after")),

@@ -3,12 +3,15 @@ package keysapi
 import (
 	"bytes"
 	"encoding/json"
-	"io"
-	"mime"
+	"fmt"
 	"net/http"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -35,7 +38,7 @@ func (a *api) patch(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	change, err := readPatch(r)
+	change, err := readPatch(w, r)
 	if err != nil {
 		return err
 	}
@@ -72,24 +75,26 @@ func (a *api) patch(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 }
 
-func readPatch(r *httpapi.Request) ([]byte, error) {
-	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // an invalid type is empty
-	switch kind {
-	case "", "application/merge-patch+json", "application/json", "text/plain", "application/x-www-form-urlencoded":
+const mergePatchType = "application/merge-patch+json"
+
+func readPatch(w http.ResponseWriter, r *httpapi.Request) ([]byte, error) {
+	kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
+	switch strings.ToLower(strings.TrimSpace(kind)) {
+	case "", mergePatchType, "application/json", "text/plain", "application/x-www-form-urlencoded":
 		// The last type is curl's default.
 	default:
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "PATCH does not support the type %q; nothing was done", kind),
-			"send a JSON merge patch (RFC 7396) with Content-Type: application/merge-patch+json")
+		w.Header().Set("Accept-Patch", mergePatchType) // RFC 5789, section 2.2
+		return nil, kv.WithNextStep(fmt.Errorf("%w: PATCH with the type %.80q; nothing was done", wire.ErrUnsupportedMedia, kind),
+			"send a JSON merge patch (RFC 7396) with Content-Type: "+mergePatchType)
 	}
 	change, err := r.ReadBody()
 	if err != nil {
 		return nil, err
 	}
-	if change, err = io.ReadAll(httpapi.DecodeText(bytes.NewReader(change))); err != nil || !json.Valid(change) {
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request body is not valid JSON; nothing was done"),
-			`send the fields to change, as in {"port": 8080, "old": null}`)
+	if change, err = httpapi.JSONText(change); err != nil {
+		return nil, kv.WithNextStep(fmt.Errorf("%w; nothing was done", err), `send the fields to change, as in {"port": 8080, "old": null}`)
 	}
-	return bytes.TrimSpace(change), nil
+	return change, nil
 }
 
 // mergeMemory estimates the bytes needed to merge a JSON patch into the value of k, which may be
@@ -176,9 +181,14 @@ func parseObject(value []byte) (jsonObject, error) {
 		return o, nil
 	}
 	for d.More() {
+		start := d.InputOffset()
 		name, err := d.Token()
 		if err != nil {
 			return o, err
+		}
+		if quoted := value[start:d.InputOffset()]; !utf8.Valid(quoted) || textfile.UnpairedSurrogate(quoted) >= 0 {
+			err := kv.Errorf(kv.FailedPrecondition, "the merge would change a name in the value that is not valid Unicode; nothing was done")
+			return o, kv.WithNextStep(err, "replace the value with PUT")
 		}
 		var field json.RawMessage
 		if err := d.Decode(&field); err != nil {

@@ -22,13 +22,16 @@ func TestPatch(t *testing.T) {
 		{"PATCH /v1/keys/a", "If-Match: \"2\"", `{"y":3}`, 412, "exists at revision 3", "3"},
 		{"PATCH /v1/keys/a", "If-None-Match: *", `{"y":3}`, 412, "exists at revision 3", "3"},
 		{"PATCH /v1/keys/b", "If-Match: *", `{"y":3}`, 412, "does not exist", ""},
-		{"PATCH /v1/keys/a", "Content-Type: application/json-patch+json", `[]`, 400, "RFC 7396", ""},
+		{"PATCH /v1/keys/a", "Content-Type: application/json-patch+json", `[]`, 415, "RFC 7396", ""},
+		{"PATCH /v1/keys/a", "Content-Type: json patch", `[]`, 415, "RFC 7396", ""},
 		{"PATCH /v1/keys/a", "", `{y:1}`, 400, "not valid JSON", ""},
 		{"PATCH /v1/keys/a", "", ``, 400, "not valid JSON", ""},
 		{"PUT /v1/keys/c", "", "text", 201, `{"revision":4}` + "\n", ""},
 		{"PATCH /v1/keys/c", "", `{"y":1}`, 409, "is not JSON", ""},
 		{"PUT /v1/keys/d?ttl=1h", "", "{}", 201, `{"revision":5}` + "\n", ""},
 		{"PATCH /v1/keys/d", "", `{"y":1}`, 200, `{"revision":6}` + "\n", ""},
+		{"PUT /v1/keys/e", "", `{"x":1, "\ud800":1}`, 201, `{"revision":7}` + "\n", ""},
+		{"PATCH /v1/keys/e", "", `{"y":1}`, 409, "not valid Unicode", ""},
 	})
 	if k, err := m.node.Get(t.Context(), "d", kv.Strong); err != nil || k.Expires == 0 {
 		t.Errorf("got %+v and %v, want a key that retains its TTL", k, err)

@@ -19,7 +19,12 @@ import (
 // that description with a description of the client.
 type clientStore struct {
 	kv.Store
+	member kv.Store // see [Routes]
 	client map[string]any
+	// provisional is true if the key of the lock has its own TTL until [clientStore.confirm] is called.
+	provisional bool
+	// put writes the key of the lock without this TTL. It is nil until package coord writes the key.
+	put    atomic.Pointer[kv.Op]
 	retain atomic.Bool // do not revoke the lease, because the client holds the lock
 }
 
@@ -46,14 +51,23 @@ func (s *clientStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 				return kv.TxnResult{}, err
 			}
 			op.Value = value
+			if s.provisional {
+				final := *op
+				s.put.Store(&final)
+				*op = provisionalPut(final)
+			}
 		}
 	}
 	return s.Store.Txn(ctx, t)
 }
 
+// Revoke uses the rights of the member, because the token of the client can expire while the client waits.
 func (s *clientStore) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	if s.retain.Load() {
 		return kv.Header{}, nil
 	}
-	return s.Store.Revoke(ctx, id)
+	anonymous, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	return s.member.Revoke(anonymous, id)
 }

@@ -6,6 +6,7 @@
 package locksapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -28,12 +29,13 @@ const (
 
 type api struct {
 	stopping context.Context
+	member   kv.Store
 }
 
 // Routes returns the routes for locks. When the context in the argument stopping ends, all requests
-// that wait for a lock fail.
-func Routes(stopping context.Context) []httpapi.Route {
-	a := &api{stopping}
+// that wait for a lock fail. member must be safe for concurrent use, and must accept calls without a caller.
+func Routes(stopping context.Context, member kv.Store) []httpapi.Route {
+	a := &api{stopping, member}
 	return []httpapi.Route{
 		httpapi.BindRequest(&wire.ListLocks, list),
 		httpapi.BindRequest(&wire.GetLock, get),
@@ -57,7 +59,7 @@ func parseRequest(r *httpapi.Request) (q request, err error) {
 		return q, err
 	}
 	switch {
-	case httpapi.ReadJSON(r.Body, new(struct{})) != nil:
+	case r.ReadJSON(new(struct{})) != nil:
 		return q, invalid("the request body is not empty", "write the options as parameters, as in ?ttl=30s&wait=1m")
 	case !utf8.ValidString(r.Name):
 		return q, invalid("the name of the lock is not valid UTF-8", "use text as the name")
@@ -67,6 +69,8 @@ func parseRequest(r *httpapi.Request) (q request, err error) {
 		return q, invalid("the parameter wait is longer than "+maxWait.String(), "write a shorter time, and repeat the request")
 	case len(q.owner) > wire.MaxLockOwner:
 		return q, invalid("the parameter owner is longer than "+strconv.Itoa(wire.MaxLockOwner)+" bytes", "write a shorter text")
+	case !utf8.ValidString(q.owner):
+		return q, invalid("the parameter owner is not valid UTF-8", "use text as the owner")
 	case shared && p.Has("slots"):
 		return q, invalid("the parameters \"shared\" and \"slots\" cannot be combined", "remove one of them")
 	case p.Has("slots") && (slots < 1 || slots > math.MaxInt32):
@@ -86,36 +90,37 @@ func invalid(message, next string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s; nothing was done", message), next)
 }
 
-// acquire waits for a lock, and responds when the client holds it. If the client disconnects before, the
-// client loses its place in the queue.
+// acquire waits for a lock, and responds when the client holds it. If the request fails or the client
+// disconnects before, the client loses its place in the queue.
 func (a *api) acquire(r *httpapi.Request, _ *wire.None) (wire.Lock, error) {
 	q, err := parseRequest(r)
 	if err != nil {
 		return wire.Lock{}, err
 	}
-	s := &clientStore{Store: r.Store, client: describeClient(r, q.owner)}
+	s := &clientStore{Store: r.Store, member: a.member, client: describeClient(r, q.owner)}
+	s.provisional = q.wait > 0 && q.ttl > coord.DefaultTTL // a shorter lease expires soon enough
 	lease, err := coord.NewLease(r.Context(), s, q.ttl)
 	if err != nil {
 		return wire.Lock{}, err
 	}
 	ctx, cancel := a.waitContext(r, q.wait) // the time to create the lease does not count
 	defer cancel()
-	l, err := coord.Acquire(ctx, s, r.Name, append(q.options, coord.WithLeaseOf(lease))...)
+	// Close revokes the lease unless s.retain is set. If this fails, the lease expires.
+	defer func() { _ = lease.Close(ctx) }()
+	l, err := s.acquire(ctx, r.Name, append(q.options, coord.WithLeaseOf(lease)))
 	if err != nil {
-		_ = lease.Close(ctx) // if this fails, the lease expires
 		return wire.Lock{}, acquireError(ctx, err, q.wait)
 	}
-	// From here on, the client renews the lease.
-	s.retain.Store(true)
-	_ = lease.Close(ctx) // only ends the renewals
-	uncanceled := context.WithoutCancel(ctx)
-	renewed, err := r.Store.KeepAlive(uncanceled, lease.ID())
-	if err != nil {
-		// Release the lock here. The client cannot release it, because the error response does not
-		// contain the lease ID.
-		_, _ = r.Store.Revoke(uncanceled, lease.ID()) // if this fails, the lease expires
+	last, cancelLast := context.WithTimeout(context.WithoutCancel(ctx), httpapi.CallTimeout)
+	defer cancelLast()
+	if err := s.confirm(last, l); err != nil {
 		return wire.Lock{}, lost(err)
 	}
+	renewed, err := r.Store.KeepAlive(last, lease.ID())
+	if err = cmp.Or(err, r.Request.Context().Err()); err != nil {
+		return wire.Lock{}, lost(err)
+	}
+	s.retain.Store(true) // from here on, the client renews the lease
 	return wire.Lock{Name: r.Name, Key: l.Key(), Token: l.Token(), Lease: lease.ID().String(), TTLMillis: renewed.TTL.Milliseconds()}, nil
 }
 

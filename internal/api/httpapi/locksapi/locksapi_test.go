@@ -228,6 +228,7 @@ func TestInvalidRequests(t *testing.T) {
 		"POST /v1/locks/a?lease=7":                           "unknown parameter",
 		"POST /v1/locks/a?owner=" + strings.Repeat("x", 300): "longer than 256 bytes",
 		"POST /v1/locks/" + strings.Repeat("x", 5000):        "key is too large",
+		"POST /v1/locks/a?owner=%ff":                         "not valid UTF-8",
 		"PUT /v1/locks/a":                                    "the parameter lease is missing",
 		"PUT /v1/locks/a?lease=x":                            "not a lease ID",
 		"DELETE /v1/locks/a?lease=-1":                        "not a lease ID",
@@ -244,4 +245,39 @@ func TestInvalidRequests(t *testing.T) {
 		t.Errorf("options in the body: got %s, want 400", resp.Status)
 	}
 	m.want("GET /v1/locks", 200, `{"locks":[]}`)
+}
+
+// The key of a waiting client must expire soon unless its member refreshes it. The key of a holder must not.
+func TestWaiterWithLongLease(t *testing.T) {
+	m := start(t)
+	first := m.want("POST /v1/locks/a?ttl=10m", 200, "")
+	acquired := make(chan response, 1)
+	go func() {
+		r, _ := m.send(t.Context(), "POST /v1/locks/a?ttl=10m&wait=1m&owner=me")
+		acquired <- r
+	}()
+	m.awaitClients(2)
+	waiter := m.want("GET /v1/locks/a", 200, `"process":"me"`).Locks[1]
+	key := "a/" + strings.TrimLeft(waiter.Lease, "0")
+	read := func() (kv.KeyValue, kv.Time) {
+		res, err := m.node.Range(t.Context(), kv.Range{Key: []byte(key)})
+		if err != nil || len(res.KVs) != 1 {
+			t.Fatalf("got %v and %v, want the key %s", res.KVs, err, key)
+		}
+		return res.KVs[0], res.Time
+	}
+	waiting, now := read()
+	if waiting.Expires == 0 || waiting.Expires.Sub(now) > 10*time.Second {
+		t.Fatalf("the key of the waiter expires at %d, want at most 10 s after %d", waiting.Expires, now)
+	}
+	for k := waiting; k.Expires == waiting.Expires; k, _ = read() { // ends at the latest when the key expires
+		time.Sleep(20 * time.Millisecond)
+	}
+	m.want("DELETE /v1/locks/a?lease="+first.Lease, 200, "")
+	if r := <-acquired; r.status != 200 || r.Token != waiting.CreateRevision || r.TTL != 600_000 {
+		t.Errorf("got %+v, want the token %d and a TTL of 10 minutes", r, waiting.CreateRevision)
+	}
+	if held, _ := read(); held.Expires != 0 || held.Lease != waiting.Lease {
+		t.Errorf("the holder has the key %+v, want the lease %v and no TTL", held, waiting.Lease)
+	}
 }

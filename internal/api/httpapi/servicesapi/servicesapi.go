@@ -70,6 +70,9 @@ func parseQuery(p *httpapi.Params) (q query, err error) {
 	if !p.Has("format") {
 		q.format = wire.FormatJSON
 	}
+	if q.format == wire.FormatPrometheus && !p.Has("all") {
+		q.all = true // Prometheus can alert on a failed instance only while the instance is a target
+	}
 	switch {
 	case contentTypes[q.format] == "":
 		return q, invalid(`unknown value of the parameter "format"`, "use json, prometheus, hosts or text")

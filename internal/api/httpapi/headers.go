@@ -1,0 +1,79 @@
+package httpapi
+
+import (
+	"fmt"
+	"iter"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+// checkHeaders rejects a request with a header that changes its meaning, and that the route would ignore.
+func (route *Route) checkHeaders(w http.ResponseWriter, r *Request) error {
+	if r.ContentLength != 0 {
+		for coding := range elements(r.Header["Content-Encoding"]) {
+			if !strings.EqualFold(coding, "identity") {
+				w.Header().Set("Accept-Encoding", "identity") // RFC 9110, section 12.5.3
+				return kv.WithNextStep(fmt.Errorf("%w: Content-Encoding %q; nothing was done", wire.ErrUnsupportedMedia, shorten(coding)),
+					"send the body uncompressed; to store compressed bytes as a value, omit the header Content-Encoding")
+			}
+		}
+	}
+	if !r.isRead() && r.Header.Get("Content-Range") != "" { // RFC 9110, section 14.5
+		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s cannot replace a part of a value; nothing was done", r.Method),
+			"send the complete value, without the header Content-Range")
+	}
+	if route.Conditional {
+		return nil
+	}
+	return r.RejectConditions()
+}
+
+func (r *Request) isRead() bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }
+
+// RejectConditions returns an error if a request for a resource without an ETag has a precondition. It
+// accepts a read with ETags in If-None-Match: caches send such reads, and their condition is true.
+func (r *Request) RejectConditions() error {
+	noneMatch := r.Header["If-None-Match"]
+	if len(r.Header["If-Match"]) == 0 && (len(noneMatch) == 0 || r.isRead() && noneMatch[0] != "*") {
+		return nil
+	}
+	return kv.WithNextStep(
+		kv.Errorf(kv.InvalidArgument, "If-Match and If-None-Match apply only to requests for one key in /v1/keys; nothing was done"),
+		`remove the header; to change keys on a condition, use POST /v1/txn with the field "if"`)
+}
+
+// Accepts reports whether the header Accept lists a media type with a weight above 0 (RFC 9110, section
+// 12.4.2). Wildcards do not count.
+func Accepts(h http.Header, mediaType string) bool {
+	for element := range elements(h["Accept"]) {
+		kind, params, _ := strings.Cut(strings.ToLower(element), ";")
+		if strings.TrimSpace(kind) != mediaType {
+			continue
+		}
+		for param := range strings.SplitSeq(params, ";") {
+			if weight, ok := strings.CutPrefix(strings.TrimSpace(param), "q="); ok {
+				q, err := strconv.ParseFloat(weight, 64)
+				return err != nil || q > 0
+			}
+		}
+		return true
+	}
+	return false
+}
+
+// elements yields the elements of a header that is a comma-separated list, except empty ones.
+func elements(lines []string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, line := range lines {
+			for element := range strings.SplitSeq(line, ",") {
+				if element = strings.TrimSpace(element); element != "" && !yield(element) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,72 @@
+package locksapi
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The lease of a waiting client can last hours, and the client does not know its ID. If the member fails,
+// nobody revokes the lease. Therefore the key of the client also has the TTL provisionalTTL, and the member
+// writes the key again after each refreshInterval.
+const (
+	provisionalTTL  = 6 * time.Second
+	refreshInterval = provisionalTTL / 3
+)
+
+// provisionalPut adds the TTL to a put. It also adds a space to the JSON value, so that a comparison can
+// distinguish a provisional key from a confirmed one.
+func provisionalPut(put kv.Op) kv.Op {
+	put.TTL, put.Value = provisionalTTL, append(slices.Clip(put.Value), ' ')
+	return put
+}
+
+// acquire calls [coord.Acquire], and refreshes the provisional key in the meantime.
+func (s *clientStore) acquire(ctx context.Context, name string, options []coord.Option) (*coord.Lock, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var refresher sync.WaitGroup
+	defer refresher.Wait()
+	defer cancel(nil)
+	if s.provisional {
+		refresher.Go(func() {
+			for retry.Sleep(ctx, refreshInterval) {
+				if err := s.refresh(ctx); err != nil && !retry.Temporary(err) {
+					cancel(err)
+				}
+			}
+		})
+	}
+	return coord.Acquire(ctx, s, name, options...)
+}
+
+// refresh restarts the TTL of the key. It has no effect if the key is missing or confirmed, because the
+// store can execute a canceled refresh after the confirmation.
+func (s *clientStore) refresh(ctx context.Context) error {
+	final := s.put.Load()
+	if final == nil {
+		return nil
+	}
+	put := provisionalPut(*final)
+	_, err := s.member.Txn(ctx, kv.Txn{
+		Compare: []kv.Compare{{Key: put.Key, Target: kv.CompareValue, Relation: kv.Equal, Value: put.Value}},
+		Success: []kv.Op{put},
+	})
+	return err
+}
+
+// confirm removes the TTL from the key of an acquired lock. The key then exists as long as its lease.
+func (s *clientStore) confirm(ctx context.Context, l *coord.Lock) error {
+	if !s.provisional {
+		return nil
+	}
+	res, err := s.Store.Txn(ctx, kv.Txn{Compare: []kv.Compare{l.Held()}, Success: []kv.Op{*s.put.Load()}})
+	if err == nil && !res.Succeeded {
+		return kv.WithNextStep(coord.ErrLost, "send the request again")
+	}
+	return err
+}
