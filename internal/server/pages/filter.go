@@ -82,7 +82,8 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf(originRejectedText, origin), http.StatusForbidden)
 		return
 	}
-	if r.Method == http.MethodOptions {
+	// A browser's preflight request ends here. The router lists the methods of the HTTP API for other clients.
+	if r.Method == http.MethodOptions && (r.Header.Get("Origin") != "" || !strings.HasPrefix(r.URL.Path, httpapi.Prefix)) {
 		return
 	}
 	a.next.ServeHTTP(w, r)
