@@ -73,8 +73,9 @@ rotation: ## change the cluster secret of three members twice while clients writ
 	go test -tags long ./cmd/concord -run '^TestRotation$$' -count=1 -v -timeout 30m
 
 .PHONY: upgrade
-upgrade: ## upgrade a cluster from the released version member by member while clients write
-	go -C test/programs run ./upgrade
+upgrade: ## upgrade a cluster from each released commit member by member while clients write
+	go -C test/programs run ./upgrade -release 97e1580
+	go -C test/programs run ./upgrade -release a1e7b4b0
 
 .PHONY: limits
 limits: ## test a member with clients that use many connections, watches and large results (needs ulimit -n 11000)
