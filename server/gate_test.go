@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -36,13 +37,14 @@ func addInvalidFilter(m protoreflect.Message) {
 
 // requestWithoutBody sends the header of a request, but never its body. It returns the first
 // response, which is "100 Continue" if the server reads the body.
-func requestWithoutBody(t *testing.T, p *memberServer, method, target, token string) (code int, text string) {
+func requestWithoutBody(t *testing.T, p *memberServer, method, target, token string, length int) (code int, text string) {
 	t.Helper()
 	c, err := net.Dial("tcp", p.Addrs()[0].String())
 	must(t, err)
 	defer c.Close()
 	must(t, c.SetDeadline(time.Now().Add(callTimeout)))
-	header := "Host: localhost\r\nConnection: close\r\nContent-Type: application/json\r\nExpect: 100-continue\r\nContent-Length: 1000\r\n"
+	header := "Host: localhost\r\nConnection: close\r\nContent-Type: application/json\r\nExpect: 100-continue\r\n"
+	header += fmt.Sprintf("Content-Length: %d\r\n", length)
 	if token != "" {
 		header += "Authorization: Bearer " + token + "\r\n"
 	}
@@ -81,10 +83,33 @@ func TestCallerIsCheckedFirst(t *testing.T) {
 			if wildcard {
 				path += "name"
 			}
-			code, text := requestWithoutBody(t, p, route.Method, path+"?where="+url.QueryEscape(invalidFilter), token)
+			code, text := requestWithoutBody(t, p, route.Method, path+"?where="+url.QueryEscape(invalidFilter), token, 1000)
 			if code != http.StatusUnauthorized || rejectionIn(text) != want {
 				t.Errorf("%s %s with the token %q: %d %s, want 401 with %q", route.Method, route.Path, token, code, text, want)
 			}
 		}
 	}
+}
+
+// The gateway decodes a small request before it checks the caller, because etcd reports an invalid request
+// first. It must not read a large one.
+func TestGatewayChecksCallerOfLargeBody(t *testing.T) {
+	f := newRightsCluster(t)
+	p := f.members[0]
+	for token, want := range map[string]string{"": nobody, kv.NewSecretToken(): badToken} {
+		if code, text := requestWithoutBody(t, p, http.MethodPost, "/v3/kv/put", token, 16<<20); rejectionIn(text) != want {
+			t.Errorf("with the token %q: %d %s, want %q", token, code, text, want)
+		}
+	}
+	// Without a length, only the size shows whether the request is decoded. This body is not valid JSON.
+	for size, rejected := range map[int]bool{100: false, 100 << 10: true} {
+		resp, err := http.Post(p.base+"/v3/kv/put", "application/json", io.MultiReader(strings.NewReader(strings.Repeat("x", size))))
+		must(t, err)
+		text, err := io.ReadAll(resp.Body)
+		must(t, errors.Join(err, resp.Body.Close()))
+		if got := strings.Contains(string(text), nobody); got != rejected {
+			t.Errorf("%d bytes in chunks: %s; want a rejection of the caller: %v", size, text, rejected)
+		}
+	}
+	http.DefaultClient.CloseIdleConnections()
 }

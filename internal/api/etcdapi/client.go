@@ -28,12 +28,12 @@ const ConnHeader = "x-concord-connection"
 
 // ClientOf returns the sender of the gRPC call with the context ctx.
 func ClientOf(ctx context.Context) gate.Client {
-	return gate.Client{Credentials: credentialsOf(ctx), Origin: OriginOf(ctx)}
+	return gate.Client{Credentials: CredentialsOf(ctx), Origin: OriginOf(ctx)}
 }
 
-// credentialsOf returns the token of a call or, without a token, its client certificate. It reads
+// CredentialsOf returns the token of a call or, without a token, its client certificate. It reads
 // the same metadata keys as etcd.
-func credentialsOf(ctx context.Context) gate.Credentials {
+func CredentialsOf(ctx context.Context) gate.Credentials {
 	values := metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC)
 	if len(values) == 0 {
 		values = metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameSwagger)
@@ -78,13 +78,13 @@ func OriginOf(ctx context.Context) gate.Origin {
 
 // withCaller adds the caller of a gRPC call to its context; see [gate.Gate.Identify].
 func (a *API) withCaller(ctx context.Context) (context.Context, error) {
-	return a.gate.Identify(ctx, credentialsOf(ctx))
+	return a.gate.Identify(ctx, CredentialsOf(ctx))
 }
 
 func (a *API) authorize(ctx context.Context, need right) (context.Context, error) {
 	if need < firstRight {
 		return ctx, errMethodWithoutRight
 	}
-	ctx, err := a.gate.Authorize(ctx, credentialsOf(ctx), kv.Right(need-firstRight))
+	ctx, err := a.gate.Authorize(ctx, CredentialsOf(ctx), kv.Right(need-firstRight))
 	return ctx, toStatus(err)
 }

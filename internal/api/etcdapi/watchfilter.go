@@ -26,7 +26,7 @@ func (a *API) withFilter(w *watch, r *kv.WatchRequest, x *extension.WatchCreateR
 	}
 	f := &filteredWatch{to: w, selection: filter.Selection{Changed: x.Changed}, omitPrev: x.OmitPrev || !r.PrevKV, notified: time.Now()}
 	if x.Where != "" {
-		if _, err = a.gate.Authorize(w.stream.ctx, credentialsOf(w.stream.ctx), kv.AnyUser); err != nil { // before the expensive compilation
+		if _, err = a.gate.Authorize(w.stream.ctx, CredentialsOf(w.stream.ctx), kv.AnyUser); err != nil { // before the expensive compilation
 			return nil, err
 		}
 		if f.selection.Where, err = a.filters.Compile(x.Where); err != nil {

@@ -27,6 +27,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/wire"
 )
 
 const (
@@ -57,6 +58,7 @@ type Limits interface {
 // Gateway is the [http.Handler] for the paths below [Prefix].
 type Gateway struct {
 	// Set by New, then read only.
+	gate   *gate.Gate
 	pipe   *bufconn.Listener
 	conn   *grpc.ClientConn
 	mux    *runtime.ServeMux
@@ -75,8 +77,8 @@ type Gateway struct {
 // New returns a gateway. The caller must serve gRPC on its [Gateway.Listener]. limit is the maximum
 // size of a protobuf request, and elements the maximum number of comparisons and operations in a
 // transaction and its nested transactions.
-func New(limit int64, elements int, limits Limits) (*Gateway, error) {
-	g := &Gateway{pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, limits: limits}
+func New(entrance *gate.Gate, limit int64, elements int, limits Limits) (*Gateway, error) {
+	g := &Gateway{gate: entrance, pipe: bufconn.Listen(pipeBytes), limit: limit * jsonGrowth, limits: limits}
 	g.stopping, g.stopReading = context.WithCancel(context.Background())
 	g.killed, g.kill = context.WithCancel(context.Background())
 	var err error
@@ -217,6 +219,12 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer g.limits.LimitStreamBody(r, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })()
 	} else {
 		defer g.limits.LimitBody(w, r, g.limit)()
+		if err := g.admit(r); err != nil {
+			w.Header().Set("Connection", "close") // the body is not read
+			_, out := runtime.MarshalerForRequest(g.mux, r)
+			runtime.HTTPError(r.Context(), g.mux, out, w, r, wire.ToStatus(err))
+			return
+		}
 	}
 	g.mux.ServeHTTP(w, r)
 }

@@ -34,7 +34,7 @@ const bearer = "Bearer"
 
 // serveWebsocket serves a websocket. The client's messages form the body of a POST request, and
 // each line of the response becomes one message. As in etcd (grpc-websocket-proxy), the token is
-// the second websocket protocol, or a cookie.
+// the second websocket protocol, or a cookie. Programs can also use the header Authorization.
 func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	g.websockets.Add(1)
 	defer g.websockets.Done()
@@ -88,7 +88,7 @@ func (g *Gateway) serveMessages(ws *websocket.Conn, r *http.Request) {
 // websocketHeader returns the header for the gateway request that the websocket request r starts.
 func websocketHeader(r *http.Request) http.Header {
 	h := http.Header{}
-	for _, name := range []string{"Origin", "Referer"} {
+	for _, name := range []string{"Origin", "Referer", "Authorization"} {
 		if v := r.Header.Values(name); len(v) > 0 {
 			h[name] = v
 		}

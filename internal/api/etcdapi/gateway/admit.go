@@ -1,0 +1,37 @@
+package gateway
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+
+	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/kv"
+)
+
+// anonymousBytes is the size of the largest body that the gateway decodes for a caller without valid
+// credentials. Small requests reach their gRPC method, so that a login works, and errors have etcd's order.
+const anonymousBytes = 64 << 10
+
+// admit returns an error if the body of r is large and its caller is not authenticated.
+func (g *Gateway) admit(r *http.Request) error {
+	if r.ContentLength >= 0 && r.ContentLength <= anonymousBytes {
+		return nil
+	}
+	ctx, err := runtime.AnnotateIncomingContext(r.Context(), g.mux, r, r.URL.Path)
+	if err != nil {
+		return err
+	}
+	_, rejected := g.gate.Authorize(ctx, etcdapi.CredentialsOf(ctx), kv.AnyUser)
+	if rejected == nil || r.ContentLength > 0 {
+		return rejected
+	}
+	body, err := io.ReadAll(io.LimitReader(r.Body, anonymousBytes+1)) // the length is unknown
+	if err != nil || len(body) > anonymousBytes {
+		return rejected
+	}
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	return nil
+}
