@@ -1114,6 +1114,8 @@ components:
             - TOKEN_NOT_FOUND
             - TOO_MANY_TOKENS
             - LAST_ROOT
+            - LOCK_HELD
+            - LOCK_LOST
             - CONDITION_FAILED
             - UNSUPPORTED_MEDIA
             - OTHER

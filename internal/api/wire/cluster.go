@@ -227,6 +227,14 @@ func OptionalMillis(d *time.Duration) *int64 {
 	return &n
 }
 
+// CheckMillis returns an error if the optional field with this name does not fit into a duration.
+func CheckMillis(name string, millis *int64) error {
+	if millis != nil && duration(*millis).Milliseconds() != *millis {
+		return kv.Errorf(kv.InvalidArgument, "invalid %s %d: the maximum is %d; nothing was done", name, *millis, kv.MaxTTL.Milliseconds())
+	}
+	return nil
+}
+
 func duration(millis int64) time.Duration { return time.Duration(millis) * time.Millisecond }
 
 // LogLevel is the minimum level of a member's log output.

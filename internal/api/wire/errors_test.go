@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -114,5 +115,14 @@ func TestHTTPStatusAndAdvice(t *testing.T) {
 func TestPlainErrorsUseFixedStatus(t *testing.T) {
 	if got := ToStatus(kv.ErrLeaseNotFound); got != rpctypes.ErrGRPCLeaseNotFound {
 		t.Errorf("got %#v, want etcd's own value", got)
+	}
+}
+
+// A client of a lock must stop its work after one of these errors, and can wait after the other.
+func TestReasonsOfLocks(t *testing.T) {
+	for want, err := range map[string]error{"LOCK_HELD": coord.ErrHeld, "LOCK_LOST": coord.ErrLost} {
+		if e, _ := ErrorOf(kv.WithNextStep(err, "wait")); e.Reason != want || !errors.Is(e.Err(), err) {
+			t.Errorf("%v has the reason %s, want %s", err, e.Reason, want)
+		}
 	}
 }

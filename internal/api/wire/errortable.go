@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -225,6 +226,8 @@ var errorTable = []errorRow{
 	},
 	{err: kv.ErrTooManyTokens, reason: "TOO_MANY_TOKENS"},
 	{err: kv.ErrLastRoot, reason: "LAST_ROOT"},
+	{err: coord.ErrHeld, reason: "LOCK_HELD"},
+	{err: coord.ErrLost, reason: "LOCK_LOST"},
 	{err: ErrConditionFailed, reason: "CONDITION_FAILED", http: http.StatusPreconditionFailed},
 	{err: ErrUnsupportedMedia, reason: "UNSUPPORTED_MEDIA", http: http.StatusUnsupportedMediaType},
 }

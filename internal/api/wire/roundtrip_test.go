@@ -56,7 +56,7 @@ func errorVariables(t *testing.T) map[string]*kv.Error {
 			}
 		}
 	}
-	if want := len(table) - 2; len(found) != want { // without wire.ErrConditionFailed and wire.ErrUnsupportedMedia
+	if want := len(table) - 4; len(found) != want { // without two errors of package wire and two of package coord
 		t.Fatalf("found %d variables, want %d", len(found), want)
 	}
 	return found

@@ -80,6 +80,9 @@ func (a *api) autopilot(ctx context.Context, _ *wire.None) (out wire.Autopilot, 
 }
 
 func (a *api) setAutopilot(ctx context.Context, c *wire.AutopilotChange) (out wire.Autopilot, err error) {
+	if err := wire.CheckMillis("dead_after_ms", c.DeadAfterMillis); err != nil {
+		return out, err
+	}
 	p, err := supported(a.caps.Autopilot)
 	if err != nil {
 		return out, err
@@ -237,6 +240,9 @@ func (a *api) reads(ctx context.Context, _ *wire.None) (out wire.Reads, err erro
 }
 
 func (a *api) setReads(ctx context.Context, c *wire.ReadsChange) (out wire.Reads, err error) {
+	if err := wire.CheckMillis("history_ms", c.HistoryMillis); err != nil {
+		return out, err
+	}
 	p, err := supported(a.caps.ReadSettings)
 	if err != nil {
 		return out, err

@@ -284,3 +284,15 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+// A number of milliseconds that does not fit into a duration must not become a short duration.
+func TestDurationOverflow(t *testing.T) {
+	for route, field := range map[string]string{"PUT /v1/cluster/reads": "history_ms", "PUT /v1/cluster/autopilot": "dead_after_ms"} {
+		for _, millis := range []string{"18446744075710", "4611686018427387904", "-18446744071710"} {
+			w := request(t, &fakeCluster{}, route, `{"`+field+`":`+millis+`}`)
+			if w.Code != 400 || !strings.Contains(w.Body.String(), field) {
+				t.Errorf("%s with %s ms: %d %s, want 400", route, millis, w.Code, w.Body)
+			}
+		}
+	}
+}
