@@ -21,9 +21,6 @@ type Options struct {
 	// result may increase until the context ends. A guard process enforces the deadline while this
 	// process is suspended, and kills the program and its descendants if this process is killed.
 	Deadline func() time.Time
-	// Marker is an optional entry NAME=VALUE of the program's environment that no unrelated process
-	// has. On Linux, the guard process uses it to find descendants whose parent has ended.
-	Marker string
 	// WholeGroup means that Run returns only after all processes in the process group have ended.
 	// Otherwise, Run returns when the program has ended, and its background processes continue.
 	WholeGroup bool

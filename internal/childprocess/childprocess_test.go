@@ -38,7 +38,6 @@ func TestMain(m *testing.M) {
 	o := childprocess.Options{WholeGroup: os.Getenv("WHOLE_GROUP") != "", Interrupted: ctx}
 	o.OnRemaining = func() { os.Stderr.WriteString("remaining\n") }
 	if file := os.Getenv("EXPIRED_IF"); file != "" {
-		o.Marker = "EXPIRED_IF=" + file
 		o.Deadline = func() time.Time {
 			if _, err := os.Stat(file); err == nil {
 				return time.Now().Add(-time.Second)

@@ -6,16 +6,28 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
+// inheritedChildren reports whether this process had children before its first program, for example after
+// 'helper & exec concord' in a script.
+var inheritedChildren = sync.OnceValue(reapChildren)
+
 // adoptOrphans makes this process the parent of all orphans among its descendants, so that they remain
 // in the family. It is called before the program starts: the existing descendants, such as the daemons
 // of an earlier program, are unrelated.
-func (f *family) adoptOrphans() {
+//
+// An orphan does not show who has started it. If other processes can also leave orphans to this process,
+// only the group and the marker identify the family. As PID 1, a guarded program still claims all orphans,
+// because no process may outlive a lock.
+func (f *family) adoptOrphans(guarded bool) {
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // without it, only the orphans in the group are found
+	if inheritedChildren() || os.Getpid() == 1 && !guarded {
+		return
+	}
 	f.unrelated = map[int]bool{}
 	if !reapChildren() {
 		return

@@ -118,6 +118,38 @@ func TestEarlierDaemon(t *testing.T) {
 	}
 }
 
+// TestForeignDaemon checks that the end of a program does not affect a daemon of a process that this
+// process has inherited from a script with exec.
+func TestForeignDaemon(t *testing.T) {
+	r := newRunner(t, `sh -c "$SLEEPER" & wait`)
+	r.Path, r.Args = "/bin/sh", append([]string{"sh", "-c", `exec 3<&0; (read x <&3; setsid sh -c "$SLEEPER" &) & exec "$@"`, "sh"}, r.Args...)
+	r.start()
+	worker := r.readPID()
+	r.in.Close()
+	daemon := r.readPID()
+	processtest.Await(t, "the adoption of the daemon", func() bool {
+		status, _ := os.ReadFile("/proc/" + strconv.Itoa(daemon) + "/status")
+		return strings.Contains(string(status), "PPid:\t"+strconv.Itoa(r.Process.Pid)+"\n")
+	})
+	r.signal(syscall.SIGTERM)
+	r.awaitExit(143)
+	if processtest.Ended(daemon) || !processtest.Ended(worker) {
+		t.Errorf("ended: foreign daemon %v, worker %v; want false, true", processtest.Ended(daemon), processtest.Ended(worker))
+	}
+}
+
+// TestDaemonOfInnerRun checks that the guard of an outer Run finds a daemon that an inner Run has left behind.
+func TestDaemonOfInnerRun(t *testing.T) {
+	dir := t.TempDir()
+	r := newRunner(t, `RUN_PROGRAM=1 EXPIRED_IF=$INNER "$RUN" sh -c 'setsid sh -c "$SLEEPER" & read x'; echo ended; exec sleep 1000`,
+		"EXPIRED_IF="+dir+"/outer", "INNER="+dir+"/inner").start()
+	daemon := r.readPID()
+	r.in.Close()
+	readLine(t, r.out, "ended")
+	r.signal(syscall.SIGKILL)
+	processtest.AwaitEnd(t, daemon)
+}
+
 // TestOrphansAreReaped checks that an orphan is adopted and leaves no zombie, as PID 1 must ensure.
 func TestOrphansAreReaped(t *testing.T) {
 	for name, rest := range map[string]string{"during the program": "echo idle; read x", "after the program": "true"} {

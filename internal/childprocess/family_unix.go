@@ -17,7 +17,7 @@ type family struct {
 	// marker is an entry of the environment that only the family has, or "".
 	marker string
 	// unrelated contains the process groups of this process's children that the program did not start.
-	// It is nil unless this process adopts the orphans of the family.
+	// It is nil unless all other children belong to the family.
 	unrelated map[int]bool
 }
 

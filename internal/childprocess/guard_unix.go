@@ -3,6 +3,7 @@
 package childprocess
 
 import (
+	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"math"
@@ -28,7 +29,7 @@ type guard struct {
 }
 
 const (
-	// markerVariable passes [Options.Marker] to the guard.
+	// markerVariable passes the marker of the family to the guard.
 	markerVariable = "MARKER"
 	// messageSize is the size of the process group and the deadline. A pipe never splits so short a write.
 	messageSize = 16
@@ -51,9 +52,13 @@ func RunGuard() {
 	guardAvailable.Store(true)
 }
 
+// newMarker returns an entry for the environment of one program. On Linux, it identifies descendants whose
+// parent has ended. Its name is unique, so that a nested lock does not replace it.
+func newMarker() string { return "LOCK_GUARD_" + rand.Text() + "=1" }
+
 // startGuard returns nil if the guard cannot be started, for example without /proc. The program then
 // runs without a guard.
-func startGuard(marker string, f *family) *guard {
+func startGuard(f *family) *guard {
 	if !guardAvailable.Load() {
 		return nil
 	}
@@ -67,7 +72,7 @@ func startGuard(marker string, f *family) *guard {
 	}
 	defer r.Close()
 	g := &guard{file: w, pipe: int(w.Fd()), cmd: &exec.Cmd{
-		Path: path, Args: guardArgs, Env: []string{"GOMAXPROCS=1", markerVariable + "=" + marker}, Stdin: r,
+		Path: path, Args: guardArgs, Env: []string{"GOMAXPROCS=1", markerVariable + "=" + f.marker}, Stdin: r,
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true}, // signals for the job do not reach it
 	}}
 	if unix.SetNonblock(g.pipe, true) != nil || g.cmd.Start() != nil {

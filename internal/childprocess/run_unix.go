@@ -74,11 +74,13 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 		return Status{Code: 126}, context.Cause(ctx)
 	}
 	if command.Load() != nil {
-		p.adoptOrphans()
+		p.adoptOrphans(o.Deadline != nil)
 		reapBetweenPrograms()
 	}
 	if o.Deadline != nil {
-		p.guard = startGuard(o.Marker, &p.family)
+		p.marker = newMarker()
+		cmd.Env = append(cmd.Environ(), p.marker)
+		p.guard = startGuard(&p.family)
 		defer p.guard.stop()
 		p.extendGuard()
 	}

@@ -56,7 +56,7 @@ type holder struct {
 // It returns an error that wraps [coord.ErrLost] if the lock was lost.
 func (h *holder) run(ctx context.Context, program []string) error {
 	status, err := childprocess.Run(h.lock.Context(), h.command(program[0], program[1:]...), childprocess.Options{
-		Deadline: h.killTime, WholeGroup: true, Interrupted: ctx, Reloads: true, Marker: h.lockEntry(),
+		Deadline: h.killTime, WholeGroup: true, Interrupted: ctx, Reloads: true,
 		OnRemaining: func() {
 			fmt.Fprintf(h.env.Err,
 				"%s: %s has ended, but processes that it started are still running; the lock is held until they end\n", h.what, program[0])
@@ -137,15 +137,12 @@ func (h *holder) runOnLost(ctx context.Context) {
 	}
 }
 
-// lockEntry returns the entry of the environment that contains the lock's key. Each holder has its own key.
-func (h *holder) lockEntry() string { return lockVariable + "=" + h.lock.Key() }
-
 // command returns a command whose environment contains the connection flags, and the lock's key and
 // fencing token.
 func (h *holder) command(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
 	cmd.Env = append(os.Environ(), h.env.ConnectionVariables()...)
-	cmd.Env = append(cmd.Env, h.lockEntry(), fenceVariable+"="+strconv.FormatInt(int64(h.lock.Token()), 10))
+	cmd.Env = append(cmd.Env, lockVariable+"="+h.lock.Key(), fenceVariable+"="+strconv.FormatInt(int64(h.lock.Token()), 10))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = h.env.In, h.env.Out, h.env.Err
 	return cmd
 }
