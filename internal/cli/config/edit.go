@@ -101,8 +101,8 @@ func editFile(ctx context.Context, std cmdutil.Streams, path, old string) (strin
 	case runtime.GOOS == "windows":
 		words := strings.Fields(cmp.Or(editor, "notepad"))
 		cmd = exec.Command(words[0], append(words[1:], path)...)
-	default: // the variable can contain flags
-		cmd = exec.Command("sh", "-c", cmp.Or(editor, "vi")+` "$1"`, "sh", path)
+	default: // the variable can contain flags; with the trap, only the editor decides what Ctrl-C means
+		cmd = exec.Command("sh", "-c", "trap : INT QUIT; "+cmp.Or(editor, "vi")+` "$1"`, "sh", path)
 	}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = std.In, std.Out, std.Err
 	status, err := childprocess.Run(context.WithoutCancel(ctx), cmd, childprocess.Options{Interrupted: ctx})
