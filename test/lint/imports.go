@@ -86,7 +86,7 @@ var mayImport = map[string]string{
 	"internal/certs": "internal/storage/vfs internal/textfile",
 	"internal/cli": ". kv client coord service server internal/align internal/api/dnsapi internal/api/wire internal/backup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +
-		"internal/pager internal/retry internal/spelling internal/telemetry/tracing internal/textfile",
+		"internal/pager internal/registry/layout internal/retry internal/spelling internal/telemetry/tracing internal/textfile",
 	"cmd/concord": "internal/cli",
 	"concordtest": ". kv internal/storage/vfs internal/testhooks",
 }

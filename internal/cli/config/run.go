@@ -109,6 +109,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 			return err
 		}
 		defer stop()
+		defer cmdutil.ReportOutages(ctx, env.Err, s, []byte(o.prefix))()
 		r := runner{std: env.Streams, runOptions: o, keys: keys, program: program, reload: reload, signals: make(chan os.Signal, 1)}
 		if r.entries, _, err = keys.entries(); err != nil {
 			return err

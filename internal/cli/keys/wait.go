@@ -59,6 +59,7 @@ func runWait(ctx context.Context, env *cmdutil.Env, opts *waitOptions, key []byt
 		if _, err := c.Range(ctx, kv.Range{Key: key, CountOnly: true, Level: kv.Eventual}); err != nil {
 			return err
 		}
+		defer cmdutil.ReportOutages(ctx, env.Err, c, key)()
 		waiting := ctx
 		if limit > 0 {
 			var cancel context.CancelFunc
@@ -68,6 +69,9 @@ func runWait(ctx context.Context, env *cmdutil.Env, opts *waitOptions, key []byt
 		k, err := awaitKey(waiting, c, opts, key)
 		switch {
 		case errors.Is(context.Cause(waiting), errNotMet):
+			if err := cmdutil.CheckQuorum(ctx, c, key); err != nil {
+				return err // the state of the key is unknown
+			}
 			return &kv.Error{
 				Code:    kv.FailedPrecondition,
 				Message: fmt.Sprintf("the key %s has not reached the requested state within %v", cmdutil.Printable(key), limit),

@@ -41,7 +41,7 @@ func NewWatchCommand(std cmdutil.Streams) *cobra.Command {
 			"ends with an error. With --initial, it prints the keys that differ instead, and continues.\n\n" + execHelp,
 		Example: "  concord watch --prefix svc/\n  concord watch config --rev 17 -o jsonl\n" +
 			"  concord watch --prefix svc/ --where 'weight > 0' --initial\n" +
-			"  concord watch app/nginx.conf --changed --exec 'cat > nginx.conf && nginx -s reload'",
+			"  concord watch app/nginx.conf --changed --exec '[ $CONCORD_EVENT = DELETE ] || { cat > nginx.conf && nginx -s reload; }'",
 		Args: cobra.RangeArgs(1, 2),
 	}
 	flags := cmd.Flags()
@@ -63,12 +63,8 @@ func NewWatchCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// watchSilence is the time without a response after which 'concord watch' prints a warning. A
-// healthy cluster sends progress notifications more often.
-const watchSilence = 4 * time.Second
-
 func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []string) error {
-	w := kv.WatchRequest{Start: kv.Revision(opts.revision), PrevKV: opts.prev, Progress: watchSilence / 4}
+	w := kv.WatchRequest{Start: kv.Revision(opts.revision), PrevKV: opts.prev, Progress: time.Second}
 	var err error
 	if w.Key, w.End, err = opts.keys.Range(args); err != nil {
 		return err
@@ -89,20 +85,13 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 	if _, err := c.Range(ctx, kv.Range{Key: w.Key, CountOnly: true, Level: kv.Eventual}); err != nil {
 		return err
 	}
-	// While the cluster has no leader, the watch retries and reports no error. Print a warning, so
-	// that the user knows why no events arrive.
-	silence := time.AfterFunc(watchSilence, func() {
-		fmt.Fprintf(env.Err, "waiting: no response to the watch for %v; it continues when a majority of the members is up and connected\n",
-			watchSilence)
-	})
-	defer silence.Stop()
+	defer cmdutil.ReportOutages(ctx, env.Err, c, w.Key)()
 	remaining := opts.limit
 	changes := c.Watch(ctx, w)
 	if opts.where != "" || opts.changed || opts.initial {
 		changes = c.WatchFiltered(ctx, client.FilteredWatch{WatchRequest: w, Where: opts.where, Changed: opts.changed, Initial: opts.initial})
 	}
 	for batch, err := range changes {
-		silence.Stop() // writing the output can take any time
 		switch {
 		case ctx.Err() != nil:
 			return nil // an interrupt is the normal end
@@ -123,7 +112,6 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 				return nil
 			}
 		}
-		silence.Reset(watchSilence)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@
 package locks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -164,26 +165,13 @@ func acquireLock(
 	case ctx.Err() != nil:
 		return nil, cmdutil.Exit(exitInterrupted)
 	case limited.Err() != nil:
-		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, reasonForWait(ctx, s, name))
+		reason := cmp.Or(cmdutil.CheckQuorum(ctx, s, []byte(name+"/")), error(coord.ErrHeld))
+		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, reason)
 	}
 	if errors.Is(err, coord.ErrHeld) {
 		err = cmdutil.WithHint(err, "'concord lock ls "+cmdutil.ShellQuote(name)+"' shows the holder.")
 	}
 	return nil, err
-}
-
-// quorumCheck limits the read that shows whether the cluster has a quorum.
-const quorumCheck = 2 * time.Second
-
-// reasonForWait returns [coord.ErrHeld], unless the cluster cannot serve requests.
-func reasonForWait(ctx context.Context, s kv.Store, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, quorumCheck)
-	defer cancel()
-	_, err := s.Range(ctx, kv.Range{Key: []byte(name + "/"), CountOnly: true})
-	if kv.CodeOf(err) == kv.Unavailable {
-		return kv.ErrNoLeader
-	}
-	return coord.ErrHeld
 }
 
 // exitInterrupted is the exit code after Ctrl-C, as shells report it.

@@ -1,0 +1,52 @@
+package cmdutil
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// quorumTimeout limits the read that shows whether the cluster has a quorum. It is longer than an election.
+	quorumTimeout = 4 * time.Second
+	// quorumInterval is the time between two such reads of a command that follows keys.
+	quorumInterval = 3 * time.Second
+)
+
+// CheckQuorum returns [kv.ErrNoLeader] if no endpoint can serve a linearizable read. The caller must be
+// permitted to read key.
+func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	if _, err := s.Range(ctx, kv.Range{Key: key, CountOnly: true}); kv.CodeOf(err) == kv.Unavailable {
+		return kv.ErrNoLeader
+	}
+	return nil
+}
+
+// ReportOutages prints one warning for each period in which [CheckQuorum] fails, until stop is called. A
+// watch cannot detect such a period: it retries silently, and a member that is cut off from the majority
+// still sends progress notifications.
+func ReportOutages(ctx context.Context, w io.Writer, s kv.KV, key []byte) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for reported := false; retry.Sleep(ctx, quorumInterval); {
+			failed := CheckQuorum(ctx, s, key) != nil
+			if failed && !reported && ctx.Err() == nil {
+				fmt.Fprintf(w, "waiting: no response from the cluster for %v, so changes can be missing; "+
+					"the command continues when a majority of the members is up and connected\n", quorumTimeout)
+			}
+			reported = failed
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
