@@ -151,6 +151,7 @@ func TestBindKeysBelowAName(t *testing.T) {
 	type List struct {
 		*List
 		Next *List
+		//lint:ignore SA5008 package json reads this tag as the name "-", so Bind must do the same
 		Dash int `json:"-,"`
 	}
 	expectKeys(t, "next/next/-=1", List{}, List{Next: &List{Next: &List{Dash: 1}}})

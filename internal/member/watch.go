@@ -51,7 +51,7 @@ func (n *Node) Feed(ctx context.Context, r kv.WatchRequest, h kv.WatchHandler) k
 	return n.watches.New(ctx, r, h)
 }
 
-// watchHost implements [watch.Member].
+// watchHost gives the watches access to a member, without adding methods to Node.
 type watchHost struct{ node *Node }
 
 var _ watch.Member = watchHost{}

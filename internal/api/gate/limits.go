@@ -26,7 +26,7 @@ type StreamMemory interface {
 	// Add adds bytes to the client's memory usage until remove is called. It never blocks, and returns
 	// [kv.ErrTooManyWatches] if clients use too much memory.
 	Add(bytes int64) (remove func(), err error)
-	// ReserveEvents implements [kv.WatchRequest.Reserve].
+	// ReserveEvents waits until there is memory for events; see [kv.WatchRequest.Reserve].
 	ReserveEvents(ctx context.Context, bytes int64) (release func(), err error)
 	// AfterDelivery calls f as soon as the current response no longer uses memory.
 	// Call AfterDelivery after gRPC has sent the response.

@@ -34,7 +34,7 @@ func TestRateLimiter(t *testing.T) {
 		if wait := r.take(alice); wait != 1 {
 			t.Errorf("request 1 ns too early: wait %v, want 1ns", wait)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if wait := r.take(alice); wait > 0 {
 			t.Errorf("request at the right time: wait %v, want 0", wait)
 		}
