@@ -78,7 +78,7 @@ upgrade: ## upgrade a cluster from each released commit member by member while c
 	go -C test/programs run ./upgrade -release a1e7b4b0
 
 .PHONY: limits
-limits: ## test a member with clients that use many connections, watches and large results (needs ulimit -n 11000)
+limits: ## test a member with clients that use many connections, watches and large results (needs ulimit -n 20000)
 	go -C test/programs run ./limits -only '^(idle|watches that|slow|incomplete|end)'
 	go -C test/programs run ./limits -memory-limit 256MiB -only 'large|leases|one stream|unread'
 	go -C test/programs run ./limits -nofile 1024 -idle 3000 -only '^idle'
