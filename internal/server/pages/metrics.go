@@ -31,6 +31,7 @@ type counter struct{ metrics *metrics.Metrics }
 func (s counter) countUnary(service string, m *grpc.MethodDesc) {
 	handle, c := m.Handler, s.metrics.AddMethod(service, m.MethodName, "unary")
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
+		growStack()
 		began := c.Begin()
 		resp, err := handle(srv, ctx, decode, by)
 		c.End(began, codeOf(err))

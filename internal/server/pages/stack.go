@@ -1,0 +1,23 @@
+package pages
+
+// growStack makes sure that the calling goroutine has 4 KiB of free stack. gRPC starts a goroutine for each
+// call, and Go enlarges its stack by copying it. With an early call of growStack, this happens only once,
+// while the stack is still almost empty. See the design decision 9 in docs/adr.
+func growStack() { useFrame(false) }
+
+//go:noinline
+func useFrame(use bool) byte {
+	if use {
+		var frame [4608]byte
+		return touch(frame[:])
+	}
+	return 0
+}
+
+// touch uses frame, so that the compiler does not remove it.
+func touch(frame []byte) byte {
+	for i := range frame {
+		frame[i] = byte(i) ^ frame[i/2]
+	}
+	return frame[len(frame)-1]
+}
