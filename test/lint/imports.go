@@ -18,9 +18,10 @@ var mayImport = map[string]string{
 
 	// These packages access the user's text files, child processes and the operating system.
 	"internal/textfile":     "",
-	"internal/configfile":   "kv internal/configfile internal/pager internal/retry internal/textfile",
+	"internal/configfile":   "kv internal/applyrecord internal/configfile internal/pager internal/retry internal/textfile",
 	"internal/childprocess": "",
 	"internal/spelling":     "",
+	"internal/pasttime":     "",
 	"internal/descriptors":  "",
 	"internal/align":        "",
 	"internal/memshare":     "",
@@ -55,6 +56,10 @@ var mayImport = map[string]string{
 	"config":           "kv internal/follow internal/retry internal/textfile",
 	"coord":            "kv internal/pager internal/retry",
 
+	// History and undo.
+	"internal/applyrecord": "kv",
+	"history":              "kv internal/applyrecord internal/pager",
+
 	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
 	"internal/registry/target": "kv",
@@ -72,7 +77,7 @@ var mayImport = map[string]string{
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/handlers internal/api/wire " +
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
 	"internal/api/httpapi": "kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
-		"internal/spelling internal/textfile",
+		"history internal/pasttime internal/spelling internal/textfile",
 	"client": "kv internal/api/extension internal/api/wire internal/filter internal/follow internal/retry",
 
 	// The server.
@@ -84,7 +89,8 @@ var mayImport = map[string]string{
 
 	// Programs. Commands use the HTTP API only through package client.
 	"internal/certs": "internal/storage/vfs internal/textfile",
-	"internal/cli": ". kv client coord service server internal/align internal/api/dnsapi internal/api/wire internal/backup " +
+	"internal/cli": ". kv client coord history service server internal/pasttime " +
+		"internal/align internal/api/dnsapi internal/api/wire internal/backup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/retry internal/spelling internal/telemetry/tracing internal/textfile",
 	"cmd/concord": "internal/cli",

@@ -248,7 +248,7 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 
 func changeText(c apply.Change) (text string) {
 	if !c.Temporary || !bytes.Equal(c.Old, c.New) {
-		text = valueDiff(c.Key, c.Old, c.New)
+		text = cmdutil.ValueDiff(c.Key, c.Old, c.New)
 	}
 	if c.Temporary {
 		text += "~ " + cmdutil.Printable([]byte(c.Key)) + ": the lease or TTL is removed\n"

@@ -1,4 +1,4 @@
-package config
+package cmdutil
 
 import (
 	"bytes"
@@ -7,21 +7,19 @@ import (
 	"unicode/utf8"
 
 	"github.com/rogpeppe/go-internal/diff"
-
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 )
 
 const (
-	// maxDiffLines is the maximum number of lines that valueDiff prints for a value.
+	// maxDiffLines is the maximum number of lines that ValueDiff prints for a value.
 	maxDiffLines = 20
-	// maxDiffBytes is the size of a value above which valueDiff prints only the size.
+	// maxDiffBytes is the size of a value above which ValueDiff prints only the size.
 	maxDiffBytes = 1 << 20
 )
 
-// valueDiff describes the change of a key for the user. The parameter before is nil for a new key,
+// ValueDiff describes the change of a key for the user. The parameter before is nil for a new key,
 // and the parameter after is nil for a deleted key. Values with several lines are shown as a
 // unified diff. Long values are shortened.
-func valueDiff(key string, before, after []byte) string {
+func ValueDiff(key string, before, after []byte) string {
 	sign := "~ "
 	switch {
 	case before == nil:
@@ -29,7 +27,7 @@ func valueDiff(key string, before, after []byte) string {
 	case after == nil:
 		sign = "- "
 	}
-	head := sign + cmdutil.Printable([]byte(key)) + ":"
+	head := sign + Printable([]byte(key)) + ":"
 	switch {
 	case !isText(before) || !isText(after):
 		return head + " " + change(sign, sizeText(before), sizeText(after)) + "\n"
@@ -51,7 +49,7 @@ func valueDiff(key string, before, after []byte) string {
 	var b strings.Builder
 	b.WriteString(head + "\n")
 	for _, line := range lines {
-		b.WriteString("    " + cmdutil.ReplaceUnprintable(strings.TrimSuffix(line, "\n")) + "\n")
+		b.WriteString("    " + ReplaceUnprintable(strings.TrimSuffix(line, "\n")) + "\n")
 	}
 	return b.String()
 }
@@ -60,7 +58,7 @@ func orQuotes(value []byte) string {
 	if len(value) == 0 {
 		return `""`
 	}
-	return cmdutil.Printable(value)
+	return Printable(value)
 }
 
 // change formats the old and the new value for a diff. The parameter sign is "+ " for a new key,

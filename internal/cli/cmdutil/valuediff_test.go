@@ -1,4 +1,4 @@
-package config
+package cmdutil
 
 import (
 	"strings"
@@ -23,11 +23,11 @@ func TestValueDiff(t *testing.T) {
 		// The escape sequence would change the terminal of the user.
 		{nil, []byte("\x1b[2J\nx\n"), "+ k:\n    @@ -0,0 +1,2 @@\n    +?[2J\n    +x\n"},
 	} {
-		if got := valueDiff("k", c.before, c.after); got != c.want {
+		if got := ValueDiff("k", c.before, c.after); got != c.want {
 			t.Errorf("%q to %q:\ngot  %q\nwant %q", c.before, c.after, got, c.want)
 		}
 	}
-	if got := valueDiff("k", nil, []byte(strings.Repeat("line\n", 100))); strings.Count(got, "\n") != maxDiffLines+2 || !strings.Contains(got, "81 more lines") {
+	if got := ValueDiff("k", nil, []byte(strings.Repeat("line\n", 100))); strings.Count(got, "\n") != maxDiffLines+2 || !strings.Contains(got, "81 more lines") {
 		t.Errorf("a long text: got %s", got)
 	}
 }
