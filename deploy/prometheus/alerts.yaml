@@ -111,7 +111,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The memory limit is reached. All members reject writes that need more memory.'
-          next: 'Delete keys, retain less history, or increase the memory limit of the members (--memory-limit).'
+          next: 'Delete keys, retain fewer old revisions, or increase the memory limit of the members (--memory-limit).'
       - alert: ConcordMemoryNearLimit
         expr: 'concord_memory_used_bytes > 0.85 * concord_memory_limit_bytes and concord_memory_limit_bytes > 0'
         for: 5m
@@ -133,7 +133,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The alarm NOSPACE is active. The cluster accepts only deletes and compactions.'
-          next: 'Delete keys or compact the history. Then run ''concord alarm clear''.'
+          next: 'Delete keys or compact old revisions. Then run ''concord alarm clear''.'
       - alert: ConcordClockOff
         expr: 'abs(concord_clock_seconds - timestamp(concord_clock_seconds)) > 5'
         for: 2m

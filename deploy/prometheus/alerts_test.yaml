@@ -205,7 +205,7 @@ tests:
           - exp_labels: {"instance": "n1", "job": "concord", "severity": "critical"}
             exp_annotations:
               summary: "The memory limit is reached. All members reject writes that need more memory."
-              next: "Delete keys, retain less history, or increase the memory limit of the members (--memory-limit)."
+              next: "Delete keys, retain fewer old revisions, or increase the memory limit of the members (--memory-limit)."
   - interval: 1m
     input_series:
       - series: 'concord_memory_used_bytes{job="concord",instance="n1"}'
@@ -255,7 +255,7 @@ tests:
           - exp_labels: {"job": "concord", "severity": "critical"}
             exp_annotations:
               summary: "The alarm NOSPACE is active. The cluster accepts only deletes and compactions."
-              next: "Delete keys or compact the history. Then run 'concord alarm clear'."
+              next: "Delete keys or compact old revisions. Then run 'concord alarm clear'."
   - interval: 1m
     input_series:
       - series: 'concord_clock_seconds{job="concord",instance="n1"}'

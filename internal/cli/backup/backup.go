@@ -148,7 +148,7 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 			"cluster may have used revisions after the backup, and clients must not see the same\n" +
 			"revision with different data. Watches that resume from an old revision fail with\n" +
 			"\"compacted\". If nothing was written after the backup, use --bump-revision 0 to continue\n" +
-			"with the revisions and the history of the backup.",
+			"with the current and the old revisions of the backup.",
 		Example: "  concord backup restore monday.backup --data-dir data\n  concord serve --data-dir data",
 		Args:    cobra.ExactArgs(1),
 	}

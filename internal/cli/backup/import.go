@@ -31,7 +31,7 @@ all further changes until it is interrupted (Ctrl-C).
 
 Leases keep their IDs and start with their full TTL. While a running etcd is the source,
 the command renews each lease until it ends there. These are not copied: revisions and
-versions of keys, history, and passwords. --auth copies users, roles and permissions.
+versions of keys, old values, and passwords. --auth copies users, roles and permissions.
 New users get a random password: set another one with 'concord user passwd'.`
 
 type importOptions struct {
@@ -270,7 +270,7 @@ func (d *importSummary) print(printer *cmdutil.Printer) error {
 			fmt.Fprintf(&b, "passwords  set the passwords of these users with 'concord user passwd': %s\n", strings.Join(a.NewUsers, ", "))
 		}
 	}
-	fmt.Fprintf(&b, "not copied revisions and versions of keys, history\n")
+	fmt.Fprintf(&b, "not copied revisions and versions of keys, old values\n")
 	_, err := io.WriteString(printer.Out, b.String())
 	return err
 }

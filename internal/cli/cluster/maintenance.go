@@ -16,11 +16,12 @@ import (
 func NewCompactCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	return env.Command(&cobra.Command{
-		Use: "compact REVISION", Short: "Delete the history before a revision",
-		Long: "Delete the history before REVISION. Reads and watches at earlier revisions then fail with\n" +
-			"\"compacted\". The current keys do not change.\n\n" +
-			"This command is usually not required, because the leader deletes old history automatically.\n" +
-			"'concord cluster reads' shows and changes how long the history is retained.",
+		Use: "compact REVISION", Short: "Delete old revisions from memory",
+		Long: "Delete the revisions before REVISION from memory. Watches, and reads of etcd's clients, at\n" +
+			"earlier revisions then fail with \"compacted\". The current keys do not change.\n\n" +
+			"If the history is on, the journal on disk keeps the old values. 'concord purge KEY' removes them.\n\n" +
+			"This command is usually not required, because the leader deletes old revisions automatically.\n" +
+			"'concord cluster reads' shows and changes how long they are retained.",
 		Example: "  concord compact 1200", Args: cobra.ExactArgs(1), SuggestFor: []string{"compaction"},
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		rev, err := strconv.ParseInt(args[0], 10, 64)
@@ -34,7 +35,7 @@ func NewCompactCommand(std cmdutil.Streams) *cobra.Command {
 				return err
 			}
 			return env.PrintValue(map[string]int64{"compact_revision": rev, "revision": int64(h.Revision)},
-				fmt.Sprintf("deleted the history before revision %d", rev))
+				fmt.Sprintf("deleted the revisions before %d from memory", rev))
 		})
 	})
 }

@@ -14,19 +14,20 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-const readsHelp = `Show or change the retention of the history, and whether the leader can serve reads
-without a quorum.
+const readsHelp = `Show or change how long old revisions stay in memory, and whether the leader can serve
+reads without a quorum.
 
-The history is required to read at earlier revisions ('concord get --rev') and to resume
-watches. Reads before the oldest retained revision fail with "compacted".
+Old revisions in memory are required to resume watches, and for reads of etcd's clients at
+earlier revisions. Requests before the oldest retained revision fail with "compacted". The
+history on disk has its own settings; see 'concord cluster history'.
 
 With --leader-reads, the leader responds to reads with --consistency leader without
 contacting the other members. These reads are faster. They are linearizable as long as
 the speeds of the members' clocks differ by less than one eighth. Without
 --leader-reads, such reads are the same as reads with --consistency strong.
 
-Without flags the command prints the settings. The format value prints only how long the
-history is retained.`
+Without flags the command prints the settings. The format value prints only how long old
+revisions are retained.`
 
 func newClusterReadsCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
@@ -34,14 +35,14 @@ func newClusterReadsCommand(std cmdutil.Streams) *cobra.Command {
 	var history time.Duration
 	var historyBytes cmdutil.ByteSize
 	cmd := &cobra.Command{
-		Use: "reads", Short: "Show or change the history retention and the reads from the leader", Long: readsHelp,
+		Use: "reads", Short: "Show or change the retention of old revisions and the reads from the leader", Long: readsHelp,
 		Example: "  concord cluster reads\n  concord cluster reads --history 1h --history-bytes 1GiB\n  concord cluster reads --leader-reads",
 		Args:    cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&leader, "leader-reads", false, "allow the leader to serve reads with --consistency leader without a quorum")
-	cmd.Flags().DurationVar(&history, "history", 0, "time for which the history is retained")
+	cmd.Flags().DurationVar(&history, "history", 0, "time for which old revisions are retained in memory")
 	cmd.Flags().Var(&historyBytes, "history-bytes",
-		"maximum size of the history, for example 256MiB; if the current keys are larger, their size is the limit")
+		"maximum size of old revisions, for example 256MiB; if the current keys are larger, their size is the limit")
 	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
 		change := kv.ReadChange{
 			LeaderReads: valueIfSet(cmd, "leader-reads", leader), History: valueIfSet(cmd, "history", history),
@@ -76,6 +77,6 @@ func printReads(printer *cmdutil.Printer, r kv.ReadRules) error {
 	if r.LeaderReads {
 		quorum = "are served by the leader without a quorum"
 	}
-	_, err := fmt.Fprintf(printer.Out, "The history is retained %s.\nReads with --consistency leader %s.\n", history, quorum)
+	_, err := fmt.Fprintf(printer.Out, "Old revisions are retained %s.\nReads with --consistency leader %s.\n", history, quorum)
 	return err
 }

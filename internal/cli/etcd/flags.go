@@ -129,7 +129,7 @@ var etcdFlags = []etcdFlag{
 	{name: "pre-vote", def: "true", kind: boolFlag, ignored: "Concord always uses pre-vote"},
 	{
 		name: "auto-compaction-retention", def: "0",
-		usage: "history to retain: a duration (in hours without a unit) or a number of revisions; 0 retains all",
+		usage: "old revisions to retain: a duration (in hours without a unit) or a number of revisions; 0 retains all",
 	},
 	{name: "auto-compaction-mode", def: "periodic", usage: "unit of the retention: periodic (a duration) or revision"},
 	{name: "v2-deprecation", def: "write-only", ignored: "Concord has no v2 store"},

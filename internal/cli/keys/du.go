@@ -18,16 +18,16 @@ import (
 )
 
 const usageHelp = `Display how much memory the keys use on each member. Keys with a common start up to the
-next / are one line. HISTORY is the memory of old values; 'concord cluster reads --history'
+next / are one line. OLD is the memory of old values; 'concord cluster reads --history'
 limits it. The sizes are approximate, and include the index.
 
-The command reads all keys with this prefix, and their history.`
+The command reads all keys with this prefix, and their old revisions.`
 
 // NewDiskUsageCommand returns the command 'concord du'.
 func NewDiskUsageCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	return env.Command(&cobra.Command{
-		Use: "du [PREFIX]", Short: "Display the memory use of keys and their history",
+		Use: "du [PREFIX]", Short: "Display the memory use of keys and their old revisions",
 		Long: usageHelp, Args: cobra.MaximumNArgs(1),
 		Example: "  concord du\n  concord du svc/ -o json",
 	}, []string{"table", "json"}, func(ctx context.Context, args []string) error {
@@ -172,5 +172,5 @@ func printUsage(printer *cmdutil.Printer, t *usageTable) error {
 	if printer.Format == "json" {
 		return cmdutil.PrintJSON(printer.Out, map[string]any{"names": out, "total": total})
 	}
-	return cmdutil.PrintTable(printer.Out, []string{"KEY", "KEYS", "CURRENT", "HISTORY"}, append(rows, row("total", &total)))
+	return cmdutil.PrintTable(printer.Out, []string{"KEY", "KEYS", "CURRENT", "OLD"}, append(rows, row("total", &total)))
 }
