@@ -1114,6 +1114,8 @@ components:
             - TOKEN_NOT_FOUND
             - TOO_MANY_TOKENS
             - LAST_ROOT
+            - HISTORY_DISABLED
+            - HISTORY_GAP
             - LOCK_HELD
             - LOCK_LOST
             - CONDITION_FAILED

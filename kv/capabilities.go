@@ -67,6 +67,12 @@ type Capabilities struct {
 	// Image returns a view of the complete state of this member at one moment. The
 	// caller must close the view.
 	Image func() StoreView
+
+	// History reads the journal and changes its settings.
+	History History
+	// MemberLevel returns the lowest [Member.Level] of all members that have started, according to the local
+	// state. Unlike [Status.ClusterLevel], it rises with the last upgrade, and falls with a downgrade.
+	MemberLevel func() uint32
 }
 
 // CapabilitiesOf returns the capabilities of the member that a server uses through

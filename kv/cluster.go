@@ -66,6 +66,9 @@ type Status struct {
 	Keys, LiveBytes, HistoryBytes, MemoryBytes int64
 	// Version is the program version of the member, x.y.z.
 	Version string
+	// ClusterLevel is the feature level that the cluster uses. Programs with a lower level cannot be members.
+	// It is 0 if unknown.
+	ClusterLevel uint32
 }
 
 // Cluster manages the members of a cluster. Changes need a majority.

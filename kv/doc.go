@@ -20,6 +20,11 @@
 // [Leaser] grants and renews leases. A key is attached to a lease by [WithLease], or
 // has a TTL of its own by [WithTTL].
 //
+// # History
+//
+// [History] returns past changes with their time and [Author], and keys at compacted
+// revisions. [WithAuthor] attaches a name or a message to a write.
+//
 // # Errors
 //
 // Compare with [errors.Is]. After an error that matches [ErrUnavailable] the outcome

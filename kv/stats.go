@@ -37,6 +37,7 @@ type Stats struct {
 	Watches   WatchStats
 	Access    AuthStats
 	Members   MembershipStats
+	Journal   JournalStats
 	// Peers describes the other members, sorted by ID.
 	Peers []PeerStats
 	// Alarms contains the raised alarms of all members.

@@ -1,6 +1,9 @@
 package observe
 
-import "time"
+import (
+	"net/netip"
+	"time"
+)
 
 // WatchKind is the type of a [Watch] event.
 type WatchKind uint8
@@ -108,6 +111,8 @@ type Auth struct {
 	User string
 	// Op is the requested operation.
 	Op Op
+	// Address is the IP address of the client, or the zero value if it is unknown.
+	Address netip.Addr
 }
 
 func (e Auth) Name() string { return nameOf(authNames[:], e.Kind) }

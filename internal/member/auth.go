@@ -81,7 +81,7 @@ func (n *Node) CheckPassword(ctx context.Context, user, password string) (authRe
 	c := n.events.Begin(ctx, new(events.Call), observe.OpAuthenticate)
 	authRevision, err = n.checkPassword(ctx, user, password)
 	if c != nil {
-		n.events.Login(user, err)
+		n.events.Login(ctx, user, err)
 		n.events.End(ctx, c, err)
 	}
 	return authRevision, err

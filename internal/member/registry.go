@@ -53,3 +53,6 @@ func (h RegistryHost) IsExpiry(rev kv.Revision) bool { return h.machine.IsExpiry
 
 // RevisionAt returns the latest revision that is known to have existed at the cluster time t.
 func (h RegistryHost) RevisionAt(t kv.Time) kv.Revision { return h.machine.RevisionAt(t) }
+
+// MemberLevel returns the lowest feature level of the programs of all members that have started.
+func (h RegistryHost) MemberLevel() uint32 { return h.machine.LowestMemberLevel() }

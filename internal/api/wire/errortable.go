@@ -226,6 +226,14 @@ var errorTable = []errorRow{
 	},
 	{err: kv.ErrTooManyTokens, reason: "TOO_MANY_TOKENS"},
 	{err: kv.ErrLastRoot, reason: "LAST_ROOT"},
+	{
+		err: kv.ErrHistoryDisabled, reason: "HISTORY_DISABLED",
+		advice: "'concord cluster history --enable' starts to record changes; earlier changes cannot be shown",
+	},
+	{
+		err: kv.ErrHistoryGap, reason: "HISTORY_GAP",
+		advice: "use a later time or revision, or a backup; 'concord cluster history' shows what the history contains",
+	},
 	{err: coord.ErrHeld, reason: "LOCK_HELD"},
 	{err: coord.ErrLost, reason: "LOCK_LOST"},
 	{err: ErrConditionFailed, reason: "CONDITION_FAILED", http: http.StatusPreconditionFailed},

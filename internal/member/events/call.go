@@ -2,6 +2,7 @@ package events
 
 import (
 	"context"
+	"net/netip"
 	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
@@ -113,11 +114,11 @@ func (e *Events) Failed(ctx context.Context, op observe.Op, err error) {
 	switch kv.CodeOf(err) {
 	case kv.PermissionDenied:
 		if o.Auth != nil {
-			o.Auth(observe.Auth{Kind: observe.Denied, User: user, Op: op})
+			o.Auth(observe.Auth{Kind: observe.Denied, User: user, Op: op, Address: addressOf(ctx)})
 		}
 	case kv.Unauthenticated:
 		if o.Auth != nil && op != observe.OpAuthenticate { // Login reports these
-			o.Auth(observe.Auth{Kind: observe.UnknownCaller, User: user, Op: op})
+			o.Auth(observe.Auth{Kind: observe.UnknownCaller, User: user, Op: op, Address: addressOf(ctx)})
 		}
 	default:
 		if limit := limitOf(err); limit != "" && o.Limit != nil {
@@ -126,15 +127,22 @@ func (e *Events) Failed(ctx context.Context, op observe.Op, err error) {
 	}
 }
 
+func addressOf(ctx context.Context) netip.Addr {
+	if a := kv.AuthorOf(ctx); a != nil {
+		return a.Address
+	}
+	return netip.Addr{}
+}
+
 // Login reports that a password was checked. err is the result of the check.
-func (e *Events) Login(user string, err error) {
+func (e *Events) Login(ctx context.Context, user string, err error) {
 	f := e.Hub.Load().Auth
 	switch {
 	case f == nil:
 	case err == nil:
-		f(observe.Auth{Kind: observe.LoggedIn, User: user, Op: observe.OpAuthenticate})
+		f(observe.Auth{Kind: observe.LoggedIn, User: user, Op: observe.OpAuthenticate, Address: addressOf(ctx)})
 	case kv.CodeOf(err) == kv.Unauthenticated:
-		f(observe.Auth{Kind: observe.LoginFailed, User: user, Op: observe.OpAuthenticate})
+		f(observe.Auth{Kind: observe.LoginFailed, User: user, Op: observe.OpAuthenticate, Address: addressOf(ctx)})
 	}
 }
 

@@ -1,0 +1,124 @@
+package kv
+
+import (
+	"context"
+	"time"
+)
+
+// History gives access to the journal, in which each member records the changes of the cluster on disk, with
+// time, author, and the previous and new values. Compaction does not affect the journal. A member has a
+// History even if history is disabled; see [Capabilities].
+//
+// Results never hide missing records: they list each [HistoryGap] in the revisions that they cover.
+type History interface {
+	// Records returns one page of the records that q selects, newest first. It returns [ErrHistoryDisabled].
+	Records(ctx context.Context, q HistoryQuery) (HistoryPage, error)
+	// RangeAt returns one page of the keys as they were at a revision, which can be compacted. The caller needs
+	// the read permission for the range. It returns [ErrFutureRevision], and [ErrHistoryDisabled] if the
+	// revision is compacted and history is disabled.
+	RangeAt(ctx context.Context, r PastRange) (PastRangeResult, error)
+	// RevisionAtTime returns the revision that was current at t: the newest one whose time is not after t. If
+	// records of [SeriesBusy] are missing, the result can be an earlier revision, which differs only by such
+	// changes. It returns [ErrHistoryDisabled], and [ErrHistoryGap] if t is before the start of the history or in
+	// another gap. The caller needs the right [AnyUser]. The read is linearizable.
+	RevisionAtTime(ctx context.Context, t time.Time) (Revision, error)
+
+	// HistoryStatus returns the settings, and the state of the journal of this member. The caller needs the right
+	// [AnyUser]. The read is linearizable.
+	HistoryStatus(ctx context.Context) (HistoryStatus, error)
+	// ChangeHistory applies the non-nil fields of c. The caller needs the right [ManageCluster].
+	//
+	// Enabling history raises the cluster level to 2, after which programs of level 1 cannot be members. Before
+	// that, a change that does not enable history returns [ErrHistoryDisabled]. If a member runs an older program,
+	// the error matches [ErrUnsupported] and names the member. Disabling history deletes the journals.
+	ChangeHistory(ctx context.Context, c HistoryChange) error
+	// Purge removes the values of the keys in a range (see [Range]) from all existing records of all members.
+	// Keys, times and authors remain, and the current keys do not change. The caller needs the right
+	// [ManageCluster]. It returns [ErrHistoryDisabled].
+	Purge(ctx context.Context, key, end []byte) (PurgeResult, error)
+}
+
+// Errors of [History].
+var (
+	ErrHistoryDisabled = &Error{Code: FailedPrecondition, Message: "history is disabled in this cluster"}
+	// ErrHistoryGap: the result depends on records that the journal does not contain. The message of the
+	// wrapping error names the missing range.
+	ErrHistoryGap = &Error{Code: OutOfRange, Message: "the history does not contain the necessary records"}
+)
+
+// Defaults and limits of [HistorySettings].
+const (
+	DefaultHistoryAge   = 30 * 24 * time.Hour
+	DefaultHistoryBytes = 1 << 30
+	MinHistoryAge       = time.Second
+	MinHistoryBytes     = 1 << 20
+	// MaxHistoryExcludes is the maximum number of excluded prefixes, and MaxHistoryPrefix the maximum length of
+	// each in bytes.
+	MaxHistoryExcludes = 64
+	MaxHistoryPrefix   = 1024
+)
+
+// HistorySettings are the replicated settings of the journal.
+type HistorySettings struct {
+	Enabled bool
+	// MaxAge is how long records are retained, in cluster time.
+	MaxAge time.Duration
+	// MaxBytes limits the size of the journal on each member. A member also uses at most a tenth of its file
+	// system. Each [Series] has a fixed share.
+	MaxBytes int64
+	// Exclude contains the prefixes of the keys whose values are never recorded, sorted. The changes of these
+	// keys are recorded without values. A new prefix does not affect existing records; see [History.Purge].
+	Exclude []string
+}
+
+// HistoryChange is a change of [HistorySettings]. Nil fields change nothing.
+type HistoryChange struct {
+	Enabled  *bool
+	MaxAge   *time.Duration
+	MaxBytes *int64
+	// AddExclude and RemoveExclude change the list of excluded prefixes. Prefixes are removed first. A prefix
+	// must not be empty. It is no error to add a prefix twice, or to remove one that is not in the list.
+	AddExclude, RemoveExclude []string
+}
+
+// HistoryStatus contains the settings of the history, and describes the journal of one member.
+type HistoryStatus struct {
+	Header
+	HistorySettings
+	// Start and Started are the revision and the time at which history was enabled or the cluster was restored.
+	// The first record has the revision Start+1. Started is zero if history was enabled from the beginning.
+	Start   Revision
+	Started time.Time
+	// Oldest is the time of the oldest record of [SeriesMain] on this member, or zero if there is none.
+	Oldest time.Time
+	// Gaps contains all gaps of this member, newest first.
+	Gaps    []HistoryGap
+	Journal JournalStats
+}
+
+// JournalStats describes the journal of one member.
+type JournalStats struct {
+	Enabled bool
+	// Bytes is the size of the journal on disk, and Limit the maximum size on this member.
+	Bytes, Limit int64
+	// Records is the number of stored records. Missing is the number of records in gaps with the reason
+	// [GapMissing]. Waiting is the number of records that wait to be written.
+	Records, Missing, Waiting int64
+	// Copied is the number of records that were copied from other members. Errors is the number of failed writes
+	// and damaged files.
+	Copied, Errors uint64
+}
+
+// PurgeResult is the result of [History.Purge]. No member returns the purged values from its journal any more.
+// Copies remain in backups, in the snapshots and the Raft log until these are replaced, and in memory until
+// the next compaction.
+type PurgeResult struct {
+	// The values were removed from the records up to and including Header.Revision.
+	Header
+	// Compacted is the oldest revision in memory. Ordinary reads return old values from this revision on, until
+	// [KV.Compact] is called with Header.Revision.
+	Compacted Revision
+	// Pending contains the members that have not yet confirmed that they have rewritten their files. They do so
+	// as soon as they can.
+	Pending []Member
+}

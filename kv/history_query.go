@@ -1,0 +1,261 @@
+package kv
+
+import (
+	"fmt"
+	"time"
+)
+
+// Series is a class of records. Each series has its own share of the journal, so that the records of one
+// series cannot displace those of another. A query can combine several with |.
+type Series uint8
+
+// The series.
+const (
+	// SeriesMain contains the revisions that are not in SeriesBusy. It has half of the journal.
+	SeriesMain Series = 1 << iota
+	// SeriesBusy contains heartbeats and lock traffic. These are the revisions in which each change concerns a key
+	// below [ReservedPrefix], concerns a key that has a lease or TTL both before and after the change (if it
+	// exists), or is a put with a version above 1,000. It has 7/16 of the journal.
+	SeriesBusy
+	// SeriesAdmin contains the changes of users, roles, tokens, members and settings. It has 1/16 of the journal.
+	SeriesAdmin
+)
+
+// String returns main, busy or admin.
+func (s Series) String() string {
+	switch s {
+	case SeriesMain:
+		return "main"
+	case SeriesBusy:
+		return "busy"
+	case SeriesAdmin:
+		return "admin"
+	}
+	return fmt.Sprintf("Series(%d)", uint8(s))
+}
+
+// Limits of a page of [History.Records] and [History.RangeAt].
+const (
+	// DefaultHistoryLimit is the limit of a request whose Limit is 0. Larger limits than MaxHistoryLimit are
+	// reduced to it.
+	DefaultHistoryLimit = 100
+	MaxHistoryLimit     = 10_000
+	// HistoryPageBytes is the size of keys, values and messages after which a page ends.
+	HistoryPageBytes = 4 << 20
+)
+
+// HistoryQuery selects records. A record must satisfy all conditions. The zero value selects all changes of
+// the keys that the caller may read.
+type HistoryQuery struct {
+	// Key and End select the keys, see [Range]. The caller needs the read permission for the whole range.
+	// An empty Key selects all keys that the caller may read. A record contains only the changes of the
+	// selected keys, and is omitted if there are none. A query for one key uses an index; others read the journal.
+	Key, End []byte
+	// Audit makes the query independent of the permissions for keys, and needs the right [ManageAuth] instead.
+	// It implies NoValues. Only an audit with an empty Key returns records of [SeriesAdmin].
+	Audit bool
+	// Series selects the series; 0 means all.
+	Series Series
+
+	// MinRevision and MaxRevision are inclusive bounds; 0 means no bound.
+	MinRevision, MaxRevision Revision
+	// Revisions, if not empty, selects only these revisions, for example the ModRevision of several keys.
+	// The order does not matter. At most [MaxHistoryLimit] are allowed.
+	Revisions []Revision
+	// Since and Until are inclusive bounds for the time; zero means no bound.
+	Since, Until time.Time
+
+	// Author selects the records whose author has this user, token name (with or without "token:"), stated name,
+	// or stated name before an "@". "cluster" and "embedded" also select these interfaces. For callers with the right
+	// [ManageAuth], it can be an IP address.
+	Author string
+	// Own selects the records with the same user and the same stated name as the context of the query (see
+	// [WithCaller] and [WithAuthor]). If both are empty, the address must be the same.
+	Own bool
+
+	// NoValues omits the values. NoChanges omits [HistoryRecord.Changes] completely.
+	NoValues, NoChanges bool
+	// Limit is the maximum number of records in the page; see [DefaultHistoryLimit].
+	Limit int
+	// Continue is the [HistoryPage.Continue] of the previous page of the same query, from any member.
+	Continue string
+
+	Level ReadLevel
+	// Reserve limits the memory for results, like [Range.Reserve]. It is called with the total size so far.
+	Reserve func(bytes int64) error
+}
+
+// HistoryPage is a part of the result of a [HistoryQuery].
+type HistoryPage struct {
+	Header
+	// Records contains the records, newest first.
+	Records []HistoryRecord
+	// Gaps contains the gaps that the query has reached on this page, newest first. Records in a gap may or may not
+	// have matched the query. Two pages can list the same gap.
+	Gaps []HistoryGap
+	// Continue is empty on the last page. A member limits the work for one page, so a page can have few or no
+	// records although more follow. The last page can be empty.
+	Continue string
+}
+
+// HistoryRecord describes one revision or one administrative change.
+type HistoryRecord struct {
+	Series Series
+	// Revision is the revision of the changes. For [SeriesAdmin], it is the revision that was current.
+	Revision Revision
+	// Time is the wall-clock time of the leader, in milliseconds and UTC. Revisions define the order: the time
+	// decreases if the leader's clock was set back by more than a minute.
+	Time   time.Time
+	Author Author
+
+	// Changes contains one change per selected key, in the order of the transaction.
+	Changes []KeyChange
+	// Total is the number of keys that the revision has changed, including those that were not selected or that
+	// the caller may not read.
+	Total int
+	// Partial is true if the page ended within this record: after [MaxHistoryLimit] changes or [HistoryPageBytes].
+	// The next page then starts with a record of the same revision, which contains further changes.
+	Partial bool
+
+	// Admin is set for [SeriesAdmin], and nil otherwise.
+	Admin *AdminChange
+}
+
+// KeyChange is the change of one key in one revision.
+type KeyChange struct {
+	Key []byte
+	// Prev is the key before the revision, or nil if it did not exist. New is the key after the revision, or nil
+	// if it was deleted. Their values are nil if Omitted is not 0, or if the query has excluded values.
+	Prev, New *KeyValue
+	// PrevSize and NewSize are the lengths of the values in bytes, also with NoValues. They are 0 if Omitted is not 0.
+	PrevSize, NewSize int
+	// Omitted is [ValueExcluded] or [ValuePurged] if the journal does not contain the values, and otherwise 0.
+	Omitted Omission
+}
+
+// Omission is the reason why the journal cannot provide a value.
+type Omission uint8
+
+// The reasons.
+const (
+	// ValueExcluded: the key had a prefix of [HistorySettings.Exclude].
+	ValueExcluded Omission = iota + 1
+	// ValuePurged: [History.Purge] has removed the value.
+	ValuePurged
+	// ValueInGap: the key was changed, or may have been changed, in a [HistoryGap].
+	ValueInGap
+)
+
+// String returns excluded, purged or gap, and "" for 0.
+func (o Omission) String() string {
+	return [...]string{"", "excluded", "purged", "gap"}[min(o, ValueInGap)]
+}
+
+// AdminChange is a successful change of users, roles, tokens, members or settings. It never contains a
+// password, a token or a hash of one.
+type AdminChange struct {
+	// Index is the log entry that contains the change.
+	Index Index
+	// Action is an object and a verb, such as "user add", "role grant", "token revoke", "member remove",
+	// "settings change", "history purge" or "keys compact". Later versions can add actions.
+	Action string
+	// Target is the name of the user, role, token or member, or the purged keys. It can be empty.
+	Target string
+	// Details describes the change for people. It can be empty.
+	Details string
+}
+
+// HistoryGap is a range of revisions for which a member lacks records.
+type HistoryGap struct {
+	// Series is the series whose records are missing; the other series are not affected. It is 0 for
+	// [GapDisabled], which affects all.
+	Series Series
+	// From and To are inclusive bounds for the revisions of the missing records.
+	From, To Revision
+	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
+	Since, Until time.Time
+	Reason       GapReason
+}
+
+// String describes the gap for people, with times in UTC.
+func (g HistoryGap) String() string {
+	text := fmt.Sprintf("revisions %d to %d", g.From, g.To)
+	if g.From == g.To {
+		text = fmt.Sprintf("revision %d", g.To)
+	}
+	if g.Series == SeriesBusy {
+		text = "heartbeats and locks in " + text
+	} else if g.Series == SeriesAdmin {
+		text = "administrative changes at " + text
+	}
+	const layout = "2006-01-02 15:04:05 MST"
+	if !g.Since.IsZero() {
+		text += " from " + g.Since.UTC().Format(layout)
+	}
+	if !g.Until.IsZero() {
+		text += " until " + g.Until.UTC().Format(layout)
+	}
+	switch g.Reason {
+	case GapDisabled:
+		return text + ": before the start of the history"
+	case GapExpired:
+		return text + ": removed by the limit for age or size"
+	}
+	return text + ": missing on this member"
+}
+
+// GapReason is the cause of a [HistoryGap].
+type GapReason uint8
+
+// The causes of gaps.
+const (
+	// GapDisabled: the revisions are older than [HistoryStatus.Start].
+	GapDisabled GapReason = iota + 1
+	// GapExpired: the records exceeded the maximum age or size.
+	GapExpired
+	// GapMissing: the member was absent, its disk was full or too slow, or a file was damaged. The member copies
+	// these records if another member has them.
+	GapMissing
+)
+
+// String returns disabled, expired or missing.
+func (r GapReason) String() string {
+	return [...]string{"", "disabled", "expired", "missing"}[min(r, GapMissing)]
+}
+
+// PastRange is a request to read keys at a revision that can be compacted.
+type PastRange struct {
+	// Key and End select the keys, see [Range].
+	Key, End []byte
+	// Revision is the revision to read; 0 means the latest.
+	Revision Revision
+	// Limit is the maximum number of keys in the page, including unknown ones; see [DefaultHistoryLimit].
+	// Each page of a compacted revision reads the journal again, so large pages are faster.
+	Limit int
+	// KeysOnly omits the values. Keys whose values are excluded or purged are then not unknown.
+	KeysOnly bool
+	Level    ReadLevel
+	// Reserve limits the memory for results, like [Range.Reserve]. It is called with the total size so far.
+	Reserve func(bytes int64) error
+}
+
+// PastRangeResult is one page of the result of a [PastRange].
+type PastRangeResult struct {
+	Header
+	// KVs contains the keys that existed at the revision, in key order. Each is exact, even if there are gaps.
+	KVs []KeyValue
+	// Unknown contains the keys whose state at the revision cannot be determined, in key order.
+	Unknown []UnknownKey
+	// Gaps contains the gaps after the revision that can affect the result, newest first. A key that was deleted in
+	// a gap can be absent from both KVs and Unknown. In a gap of [SeriesBusy], this can only be a key with a lease
+	// or TTL, or one below [ReservedPrefix].
+	Gaps []HistoryGap
+	// Next is the [PastRange.Key] for the next page, or nil on the last page. A page can be empty although more follow.
+	Next []byte
+}
+
+// UnknownKey is a key whose value at a past revision is unknown. With [ValueInGap], it may not have existed.
+type UnknownKey struct {
+	Key    []byte
+	Reason Omission
+}
