@@ -16,9 +16,11 @@ import (
 //   - If the machine has a default route, only the source addresses of that route are
 //     returned. Addresses of bridges and tunnels are often the same on every machine, and
 //     two members must not have the same address.
+//   - If that route leads through the NAT of a hypervisor, which gives all its virtual machines the same
+//     address, the addresses of the other Ethernet interfaces are returned instead, if there are any.
 //   - Loopback addresses are returned only if there are no others.
 func Advertise(addr string) ([]string, error) {
-	return advertise(addr, hostNetwork{interfaces, outgoing})
+	return advertise(addr, hostNetwork{reachableInterfaces, outgoing})
 }
 
 // hostNetwork provides the network addresses of this machine. Tests replace it.

@@ -82,7 +82,7 @@ func gossipSources(d *Discovery) ([]source, error) {
 	}
 	g := &gossip{
 		cfg: cfg, keys: ring, registry: d.registry, problems: d.problems, logger: d.cfg.Logger,
-		host: hostNetwork{interfaces, outgoing}, changed: make(chan struct{}, 1), countMembers: func() int { return 1 },
+		host: hostNetwork{reachableInterfaces, outgoing}, changed: make(chan struct{}, 1), countMembers: func() int { return 1 },
 	}
 	g.queue = &memberlist.TransmitLimitedQueue{NumNodes: g.memberCount, RetransmitMult: memberlist.DefaultLANConfig().RetransmitMult}
 	d.registry.onSelfChange = append(d.registry.onSelfChange, func() { signal(g.changed) })
