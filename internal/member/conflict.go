@@ -20,8 +20,19 @@ import (
 // ErrClusterConflict means that another cluster has the same name and secret, but other data.
 var ErrClusterConflict = kv.Errorf(kv.FailedPrecondition, "another cluster has the same name and secret, but other data")
 
-const resolveConflict = "start the members whose data is not needed again with --rejoin (option Rejoin); " +
+const resolveConflict = "stop all members whose data is not needed, and then start them with --rejoin (option Rejoin); " +
 	"if the remaining member still rejects writes, start it again with --keep-data (option KeepData)"
+
+// resolveManagedConflict is the next step for members that do not join automatically, such as those of 'concord etcd'.
+const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
+	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
+
+func (n *Node) conflictAdvice() string {
+	if n.cfg.OperatorManaged {
+		return resolveManagedConflict
+	}
+	return resolveConflict
+}
 
 // conflictSearch is how long Open searches for a conflicting cluster before a member that is the only voter
 // accepts writes. Processes on a local network respond within milliseconds.
@@ -93,7 +104,7 @@ func (n *Node) conflict() (reason string, reject bool) {
 	if !c.exist.Load() {
 		return "", false
 	}
-	reject = n.isOnlyVoter() && !n.cfg.OperatorManaged
+	reject = n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var others []string
@@ -131,12 +142,12 @@ func (n *Node) conflictError() error {
 	if !reject {
 		return nil
 	}
-	rejected := kv.Errorf(kv.FailedPrecondition, "%w, so writes are rejected: %s; %s", ErrClusterConflict, reason, resolveConflict)
-	return kv.WithNextStep(rejected, resolveConflict)
+	rejected := kv.Errorf(kv.FailedPrecondition, "%w, so writes are rejected: %s; %s", ErrClusterConflict, reason, n.conflictAdvice())
+	return kv.WithNextStep(rejected, n.conflictAdvice())
 }
 
 func (n *Node) conflictCondition() kv.Condition {
-	c := kv.Condition{Name: "cluster_conflict", Next: resolveConflict}
+	c := kv.Condition{Name: "cluster_conflict", Next: n.conflictAdvice()}
 	reason, reject := n.conflict()
 	if c.Minor = !reject; reason != "" {
 		c.Reason = ErrClusterConflict.Message + ": " + reason
@@ -169,8 +180,20 @@ func (n *Node) watchConflicts(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-n.conflicts.changed:
+		case <-n.conflicts.nextExpiryCheck():
+			if !n.isOnlyVoter() { // an old conflict must not stop this member if it later becomes the only voter
+				n.conflicts.change(func() { n.conflicts.recorded = false })
+			}
 		}
 	}
+}
+
+// nextExpiryCheck returns a channel that receives when a conflict may have expired. It is nil without a conflict.
+func (c *conflicts) nextExpiryCheck() <-chan time.Time {
+	if !c.exist.Load() {
+		return nil
+	}
+	return time.After(conflictExpiry / 10)
 }
 
 // saveMismatch records in member.json whether this member has a data mismatch alarm, or a conflict
@@ -179,7 +202,8 @@ func (n *Node) watchConflicts(ctx context.Context) error {
 // A conflict is not recorded if the member is already running with Config.Rejoin. Otherwise a
 // restart with the same configuration would discard the data because of the conflict.
 func (n *Node) saveMismatch() error {
-	_, conflict := n.conflict()
+	reason, reject := n.conflict()
+	conflict := reject || reason != "" && !n.cfg.KeepData
 	mismatch := conflict && !n.cfg.Rejoin || slices.Contains(n.machine.Alarms(), kv.Alarm{Member: n.id, Type: kv.AlarmDataMismatch})
 	if n.savedMemberFile().DataMismatch == mismatch {
 		return nil

@@ -84,6 +84,9 @@ func TestConflictEndsWithRejoin(t *testing.T) {
 		if c := f.conflictCondition(i); c.Reason == "" || c.Minor {
 			t.Errorf("condition of member %d: %+v, want a reason and not minor", i+1, c)
 		}
+		if _, err := n.Grant(t.Context(), kv.Grant{TTL: time.Minute}); !errors.Is(err, ErrClusterConflict) {
+			t.Errorf("grant on member %d: %v, want ErrClusterConflict", i+1, err)
+		}
 		if _, err := n.Get(t.Context(), n.Name(), kv.Strong); err != nil {
 			t.Errorf("read on member %d: %v", i+1, err)
 		}
@@ -166,6 +169,33 @@ func TestConflictWithSeveralVoters(t *testing.T) {
 	if c := f.conflictCondition(0); c.Reason == "" || !c.Minor {
 		t.Errorf("condition of a member with two other voters: %+v, want a minor condition with a reason", c)
 	}
+
+	// With Rejoin, the three voters discard their data and join the single member.
+	for i := range 3 {
+		for !f.nodes[i].savedMemberFile().DataMismatch {
+			if time.Now().After(deadline) {
+				t.Fatalf("member %d has not recorded the conflict", i+1)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+	for i := range 3 {
+		f.close(i)
+	}
+	var group sync.WaitGroup
+	for i := range 3 {
+		group.Go(func() {
+			var err error
+			if f.nodes[i], err = f.tryOpen(t.Context(), i, Rejoin()); err == nil {
+				f.waitPut(i, true)
+				_, err = f.nodes[i].Get(t.Context(), "n4", kv.Strong)
+			}
+			if err != nil {
+				t.Errorf("member %d does not have the data of the selected member: %v", i+1, err)
+			}
+		})
+	}
+	group.Wait()
 }
 
 // A store that was recovered from one member of a cluster accepts writes, although another member without a

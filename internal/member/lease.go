@@ -18,6 +18,9 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	if err := n.cfg.Limits.CheckGrant(&g); err != nil {
 		return kv.LeaseResult{}, err
 	}
+	if err := n.conflictError(); err != nil {
+		return kv.LeaseResult{}, err
+	}
 	if err := n.memory.Admit(ctx, leaseBytes); err != nil {
 		return kv.LeaseResult{}, err
 	}

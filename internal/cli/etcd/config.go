@@ -182,6 +182,9 @@ func (v etcdValues) nodeOptions(log *slog.Logger, started bool) ([]concord.Optio
 	if v.text("initial-cluster-state") == "existing" && !started {
 		opts = append(opts, concord.JoinExisting())
 	}
+	if v.enabled("force-new-cluster") && started {
+		opts = append(opts, concord.KeepData())
+	}
 	return opts, nil
 }
 
