@@ -701,6 +701,7 @@ components:
         health: {$ref: '#/components/schemas/Health'}
         alarms: {type: array, items: {$ref: '#/components/schemas/Alarm'}}
         members: {type: array, items: {$ref: '#/components/schemas/MemberStatus'}}
+        backups: {$ref: '#/components/schemas/Backups', description: Missing if no member has scheduled backups.}
     Health:
       type: object
       required: [summary, next, notes, voters, voters_up, survives, serving]
@@ -815,6 +816,16 @@ components:
         reason: {type: string}
         next: {type: string}
         minor: {type: boolean, description: Whether the member still serves linearizable reads.}
+    Backups:
+      type: object
+      description: The state of the scheduled backups.
+      required: [destination, interval_ms, verified_age_ms, upload_age_ms, problem]
+      properties:
+        destination: {type: string, description: A directory or an S3 URL.}
+        interval_ms: {type: integer, description: The time between two full backups.}
+        verified_age_ms: {type: integer, description: The age of the newest verified full backup; -1 if none is known.}
+        upload_age_ms: {type: integer, description: The age of the newest upload; -1 if none is known.}
+        problem: {type: string, description: The reason why backups fail or are too old; empty if there is no problem.}
     Members:
       type: object
       required: [members]

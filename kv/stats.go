@@ -37,6 +37,7 @@ type Stats struct {
 	Watches   WatchStats
 	Access    AuthStats
 	Members   MembershipStats
+	Backups   BackupStats
 	Journal   JournalStats
 	// Peers describes the other members, sorted by ID.
 	Peers []PeerStats

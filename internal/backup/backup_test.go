@@ -360,7 +360,7 @@ func TestRestoreWithDiskErrors(t *testing.T) {
 			return nil
 		}}
 		dir := filepath.Join(t.TempDir(), "data")
-		_, err := restore(fsys, dir, bytes.NewReader(good), Plan{})
+		_, err := restoreState(fsys, dir, loader(good), Plan{})
 		_, serr := os.Stat(dir)
 		if n < at {
 			if err != nil || serr != nil || at < 10 {

@@ -99,7 +99,7 @@ func TestInterruptedRestore(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "d")
 		fsys := crashingFS{vfs.OS(), new(atomic.Int64), ""}
 		fsys.steps.Store(steps)
-		_, err := restore(fsys, dir, bytes.NewReader(good), Plan{})
+		_, err := restoreState(fsys, dir, loader(good), Plan{})
 		if err == nil {
 			return
 		}
@@ -125,7 +125,7 @@ func TestInterruptedRestore(t *testing.T) {
 // are moved.
 func TestStagesAreDurable(t *testing.T) {
 	fsys := &stageFS{FS: vfs.OS()}
-	if _, err := restore(fsys, filepath.Join(t.TempDir(), "d"), bytes.NewReader(emptyBackup(t)), Plan{}); err != nil {
+	if _, err := restoreState(fsys, filepath.Join(t.TempDir(), "d"), loader(emptyBackup(t)), Plan{}); err != nil {
 		t.Fatal(err)
 	}
 	if fsys.stages != 2 {
@@ -222,3 +222,7 @@ func (f crashingFile) WriteAt(b []byte, off int64) (n int, err error) {
 }
 
 func (f crashingFile) Sync() error { return f.fs.SyncDir("") }
+
+func loader(backup []byte) func() (*State, error) {
+	return func() (*State, error) { return Load(bytes.NewReader(backup)) }
+}

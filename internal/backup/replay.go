@@ -2,6 +2,7 @@ package backup
 
 import (
 	"fmt"
+	"io"
 
 	"go.etcd.io/raft/v3/confchange"
 	"go.etcd.io/raft/v3/raftpb"
@@ -12,43 +13,95 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/kv"
 )
 
 const replayBytes = 4 << 20
 
 // replay applies the log entries up to index last to the state machine m. Before the call, m
 // contains the state of the snapshot that meta describes.
-func replay(m *machine.Machine, meta snapshot.Meta, log *wal.Log, last uint64) (err error) {
+func replay(m *machine.Machine, meta snapshot.Meta, log *wal.Log, last uint64) error {
 	if last > log.LastIndex() {
 		return fmt.Errorf("the log ends at entry %d, but entry %d was committed", log.LastIndex(), last)
 	}
-	conf := &raftpb.ConfState{}
-	if err := proto.Unmarshal(meta.ConfState, conf); err != nil {
-		return fmt.Errorf("invalid Raft configuration in the snapshot: %w", err)
+	s, err := newState(m, meta)
+	if err != nil {
+		return err
 	}
-	next := meta.Index + 1
-	defer func() { // the state machine panics if it cannot apply an entry
-		if p := recover(); p != nil {
-			err = fmt.Errorf("cannot apply the log entries after %d: %v", m.Status().Applied, p)
-		}
-	}()
-	a := replica.NewApplier(m, 0, 0, replica.SnapshotInfo{Index: meta.Index, Term: meta.Term, ConfState: conf, Time: meta.Time})
-	for next <= last {
+	for next := meta.Index + 1; next <= last; {
 		entries, err := log.Entries(next, last+1, replayBytes)
 		if err != nil {
 			return err
 		}
-		for i := range entries {
-			if conf, err = applyEntry(a, conf, &entries[i]); err != nil {
-				return err
-			}
+		if err := s.Apply(entries...); err != nil {
+			return err
 		}
 		next += uint64(len(entries))
-		for m.Maintain() {
-		}
 	}
 	return nil
 }
+
+// State is the state of a backup in memory, to which later log entries can be applied.
+type State struct {
+	// From is the metadata of the backup.
+	From snapshot.Meta
+
+	machine *machine.Machine
+	applier *replica.Applier
+	conf    *raftpb.ConfState
+}
+
+// Load reads a backup to its end and compares the state hash. The caller must close the result.
+func Load(backup io.Reader) (*State, error) {
+	m := machine.New(machine.Options{})
+	meta, err := snapshot.Read(backup, m.Restore)
+	if err == nil {
+		err = checkStateHash(meta, m)
+	}
+	var s *State
+	if err == nil {
+		s, err = newState(m, meta)
+	}
+	if err != nil {
+		m.Close()
+	}
+	return s, err
+}
+
+func newState(m *machine.Machine, meta snapshot.Meta) (*State, error) {
+	conf := &raftpb.ConfState{}
+	if err := proto.Unmarshal(meta.ConfState, conf); err != nil {
+		return nil, fmt.Errorf("invalid Raft configuration in the snapshot: %w", err)
+	}
+	a := replica.NewApplier(m, 0, 0, replica.SnapshotInfo{Index: meta.Index, Term: meta.Term, ConfState: conf, Time: meta.Time})
+	return &State{From: meta, machine: m, applier: a, conf: conf}, nil
+}
+
+// Apply applies the next log entries. After an error, the state must not be used for a restore.
+func (s *State) Apply(entries ...wal.Entry) (err error) {
+	defer func() { // the state machine panics if it cannot apply an entry
+		if p := recover(); p != nil {
+			err = fmt.Errorf("cannot apply the log entries after %d: %v", s.machine.Status().Applied, p)
+		}
+	}()
+	for i := range entries {
+		if s.conf, err = applyEntry(s.applier, s.conf, &entries[i]); err != nil {
+			return err
+		}
+	}
+	for s.machine.Maintain() {
+	}
+	return nil
+}
+
+// Hash returns the index of the last applied entry, and the state hash.
+func (s *State) Hash() (index, hash uint64) { return s.machine.Hash() }
+
+// Status returns the revision and the size of the state.
+func (s *State) Status() kv.Status { return s.machine.Status() }
+
+// Close releases the memory of the state.
+func (s *State) Close() { s.machine.Close() }
 
 // applyEntry applies one log entry. conf is the Raft configuration before the entry, and the result
 // is the configuration after the entry.

@@ -81,7 +81,13 @@ type Restored struct {
 // dir must be empty or must not exist. It may be a mount point or a symbolic link. After an error or a
 // crash, dir contains either all data, or no data and a member that is started there returns an error.
 func Restore(dir string, backup io.Reader, p Plan) (Restored, error) {
-	done, err := restore(vfs.OS(), dir, backup, p)
+	return RestoreState(dir, func() (*State, error) { return Load(backup) }, p)
+}
+
+// RestoreState is like [Restore] for the state that load returns. It calls load after it has checked dir,
+// and closes the state.
+func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, error) {
+	done, err := restoreState(vfs.OS(), dir, load, p)
 	return done, copyDirOwner(dir, err, "")
 }
 
@@ -100,7 +106,7 @@ func copyDirOwner(dir string, err error, aside string) error {
 	return cmp.Or(err, copyErr)
 }
 
-func restore(fsys vfs.FS, dir string, backup io.Reader, p Plan) (done Restored, err error) {
+func restoreState(fsys vfs.FS, dir string, load func() (*State, error), p Plan) (done Restored, err error) {
 	defer func() {
 		if err != nil {
 			done, err = Restored{}, fmt.Errorf("restore backup: %w", err)
@@ -124,7 +130,7 @@ func restore(fsys vfs.FS, dir string, backup io.Reader, p Plan) (done Restored, 
 	}
 	build := filepath.Join(dir, buildingDir)
 	if err = removeAll(fsys, build); err == nil {
-		done, err = buildFromBackup(fsys, build, backup, p)
+		done, err = buildFromBackup(fsys, build, load, p)
 	}
 	if err == nil {
 		_, err = replaceData(fsys, dir)
@@ -185,15 +191,14 @@ func checkEmpty(fsys vfs.FS, dir string) error {
 	return err
 }
 
-func buildFromBackup(fsys vfs.FS, dir string, backup io.Reader, p Plan) (Restored, error) {
-	m := machine.New(machine.Options{})
-	defer m.Close()
-	from, err := loadBackup(fsys, filepath.Join(dir, "backup"), backup, m)
+func buildFromBackup(fsys vfs.FS, dir string, load func() (*State, error), p Plan) (Restored, error) {
+	s, err := load()
 	if err != nil {
 		return Restored{}, err
 	}
-	status, err := buildDataDir(fsys, dir, m, p)
-	return Restored{Plan: p, From: from, Status: status}, err
+	defer s.Close()
+	status, err := buildDataDir(fsys, dir, s.machine, p)
+	return Restored{Plan: p, From: s.From, Status: status}, err
 }
 
 // buildDataDir creates a complete data directory for the member p.Self of a new cluster. The new
@@ -234,32 +239,6 @@ func buildDataDir(fsys vfs.FS, dir string, m *machine.Machine, p Plan) (kv.Statu
 	self := p.Members[p.Self]
 	err = memberfile.Save(fsys, dir, memberfile.File{ID: uint64(self.ID), Name: self.Name, ClusterID: uint64(p.Cluster)})
 	return status, err
-}
-
-// loadBackup restores m from a backup. It uses dir for temporary files.
-func loadBackup(fsys vfs.FS, dir string, backup io.Reader, m *machine.Machine) (snapshot.Meta, error) {
-	store, err := snapshot.Open(fsys, dir, snapshot.Options{})
-	if err != nil {
-		return snapshot.Meta{}, err
-	}
-	meta, err := store.Receive(backup)
-	if err != nil {
-		return meta, err
-	}
-	if n, err := io.ReadFull(backup, make([]byte, 1)); n > 0 || err != io.EOF {
-		return meta, fmt.Errorf("unexpected data after the end of the backup: %w", errors.Join(err, snapshot.ErrFormat))
-	}
-	r, err := store.Open(meta.Index)
-	if err != nil {
-		return meta, err
-	}
-	if err := errors.Join(m.Restore(r), r.Close()); err != nil {
-		return meta, err
-	}
-	if err := checkStateHash(meta, m); err != nil {
-		return meta, err
-	}
-	return meta, removeAll(fsys, dir)
 }
 
 func checkStateHash(meta snapshot.Meta, m *machine.Machine) error {

@@ -60,6 +60,7 @@ type Node struct {
 	conflicts      conflicts
 	service        service
 	serverStats    atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
+	backupStats    atomic.Pointer[kv.BackupStats]        // set by scheduled backups
 	renewingTokens sync.Map                              // IDs of login tokens that a call is renewing
 
 	closers       []closer           // run by Close in reverse order

@@ -95,6 +95,9 @@ func (n *Node) Figures() kv.Stats {
 		Alarms: n.Alarms(),
 	}
 	out.Memory = n.MemoryUsage()
+	if backups := n.backupStats.Load(); backups != nil {
+		out.Backups = *backups
+	}
 	out.Members = n.membershipStats(&s, out.Peers)
 	return out
 }

@@ -3,6 +3,7 @@ package wire
 import (
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -24,6 +25,7 @@ type Status struct {
 	Health  Health         `json:"health"`
 	Alarms  []Alarm        `json:"alarms"`
 	Members []MemberStatus `json:"members"`
+	Backups *Backups       `json:"backups,omitempty" doc:"Missing if no member has scheduled backups."`
 }
 
 // Health summarizes a Status.
@@ -108,7 +110,10 @@ func FromOverview(o *kv.Overview) Status {
 			Summary: h.Summary, Next: h.Next, Notes: append([]string{}, h.Notes...),
 			Voters: h.Voters, VotersUp: h.Up, Survives: h.Survives, Serving: h.Serving(),
 		},
-		Alarms: []Alarm{}, Members: []MemberStatus{},
+		Alarms: []Alarm{}, Members: []MemberStatus{}, Backups: fromBackups(o, time.Now()),
+	}
+	if s.Backups != nil && s.Backups.Problem != "" {
+		s.Health.Notes = append(s.Health.Notes, s.Backups.Problem)
 	}
 	for _, a := range o.Alarms {
 		s.Alarms = append(s.Alarms, Alarm{Member: a.Member.String(), Type: a.Type.String()})

@@ -76,7 +76,19 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus) error {
 		rows); err != nil {
 		return err
 	}
+	if b := s.Backups; b != nil {
+		fmt.Fprintf(printer.Out, "\nbackups to %s: last verified backup %s, last upload %s\n",
+			cmdutil.OneLine(b.Destination), ageText(b.VerifiedAgeMillis), ageText(b.UploadAgeMillis))
+	}
 	return advice.print(printer.Out)
+}
+
+// ageText describes the time since an event. A negative age means that no event is known.
+func ageText(millis int64) string {
+	if millis < 0 {
+		return "none"
+	}
+	return kv.FormatDuration((time.Duration(millis) * time.Millisecond).Round(time.Second)) + " ago"
 }
 
 func statusRow(s *client.ClusterStatus, m *client.MemberStatus) []string {

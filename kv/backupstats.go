@@ -1,0 +1,17 @@
+package kv
+
+import "time"
+
+// BackupStats describes the scheduled backups of a member. Only the leader creates them, so the times
+// of another member are those of its last term as leader.
+type BackupStats struct {
+	// Destination is a directory or an S3 URL. It is empty if the member has no scheduled backups.
+	Destination string
+	// Interval is the time between two full backups.
+	Interval time.Duration
+	// Verified is the time of the newest full backup whose checksum was compared after the upload.
+	// Uploaded is the time of the newest state in the destination. The zero time means none or unknown.
+	Verified, Uploaded time.Time
+	// Failure is the reason why backups fail at present. It is empty if the member is not the leader.
+	Failure string
+}
