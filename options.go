@@ -257,13 +257,15 @@ type DNSConfig struct {
 	Rate int
 	// TTL is the time for which resolvers may cache a response; default 0.
 	TTL time.Duration
+	// Datacenter is the optional label before the domain, as in web.service.dc1.consul; default dc1.
+	Datacenter string
 }
 
 // Check returns an error if the configuration is invalid.
 func (d DNSConfig) Check() error { return d.internal().Check() }
 
 func (d DNSConfig) internal() *dnsapi.Config {
-	return &dnsapi.Config{Addr: d.Addr, Domains: d.Domains, Allow: d.Allow, Rate: d.Rate, TTL: d.TTL}
+	return &dnsapi.Config{Addr: d.Addr, Domains: d.Domains, Allow: d.Allow, Rate: d.Rate, TTL: d.TTL, Datacenter: d.Datacenter}
 }
 
 // DNS starts a DNS server that resolves the names of services and members, such as web.service.concord.

@@ -350,7 +350,7 @@ paths:
       description: The caller needs the permission to read the prefix _concord/services/.
       parameters:
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: Only instances with this tag. The parameter can be repeated.}
-        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are not healthy. This is the default for format=prometheus.}
+        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are disabled or not healthy. This is the default for format=prometheus.}
         - {name: format, in: query, schema: {type: string, enum: [json, prometheus, hosts, text]}, description: 'hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.'}
         - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
       responses:
@@ -366,7 +366,9 @@ paths:
     get:
       summary: Get the healthy instances of the service SERVICE, once or as server-sent events.
       description: |-
-        An unknown service has no instances. With the parameter watch, or with the header
+        An unknown service has no instances. With SERVICE/ID, the list contains at most this instance.
+
+        With the parameter watch, or with the header
         "Accept: text/event-stream", the response is an event stream. The stream has one event
         at its start and one event after each change. Each event contains the whole response.
         After an error, the last event has the type "failed" and contains the error.
@@ -375,7 +377,7 @@ paths:
       parameters:
         - {name: instance, in: path, required: true, schema: {type: string}, description: 'The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/.'}
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: Only instances with this tag. The parameter can be repeated.}
-        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are not healthy. This is the default for format=prometheus.}
+        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are disabled or not healthy. This is the default for format=prometheus.}
         - {name: format, in: query, schema: {type: string, enum: [json, prometheus, hosts, text]}, description: 'hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.'}
         - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
         - {name: watch, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Respond with an event stream.}
@@ -417,6 +419,29 @@ paths:
           description: Done.
           content:
             application/json: {schema: {$ref: '#/components/schemas/Deregistered'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/service-maintenance/{instance}:
+    put:
+      summary: Take an instance out of DNS and of the lists of healthy instances.
+      description: The instance remains disabled after a restart. All members must support this operation.
+      parameters:
+        - {name: instance, in: path, required: true, schema: {type: string}, description: 'The rest of the path: SERVICE/ID. The caller must be permitted to read and write the prefix _concord/services/SERVICE/.'}
+        - {name: reason, in: query, schema: {type: string}, description: 'A text for operators: one line of at most 500 bytes.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Maintenance'}}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      summary: Put a disabled instance back into service.
+      parameters:
+        - {name: instance, in: path, required: true, schema: {type: string}, description: 'The rest of the path: SERVICE/ID. The caller must be permitted to read and write the prefix _concord/services/SERVICE/.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Maintenance'}}
         default: {$ref: '#/components/responses/Error'}
   /v1/keys/{key}:
     description: |
@@ -1194,6 +1219,7 @@ components:
         instances: {type: array, items: {$ref: '#/components/schemas/Instance'}}
         mass_failure: {type: boolean, description: The list contains the last healthy instances after a mass failure.}
         invalid: {type: array, items: {$ref: '#/components/schemas/InvalidKey'}, description: Keys of the service that do not contain a valid instance.}
+        stopped: {type: array, items: {$ref: '#/components/schemas/StoppedInstance'}, description: Disabled instances that are not registered at present; only with the parameter all.}
     Instance:
       type: object
       additionalProperties: false
@@ -1205,11 +1231,12 @@ components:
         port: {type: integer, minimum: 1, maximum: 65535}
         tags: {type: array, items: {type: string}}
         meta: {type: object, additionalProperties: {type: string}}
-        weight: {type: integer, minimum: 1, maximum: 65535}
+        weight: {type: integer, minimum: 0, maximum: 65535, description: '0 means the default, 1.'}
         check: {$ref: '#/components/schemas/Check'}
         state: {type: string, enum: [up, down, unknown], description: Only in the response to a read.}
         reason: {type: string, description: The reason for a state other than up.}
         retained: {type: boolean, description: 'The instance has failed, but remains in the list because of a mass failure.'}
+        disabled: {type: boolean, description: The instance is disabled for maintenance. Its state is down.}
     Check:
       type: object
       additionalProperties: false
@@ -1222,11 +1249,21 @@ components:
         down_after: {type: integer, default: 3, description: Consecutive failed tests after which the instance is down.}
         remove_after: {type: string, description: Deregister the instance after it has been down for this time.}
         skip_verify: {type: boolean, description: Accept any TLS certificate of the target.}
+        method: {type: string, default: GET, description: GET or HEAD.}
+        headers: {type: object, additionalProperties: {type: string}, description: Readers of the service cannot read the headers.}
+        ca_cert: {type: string, description: 'The certificates of the trusted authorities, in the PEM format.'}
+        server_name: {type: string, description: The name for TLS; by default the host of the URL.}
     InvalidKey:
       type: object
       required: [key, reason]
       properties:
         key: {type: string}
+        reason: {type: string}
+    StoppedInstance:
+      type: object
+      required: [id, reason]
+      properties:
+        id: {type: string}
         reason: {type: string}
     Targets:
       type: array
@@ -1249,11 +1286,12 @@ components:
         port: {type: integer, minimum: 1, maximum: 65535}
         tags: {type: array, items: {type: string}}
         meta: {type: object, additionalProperties: {type: string}}
-        weight: {type: integer, minimum: 1, maximum: 65535}
+        weight: {type: integer, minimum: 0, maximum: 65535, description: '0 means the default, 1.'}
         check: {$ref: '#/components/schemas/Check'}
         state: {type: string, enum: [up, down, unknown], description: Only in the response to a read.}
         reason: {type: string, description: The reason for a state other than up.}
         retained: {type: boolean, description: 'The instance has failed, but remains in the list because of a mass failure.'}
+        disabled: {type: boolean, description: The instance is disabled for maintenance. Its state is down.}
         ttl_ms: {type: integer, description: Missing for an instance without a lease.}
     Deregistered:
       type: object
@@ -1262,3 +1300,11 @@ components:
         deregistered: {type: boolean}
         id: {type: string}
         service: {type: string}
+    Maintenance:
+      type: object
+      required: [service, id, disabled]
+      properties:
+        service: {type: string}
+        id: {type: string}
+        disabled: {type: boolean}
+        reason: {type: string}

@@ -42,3 +42,15 @@ type (
 func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	return send(ctx, c, &wire.GetStatus, wire.None{})
 }
+
+// MemberLevel returns the highest feature level that the programs of all members support; see [kv.Member.Level].
+func (c *Client) MemberLevel(ctx context.Context) (uint32, error) {
+	status, err := c.ClusterStatus(ctx)
+	lowest := uint32(0)
+	for _, m := range status.Members {
+		if level := max(m.FeatureLevel, 1); m.Name != "" && (lowest == 0 || level < lowest) { // a member without a name has not started
+			lowest = level
+		}
+	}
+	return lowest, err
+}

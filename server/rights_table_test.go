@@ -246,6 +246,9 @@ var pageRows = map[string]page{
 	"GET /v1/services/{instance...}":    {need: root, target: "/v1/services/web"},
 	"PUT /v1/services/{instance...}":    {need: root, target: "/v1/services/web/a", body: `{"address":"10.0.0.1","port":80}`, once: true},
 	"DELETE /v1/services/{instance...}": {need: root, target: "/v1/services/web/gone"},
+
+	"PUT /v1/service-maintenance/{instance...}":    {need: root, target: "/v1/service-maintenance/web/gone"},
+	"DELETE /v1/service-maintenance/{instance...}": {need: root, target: "/v1/service-maintenance/web/gone"},
 }
 
 // pagePrefixes contains pages with several paths and the same need.

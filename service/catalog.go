@@ -20,6 +20,14 @@ type Service struct {
 	MassFailure bool `json:"mass_failure"`
 	// Invalid contains the keys of the service that do not contain a valid instance, sorted by key.
 	Invalid []InvalidKey `json:"invalid,omitempty"`
+	// Stopped contains the disabled instances that are not registered at present, sorted by ID.
+	Stopped []StoppedInstance `json:"stopped,omitempty"`
+}
+
+// StoppedInstance is a disabled instance that is not registered. It is still disabled when it registers again.
+type StoppedInstance struct {
+	ID     string `json:"id"`
+	Reason string `json:"reason"`
 }
 
 // InvalidKey is a key below [Prefix] whose name or value is invalid. Concord ignores such a key. Only a client
@@ -74,9 +82,9 @@ type Catalog struct {
 	services map[string]map[string]*entry // by name and ID
 }
 
-// entry contains the decoded values of three keys of one service instance: the registration, the
-// health state, and the copy of the registration that is retained after a mass failure. Each of
-// these keys can be missing.
+// entry contains the decoded values of four keys of one service instance: the registration, the
+// health state, the maintenance key, and the copy of the registration that is retained after a mass
+// failure. Each of these keys can be missing.
 type entry struct {
 	instance *Instance
 	invalid  *InvalidKey // not nil if the instance key is invalid; instance is then nil
@@ -86,6 +94,8 @@ type entry struct {
 	// instance, or 0 if this key does not exist.
 	checked kv.Revision
 	health  layout.HealthValue
+	// disabled explains why the instance is disabled. It is empty for an enabled instance.
+	disabled string
 }
 
 // Put adds or replaces a key. It ignores keys that are not below [Prefix].
@@ -141,6 +151,10 @@ func (e *entry) set(kind layout.Kind, r layout.Ref, k *kv.KeyValue) {
 		e.retained = nil
 	case kind == layout.Retained:
 		e.retained, _ = parse() // an invalid copy counts as a missing copy
+	case kind == layout.Maintenance && k == nil:
+		e.disabled = ""
+	case kind == layout.Maintenance:
+		e.disabled = layout.ParseMaintenance(k.Value).Explanation()
 	case k == nil:
 		e.checked, e.health = 0, layout.HealthValue{}
 	default:
@@ -155,6 +169,12 @@ func (e *entry) get() (in Instance, ok bool) {
 	switch {
 	case e == nil:
 		return in, false
+	case e.disabled != "" && e.instance == nil:
+		return in, false
+	case e.disabled != "":
+		in = *e.instance
+		in.State, in.Reason, in.Disabled = Down, e.disabled, true
+		return in, true
 	case e.instance != nil:
 		in = *e.instance
 		in.State = Up
@@ -186,6 +206,8 @@ func (c *Catalog) Service(name string) Service {
 		if in, ok := e.get(); ok {
 			s.Instances = append(s.Instances, in)
 			s.MassFailure = s.MassFailure || in.Retained
+		} else if e.disabled != "" {
+			s.Stopped = append(s.Stopped, StoppedInstance{id, e.disabled})
 		}
 		if e.invalid != nil {
 			s.Invalid = append(s.Invalid, *e.invalid)

@@ -18,7 +18,7 @@ import (
 type Check struct {
 	// URL contains the type and the target of the check:
 	//   - tcp://HOST:PORT succeeds if the port accepts a connection.
-	//   - http://HOST:PORT/PATH and https://… succeed if a GET request returns a status of 200 to 299.
+	//   - http://HOST:PORT/PATH and https://… succeed if the request returns a status of 200 to 299.
 	//   - grpc://HOST:PORT/SERVICE and grpcs://… succeed if gRPC's health service returns SERVING.
 	//     SERVICE is optional.
 	//
@@ -37,6 +37,16 @@ type Check struct {
 	RemoveAfter time.Duration
 	// If SkipVerify is true, the check accepts any TLS certificate of the target.
 	SkipVerify bool
+	// Method is the method of an HTTP check, GET or HEAD; default GET.
+	Method string
+	// Headers contains the headers of an HTTP check, one per line, as in "Host: example.com\nAuthorization: Bearer 123".
+	// In JSON, it is an object. Only callers that may read the keys below [CheckPrefix] can read the headers.
+	Headers string
+	// CACert contains the certificates, in the PEM format, of the authorities that a check with TLS trusts. By default,
+	// the check trusts the authorities of the member's machine.
+	CACert string
+	// ServerName is the name that a check with TLS sends, and expects in the certificate; default: the host of the URL.
+	ServerName string
 }
 
 // Limits and defaults of a check.
@@ -80,7 +90,10 @@ func (c Check) complete(hostPort string) (Check, error) {
 	case c.RemoveAfter < 0:
 		return c, invalidf("invalid time %v after which a failed instance is removed: must not be negative", c.RemoveAfter)
 	}
-	_, _, err := c.Target()
+	if _, _, err := c.Target(); err != nil {
+		return c, err
+	}
+	err := c.completeHTTP()
 	return c, err
 }
 
@@ -135,12 +148,22 @@ type jsonCheck struct {
 	DownAfter   int          `json:"down_after,omitempty"`
 	RemoveAfter jsonDuration `json:"remove_after,omitempty"`
 	SkipVerify  bool         `json:"skip_verify,omitempty"`
+
+	Method     string            `json:"method,omitempty"`
+	Headers    map[string]string `json:"headers,omitempty"`
+	CACert     string            `json:"ca_cert,omitempty"`
+	ServerName string            `json:"server_name,omitempty"`
 }
 
 // MarshalJSON writes durations as strings such as "5s".
 func (c Check) MarshalJSON() ([]byte, error) {
+	headers, err := parseHeaders(c.Headers)
+	if err != nil {
+		return nil, err
+	}
 	return json.Marshal(jsonCheck{
 		c.URL, jsonDuration(c.Interval), jsonDuration(c.Timeout), c.UpAfter, c.DownAfter, jsonDuration(c.RemoveAfter), c.SkipVerify,
+		c.Method, headers, c.CACert, c.ServerName,
 	})
 }
 
@@ -152,11 +175,20 @@ func (c *Check) UnmarshalJSON(text []byte) error {
 	if err := d.Decode(&j); err != nil {
 		if field, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
 			return invalidf("unknown field %.80s in the check: "+
-				"the fields are url, interval, timeout, up_after, down_after, remove_after and skip_verify", field)
+				"the fields are url, interval, timeout, up_after, down_after, remove_after, skip_verify, method, headers, ca_cert and server_name", field)
 		}
 		return err
 	}
-	*c = Check{j.URL, time.Duration(j.Interval), time.Duration(j.Timeout), j.UpAfter, j.DownAfter, time.Duration(j.RemoveAfter), j.SkipVerify}
+	headers := map[string]string{}
+	for name, value := range j.Headers { // the order does not matter: each invalid entry is an error
+		if err := addHeader(headers, name, value); err != nil {
+			return err
+		}
+	}
+	*c = Check{
+		j.URL, time.Duration(j.Interval), time.Duration(j.Timeout), j.UpAfter, j.DownAfter, time.Duration(j.RemoveAfter), j.SkipVerify,
+		j.Method, formatHeaders(headers), j.CACert, j.ServerName,
+	}
 	return nil
 }
 

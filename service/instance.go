@@ -50,12 +50,13 @@ type Instance struct {
 	// Service is the name of the service: up to 63 letters, digits, hyphens and underscores. The name is
 	// case-insensitive.
 	Service string `json:"service,omitempty"`
-	// ID distinguishes the instances of a service; default ADDRESS:PORT.
+	// ID distinguishes the instances of a service; default ADDRESS:PORT. It consists of letters, digits and the characters
+	// -_.:@[]/.
 	ID string `json:"id,omitempty"`
 	// Address is an IP address or a host name.
 	Address string `json:"address"`
 	Port    int    `json:"port"`
-	// Tags contains words by which clients select instances. Tags are case-insensitive.
+	// Tags contains texts without commas by which clients select instances. Tags are case-insensitive.
 	Tags []string `json:"tags,omitempty"`
 	// Meta contains any further information for clients.
 	Meta map[string]string `json:"meta,omitempty"`
@@ -71,6 +72,8 @@ type Instance struct {
 	Reason string `json:"reason,omitempty"`
 	// Retained is true if the instance has failed, but clients still receive the instance because of a mass failure.
 	Retained bool `json:"retained,omitempty"`
+	// Disabled is true between [Disable] and [Enable]. The state is then Down, and Reason starts with "disabled".
+	Disabled bool `json:"disabled,omitempty"`
 }
 
 // HostPort returns the address and the port in the form that [net.Dial] accepts.
@@ -83,9 +86,22 @@ func (in Instance) HasTag(tag string) bool {
 
 func (in Instance) ref() layout.Ref { return layout.Ref{Service: in.Service, ID: in.ID} }
 
+type storedInstance struct {
+	Address string            `json:"address"`
+	Port    int               `json:"port"`
+	Tags    []string          `json:"tags,omitempty"`
+	Meta    map[string]string `json:"meta,omitempty"`
+	Weight  int               `json:"weight,omitempty"`
+	// AllTags replaces Tags if a tag contains a space. Clients of the first release ignore an instance with such a tag in Tags.
+	AllTags []string `json:"all_tags,omitempty"`
+}
+
 // Value returns the JSON that the key of the instance contains.
 func (in Instance) Value() []byte {
-	stored := Instance{Address: in.Address, Port: in.Port, Tags: in.Tags, Meta: in.Meta}
+	stored := storedInstance{Address: in.Address, Port: in.Port, Tags: in.Tags, Meta: in.Meta}
+	if slices.ContainsFunc(in.Tags, hasSpace) {
+		stored.Tags, stored.AllTags = slices.DeleteFunc(slices.Clone(in.Tags), hasSpace), in.Tags
+	}
 	if in.Weight != 1 {
 		stored.Weight = in.Weight
 	}
@@ -118,7 +134,7 @@ func (in Instance) Validate() (_ Instance, err error) {
 		}
 		in.Check = &c
 	}
-	in.State, in.Reason, in.Retained = "", "", false
+	in.State, in.Reason, in.Retained, in.Disabled = "", "", false, false
 	return in, nil
 }
 
@@ -134,9 +150,9 @@ func (in *Instance) validateValue() (err error) {
 	}
 	in.Weight = max(in.Weight, 1)
 	for _, tag := range in.Tags {
-		forbidden := func(r rune) bool { return r == ',' || r == ' ' || !unicode.IsPrint(r) }
-		if tag == "" || !utf8.ValidString(tag) || strings.ContainsFunc(tag, forbidden) {
-			return invalidf("invalid tag %s: must be printable text without spaces and commas", quote(tag))
+		forbidden := func(r rune) bool { return r == ',' || !unicode.IsPrint(r) }
+		if tag == "" || strings.TrimSpace(tag) != tag || !utf8.ValidString(tag) || strings.ContainsFunc(tag, forbidden) {
+			return invalidf("invalid tag %s: must be printable text without commas, and not start or end with a space", quote(tag))
 		}
 	}
 	for name, value := range in.Meta { // the order does not matter: each invalid entry is an error
@@ -169,11 +185,19 @@ func consistsOf(text, other string) bool {
 }
 
 func checkID(id string) error {
-	if len(id) > maxID || !consistsOf(id, "-_.:@[]") || id[0] == '-' || id[0] == '.' {
-		return invalidf("invalid instance ID %s: must be 1 to %d letters, digits and the characters -_.:@[], "+
+	if len(id) > maxID || !consistsOf(id, "-_.:@[]/") || id[0] == '-' || id[0] == '.' {
+		return invalidf("invalid instance ID %s: must be 1 to %d letters, digits and the characters -_.:@[]/, "+
 			"and not start with a hyphen or a dot", quote(id), maxID)
 	}
 	return nil
+}
+
+func parseRef(name, id string) (layout.Ref, error) {
+	name, err := ParseName(name)
+	if err == nil {
+		err = checkID(id)
+	}
+	return layout.Ref{Service: name, ID: id}, err
 }
 
 // parseHost returns an IP address in its canonical form, or a host name in lower case.
@@ -199,17 +223,18 @@ func parseInstance(r layout.Ref, value []byte) (Instance, error) {
 	} else if name != r.Service {
 		return Instance{}, invalidf("the service name in the key must be in lower case")
 	}
+	if strings.Contains(r.ID, "%2f") {
+		return Instance{}, invalidf("invalid instance ID in the key: write each slash of the ID as %%2F")
+	}
 	if err := checkID(r.ID); err != nil {
 		return Instance{}, err
 	}
-	var stored struct {
-		Address      string
-		Port, Weight int
-		Tags         []string
-		Meta         map[string]string
-	}
+	var stored storedInstance
 	if err := decode(value, &stored); err != nil {
 		return Instance{}, err
+	}
+	if stored.AllTags != nil {
+		stored.Tags = stored.AllTags
 	}
 	in := Instance{
 		Service: r.Service, ID: r.ID, Address: stored.Address, Port: stored.Port, Tags: stored.Tags, Meta: stored.Meta, Weight: stored.Weight,

@@ -35,7 +35,7 @@ func List(ctx context.Context, s kv.KV, level ...kv.ReadLevel) ([]Service, error
 	}
 	all := []Service{}
 	for _, name := range c.Names() {
-		if one := c.Service(name); len(one.Instances)+len(one.Invalid) > 0 {
+		if one := c.Service(name); len(one.Instances)+len(one.Invalid)+len(one.Stopped) > 0 {
 			all = append(all, one)
 		}
 	}

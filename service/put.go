@@ -66,9 +66,10 @@ func invalidTTL(ttl time.Duration) error {
 // connects.
 func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 	in, err := in.Validate()
-	cluster, ok := s.(interface {
-		Members(context.Context) ([]kv.Member, error)
-	})
+	if err == nil && in.extension() != "" {
+		err = requireSupport(ctx, s, in.extension())
+	}
+	cluster, ok := s.(memberLister)
 	if err != nil || in.Check == nil || !ok {
 		return in, err
 	}
@@ -95,7 +96,7 @@ func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Durat
 		if err != nil || !bytes.Equal(check.Value, in.Check.value()) || check.Lease != stored.Lease {
 			return false, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
 		}
-	} else if health, err := kv.Get(ctx, s, in.ref().HealthKey(), kv.Strong); err == nil && health.Lease == stored.Lease {
+	} else if health, err := kv.Get(ctx, s, in.ref().HealthKey(), kv.Strong); err == nil && hasCheck(health, stored) {
 		return false, nil // the stored instance was registered with a health check
 	} else if err := ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied); err != nil {
 		return false, err
@@ -105,6 +106,14 @@ func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Durat
 	}
 	renewed, err := s.KeepAlive(ctx, stored.Lease)
 	return err == nil && renewed.TTL == ttl.Truncate(time.Millisecond), ignore(err, kv.ErrLeaseNotFound, kv.ErrPermissionDenied)
+}
+
+// hasCheck reports whether the health key of an instance was written for a health check.
+func hasCheck(health, instance kv.KeyValue) bool {
+	if h := layout.ParseHealth(health.Value); h.Disabled {
+		return h.CheckState != ""
+	}
+	return health.Lease == instance.Lease
 }
 
 func ignore(err error, expected ...error) error {
@@ -152,9 +161,8 @@ func putOps(in Instance, lease kv.LeaseID, health layout.HealthValue) []kv.Op {
 	r := in.ref()
 	ops := []kv.Op{{Kind: kv.OpPut, Key: r.InstanceKey(), Value: in.Value(), Lease: lease}}
 	if in.Check != nil {
-		state, _ := json.Marshal(health) // never fails for this type
 		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: r.CheckKey(), Value: in.Check.value(), Lease: lease},
-			kv.Op{Kind: kv.OpPut, Key: r.HealthKey(), Value: state, Lease: lease})
+			kv.Op{Kind: kv.OpPut, Key: r.HealthKey(), Value: health.Value(), Lease: lease})
 	}
 	return ops
 }
@@ -208,18 +216,15 @@ func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) 
 
 // Deregister removes an instance, even if the instance is retained after a mass failure. The leader then
 // deletes the health check of the instance. Deregister returns [ErrNotRegistered] if the instance does not
-// exist.
+// exist. A disabled instance is still disabled when it registers again.
 func Deregister(ctx context.Context, s kv.KV, name, id string) error {
-	name, err := ParseName(name)
+	ref, err := parseRef(name, id)
 	if err != nil {
 		return err
 	}
-	if err := checkID(id); err != nil {
-		return err
-	}
-	res, err := s.Txn(ctx, kv.Txn{Success: deleteOps(layout.Ref{Service: name, ID: id})})
+	res, err := s.Txn(ctx, kv.Txn{Success: deleteOps(ref)})
 	if err == nil && res.Ops[0].Deleted+res.Ops[1].Deleted == 0 {
-		return fmt.Errorf("%s/%s: %w", name, id, ErrNotRegistered)
+		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
 	return err
 }

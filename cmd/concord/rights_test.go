@@ -88,6 +88,7 @@ func commandCases(etcd string) []commandCase {
 			"get --prefix ''", "import etcd --endpoint " + etcd, "auth disable", "user grant insider root", "token create --role root",
 			// The script service.txtar tests tokens for one service.
 			"service ls", "service register web --port 1", "service deregister web nosuch", "service watch web", "service run web --port 1 -- true",
+			"service disable web nosuch", "service enable web nosuch",
 		}},
 	} {
 		for _, args := range c.commands {

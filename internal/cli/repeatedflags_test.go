@@ -19,7 +19,8 @@ var (
 	useLastValue = strings.Fields(`address allow auth-token check client-addr cluster consistency dns-addr endpoint endpoints env
 		etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
 		on-lost order output peer-addr rate-limit secret signal sort tls-min-version tls-server-name token trace-endpoint
-		trace-protocol trace-sample user value`)
+		trace-protocol trace-sample user value
+		check-method check-server-name dns-datacenter reason`)
 )
 
 func TestRepeatedFlags(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -120,6 +121,9 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	}
 	if size > machine.DirectBytes {
 		return n.largeTxn(ctx, c, t)
+	}
+	if layout.Registers(t.Success) || layout.Registers(t.Failure) {
+		return n.registerTxn(ctx, c, t)
 	}
 	return n.writeTxn(ctx, c, t)
 }

@@ -148,7 +148,9 @@ func (m *mirror) planRetention(name string) (r retention) {
 	}
 	r.starts, r.failed, r.total = true, len(f.byID), len(f.byID)+s.up
 	for _, in := range m.lastHealthy(name) {
-		r.ops = append(r.ops, kv.Op{Kind: kv.OpPut, Key: layout.Ref{Service: name, ID: in.ID}.RetainedKey(), Value: in.Value(), TTL: retainTTL})
+		ref := layout.Ref{Service: name, ID: in.ID}
+		put := kv.Op{Kind: kv.OpPut, Key: ref.RetainedKey(), Value: in.Value(), TTL: retainTTL}
+		r.ops = append(r.ops, conditional(put, unchanged(ref.MaintenanceKey(), 0)))
 	}
 	return r
 }

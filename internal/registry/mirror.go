@@ -52,10 +52,10 @@ type serviceState struct {
 	failures failures
 }
 
-// checkState contains the keys of one health check. ModRevision is 0 for a missing key.
+// checkState contains the keys that determine the state of one instance. ModRevision is 0 for a missing key.
 type checkState struct {
-	check, health kv.KeyValue
-	votes         map[string]kv.KeyValue // by member ID
+	check, health, maintenance kv.KeyValue
+	votes                      map[string]kv.KeyValue // by member ID
 }
 
 func newMirror(m Member, withDNS bool) *mirror {
@@ -89,7 +89,7 @@ func (m *mirror) apply(view *follow.View, first bool) {
 		key := layout.Root + name
 		k := view.Keys[name] // the zero value for a deleted key
 		switch kind, ref := layout.Parse(key); kind {
-		case layout.Instance, layout.Health, layout.Retained:
+		case layout.Instance, layout.Health, layout.Retained, layout.Maintenance:
 			if _, known := before[ref]; !known {
 				before[ref], _ = m.catalog.Instance(ref.Service, ref.ID)
 			}
@@ -130,6 +130,11 @@ func (m *mirror) setServiceKey(kind layout.Kind, ref layout.Ref, key string, k k
 	switch {
 	case kind == layout.Health:
 		m.setCheckKey(kind, ref, key, k)
+	case kind == layout.Maintenance:
+		m.setCheckKey(kind, ref, key, k)
+		if exists {
+			delete(s.failures.byID, ref.ID) // a disabled instance is never retained
+		}
 	case kind == layout.Retained:
 		s.failures.setRetained(ref.ID, exists)
 	case exists:
@@ -155,6 +160,8 @@ func (m *mirror) setCheckKey(kind layout.Kind, ref layout.Ref, key string, k kv.
 	switch voter := key[strings.LastIndexByte(key, '/')+1:]; {
 	case kind == layout.Health:
 		c.health = k
+	case kind == layout.Maintenance:
+		c.maintenance = k
 	case kind == layout.Check:
 		m.checkCount += count(k.ModRevision != 0) - count(c.check.ModRevision != 0)
 		c.check = k
@@ -164,7 +171,7 @@ func (m *mirror) setCheckKey(kind layout.Kind, ref layout.Ref, key string, k kv.
 	default:
 		delete(c.votes, voter)
 	}
-	if c.check.ModRevision == 0 && c.health.ModRevision == 0 && len(c.votes) == 0 {
+	if c.check.ModRevision == 0 && c.health.ModRevision == 0 && c.maintenance.ModRevision == 0 && len(c.votes) == 0 {
 		delete(m.checks, ref)
 	}
 	mark(m.forSupervisor, ref)
@@ -196,13 +203,13 @@ func (m *mirror) instanceChanged(ref layout.Ref, before service.Instance) {
 	wasUp, isUp := before.State == service.Up, after.State == service.Up
 	s.up += count(isUp) - count(wasUp)
 	s.version++
-	if before.Address != after.Address {
+	if before.Address != after.Address || before.Disabled != after.Disabled {
 		m.countAddress(before, -1)
 		m.countAddress(after, 1)
 	}
 	_, exists := s.created[ref.ID]
 	switch {
-	case isUp:
+	case isUp, after.Disabled:
 		delete(s.failures.byID, ref.ID)
 	case wasUp && (exists && after.State == service.Down || !exists && m.member.IsExpiry(m.revision)):
 		s.failures.add(&failure{before, time.Now(), m.revision, s.up})
@@ -215,7 +222,7 @@ func (m *mirror) instanceChanged(ref layout.Ref, before service.Instance) {
 
 func (m *mirror) countAddress(in service.Instance, n int) {
 	addr, err := netip.ParseAddr(in.Address)
-	if err != nil || m.byAddress == nil {
+	if err != nil || m.byAddress == nil || in.Disabled {
 		return
 	}
 	names := m.byAddress[addr]

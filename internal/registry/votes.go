@@ -99,26 +99,49 @@ func (m *mirror) planCheck(ref layout.Ref) (ops []kv.Op) {
 			ops = appendDelete(ops, c.votes[id])
 		}
 	}
-	if !valid {
-		return appendDelete(appendDelete(ops, c.check), c.health)
+	switch {
+	case valid:
+		return append(ops, m.planHealth(ref, created, votes, len(assigned))...)
+	case created != 0 && c.maintenance.ModRevision != 0:
+		return append(appendDelete(ops, c.check), c.putHealth(ref, layout.HealthValue{}, created)...)
 	}
-	var current layout.HealthValue
-	known := c.health.ModRevision >= c.check.ModRevision && json.Unmarshal(c.health.Value, &current) == nil
-	if !known {
+	return appendDelete(appendDelete(ops, c.check), c.health)
+}
+
+const noCheckers = "no member runs health checks; start a member without --no-health-checks"
+
+// planHealth returns the operations that apply the votes for an instance with a valid check. m.mu must be held.
+func (m *mirror) planHealth(ref layout.Ref, created kv.Revision, votes []vote, checkers int) []kv.Op {
+	c := m.checks[ref]
+	current := layout.ParseHealth(c.health.Value).Enabled()
+	if c.health.ModRevision < c.check.ModRevision || current.State == "" || current.Reason == noCheckers {
 		current = layout.HealthValue{State: string(service.Unknown)}
 	}
-	next, remove := decide(current, votes, len(assigned))
-	sameCheck := unchanged(ref.CheckKey(), c.check.ModRevision)
-	switch {
-	case remove && !m.isRetained(ref):
-		sameInstance := kv.Compare{Key: ref.InstanceKey(), Target: kv.CompareCreate, Number: int64(created)}
-		ops = append(ops, conditional(kv.Op{Kind: kv.OpDelete, Key: ref.InstanceKey()}, sameCheck, sameInstance))
-	case next != current || !known:
-		value, _ := json.Marshal(next) // never fails for this type
-		put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Value: value, Lease: c.check.Lease}
-		ops = append(ops, conditional(put, sameCheck, unchanged(put.Key, c.health.ModRevision)))
+	next, remove := decide(current, votes, checkers)
+	if checkers == 0 && len(m.checkers) > 0 && next.State == string(service.Unknown) {
+		next.Reason = noCheckers
 	}
-	return ops
+	if !remove || m.isRetained(ref) || c.maintenance.ModRevision != 0 {
+		return c.putHealth(ref, next, c.check.ModRevision)
+	}
+	return []kv.Op{conditional(kv.Op{Kind: kv.OpDelete, Key: ref.InstanceKey()},
+		unchanged(ref.CheckKey(), c.check.ModRevision), unchanged(ref.MaintenanceKey(), 0),
+		kv.Compare{Key: ref.InstanceKey(), Target: kv.CompareCreate, Number: int64(created)})}
+}
+
+// putHealth returns the operation that stores the result of a check, or nothing if the health key has had this value since
+// the revision since. The zero result stands for a disabled instance without a check.
+func (c *checkState) putHealth(ref layout.Ref, result layout.HealthValue, since kv.Revision) []kv.Op {
+	put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Lease: c.check.Lease}
+	if c.maintenance.ModRevision != 0 {
+		result, put.Lease = result.During(layout.ParseMaintenance(c.maintenance.Value)), 0
+	}
+	if c.health.ModRevision >= since && layout.ParseHealth(c.health.Value) == result {
+		return nil
+	}
+	put.Value = result.Value()
+	return []kv.Op{conditional(put, unchanged(ref.CheckKey(), c.check.ModRevision), unchanged(put.Key, c.health.ModRevision),
+		unchanged(ref.MaintenanceKey(), c.maintenance.ModRevision))}
 }
 
 // appendDelete appends an operation that deletes the key k, if k exists. The operation has no

@@ -38,7 +38,7 @@ var mayImport = map[string]string{
 	// A member.
 	"internal/leader": "kv",
 	"internal/member": "kv observe internal/align internal/backup internal/cluster internal/leader internal/member " +
-		"internal/replica internal/state internal/storage internal/testhooks internal/textfile",
+		"internal/registry/layout internal/replica internal/state internal/storage internal/testhooks internal/textfile",
 	"internal/member/events":   "kv observe internal/replica internal/state/machine internal/storage",
 	"internal/member/memlimit": "kv internal/memshare",
 	"internal/member/password": "kv",
@@ -92,7 +92,7 @@ var mayImport = map[string]string{
 	"internal/cli": ". kv client coord history service server internal/pasttime " +
 		"internal/align internal/api/dnsapi internal/api/wire internal/backup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +
-		"internal/pager internal/registry/layout internal/retry internal/spelling internal/telemetry/tracing internal/textfile",
+		"internal/pager internal/registry/layout internal/registry/target internal/retry internal/spelling internal/telemetry/tracing internal/textfile",
 	"cmd/concord": "internal/cli",
 	"concordtest": ". kv internal/storage/vfs internal/testhooks",
 }

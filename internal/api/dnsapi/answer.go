@@ -105,7 +105,7 @@ func (s *Server) answerInDomain(r *response, labels []string, domain string) (ex
 		s.answerApex(r, domain)
 		return true
 	}
-	if rest, last := cutLast(labels); last == "dc1" {
+	if rest, last := cutLast(labels); last == s.cfg.Datacenter {
 		if labels = rest; len(labels) == 0 {
 			return true
 		}

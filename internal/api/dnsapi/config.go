@@ -1,6 +1,7 @@
 package dnsapi
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -8,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,6 +19,8 @@ const (
 	defaultAddr   = "127.0.0.1:8600"
 	defaultDomain = "concord"
 	defaultRate   = 5000
+	// defaultDatacenter is the default of Consul.
+	defaultDatacenter = "dc1"
 
 	// maxName is the length of the longest DNS name in text form, without the final dot.
 	maxName = 253
@@ -39,6 +43,8 @@ type Config struct {
 	Addr string
 	// Domains are the domains of the server; the default is "concord". PTR records use the first domain.
 	Domains []string
+	// Datacenter is the optional label before the domain, as in the names of Consul; the default is "dc1".
+	Datacenter string
 	// Allow contains the networks whose clients receive responses. The default is the loopback
 	// networks and the private networks.
 	Allow []netip.Prefix
@@ -54,7 +60,7 @@ type Config struct {
 
 // Check returns an error with one sentence for each invalid value.
 func (c Config) Check() error {
-	errs := []error{checkAddr(c.Addr)}
+	errs := []error{checkAddr(c.Addr), checkDatacenter(c.Datacenter)}
 	for _, domain := range c.Domains {
 		switch name := strings.TrimSuffix(domain, "."); {
 		case len(name) > maxDomain:
@@ -73,6 +79,17 @@ func (c Config) Check() error {
 		errs = append(errs, fmt.Errorf("the DNS TTL %v is not a whole number of seconds from 0 to %d", c.TTL, math.MaxInt32))
 	}
 	return errors.Join(errs...)
+}
+
+func checkDatacenter(name string) error {
+	switch {
+	case name == "":
+	case !isHostName(name) || strings.Contains(name, ".") || name[0] == '_':
+		return fmt.Errorf("the DNS datacenter %q must have 1 to 63 letters, digits, hyphens or underscores, but no underscore first", name)
+	case slices.Contains([]string{"service", "node", "member", "addr"}, lowerASCII(name)):
+		return fmt.Errorf("the DNS datacenter %q is a label that has another meaning in the names of Concord", name)
+	}
+	return nil
 }
 
 func checkAddr(addr string) error {
@@ -117,6 +134,7 @@ func (c Config) withDefaults() Config {
 	if c.Domains = domains; len(domains) == 0 {
 		c.Domains = []string{defaultDomain}
 	}
+	c.Datacenter = lowerASCII(cmp.Or(c.Datacenter, defaultDatacenter))
 	if len(c.Allow) == 0 {
 		c.Allow = privateNetworks
 	}

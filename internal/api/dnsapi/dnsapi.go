@@ -11,7 +11,7 @@
 //	HEX.addr.DOMAIN              the target of an SRV record: an IP address in hexadecimal
 //	DOMAIN                       SOA and NS records
 //
-// The label dc1, the default datacenter of Consul, is optional before DOMAIN. The server also
+// The label of [Config.Datacenter] is optional before DOMAIN. The server also
 // returns PTR records for the addresses of instances and members. The server refuses queries for
 // other addresses, because another server owns the reverse zones.
 package dnsapi

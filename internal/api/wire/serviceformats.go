@@ -41,7 +41,7 @@ func EncodeServices(format string, services []service.Service, single bool) (out
 // true, the result contains only healthy instances.
 func SelectInstances(s service.Service, all bool, tags []string) service.Service {
 	if !all {
-		s.Instances = s.Healthy()
+		s.Instances, s.Stopped = s.Healthy(), nil
 	}
 	return s.WithTags(tags...)
 }
@@ -94,6 +94,9 @@ func targetGroups(services []service.Service) Targets {
 				labelPrefix + "mass_failure": strconv.FormatBool(s.MassFailure),
 				// The list starts and ends with a comma, so that a pattern such as ".*,v2,.*" matches any position.
 				labelPrefix + "tags": "," + strings.Join(in.Tags, ",") + ",",
+			}
+			if in.Disabled {
+				labels[labelPrefix+"disabled"] = "true"
 			}
 			for _, name := range slices.Sorted(maps.Keys(in.Meta)) {
 				labels[labelPrefix+"meta_"+strings.Map(labelRune, name)] = in.Meta[name]

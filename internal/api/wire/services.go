@@ -11,11 +11,15 @@ import (
 const (
 	instancePath = "/v1/services/{instance...}"
 	instanceName = "The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/."
+
+	// An ID can contain slashes, so the operation cannot follow the ID in instancePath.
+	maintenancePath = "/v1/service-maintenance/{instance...}"
+	maintenanceName = "The rest of the path: SERVICE/ID. The caller must be permitted to read and write the prefix _concord/services/SERVICE/."
 )
 
 var serviceQuery = []Param{
 	{Name: "tag", Schema: Repeated, Description: "Only instances with this tag. The parameter can be repeated."},
-	{Name: "all", Schema: Flag, Description: "Also instances that are not healthy. This is the default for format=prometheus."},
+	{Name: "all", Schema: Flag, Description: "Also instances that are disabled or not healthy. This is the default for format=prometheus."},
 	{
 		Name: "format", Schema: "type: string, enum: [json, prometheus, hosts, text]",
 		Description: "hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.",
@@ -42,7 +46,9 @@ var (
 	GetService = Endpoint[None, service.Service]{
 		Method: http.MethodGet, Path: instancePath, Wildcard: instanceName, Events: true, Text: true,
 		Summary: "Get the healthy instances of the service SERVICE, once or as server-sent events.",
-		Description: `An unknown service has no instances. With the parameter watch, or with the header
+		Description: `An unknown service has no instances. With SERVICE/ID, the list contains at most this instance.
+
+With the parameter watch, or with the header
 "Accept: text/event-stream", the response is an event stream. The stream has one event
 at its start and one event after each change. Each event contains the whole response.
 After an error, the last event has the type "failed" and contains the error.
@@ -70,6 +76,16 @@ _concord/service-checks/SERVICE/.`,
 		Method: http.MethodDelete, Path: instancePath, Wildcard: instanceName,
 		Summary: "Deregister the instance SERVICE/ID.",
 	}
+	DisableInstance = Endpoint[None, Maintenance]{
+		Method: http.MethodPut, Path: maintenancePath, Wildcard: maintenanceName,
+		Summary:     "Take an instance out of DNS and of the lists of healthy instances.",
+		Description: "The instance remains disabled after a restart. All members must support this operation.",
+		Params:      []Param{{Name: "reason", Description: "A text for operators: one line of at most 500 bytes."}},
+	}
+	EnableInstance = Endpoint[None, Maintenance]{
+		Method: http.MethodDelete, Path: maintenancePath, Wildcard: maintenanceName,
+		Summary: "Put a disabled instance back into service.",
+	}
 )
 
 // Services is a list of services.
@@ -92,6 +108,14 @@ type Deregistered struct {
 	Service      string `json:"service"`
 }
 
+// Maintenance identifies an instance that a request has disabled or enabled.
+type Maintenance struct {
+	Service  string `json:"service"`
+	ID       string `json:"id"`
+	Disabled bool   `json:"disabled"`
+	Reason   string `json:"reason,omitempty"`
+}
+
 // Targets is a response for the HTTP service discovery of Prometheus.
 type Targets []TargetGroup
 
@@ -107,14 +131,16 @@ var serviceTags = map[string]reflect.StructTag{
 	"service.Service._":           `schema:"additionalProperties: false"`,
 	"service.Service.MassFailure": `doc:"The list contains the last healthy instances after a mass failure."`,
 	"service.Service.Invalid":     `doc:"Keys of the service that do not contain a valid instance."`,
+	"service.Service.Stopped":     `doc:"Disabled instances that are not registered at present; only with the parameter all."`,
 
 	"service.Instance._":        `schema:"additionalProperties: false"`,
 	"service.Instance.Address":  `doc:"An IP address or a host name."`,
 	"service.Instance.Port":     `schema:"minimum: 1, maximum: 65535"`,
-	"service.Instance.Weight":   `schema:"minimum: 1, maximum: 65535"`,
+	"service.Instance.Weight":   `doc:"0 means the default, 1." schema:"minimum: 0, maximum: 65535"`,
 	"service.Instance.State":    `doc:"Only in the response to a read." schema:"enum: [up, down, unknown]"`,
 	"service.Instance.Reason":   `doc:"The reason for a state other than up."`,
 	"service.Instance.Retained": `doc:"The instance has failed, but remains in the list because of a mass failure."`,
+	"service.Instance.Disabled": `doc:"The instance is disabled for maintenance. Its state is down."`,
 
 	// Check has its own JSON encoding, with durations as text.
 	"service.Check._":           `schema:"additionalProperties: false"`,
@@ -125,4 +151,8 @@ var serviceTags = map[string]reflect.StructTag{
 	"service.Check.DownAfter":   `json:"down_after,omitempty" doc:"Consecutive failed tests after which the instance is down." schema:"default: 3"`,
 	"service.Check.RemoveAfter": `json:"remove_after,omitempty" doc:"Deregister the instance after it has been down for this time." schema:"type: string"`,
 	"service.Check.SkipVerify":  `json:"skip_verify,omitempty" doc:"Accept any TLS certificate of the target."`,
+	"service.Check.Method":      `json:"method,omitempty" doc:"GET or HEAD." schema:"default: GET"`,
+	"service.Check.Headers":     `json:"headers,omitempty" doc:"Readers of the service cannot read the headers." schema:"type: object, additionalProperties: {type: string}"`,
+	"service.Check.CACert":      `json:"ca_cert,omitempty" doc:"The certificates of the trusted authorities, in the PEM format."`,
+	"service.Check.ServerName":  `json:"server_name,omitempty" doc:"The name for TLS; by default the host of the URL."`,
 }

@@ -13,6 +13,7 @@ const defaultDNSAddr = "127.0.0.1:8600"
 type serviceSettings struct {
 	DNSAddr    string        `set:"dns-addr" usage:"address of the DNS server for UDP and TCP, or off; if the port is in use, the member runs without a DNS server"`
 	DNSDomains []string      `set:"dns-domain" usage:"domains of the DNS server, for example concord,consul (default concord)"`
+	Datacenter string        `set:"dns-datacenter" usage:"name of the Consul datacenter, which is optional in DNS names before the domain (default dc1)"`
 	DNSAllow   []string      `set:"dns-allow" usage:"networks of the clients to which the DNS server responds, for example 10.0.0.0/8 (default: loopback and private networks)"`
 	DNSRate    int           `set:"dns-rate" usage:"maximum number of DNS responses over UDP per second to one client network; -1 means no limit"`
 	DNSTTL     time.Duration `set:"dns-ttl" usage:"time for which resolvers may cache a DNS response"`
@@ -25,7 +26,7 @@ func (s *serviceSettings) check() error {
 	if s.dns = nil; s.DNSAddr == "off" {
 		return nil
 	}
-	dns := &concord.DNSConfig{Addr: s.DNSAddr, Domains: s.DNSDomains, Rate: s.DNSRate, TTL: s.DNSTTL}
+	dns := &concord.DNSConfig{Addr: s.DNSAddr, Domains: s.DNSDomains, Rate: s.DNSRate, TTL: s.DNSTTL, Datacenter: s.Datacenter}
 	for _, text := range s.DNSAllow {
 		network, err := netip.ParsePrefix(text)
 		if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
@@ -37,7 +38,7 @@ func (s *serviceSettings) check() error {
 		dns.Allow = append(dns.Allow, network)
 	}
 	if err := dns.Check(); err != nil {
-		return cmdutil.Usage(err, "Correct the flags --dns-addr, --dns-domain and --dns-ttl, or specify --dns-addr off.")
+		return cmdutil.Usage(err, "Correct the flags --dns-addr, --dns-domain, --dns-datacenter and --dns-ttl, or specify --dns-addr off.")
 	}
 	s.dns = dns
 	return nil

@@ -29,6 +29,7 @@ var resolvers = []resolver{
 	},
 	{"dnsmasq", "Write these lines to /etc/dnsmasq.d/concord.conf.", "systemctl restart dnsmasq", dnsmasqConfig},
 	{"coredns", "Add these lines to the Corefile.", "kill -USR1 $(pidof coredns)", coreDNSConfig},
+	{"unbound", "Write these lines to /etc/unbound/unbound.conf.d/concord.conf.", "systemctl restart unbound", unboundConfig},
 }
 
 func resolvedConfig(servers []netip.AddrPort, domains []string) string {
@@ -54,6 +55,28 @@ func coreDNSConfig(servers []netip.AddrPort, domains []string) string {
 	return fmt.Sprintf("%s {\n    errors\n    forward . %s\n}\n", strings.Join(domains, " "), joinAddrs(servers))
 }
 
+func unboundConfig(servers []netip.AddrPort, domains []string) string {
+	text := "server:\n"
+	if slices.ContainsFunc(servers, func(s netip.AddrPort) bool { return s.Addr().IsLoopback() }) {
+		text += "    do-not-query-localhost: no\n"
+	}
+	text += "    # The responses of Concord are not signed, and contain private addresses.\n"
+	for _, domain := range domains {
+		text += fmt.Sprintf("    domain-insecure: %[1]s\n    private-domain: %[1]s\n", domain)
+	}
+	text += "    # Unbound would itself respond for a domain below a reserved name, such as home.arpa.\n"
+	for _, domain := range domains {
+		text += fmt.Sprintf("    local-zone: %s transparent\n", domain)
+	}
+	for _, domain := range domains {
+		text += fmt.Sprintf("forward-zone:\n    name: %s\n", domain)
+		for _, server := range servers {
+			text += fmt.Sprintf("    forward-addr: %s@%d\n", server.Addr(), server.Port())
+		}
+	}
+	return text
+}
+
 func joinAddrs(addrs []netip.AddrPort) string {
 	texts := make([]string, len(addrs))
 	for i, addr := range addrs {
@@ -73,10 +96,10 @@ func NewDNSCommand(std cmdutil.Streams) *cobra.Command {
 
 func newDNSSetupCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "setup [systemd-resolved|dnsmasq|coredns]", Short: "Print the configuration for the DNS resolver of a host",
+		Use: "setup [systemd-resolved|dnsmasq|coredns|unbound]", Short: "Print the configuration for the DNS resolver of a host",
 		Long: "Print the configuration with which a DNS resolver forwards the domain of Concord to a member.\n" +
 			"Comments in the output name the file for the configuration and the command that applies it.\n" +
-			"Without an argument, the output contains the configuration of all three resolvers.\n" +
+			"Without an argument, the output contains the configuration of all these resolvers.\n" +
 			"With the addresses of several members, the resolver uses another member if one member fails.\n\n" +
 			"The command changes no file and does not contact a member.",
 		Example: "  concord dns setup dnsmasq | sudo tee /etc/dnsmasq.d/concord.conf\n" +

@@ -42,7 +42,7 @@ func newServiceListCommand(std cmdutil.Streams) *cobra.Command {
 		Args: cobra.MaximumNArgs(1),
 	}
 	cmd.Flags().StringSliceVar(&opts.tags, "tag", nil, "list only the instances with this tag; can be repeated")
-	cmd.Flags().BoolVar(&opts.all, "all", false, "also list the instances that are not healthy")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "also list the instances that are disabled or not healthy")
 	cmd.Flags().StringVar(&opts.consistency, "consistency", "strong", "strong, leader or eventual; eventual also works without a quorum")
 	formats := []string{"table", wire.FormatJSON, wire.FormatText, wire.FormatHosts, wire.FormatPrometheus}
 	return env.Command(cmd, formats, func(ctx context.Context, args []string) error {
@@ -79,6 +79,11 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 		_, err := printer.Out.Write(wire.EncodeServices(printer.Format, selected, single))
 		return err
 	case !single:
+		for _, s := range services {
+			if n := countDisabled(s) + len(s.Stopped); n > 0 {
+				fmt.Fprintf(printer.Err, "Disabled instances of %s: %d. 'concord service ls %[1]s --all' lists them.\n", s.Name, n)
+			}
+		}
 		return cmdutil.PrintTable(printer.Out, []string{"SERVICE", "UP", "UNKNOWN", "DOWN", "TAGS"}, serviceRows(services))
 	}
 	var rows [][]string
@@ -86,11 +91,30 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 		rows = append(rows,
 			[]string{in.ID, in.HostPort(), instanceState(&in), cmdutil.OrDash(strings.Join(in.Tags, ",")), cmdutil.OrDash(in.Reason)})
 	}
+	for _, in := range selected[0].Stopped {
+		rows = append(rows, []string{in.ID, "-", "disabled", "-", in.Reason + " (not registered)"})
+	}
 	err := cmdutil.PrintTable(printer.Out, []string{"ID", "ADDRESS", "STATE", "TAGS", "REASON"}, rows)
-	if hidden := len(services[0].Instances) - len(rows); hidden > 0 {
+	if opts.all {
+		return err
+	}
+	disabled := countDisabled(services[0])
+	if hidden := len(services[0].Instances) - len(rows) - disabled; hidden > 0 {
 		fmt.Fprintf(printer.Err, "Instances that are not healthy: %d. The flag --all lists them.\n", hidden)
 	}
+	if disabled += len(services[0].Stopped); disabled > 0 {
+		fmt.Fprintf(printer.Err, "Disabled instances: %d. The flag --all lists them.\n", disabled)
+	}
 	return err
+}
+
+func countDisabled(s service.Service) (n int) {
+	for _, in := range s.Instances {
+		if in.Disabled {
+			n++
+		}
+	}
+	return n
 }
 
 func reportInvalidKeys(std cmdutil.Streams, keys []service.InvalidKey) {
@@ -119,7 +143,10 @@ func serviceRows(services []service.Service) (rows [][]string) {
 }
 
 func instanceState(in *service.Instance) string {
-	if in.Retained {
+	switch {
+	case in.Disabled:
+		return "disabled"
+	case in.Retained:
 		return "retained"
 	}
 	return string(in.State)
@@ -129,6 +156,7 @@ const serviceWatchHelp = `Print the instances of the service NAME, and then each
 Each line contains an event, the ID and the address of the instance, and the reason. The events are:
   up, down, unknown  the state of the instance
   retained           the instance has failed, but clients still receive it because of a mass failure
+  disabled           'concord service disable' has taken the instance out of service
   changed            the address, the tags or the metadata have changed
   removed            the instance was deregistered, or its TTL has passed`
 
@@ -188,7 +216,7 @@ func serviceEvents(before, after []service.Instance) (events []serviceEvent) {
 	}
 	for _, in := range before {
 		if _, removed := missing[in.ID]; removed {
-			in.State, in.Reason, in.Retained = "", "", false
+			in.State, in.Reason, in.Retained, in.Disabled = "", "", false, false
 			events = append(events, serviceEvent{"removed", in})
 		}
 	}

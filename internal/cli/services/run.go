@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -68,7 +69,7 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		return env.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			if in, err = prepareInstance(ctx, c, in); err != nil {
+			if in, err = prepareInstance(ctx, std.Err, c, in); err != nil {
 				return err
 			}
 			s := &serviceProcess{std: std, store: c, instance: in, ttl: time.Duration(opts.ttl)}
@@ -83,7 +84,7 @@ const leaderWait = 2 * time.Second
 
 // prepareInstance returns the instance with all defaults, or the error that its registration would cause. Without a
 // leader, it only requires that a member responds: the program must start, and can be registered later.
-func prepareInstance(ctx context.Context, c *client.Client, in service.Instance) (service.Instance, error) {
+func prepareInstance(ctx context.Context, stderr io.Writer, c *client.Client, in service.Instance) (service.Instance, error) {
 	limited, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
 	members, err := c.Members(limited)
@@ -94,7 +95,7 @@ func prepareInstance(ctx context.Context, c *client.Client, in service.Instance)
 	if err != nil {
 		return in, err
 	}
-	if in, err = withAddress(ctx, c, in, members); err != nil || !hasLeader {
+	if in, err = withAddress(ctx, stderr, c, in, members); err != nil || !hasLeader {
 		return in, err
 	}
 	if err := service.DryRun(ctx, c, in); !canRetry(err) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/url"
 	"slices"
@@ -28,18 +29,18 @@ func NewServiceCommand(std cmdutil.Streams) *cobra.Command {
 		"Register the instances of services, and find them. Clients can also find the instances with DNS\n"+
 			"(NAME.service.concord) and with HTTP (GET /v1/services/NAME).",
 		newServiceRunCommand(std), newServiceRegisterCommand(std), newServiceDeregisterCommand(std),
-		newServiceListCommand(std), newServiceWatchCommand(std))
+		newServiceDisableCommand(std), newServiceEnableCommand(std), newServiceListCommand(std), newServiceWatchCommand(std))
 }
 
 type instanceOptions struct {
 	instance service.Instance
-	check    service.Check
+	check    checkOptions
 	meta     []string
 	ttl      cmdutil.TTL
 }
 
 func (o *instanceOptions) add(flags *pflag.FlagSet) {
-	in, c := &o.instance, &o.check
+	in := &o.instance
 	flags.IntVar(&in.Port, "port", 0, "port of the instance (required)")
 	flags.StringVar(&in.Address, "address", "",
 		"IP address or host name of the instance (default: the address from which this machine connects to the members)")
@@ -47,20 +48,13 @@ func (o *instanceOptions) add(flags *pflag.FlagSet) {
 	flags.StringSliceVar(&in.Tags, "tag", nil, "tag by which clients can select the instance; can be repeated")
 	flags.StringArrayVar(&o.meta, "meta", nil, "metadata for clients, as NAME=VALUE; can be repeated")
 	flags.IntVar(&in.Weight, "weight", 1, "relative share of the requests that the instance should receive")
-	flags.StringVar(&c.URL, "check", "",
-		"health check that the members run: tcp, grpc, /PATH for HTTP, or a URL with the scheme tcp, http, https, grpc or grpcs")
-	flags.DurationVar(&c.Interval, "check-interval", 0, "time between two tests of the health check (default 5s)")
-	flags.DurationVar(&c.Timeout, "check-timeout", 0, "time limit of one test (default 2s)")
-	flags.IntVar(&c.UpAfter, "check-up-after", 0, "number of consecutive successful tests after which the instance is up (default 2)")
-	flags.IntVar(&c.DownAfter, "check-down-after", 0, "number of consecutive failed tests after which the instance is down (default 3)")
-	flags.DurationVar(&c.RemoveAfter, "check-remove-after", 0, "deregister the instance after it has been down for this time (default: never)")
-	flags.BoolVar(&c.SkipVerify, "check-skip-verify", false, "accept any TLS certificate in the health check")
+	o.check.add(flags)
 }
 
 // parse returns the instance that the flags describe. If --address is not set, the address is empty; see
 // [completeInstance].
 func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.Instance, err error) {
-	if err := cmdutil.CheckFlagsNotEmpty(flags, "address", "id", "check"); err != nil {
+	if err := cmdutil.CheckFlagsNotEmpty(flags, "address", "id", "check", "check-method", "check-server-name"); err != nil {
 		return in, err
 	}
 	in = o.instance
@@ -70,11 +64,9 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 		return in, cmdutil.Usage(errors.New("missing flag --port"), "Specify the port on which the service listens, for example --port 8080.")
 	case in.Weight == 0:
 		return in, cmdutil.Usagef("invalid value 0 for --weight: must be 1 to 65535")
-	case o.check.URL != "":
-		in.Check = &o.check
-	case o.check != service.Check{}:
-		return in, cmdutil.Usage(errors.New("flags that start with --check- need the flag --check"),
-			"Specify the type of the health check, for example --check tcp.")
+	}
+	if in.Check, err = o.check.parse(); err != nil {
+		return in, err
 	}
 	for _, entry := range o.meta {
 		key, value, ok := strings.Cut(entry, "=")
@@ -99,24 +91,28 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 
 // completeInstance returns the instance with all defaults. It contacts a member, so that a command fails early if
 // no member responds.
-func completeInstance(ctx context.Context, c *client.Client, in service.Instance) (service.Instance, error) {
+func completeInstance(ctx context.Context, stderr io.Writer, c *client.Client, in service.Instance) (service.Instance, error) {
 	members, err := c.Members(ctx)
 	if err != nil {
 		return in, err
 	}
-	return withAddress(ctx, c, in, members)
+	return withAddress(ctx, stderr, c, in, members)
 }
 
 // withAddress returns the instance with all defaults. The default address depends on the addresses of the members.
-func withAddress(ctx context.Context, c *client.Client, in service.Instance, members []kv.Member) (service.Instance, error) {
+func withAddress(ctx context.Context, stderr io.Writer, c *client.Client, in service.Instance, all []kv.Member) (service.Instance, error) {
 	if in.Address == "" {
 		addrs := c.Endpoints()
-		for _, m := range members {
+		for _, m := range all {
 			addrs = slices.Concat(addrs, m.ClientAddrs, m.PeerAddrs)
 		}
 		in.Address = sourceAddress(ctx, addrs)
 	}
-	return in.Validate()
+	in, err := in.Validate()
+	if err == nil {
+		warnOfLoopback(stderr, in, all)
+	}
+	return in, err
 }
 
 // sourceAddress returns the IP address from which this machine connects to the cluster. It uses the
@@ -168,7 +164,7 @@ func newServiceRegisterCommand(std cmdutil.Streams) *cobra.Command {
 			ttl = service.DefaultTTL
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
-			if in, err = completeInstance(ctx, c, in); err != nil {
+			if in, err = completeInstance(ctx, env.Err, c, in); err != nil {
 				return err
 			}
 			if keepAlive {
@@ -212,12 +208,8 @@ func newServiceDeregisterCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
-			err := service.Deregister(ctx, s, args[0], args[1])
-			if errors.Is(err, service.ErrNotRegistered) {
-				return cmdutil.WithHint(err, "'concord service ls "+args[0]+" --all' lists the IDs.")
-			}
-			if err != nil {
-				return err
+			if err := service.Deregister(ctx, s, args[0], args[1]); err != nil {
+				return withIDHint(err, args[0])
 			}
 			return env.PrintValue(map[string]any{"service": strings.ToLower(args[0]), "id": args[1], "deregistered": true}, "deregistered")
 		})

@@ -22,18 +22,23 @@ type Kind uint8
 
 // The kinds of keys.
 const (
-	Other    Kind = iota
-	Instance      // the address of an instance; written by a client
-	Health        // the state that the majority of the members has voted for
-	Retained      // the copy of an instance during a mass failure
-	Check         // the definition of a health check; written by a client
-	Vote          // the state that one member has observed
-	Checker       // a member that runs health checks
+	Other       Kind = iota
+	Instance         // the address of an instance; written by a client
+	Health           // the state that the majority of the members has voted for
+	Retained         // the copy of an instance during a mass failure
+	Check            // the definition of a health check; written by a client
+	Vote             // the state that one member has observed
+	Checker          // a member that runs health checks
+	Maintenance      // exists while an instance is disabled
 )
 
 const (
 	healthSuffix   = "/health"
 	retainedSuffix = "/retained"
+	// Clients of the first release take a key with this suffix for the health state of a missing instance, and ignore it.
+	maintenanceSuffix = "/maintenance" + healthSuffix
+	// escapedSlash replaces a slash of an ID in a key. Valid IDs contain no percent sign.
+	escapedSlash = "%2F"
 )
 
 // Ref identifies an instance of a service.
@@ -42,11 +47,13 @@ type Ref struct{ Service, ID string }
 // String returns SERVICE/ID.
 func (r Ref) String() string { return r.Service + "/" + r.ID }
 
+func (r Ref) escaped() string { return r.Service + "/" + strings.ReplaceAll(r.ID, "/", escapedSlash) }
+
 // ServicePrefix returns the prefix of the instances of a service.
 func ServicePrefix(name string) string { return Services + name + "/" }
 
 // InstanceKey returns the key of the instance.
-func (r Ref) InstanceKey() []byte { return []byte(Services + r.String()) }
+func (r Ref) InstanceKey() []byte { return []byte(Services + r.escaped()) }
 
 // HealthKey returns the key that stores the health state of the instance.
 func (r Ref) HealthKey() []byte { return append(r.InstanceKey(), healthSuffix...) }
@@ -54,12 +61,15 @@ func (r Ref) HealthKey() []byte { return append(r.InstanceKey(), healthSuffix...
 // RetainedKey returns the key that contains a copy of the instance during a mass failure.
 func (r Ref) RetainedKey() []byte { return append(r.InstanceKey(), retainedSuffix...) }
 
+// MaintenanceKey returns the key that exists while the instance is disabled.
+func (r Ref) MaintenanceKey() []byte { return append(r.InstanceKey(), maintenanceSuffix...) }
+
 // CheckKey returns the key of the health check of the instance.
-func (r Ref) CheckKey() []byte { return []byte(Checks + r.String()) }
+func (r Ref) CheckKey() []byte { return []byte(Checks + r.escaped()) }
 
 // VoteKey returns the key of the vote of a member. If member is empty, VoteKey returns the prefix of
 // all votes for the instance.
-func (r Ref) VoteKey(member string) []byte { return []byte(Votes + r.String() + "/" + member) }
+func (r Ref) VoteKey(member string) []byte { return []byte(Votes + r.escaped() + "/" + member) }
 
 // Parse returns the kind of a key, and the instance to which the key belongs. Parse does not validate
 // the names in the key.
@@ -77,23 +87,26 @@ func Parse(key string) (Kind, Ref) {
 	if !ok {
 		return Other, Ref{}
 	}
-	r := parseRef(rest)
-	if id, ok := strings.CutSuffix(r.ID, healthSuffix); ok {
-		return Health, Ref{r.Service, id}
+	name, id, _ := strings.Cut(rest, "/")
+	if id, ok := strings.CutSuffix(id, maintenanceSuffix); ok {
+		return Maintenance, unescape(name, id)
 	}
-	if id, ok := strings.CutSuffix(r.ID, retainedSuffix); ok {
-		return Retained, Ref{r.Service, id}
+	if id, ok := strings.CutSuffix(id, healthSuffix); ok {
+		return Health, unescape(name, id)
 	}
-	return Instance, r
+	if id, ok := strings.CutSuffix(id, retainedSuffix); ok {
+		return Retained, unescape(name, id)
+	}
+	return Instance, unescape(name, id)
 }
 
 func parseRef(text string) Ref {
 	name, id, _ := strings.Cut(text, "/")
-	return Ref{name, id}
+	return unescape(name, id)
 }
 
-// HealthValue is the health state of a service instance, stored as JSON in a [Health] key.
-type HealthValue struct {
-	State  string `json:"state"`
-	Reason string `json:"reason,omitempty"`
+// unescape converts an ID in a key. A slash that is not escaped becomes "%2f", which makes the ID invalid. Otherwise two
+// keys would belong to the same instance.
+func unescape(name, id string) Ref {
+	return Ref{name, strings.ReplaceAll(strings.ReplaceAll(id, "/", "%2f"), escapedSlash, "/")}
 }

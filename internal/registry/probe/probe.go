@@ -2,8 +2,10 @@
 package probe
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -55,6 +57,8 @@ func (p prober) run(ctx context.Context, c service.Check) error {
 		return ErrLocal
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("no response within %v", c.Timeout)
+	case c.Headers != "" && strings.Contains(err.Error(), "malformed"):
+		return errors.New("the response is not valid HTTP") // the error quotes the response, which can repeat secret headers
 	case len(err.Error()) > maxReason:
 		return errors.New(strings.ToValidUTF8(err.Error()[:maxReason], "") + "…")
 	}
@@ -74,7 +78,7 @@ func (p prober) test(ctx context.Context, c service.Check) error {
 	u, _ := url.Parse(c.URL) // c.Target has validated the URL
 	switch u.Scheme {
 	case "http", "https":
-		return testHTTP(ctx, newClient(conn, c, false), u)
+		return testHTTP(ctx, newClient(conn, c, false), c, u)
 	case "grpc", "grpcs":
 		return testGRPC(ctx, newClient(conn, c, true), u)
 	}
@@ -156,7 +160,7 @@ func newClient(conn net.Conn, c service.Check, http2 bool) *http.Client {
 			}
 			return nil, errors.New("the target has closed the connection")
 		},
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: c.SkipVerify, MinVersion: tls.VersionTLS12}, //nolint:gosec // the user sets SkipVerify
+		TLSClientConfig:   tlsConfig(c),
 		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10, Protocols: new(http.Protocols),
 	}
 	t.Protocols.SetHTTP1(!http2)
@@ -165,14 +169,29 @@ func newClient(conn net.Conn, c service.Check, http2 bool) *http.Client {
 	return &http.Client{Transport: t, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
+func tlsConfig(c service.Check) *tls.Config {
+	cfg := &tls.Config{ServerName: c.ServerName, MinVersion: tls.VersionTLS12}
+	cfg.InsecureSkipVerify = c.SkipVerify
+	if c.CACert != "" {
+		cfg.RootCAs = x509.NewCertPool()
+		cfg.RootCAs.AppendCertsFromPEM([]byte(c.CACert))
+	}
+	return cfg
+}
+
 const userAgent = "concord-health-check"
 
-func testHTTP(ctx context.Context, client *http.Client, u *url.URL) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+func testHTTP(ctx context.Context, client *http.Client, c service.Check, u *url.URL) error {
+	request, err := http.NewRequestWithContext(ctx, cmp.Or(c.Method, http.MethodGet), u.String(), nil)
 	if err != nil {
 		return err
 	}
 	request.Header.Set("User-Agent", userAgent)
+	for line := range strings.Lines(c.Headers) {
+		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": ")
+		request.Header.Set(name, value)
+	}
+	request.Host = cmp.Or(request.Header.Get("Host"), request.Host)
 	response, err := client.Do(request)
 	if err != nil {
 		return err

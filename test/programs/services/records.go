@@ -38,7 +38,7 @@ var forwardedRecords = []struct{ question, want string }{
 	{"SOA concord", "NOERROR concord. hostmaster.concord. 1 3600 600 86400 0"},
 }
 
-// records queries each type of record through dnsmasq and Unbound, with the configuration from the manual.
+// records queries each type of record through dnsmasq and Unbound, with the configuration of 'concord dns setup'.
 func (t *test) records(ctx context.Context) error {
 	for _, in := range []service.Instance{
 		{Service: "api", Address: "10.1.0.1", Port: 80, Tags: []string{"v1.2"}}, {Service: "api", Address: "fd00::1", Port: 80},
@@ -74,13 +74,12 @@ func (t *test) startDNSMasq() error {
 }
 
 func (t *test) startUnbound() error {
-	manual, err := os.ReadFile("docs/SERVICES.md")
+	text, err := cluster.Run("concord", "dns", "setup", "unbound", "--dns-addr", memberAddrs(dnsPort)[0])
 	if err != nil {
 		return err
 	}
-	_, text, _ := strings.Cut(string(manual), "Unbound needs these lines:\n\n```text\n")
-	text, _, _ = strings.Cut(text, "```")
-	text = strings.Replace(text, "127.0.0.1@", "10.0.0.1@", 1) + `server:
+	text += `
+server:
   interface: 127.0.0.1@5302
   private-address: 10.0.0.0/8
   username: ""

@@ -5,6 +5,7 @@ package servicesapi
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
@@ -40,6 +41,8 @@ func Routes(cfg Config) []httpapi.Route {
 		httpapi.BindWriter(&wire.GetService, a.get),
 		httpapi.BindRequest(&wire.RegisterInstance, a.put),
 		httpapi.BindRequest(&wire.DeregisterInstance, deregister),
+		httpapi.BindRequest(&wire.DisableInstance, a.disable),
+		httpapi.BindRequest(&wire.EnableInstance, enable),
 	}
 }
 
@@ -51,6 +54,7 @@ var contentTypes = map[string]string{
 
 // query contains the parameters of a read.
 type query struct {
+	id     string // empty for all instances
 	tags   []string
 	all    bool
 	format string
@@ -87,7 +91,12 @@ func invalid(message, next string) error {
 }
 
 func (q *query) selected(s service.Service) service.Service {
-	return wire.SelectInstances(s, q.all, q.tags)
+	s = wire.SelectInstances(s, q.all, q.tags)
+	if q.id != "" {
+		s.Instances = slices.DeleteFunc(slices.Clone(s.Instances), func(in service.Instance) bool { return in.ID != q.id })
+		s.Stopped = slices.DeleteFunc(slices.Clone(s.Stopped), func(in service.StoppedInstance) bool { return in.ID != q.id })
+	}
+	return s
 }
 
 // reservingStore is a store that reserves memory after each read. The reservation covers the
@@ -133,10 +142,11 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error
 	if err != nil {
 		return err
 	}
-	name, err := service.ParseName(strings.TrimSuffix(r.Name, "/"))
-	if err != nil {
+	name, id, _ := strings.Cut(r.Name, "/")
+	if name, err = service.ParseName(name); err != nil {
 		return err
 	}
+	q.id = id
 	if watch := r.Params.Flag("watch"); r.Params.Err() != nil {
 		return r.Params.Err()
 	} else if watch || httpapi.AcceptsEvents(r.Request) {
@@ -167,7 +177,7 @@ func respond(w http.ResponseWriter, format string, body []byte, services ...serv
 }
 
 // storeWithMembers is a store that also provides the member list. [service.Put] needs this list to
-// reject a health check whose target is a port of a cluster member.
+// reject a health check whose target is a port of a cluster member, and features that a member does not support.
 type storeWithMembers struct {
 	kv.Store
 	members func(context.Context) ([]kv.Member, error)
@@ -199,13 +209,43 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	return wire.Registered{Instance: in, TTLMillis: ttl.Milliseconds()}, nil
 }
 
-func deregister(r *httpapi.Request, _ *wire.None) (out wire.Deregistered, err error) {
-	name, id, _ := strings.Cut(r.Name, "/")
+// instanceOf returns the name of the service and the ID in the path of a request.
+func instanceOf(r *httpapi.Request) (name, id string, err error) {
+	name, id, _ = strings.Cut(r.Name, "/")
 	if id == "" {
-		return out, invalid("the path contains no instance ID", "use /v1/services/SERVICE/ID; GET /v1/services/SERVICE?all lists the IDs")
+		err = invalid("the path contains no instance ID", "end the path with SERVICE/ID; GET /v1/services/SERVICE?all lists the IDs")
+	}
+	return strings.ToLower(name), id, err
+}
+
+func (a *api) disable(r *httpapi.Request, _ *wire.None) (out wire.Maintenance, err error) {
+	if out.Service, out.ID, err = instanceOf(r); err != nil {
+		return out, err
+	}
+	if r.ContentLength > 0 {
+		return out, invalid("the request has a body", "write the reason in the URL, as in ?reason=kernel+update")
+	}
+	out.Disabled, out.Reason = true, r.Params.Text("reason")
+	if err := r.Params.Err(); err != nil {
+		return out, err
+	}
+	return out, service.Disable(r.Context(), storeWithMembers{r.Store, a.Members}, out.Service, out.ID, out.Reason)
+}
+
+func enable(r *httpapi.Request, _ *wire.None) (out wire.Maintenance, err error) {
+	if out.Service, out.ID, err = instanceOf(r); err != nil {
+		return out, err
+	}
+	return out, service.Enable(r.Context(), r.Store, out.Service, out.ID)
+}
+
+func deregister(r *httpapi.Request, _ *wire.None) (out wire.Deregistered, err error) {
+	name, id, err := instanceOf(r)
+	if err != nil {
+		return out, err
 	}
 	if err := service.Deregister(r.Context(), r.Store, name, id); err != nil {
 		return out, err
 	}
-	return wire.Deregistered{Service: strings.ToLower(name), ID: id, Deregistered: true}, nil
+	return wire.Deregistered{Service: name, ID: id, Deregistered: true}, nil
 }

@@ -66,6 +66,9 @@ func eventBytes(s *service.Service) (n int64) {
 			n += int64(len(name)+len(value)) + 26
 		}
 	}
+	for _, in := range s.Stopped {
+		n += int64(names + len(in.ID) + len(in.Reason))
+	}
 	return n + names*int64(len(s.Invalid))
 }
 
@@ -120,7 +123,7 @@ func (f *feed) latest() *update {
 
 // encode returns the data of the event for a query.
 func (f *feed) encode(u *update, q *query) encoded {
-	key := fmt.Sprintf("%s %t %q", q.format, q.all, q.tags)
+	key := fmt.Sprintf("%s %t %q %q", q.format, q.all, q.tags, q.id)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	e, ok := u.encoded[key]

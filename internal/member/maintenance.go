@@ -1,0 +1,38 @@
+package member
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/kv"
+)
+
+// registerTxn replicates a transaction that registers service instances. If one of them is disabled, the same transaction
+// marks it as down. This cannot be left to the client: etcd clients and older programs do not know that the instance is disabled.
+func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.TxnResult, error) {
+	if err := n.barrier(ctx, kv.Strong); err != nil {
+		return kv.TxnResult{}, err
+	}
+	view := n.machine.View()
+	get := func(key []byte) ([]byte, bool) {
+		res, err := view.Range(&kv.Range{Key: key})
+		if err != nil || len(res.KVs) == 0 {
+			return nil, false
+		}
+		return res.KVs[0].Value, true
+	}
+	extended := *t
+	extended.Success, extended.Failure = layout.KeepDisabled(t.Success, get), layout.KeepDisabled(t.Failure, get)
+	view.Close()
+	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil { // the leader marks the instance a moment later
+		extended = *t
+	}
+	res, err := n.writeTxn(ctx, c, &extended)
+	requested := len(t.Failure)
+	if res.Succeeded {
+		requested = len(t.Success)
+	}
+	res.Ops = res.Ops[:min(requested, len(res.Ops))]
+	return res, err
+}

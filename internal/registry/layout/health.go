@@ -1,0 +1,119 @@
+package layout
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// HealthValue is the health state of a service instance, stored as JSON in a [Health] key.
+//
+// Clients of the first release do not know the [Maintenance] key. For them, the health key of a disabled instance always has
+// the state "down", and has no lease. The other fields then contain the result of the health check.
+type HealthValue struct {
+	State  string `json:"state"`
+	Reason string `json:"reason,omitempty"`
+
+	Disabled bool `json:"disabled,omitempty"`
+	// CheckState is empty if the disabled instance has no health check.
+	CheckState  string `json:"check_state,omitempty"`
+	CheckReason string `json:"check_reason,omitempty"`
+}
+
+// ParseHealth decodes the value of a [Health] key. The result is the zero value if the JSON is invalid.
+func ParseHealth(value []byte) (h HealthValue) {
+	if json.Unmarshal(value, &h) != nil {
+		return HealthValue{}
+	}
+	return h
+}
+
+// Value returns the value of the key.
+func (h HealthValue) Value() []byte {
+	value, _ := json.Marshal(h) // never fails for this type
+	return value
+}
+
+// Enabled returns the result of the health check, or the zero value for an instance without a check.
+func (h HealthValue) Enabled() HealthValue {
+	if h.Disabled {
+		return HealthValue{State: h.CheckState, Reason: h.CheckReason}
+	}
+	return h
+}
+
+// During returns the value that the health key has while the instance is disabled.
+func (h HealthValue) During(m MaintenanceValue) HealthValue {
+	h = h.Enabled()
+	return HealthValue{State: "down", Reason: m.Explanation(), Disabled: true, CheckState: h.State, CheckReason: h.Reason}
+}
+
+// MaxReason is the maximum size in bytes of the reason for which an instance is disabled.
+const MaxReason = 500
+
+// MaintenanceValue is stored as JSON in a [Maintenance] key.
+type MaintenanceValue struct {
+	Reason string `json:"reason,omitempty"`
+}
+
+// ParseMaintenance decodes the value of a [Maintenance] key. An invalid value disables the instance without a reason.
+func ParseMaintenance(value []byte) (m MaintenanceValue) {
+	if json.Unmarshal(value, &m) != nil || len(m.Reason) > MaxReason {
+		return MaintenanceValue{}
+	}
+	return m
+}
+
+// Explanation returns the text that lists show as the reason of a disabled instance.
+func (m MaintenanceValue) Explanation() string {
+	if m.Reason == "" {
+		return "disabled"
+	}
+	return "disabled: " + m.Reason
+}
+
+// Registers reports whether one of the operations writes the key of an instance. Nested transactions do not count.
+func Registers(ops []kv.Op) bool {
+	for i := range ops {
+		if _, ok := registeredBy(&ops[i]); ok {
+			return true
+		}
+	}
+	return false
+}
+
+func registeredBy(op *kv.Op) (_ Ref, ok bool) {
+	if op.Kind != kv.OpPut || !bytes.HasPrefix(op.Key, []byte(Services)) {
+		return Ref{}, false
+	}
+	kind, ref := Parse(string(op.Key))
+	return ref, kind == Instance
+}
+
+// KeepDisabled returns operations that have the effect of ops, and also write the health key of each disabled instance that
+// ops registers. The given operations keep their positions. get returns the current value of a key.
+func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool)) []kv.Op {
+	out := slices.Clone(ops)
+	for i := range ops {
+		ref, ok := registeredBy(&ops[i])
+		if !ok {
+			continue
+		}
+		value, disabled := get(ref.MaintenanceKey())
+		if !disabled {
+			continue
+		}
+		key := ref.HealthKey()
+		at := slices.IndexFunc(out, func(op kv.Op) bool { return op.Kind == kv.OpPut && bytes.Equal(op.Key, key) })
+		if at < 0 {
+			at, out = len(out), append(out, kv.Op{Kind: kv.OpPut, Key: key})
+		}
+		put := &out[at]
+		if put.Lease, put.TTL = 0, 0; !put.IgnoreValue {
+			put.Value = ParseHealth(put.Value).During(ParseMaintenance(value)).Value()
+		}
+	}
+	return out
+}

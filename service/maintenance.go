@@ -1,0 +1,90 @@
+package service
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Disable takes an instance out of DNS and of [Service.Healthy] until [Enable] is called, even if the instance is
+// deregistered and registered again in the meantime. reason is optional: one line of at most 500 bytes.
+//
+// Disable returns [ErrNotRegistered] if the instance is neither registered nor disabled, and an error that wraps
+// [kv.ErrUnsupported] while a member runs an older version.
+func Disable(ctx context.Context, s kv.KV, name, id, reason string) error {
+	ref, err := parseRef(name, id)
+	if err != nil {
+		return err
+	}
+	if len(reason) > layout.MaxReason || !utf8.ValidString(reason) || strings.ContainsFunc(reason, unicode.IsControl) {
+		return invalidf("invalid reason %s: must be one line of text with at most %d bytes", quote(reason), layout.MaxReason)
+	}
+	if err := requireSupport(ctx, s, "disabled instances"); err != nil {
+		return err
+	}
+	m := layout.MaintenanceValue{Reason: reason}
+	value, _ := json.Marshal(m) // never fails for this type
+	return changeMaintenance(ctx, s, ref, func(instance *kv.KeyValue, health layout.HealthValue) []kv.Op {
+		ops := []kv.Op{{Kind: kv.OpPut, Key: ref.MaintenanceKey(), Value: value}, {Kind: kv.OpDelete, Key: ref.RetainedKey()}}
+		if instance != nil {
+			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Value: health.During(m).Value()})
+		}
+		return ops
+	})
+}
+
+// Enable ends the effect of [Disable]. The health check has continued, so the instance has its current state at once.
+// Enable returns [ErrNotRegistered] if the instance is neither registered nor disabled.
+func Enable(ctx context.Context, s kv.KV, name, id string) error {
+	ref, err := parseRef(name, id)
+	if err != nil {
+		return err
+	}
+	return changeMaintenance(ctx, s, ref, func(instance *kv.KeyValue, health layout.HealthValue) []kv.Op {
+		ops := []kv.Op{{Kind: kv.OpDelete, Key: ref.MaintenanceKey()}}
+		switch {
+		case !health.Disabled:
+			return ops
+		case health.CheckState == "":
+			return append(ops, kv.Op{Kind: kv.OpDelete, Key: ref.HealthKey()})
+		}
+		return append(ops, kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Value: health.Enabled().Value(), Lease: instance.Lease})
+	})
+}
+
+// changeMaintenance executes the operations that plan derives from the keys of an instance. It starts again if a key has
+// changed in the meantime. If the instance is not registered, plan receives nil and the zero value.
+func changeMaintenance(ctx context.Context, s kv.KV, ref layout.Ref, plan func(*kv.KeyValue, layout.HealthValue) []kv.Op) error {
+	keys := [][]byte{ref.InstanceKey(), ref.HealthKey(), ref.RetainedKey(), ref.MaintenanceKey()}
+	for {
+		found, err := kv.GetKeys(ctx, s, 0, keys...)
+		if err != nil {
+			return err
+		}
+		instance, stored := found.KVs[0], found.KVs[1]
+		if instance == nil && found.KVs[2] == nil && found.KVs[3] == nil {
+			return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
+		}
+		var health layout.HealthValue
+		if instance != nil && stored != nil && stored.ModRevision >= instance.CreateRevision {
+			health = layout.ParseHealth(stored.Value)
+		}
+		t := kv.Txn{Success: plan(instance, health)}
+		for i, k := range found.KVs[:2] {
+			unchanged := kv.Compare{Key: keys[i], Target: kv.CompareMod}
+			if k != nil {
+				unchanged.Number = int64(k.ModRevision)
+			}
+			t.Compare = append(t.Compare, unchanged)
+		}
+		if res, err := s.Txn(ctx, t); err != nil || res.Succeeded {
+			return err
+		}
+	}
+}

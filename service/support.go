@@ -1,0 +1,57 @@
+package service
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// extendedLevel is the feature level of the programs that support disabled instances and the features of [Instance.extension].
+const extendedLevel = 1
+
+// extension names a feature of a valid instance that the first release does not support. It returns "" if there is none.
+func (in Instance) extension() string {
+	switch c := in.Check; {
+	case strings.Contains(in.ID, "/"):
+		return "instance IDs with a slash"
+	case slices.ContainsFunc(in.Tags, hasSpace):
+		return "tags with spaces"
+	case c != nil && c.Method+c.Headers+c.CACert+c.ServerName != "":
+		return "health checks with a method, headers, a CA certificate or a server name"
+	}
+	return ""
+}
+
+func hasSpace(tag string) bool { return strings.Contains(tag, " ") }
+
+// requireSupport returns an error if a member runs a program below extendedLevel.
+func requireSupport(ctx context.Context, s kv.KV, feature string) error {
+	supported, err := isSupported(ctx, s)
+	if supported || err != nil {
+		return err
+	}
+	err = kv.Errorf(kv.FailedPrecondition, "not all members support %s; nothing was done: %w", feature, kv.ErrUnsupported)
+	return kv.WithNextStep(err, "upgrade all members; 'concord cluster members' lists their versions")
+}
+
+// isSupported also returns true for a store that knows no members.
+func isSupported(ctx context.Context, s kv.KV) (bool, error) {
+	switch cluster := s.(type) {
+	case interface {
+		MemberLevel(context.Context) (uint32, error)
+	}: // the member list of a network client contains no levels
+		level, err := cluster.MemberLevel(ctx)
+		return err == nil && level >= extendedLevel, err
+	case memberLister:
+		members, err := cluster.Members(ctx)
+		isOld := func(m kv.Member) bool { return m.Name != "" && m.Level < extendedLevel } // a member without a name has not started
+		return err == nil && !slices.ContainsFunc(members, isOld), err
+	}
+	return true, nil
+}
+
+type memberLister interface {
+	Members(context.Context) ([]kv.Member, error)
+}
