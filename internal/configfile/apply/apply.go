@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/applyrecord"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -122,7 +123,7 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		if err != nil {
 			return err
 		}
-		adopted = slices.Contains(versions, versionOf(current))
+		adopted = slices.Contains(versions, applyrecord.VersionOf(current))
 	}
 	if current != nil {
 		change.Old, change.Temporary = append([]byte{}, current.Value...), current.Lease != 0 || current.Expires != 0
@@ -137,7 +138,7 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		p.Adopted = append(p.Adopted, key)
 	}
 	p.record.written(key, current, owned || adopted)
-	p.compare = append(p.compare, unchanged(key, versionOf(current).Changed))
+	p.compare = append(p.compare, unchanged(key, applyrecord.VersionOf(current).Changed))
 	p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: value})
 	return nil
 }
@@ -159,10 +160,10 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 		switch {
 		case err != nil:
 			return err
-		case slices.ContainsFunc(versions, func(v version) bool { return v.Created == found.CreateRevision }):
+		case slices.ContainsFunc(versions, func(v applyrecord.Version) bool { return v.Created == found.CreateRevision }):
 			delete(p.record.keys, key)
 			p.Released, p.record.moved = append(p.Released, key), true
-		case p.record.keys[key].version != versionOf(found):
+		case p.record.keys[key].Version != applyrecord.VersionOf(found):
 			p.Retained = append(p.Retained, key)
 		default:
 			delete(p.record.keys, key)
@@ -194,7 +195,7 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 		return 0, err
 	}
 	for i, found := range current.KVs {
-		if versionOf(found).Changed != kv.Revision(p.compare[i].Number) {
+		if applyrecord.VersionOf(found).Changed != kv.Revision(p.compare[i].Number) {
 			return 0, fmt.Errorf("%s: %w", keys[i], ErrConflict)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/applyrecord"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
@@ -102,7 +103,7 @@ func TestAdoptionStopsAPlannedPrune(t *testing.T) {
 type ownRecordStore struct{ *kvtest.Model }
 
 func (s ownRecordStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
-	if string(r.Key) == recordPrefix {
+	if string(r.Key) == applyrecord.Prefix {
 		return kv.RangeResult{}, kv.ErrPermissionDenied
 	}
 	return s.Model.Range(ctx, r)

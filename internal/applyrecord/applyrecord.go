@@ -1,0 +1,65 @@
+// Package applyrecord defines the records in which 'concord apply' lists the keys that a configuration owns.
+package applyrecord
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Prefix is the start of the keys of the records. The name of the configuration follows.
+const Prefix = kv.ReservedPrefix + "apply/"
+
+// Version contains the create revision and the modification revision of a key. In a stored record, the value 0
+// stands for the revision at which that record was written.
+type Version struct {
+	Created kv.Revision `json:"created,omitempty"`
+	Changed kv.Revision `json:"changed,omitempty"`
+}
+
+// VersionOf returns the version of k, which is nil for a key that does not exist.
+func VersionOf(k *kv.KeyValue) Version {
+	if k == nil {
+		return Version{}
+	}
+	return Version{Created: k.CreateRevision, Changed: k.ModRevision}
+}
+
+// Entry describes a key after the configuration last wrote it.
+type Entry struct {
+	Key []byte `json:"key"` // in base64, because keys can contain all bytes
+	Version
+	// PrefixBytes is the length of the request's prefix at the start of the key. It is optional.
+	PrefixBytes *int `json:"prefix_bytes,omitempty"`
+}
+
+// record is the stored format: JSON.
+type record struct {
+	Keys []Entry `json:"keys"`
+}
+
+// Decode returns the entries of a stored record, in which no revision is 0.
+func Decode(k *kv.KeyValue) ([]Entry, error) {
+	var stored record
+	if err := json.Unmarshal(k.Value, &stored); err != nil {
+		return nil, fmt.Errorf("the key %s does not contain a valid list of the keys that 'concord apply' has created: %w", k.Key, err)
+	}
+	for i, e := range stored.Keys {
+		stored.Keys[i].Version = Version{Created: cmp.Or(e.Created, k.ModRevision), Changed: cmp.Or(e.Changed, k.ModRevision)}
+	}
+	return stored.Keys, nil
+}
+
+// Op returns the operation that stores a record under key. Without entries, it deletes the record.
+func Op(key []byte, entries []Entry) kv.Op {
+	if len(entries) == 0 {
+		return kv.Op{Kind: kv.OpDelete, Key: key}
+	}
+	value, err := json.Marshal(record{entries})
+	if err != nil {
+		panic(fmt.Sprintf("applyrecord: encode a record: %v", err)) // bytes and numbers have an encoding
+	}
+	return kv.Op{Kind: kv.OpPut, Key: key, Value: value}
+}
