@@ -82,6 +82,7 @@ func (n *Node) newBootstrapper(
 		return nil, err
 	}
 	set := bootstrap.Settings{ClusterName: n.cfg.Token, Name: n.cfg.Name, ClientAddrs: n.cfg.ClientAddrs, Keep: n.cfg.KeepData}
+	set.History = n.cfg.History && n.cfg.level() >= machine.HistoryLevel
 	if g := &n.cfg.Cluster; g.Name != "" {
 		set.ClusterName, set.Expect, set.Addrs = g.Name, g.Size, g.Advertise
 		set.Search = g.ListenFirst
@@ -122,6 +123,9 @@ func (n *Node) writeInitialState(p *bootstrap.Proposal) error {
 	}
 	m := machine.New(machine.Options{})
 	defer m.Close()
+	if p.History {
+		m.EnableHistory()
+	}
 	m.Bootstrap(kv.ClusterID(p.Cluster), members)
 	meta, err := replica.BootstrapSnapshot(p.Cluster, voters)
 	if err != nil {

@@ -31,6 +31,7 @@ type Config struct {
 	Rejoin          bool
 	KeepData        bool
 	ServeConflict   bool
+	History         bool
 	Compaction      *Compaction // nil: the cluster settings apply
 	PeerTLS         TLSConfig
 	RegistryPrefix  string // see [RegistryHost.HasRegistryKeys]

@@ -2,14 +2,19 @@ package member
 
 import (
 	"context"
+	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/leader/consistency"
 	"github.com/concord-kv/concord/internal/leader/expiry"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
+
+// clusterAuthor is the author of the changes that a member makes on its own.
+var clusterAuthor = kv.Author{Interface: kv.InterfaceCluster}
+
+func asCluster(ctx context.Context) context.Context { return kv.WithAuthor(ctx, clusterAuthor) }
 
 // leader gives background loops, such as compaction, access to the replica. These loops act only while
 // this member is the leader.
@@ -30,7 +35,7 @@ func (l leader) ProposeAsLeader(ctx context.Context, term kv.Term, command []byt
 	if err := l.machine.CheckProposable(command); err != nil {
 		return nil, err
 	}
-	result, err := l.replica.ProposeAsLeader(ctx, uint64(term), command)
+	result, err := l.replica.ProposeAsLeader(ctx, uint64(term), l.machine.AppendAuthor(slices.Clone(command), &clusterAuthor))
 	if err != nil {
 		return nil, mapError(err)
 	}
@@ -47,7 +52,7 @@ func (n *Node) leaderTasks() []func(context.Context) error {
 	expire := expiry.New(expiry.Config{
 		Leader: l, Deadlines: n.machine, InitialDelay: n.cfg.ElectionTimeout, Activity: n.counters.Activity.Next, Logger: n.log,
 	})
-	loops := []func(context.Context) error{expire.Run, n.raiseClusterLevel}
+	loops := []func(context.Context) error{expire.Run}
 	if compact := n.compactor(l); compact != nil {
 		loops = append(loops, compact.Run)
 	}
@@ -61,23 +66,10 @@ func (n *Node) leaderTasks() []func(context.Context) error {
 	return loops
 }
 
-const levelInterval = time.Second
-
-func (n *Node) raiseClusterLevel(ctx context.Context) error {
-	l := leader{n}
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-align.After(levelInterval):
-		}
-		lowest := n.machine.LowestMemberLevel()
-		term, _, leads := l.Leading()
-		if !leads || lowest <= n.machine.ClusterLevel() {
-			continue
-		}
-		if _, err := l.ProposeAsLeader(ctx, term, machine.EncodeSettings(nil, machine.SettingsChange{Level: &lowest})); err == nil {
-			n.log.Info("raised the cluster level, because all members support the new level", "level", n.machine.ClusterLevel())
-		}
+// wallClock returns the time for the leader's next entries, or 0 if a member may be unable to read it.
+func (n *Node) wallClock() int64 {
+	if n.machine.ClusterLevel() < machine.HistoryLevel {
+		return 0
 	}
+	return time.Now().UnixMilli()
 }

@@ -121,7 +121,7 @@ func (n *Node) changeOnLeader(ctx context.Context, changes []machine.MemberChang
 			}
 		}
 		if addr := n.leaderAddr(); addr != "" {
-			err := n.callPeer(ctx, addr, changeMembersRequest{changes, n.caller(ctx)}, new(emptyResponse))
+			err := n.callPeer(ctx, addr, changeMembersRequest{changes, n.caller(ctx), kv.AuthorOf(ctx)}, new(emptyResponse))
 			if err == nil || kv.CodeOf(err) != kv.FailedPrecondition || n.leaderAddr() == addr {
 				return err
 			}
@@ -153,7 +153,8 @@ func (n *Node) leaderAddr() string {
 // changeAsLeader changes the membership. It returns ErrNotLeader unless this member is the leader of the
 // given term. The term 0 means any term.
 func (n *Node) changeAsLeader(ctx context.Context, term kv.Term, changes []machine.MemberChange) error {
-	conf := replica.ConfChange{Term: uint64(term), Context: machine.AppendMembersCaller(machine.EncodeMembers(nil, changes...), n.caller(ctx))}
+	encoded := n.machine.AppendMembersAuthor(machine.EncodeMembers(nil, changes...), n.caller(ctx), kv.AuthorOf(ctx))
+	conf := replica.ConfChange{Term: uint64(term), Context: encoded}
 	for _, c := range changes {
 		kind := replica.AddVoter
 		switch {

@@ -118,7 +118,7 @@ func (n *Node) background(name string, f func(context.Context)) {
 // start runs each background loop of the member on its own goroutine. If one loop returns an error,
 // all loops end and the member fails.
 func (n *Node) start(loops ...func(context.Context) error) {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(asCluster(context.Background()))
 	n.stopLoops = cancel
 	var group sync.WaitGroup
 	var once sync.Once

@@ -253,7 +253,8 @@ func (n *Node) openState(id memberfile.File) (err error) {
 			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(),
 			ReadLease: id.ReadLease,
 		},
-		Now: n.cfg.Hooks.Now, Logger: n.log, Observer: n.events.WrapObserver(n.counters.Observer()), EntryTimes: n.events.Times,
+		Now: n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log,
+		Observer: n.events.WrapObserver(n.counters.Observer()), EntryTimes: n.events.Times,
 	}
 	if n.transport != nil {
 		cfg.Transport = n.transport

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -81,6 +82,7 @@ type (
 	changeMembersRequest struct {
 		Changes []machine.MemberChange `json:"change"`
 		Caller  *kv.Caller             `json:"caller,omitempty"`
+		Author  *kv.Author             `json:"author,omitempty"`
 	}
 
 	emptyResponse struct{}
@@ -118,6 +120,7 @@ var peerMethods = []struct {
 		if r.Caller != nil {
 			ctx = kv.WithCaller(ctx, *r.Caller)
 		}
+		ctx = kv.WithAuthor(ctx, *cmp.Or(r.Author, &kv.Author{Interface: kv.InterfaceEmbedded}))
 		return emptyResponse{}, n.changeAsLeader(ctx, 0, r.Changes)
 	})},
 }
@@ -141,7 +144,7 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	if err := json.Unmarshal(data, &fields); err != nil {
 		return nil, fmt.Errorf("decode request: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), peerCallTimeout)
+	ctx, cancel := context.WithTimeout(asCluster(context.Background()), peerCallTimeout)
 	defer cancel()
 	for _, m := range peerMethods {
 		if value := fields[m.name]; value == nil || string(value) == "null" {

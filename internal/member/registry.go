@@ -1,6 +1,7 @@
 package member
 
 import (
+	"context"
 	"log/slog"
 
 	"github.com/concord-kv/concord/kv"
@@ -56,3 +57,8 @@ func (h RegistryHost) RevisionAt(t kv.Time) kv.Revision { return h.machine.Revis
 
 // MemberLevel returns the lowest feature level of the programs of all members that have started.
 func (h RegistryHost) MemberLevel() uint32 { return h.machine.LowestMemberLevel() }
+
+// Txn runs a transaction of the registry, whose author is the cluster.
+func (h RegistryHost) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	return h.Node.Txn(asCluster(ctx), t)
+}

@@ -28,7 +28,7 @@ func (n *Node) propose(ctx context.Context, c *events.Call, encode func([]byte) 
 // proposeDelayed is like propose, but the command can wait up to delay for other commands.
 func (n *Node) proposeDelayed(ctx context.Context, c *events.Call, delay time.Duration, encode func([]byte) []byte) (any, error) {
 	buf := commandBuffers.Get().(*[]byte)
-	cmd := c.AppendTrace(machine.AppendCaller(encode((*buf)[:0]), 0, n.caller(ctx)))
+	cmd := n.appendTrailers(ctx, c, encode((*buf)[:0]))
 	result, err := n.submit(ctx, c, cmd, delay)
 	if cap(cmd) <= maxPooledBuffer {
 		*buf = cmd
@@ -41,6 +41,15 @@ func (n *Node) proposeDelayed(ctx context.Context, c *events.Call, delay time.Du
 		return nil, err
 	}
 	return result, nil
+}
+
+// appendTrailers adds the caller, the author and the trace context to a command.
+func (n *Node) appendTrailers(ctx context.Context, c *events.Call, cmd []byte) []byte {
+	cmd = machine.AppendCaller(cmd, 0, n.caller(ctx))
+	if n.machine.ClusterLevel() >= machine.HistoryLevel {
+		cmd = n.machine.AppendAuthor(cmd, kv.AuthorOf(ctx))
+	}
+	return c.AppendTrace(cmd)
 }
 
 // submit proposes a command. It returns an error if a member does not support the command.
@@ -149,7 +158,7 @@ func (n *Node) reserveResult(t *kv.Txn) error {
 // writeTxn replicates a transaction as one command.
 func (n *Node) writeTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.TxnResult, error) {
 	buf := commandBuffers.Get().(*[]byte)
-	cmd := c.AppendTrace(machine.AppendCaller(machine.EncodeTxn((*buf)[:0], t), 0, n.caller(ctx)))
+	cmd := n.appendTrailers(ctx, c, machine.EncodeTxn((*buf)[:0], t))
 	result, err := n.submit(ctx, c, cmd, 0)
 	if cap(cmd) <= maxPooledBuffer {
 		*buf = cmd

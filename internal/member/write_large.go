@@ -100,7 +100,7 @@ func (n *Node) beginUpload(ctx context.Context, size int64) error {
 	if rev := n.machine.RevisionWithin(retain); rev > n.machine.CompactRevision() {
 		// Ignore ErrCompacted: another client has already compacted to a later revision.
 		compact := func(dst []byte) []byte { return machine.EncodeCompact(dst, rev) }
-		if _, failed := n.propose(kv.WithoutCaller(ctx), nil, compact); failed != nil && !errors.Is(failed, kv.ErrCompacted) {
+		if _, failed := n.propose(asCluster(kv.WithoutCaller(ctx)), nil, compact); failed != nil && !errors.Is(failed, kv.ErrCompacted) {
 			return err
 		}
 	}

@@ -80,16 +80,16 @@ func (a *Applier) Apply(t Task, resolve func(Result)) (Applied, error) {
 	return done, nil
 }
 
-func (a *Applier) position(e *raftpb.Entry) Position {
-	return Position{e.GetIndex(), e.GetTerm(), a.time}
+func (a *Applier) position(e *raftpb.Entry, wall int64) Position {
+	return Position{e.GetIndex(), e.GetTerm(), a.time, wall}
 }
 
 func (a *Applier) applyNormal(e *raftpb.Entry, done *Applied, resolve func(Result)) error {
 	if len(e.GetData()) == 0 {
-		a.machine.Apply(a.position(e), nil, nil)
+		a.machine.Apply(a.position(e, 0), nil, nil)
 		return nil
 	}
-	time, rest, err := payloadTime(e.GetData())
+	time, wall, rest, err := payloadTime(e.GetData())
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (a *Applier) applyNormal(e *raftpb.Entry, done *Applied, resolve func(Resul
 		}
 		results = a.results[:n]
 	}
-	a.machine.Apply(a.position(e), a.commands, results)
+	a.machine.Apply(a.position(e, wall), a.commands, results)
 	start := 0
 	for _, g := range a.groups {
 		end := start + g.count
@@ -139,7 +139,7 @@ func (a *Applier) applyChange(e *raftpb.Entry, reject bool, done *Applied, resol
 		return fmt.Errorf("%w: %w", errInvalidEntry, err)
 	}
 	if len(cc.GetContext()) == 0 { // proposed by raft, to leave a joint configuration
-		a.machine.Apply(a.position(e), nil, nil)
+		a.machine.Apply(a.position(e, 0), nil, nil)
 		done.ConfChanged = !reject
 		return nil
 	}
@@ -150,9 +150,9 @@ func (a *Applier) applyChange(e *raftpb.Entry, reject bool, done *Applied, resol
 	a.time = max(a.time, c.time)
 	var result any = ErrInvalidChange
 	if reject {
-		a.machine.Apply(a.position(e), nil, nil)
+		a.machine.Apply(a.position(e, 0), nil, nil)
 	} else {
-		result = a.machine.ApplyMembers(a.position(e), c.context)
+		result = a.machine.ApplyMembers(a.position(e, c.wall), c.context)
 		_, failed := result.(error)
 		done.ConfChanged = !failed
 	}

@@ -40,6 +40,7 @@ type Core struct {
 	storage         *raftStorage
 
 	now      int64 // time of the last input
+	wall     int64 // Input.Wall of the last tick
 	lastTick int64
 	// emptyCacheAt is the time at which the core empties its cache of log entries, or 0.
 	emptyCacheAt int64
@@ -131,6 +132,9 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 // Step processes one input.
 func (c *Core) Step(in Input) {
 	c.advance(in.Now)
+	if in.Kind == InputTick {
+		c.wall = in.Wall
+	}
 	switch in.Kind {
 	case InputTick:
 	case InputMessage:

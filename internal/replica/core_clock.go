@@ -54,7 +54,7 @@ func entryTime(e *raftpb.Entry) (int64, bool) {
 		}
 		data = cc.GetContext()
 	}
-	time, _, err := payloadTime(data)
+	time, _, _, err := payloadTime(data)
 	return time, err == nil
 }
 

@@ -295,7 +295,7 @@ func (c *Core) proposeChange() {
 	}
 	cc := &raftpb.ConfChangeV2{Changes: p.change.GetChanges()}
 	c.clock.logged = c.clock.time(c.now)
-	cc.Context = appendChange(nil, encodedChange{c.clock.logged, p.from, p.incarnation, p.id, p.change.GetContext()})
+	cc.Context = appendChange(nil, encodedChange{c.clock.logged, c.wall, p.from, p.incarnation, p.id, p.change.GetContext()})
 	if c.node.ProposeConfChange(cc) != nil {
 		c.failPendingChange(ErrChangePending)
 		return

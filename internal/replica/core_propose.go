@@ -77,8 +77,8 @@ func (c *Core) propose() {
 	time := c.clock.time(c.now)
 	size := min(int(bytes), c.options.MaxEntryBytes) + (len(local)+len(c.forwarded.groups))*maxGroupHeader
 	// raft copies the payload, so the next entry can use the same buffer.
-	buffer := slices.Grow(c.flow.buffer[:0], payloadHeader+size)
-	p := entryPacker{payload: appendPayloadHeader(buffer, time), maxBytes: c.options.MaxEntryBytes}
+	buffer := slices.Grow(c.flow.buffer[:0], wallHeader+size)
+	p := entryPacker{payload: appendPayloadHeader(buffer, time, c.wall), maxBytes: c.options.MaxEntryBytes}
 	defer func() { c.flow.reuse(p.payload) }()
 	// The log entry may be too small for all commands. For fairness, alternate between adding local
 	// commands first and adding forwarded commands first.

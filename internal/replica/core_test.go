@@ -291,7 +291,7 @@ func TestClusterTimeOfReplacedEntry(t *testing.T) {
 	t.Parallel()
 	c := newFollower(t, Options{})
 	last, term := lastEntry(t, c), c.state.Term+1
-	entryAt := func(ms int64) []byte { return appendPayloadHeader(nil, ms) }
+	entryAt := func(ms int64) []byte { return appendPayloadHeader(nil, ms, 0) }
 	deliver(t, c, 2, appendMessage(last, term, entryAt(1000), entryAt(1_000_000)))
 	deliver(t, c, 3, appendMessage(LogPosition{Index: last.Index + 1, Term: term}, term+1, entryAt(1010), nil))
 	deliver(t, c, 3, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), Term: new(term + 1)})

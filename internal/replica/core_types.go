@@ -68,7 +68,10 @@ type Input struct {
 	OK   bool
 	// Now is the monotonic time in nanoseconds, including the time in which the
 	// computer was suspended. It must not decrease.
-	Now      int64
+	Now int64
+	// Wall is the wall-clock time in milliseconds since 1970 for the entries that this member proposes as the leader.
+	// It must be 0 unless all members can read entries with this time. Only InputTick uses it.
+	Wall     int64
 	Peer     uint64
 	ID       uint64
 	Seq      uint64

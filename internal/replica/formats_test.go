@@ -16,17 +16,17 @@ func FuzzPayload(f *testing.F) {
 	g := Group{Seq: 7}
 	g.Add([]byte("one"))
 	g.Add(nil)
-	payload := appendGroup(appendPayloadHeader(nil, 5), encodedGroup{1, 2, g.Seq, g.Count, g.Data})
+	payload := appendGroup(appendPayloadHeader(nil, 5, 0), encodedGroup{1, 2, g.Seq, g.Count, g.Data})
 	f.Add(payload)
 	f.Add(appendGroup(payload, encodedGroup{3, 4, 300, g.Count, g.Data}))
-	f.Add(appendChange(nil, encodedChange{9, 1, 2, 3, []byte("context")}))
+	f.Add(appendChange(nil, encodedChange{9, 1700000000000, 1, 2, 3, []byte("context")}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, _ = parseChange(data)
-		time, rest, err := payloadTime(data)
+		time, wall, rest, err := payloadTime(data)
 		if err != nil {
 			return
 		}
-		encoded := appendPayloadHeader(nil, time)
+		encoded := appendPayloadHeader(nil, time, wall)
 		for len(rest) > 0 {
 			var g encodedGroup
 			if g, rest, err = parseGroup(rest); err != nil {
@@ -64,7 +64,7 @@ func TestInvalidEntries(t *testing.T) {
 	g := Group{Seq: 1}
 	g.Add([]byte("command"))
 	valid := encodedGroup{1, 2, 1, g.Count, g.Data}
-	entry := appendGroup(appendPayloadHeader(nil, 5), valid)
+	entry := appendGroup(appendPayloadHeader(nil, 5, 0), valid)
 	if err := applyEntry(1, entry); err != nil {
 		t.Errorf("valid entry: %v", err)
 	}
@@ -76,8 +76,8 @@ func TestInvalidEntries(t *testing.T) {
 		"truncated header": entry[:4],
 		"truncated group":  entry[:30],
 		"trailing byte":    append(slices.Clone(entry), 0),
-		"wrong count":      appendGroup(appendPayloadHeader(nil, 5), encodedGroup{1, 2, 1, 2, g.Data}),
-		"negative time":    appendGroup(appendPayloadHeader(nil, -5), valid),
+		"wrong count":      appendGroup(appendPayloadHeader(nil, 5, 0), encodedGroup{1, 2, 1, 2, g.Data}),
+		"negative time":    appendGroup(appendPayloadHeader(nil, -5, 0), valid),
 	} {
 		if err := applyEntry(1, data); err == nil {
 			t.Errorf("%s: the entry was applied", name)
@@ -93,7 +93,7 @@ func TestClusterTimeOfEntries(t *testing.T) {
 	g := Group{}
 	g.Add([]byte("x"))
 	for i, test := range []struct{ time, want int64 }{{5, 5}, {9, 9}, {7, 9}} {
-		data := appendGroup(appendPayloadHeader(nil, test.time), encodedGroup{3, 4, uint64(i + 1), 1, g.Data})
+		data := appendGroup(appendPayloadHeader(nil, test.time, 0), encodedGroup{3, 4, uint64(i + 1), 1, g.Data})
 		e := &raftpb.Entry{Index: new(uint64(i + 1)), Term: new(uint64(1)), Type: raftpb.EntryNormal.Enum(), Data: data}
 		if _, err := a.Apply(Task{Entries: []*raftpb.Entry{e}}, nil); err != nil {
 			t.Fatal(err)

@@ -18,7 +18,7 @@ func (r *Replica) runCore() error {
 	defer timer.Stop()
 	var inputs []Input
 	for {
-		r.core.Step(Input{Kind: InputTick, Now: r.cfg.Now()})
+		r.core.Step(Input{Kind: InputTick, Now: r.cfg.Now(), Wall: r.cfg.Wall()})
 		inputs = r.inbox.take(inputs)
 		for i := range inputs {
 			inputs[i].Now = r.core.now

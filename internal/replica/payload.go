@@ -6,20 +6,24 @@ import (
 	"fmt"
 )
 
-// Format of the data of a log entry, version 1. Integers are little-endian; v is a
+// Format of the data of a log entry. Integers are little-endian; v is a
 // uvarint.
 //
-//	normal entry   version u8 = 1 | cluster time i64 ms | group…
+//	header         version u8 = 1 | cluster time i64 ms
+//	               version u8 = 2 | cluster time i64 ms | wall-clock time i64 ms
+//	normal entry   header | group…
 //	group          origin u64 | incarnation u64 | sequence v | count v | length v | data
 //	data           count times: length v | command
-//	change         version u8 = 1 | cluster time i64 ms | origin u64 | incarnation u64 | id u64 | context
+//	change         header | origin u64 | incarnation u64 | id u64 | context
 //
 // A change is stored in the Context of a raftpb.ConfChangeV2. Entries without data are
 // created by raft and contain no commands.
 const (
 	payloadVersion = 1
 	payloadHeader  = 9
-	changeHeader   = 33
+	wallVersion    = 2
+	wallHeader     = 17
+	changeFields   = 24
 	// maxGroupHeader is the maximum size of an encoded group without its commands.
 	maxGroupHeader = 16 + 3*binary.MaxVarintLen64
 )
@@ -33,9 +37,13 @@ type encodedGroup struct {
 	data                     []byte
 }
 
-func appendPayloadHeader(dst []byte, time int64) []byte {
-	dst = append(dst, payloadVersion)
-	return binary.LittleEndian.AppendUint64(dst, uint64(time))
+// appendPayloadHeader appends the header of an entry. Without a wall-clock time, it has version 1.
+func appendPayloadHeader(dst []byte, time, wall int64) []byte {
+	if wall == 0 {
+		return binary.LittleEndian.AppendUint64(append(dst, payloadVersion), uint64(time))
+	}
+	dst = binary.LittleEndian.AppendUint64(append(dst, wallVersion), uint64(time))
+	return binary.LittleEndian.AppendUint64(dst, uint64(wall))
 }
 
 func appendGroup(dst []byte, g encodedGroup) []byte {
@@ -47,20 +55,29 @@ func appendGroup(dst []byte, g encodedGroup) []byte {
 	return append(dst, g.data...)
 }
 
-// payloadTime returns the cluster time in the data of a normal entry or configuration
-// change, and the rest of the data.
-func payloadTime(data []byte) (time int64, rest []byte, err error) {
+// payloadTime returns the cluster time and the wall-clock time in the data of a normal entry or
+// configuration change, and the rest of the data.
+func payloadTime(data []byte) (time, wall int64, rest []byte, err error) {
+	size := payloadHeader
+	if len(data) > 0 && data[0] == wallVersion {
+		size = wallHeader
+	}
 	switch {
-	case len(data) < payloadHeader:
-		return 0, nil, fmt.Errorf("%w: the data has only %d bytes, which is less than the size of the header", errInvalidEntry, len(data))
+	case len(data) < size:
+		return 0, 0, nil, fmt.Errorf("%w: the data has only %d bytes, which is less than the size of the header", errInvalidEntry, len(data))
+	case data[0] == wallVersion:
+		wall = int64(binary.LittleEndian.Uint64(data[payloadHeader:]))
+		if wall == 0 {
+			return 0, 0, nil, fmt.Errorf("%w: the wall-clock time is missing", errInvalidEntry)
+		}
 	case data[0] != payloadVersion:
-		return 0, nil, fmt.Errorf("%w: unknown version %d", errInvalidEntry, data[0])
+		return 0, 0, nil, fmt.Errorf("%w: unknown version %d", errInvalidEntry, data[0])
 	}
 	time = int64(binary.LittleEndian.Uint64(data[1:]))
 	if time < 0 {
-		return 0, nil, fmt.Errorf("%w: negative cluster time %d", errInvalidEntry, time)
+		return 0, 0, nil, fmt.Errorf("%w: negative cluster time %d", errInvalidEntry, time)
 	}
-	return time, data[payloadHeader:], nil
+	return time, wall, data[size:], nil
 }
 
 func parseGroup(data []byte) (g encodedGroup, rest []byte, err error) {
@@ -108,13 +125,13 @@ func appendCommands(dst [][]byte, g encodedGroup) ([][]byte, error) {
 
 // encodedChange is the content of the field raftpb.ConfChangeV2.Context in a log entry.
 type encodedChange struct {
-	time                    int64 // cluster time in milliseconds
+	time, wall              int64 // in milliseconds
 	origin, incarnation, id uint64
 	context                 []byte
 }
 
 func appendChange(dst []byte, c encodedChange) []byte {
-	dst = appendPayloadHeader(dst, c.time)
+	dst = appendPayloadHeader(dst, c.time, c.wall)
 	dst = binary.LittleEndian.AppendUint64(dst, c.origin)
 	dst = binary.LittleEndian.AppendUint64(dst, c.incarnation)
 	dst = binary.LittleEndian.AppendUint64(dst, c.id)
@@ -122,13 +139,13 @@ func appendChange(dst []byte, c encodedChange) []byte {
 }
 
 func parseChange(data []byte) (c encodedChange, err error) {
-	time, rest, err := payloadTime(data)
+	time, wall, rest, err := payloadTime(data)
 	if err != nil {
 		return c, err
 	}
-	if len(rest) < changeHeader-payloadHeader {
+	if len(rest) < changeFields {
 		return c, fmt.Errorf("%w: truncated membership change", errInvalidEntry)
 	}
 	field := func(i int) uint64 { return binary.LittleEndian.Uint64(rest[8*i:]) }
-	return encodedChange{time, field(0), field(1), field(2), rest[24:]}, nil
+	return encodedChange{time, wall, field(0), field(1), field(2), rest[changeFields:]}, nil
 }

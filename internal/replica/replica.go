@@ -33,6 +33,8 @@ type Config struct {
 	// Now returns the monotonic time in nanoseconds, including the time in which the
 	// computer was suspended. The default is CLOCK_BOOTTIME.
 	Now func() int64
+	// Wall returns the value of [Input.Wall]. The default returns 0.
+	Wall func() int64
 	// Logger may be nil.
 	Logger *slog.Logger
 	// Observer may be the zero value.
@@ -92,6 +94,9 @@ func New(cfg Config) (*Replica, error) {
 	cfg.Options = opt
 	if cfg.Now == nil {
 		cfg.Now = boottime
+	}
+	if cfg.Wall == nil {
+		cfg.Wall = func() int64 { return 0 }
 	}
 	if cfg.EntryTimes == nil {
 		cfg.EntryTimes = new(EntryTimes)

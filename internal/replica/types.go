@@ -9,11 +9,12 @@ import (
 )
 
 // Position contains the index, term and cluster time of a log entry. The cluster time is in
-// milliseconds and never decreases. Position is an alias of an unnamed type, so that the state
+// milliseconds and never decreases. Wall is the leader's wall-clock time in milliseconds since
+// 1970, or 0 if the entry has none. Position is an alias of an unnamed type, so that the state
 // machine does not have to import this package.
 type Position = struct {
 	Index, Term uint64
-	Now         int64
+	Now, Wall   int64
 }
 
 // Machine is the replicated state machine. Only one goroutine calls its methods.

@@ -29,6 +29,8 @@ type Settings struct {
 	// Keep is true if an operator has decided to keep the data of this process, although another
 	// cluster has the same name.
 	Keep bool
+	// History is true if this process wants a new cluster to record its history; see [Proposal.History].
+	History bool
 	Timeouts
 }
 
@@ -206,6 +208,7 @@ func (m *Machine) Status() *Status {
 	s := &Status{
 		Version: version, ClusterName: m.settings.ClusterName, Name: m.settings.Name, Names: m.names, Expect: m.settings.Expect,
 		PeerAddrs: m.settings.ownAddrs(), ClientAddrs: m.settings.ClientAddrs, Record: m.rec, Keep: m.settings.Keep,
+		History: m.settings.History,
 	}
 	var exists *ClusterExistsError
 	if errors.As(m.lastErr, &exists) {

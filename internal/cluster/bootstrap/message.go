@@ -33,6 +33,9 @@ type Proposal struct {
 	Seq      uint64 `json:"seq"`
 	// Members are all members, ordered by ID.
 	Members []Member `json:"members"`
+	// History is true if the cluster records its history from the start. All members that have responded must
+	// want it. Programs of feature level 1 never do.
+	History bool `json:"history,omitempty"`
 }
 
 func (p *Proposal) member(id uint64) *Member {
@@ -72,7 +75,7 @@ func (p *Proposal) memberAddrs() []string {
 }
 
 func (p *Proposal) equal(q *Proposal) bool {
-	return p != nil && q != nil && p.Cluster == q.Cluster && p.Proposer == q.Proposer && p.Seq == q.Seq
+	return p != nil && q != nil && p.Cluster == q.Cluster && p.Proposer == q.Proposer && p.Seq == q.Seq && p.History == q.History
 }
 
 // Phase is the state of a process in the protocol.
@@ -132,6 +135,8 @@ type Status struct {
 	// Keep is true if two clusters have the same name, and an operator has decided to keep the data
 	// of the sender.
 	Keep bool `json:"keep,omitempty"`
+	// History is true if the sender wants a new cluster to record its history.
+	History bool `json:"history,omitempty"`
 	// Leaderless is true if the cluster of the sender cannot accept writes, because it has no leader.
 	Leaderless bool `json:"leaderless,omitempty"`
 	// Record is the durable record of the sender.

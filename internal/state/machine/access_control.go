@@ -73,7 +73,8 @@ func (m *Machine) Subject(c *kv.Caller) auth.Subject {
 // Transactions are authorized later, because this depends on their keys.
 func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	caller := &m.access.caller
-	*caller = m.access.published.Load().subject(d.caller(flags), m.applied.time)
+	c := d.caller(flags)
+	*caller, m.recorder.user = m.access.published.Load().subject(c, m.applied.time), c.name
 	if !caller.Restricted() {
 		return nil
 	}

@@ -78,6 +78,14 @@ func (m *Machine) runAccessToken(d *decoder) any {
 	if next != old {
 		m.applied.hash.mix(hashBytes(n.ID[:])^uint64(op), hashBytes(next.AppendAccessToken(nil, n.ID)))
 		m.access.set(next, m.access.tokens)
+		if op == accessTokenRevoke {
+			m.auditToken("token revoke", old, n.ID)
+		} else {
+			m.auditToken("token create", next, n.ID)
+		}
+		if next.Enabled() && !old.Enabled() {
+			m.auditAuth(&auth.Change{Op: auth.Enable})
+		}
 	}
 	return m.headerResult()
 }

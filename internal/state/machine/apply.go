@@ -16,12 +16,13 @@ const maxKeyBytes = 64 << 10
 func (m *Machine) run(command []byte, wantResult bool) any {
 	d := decoder{data: command}
 	k, flags := kind(d.byte()), d.byte()
-	if flags&^(flagRequestID|callerFlags|flagTrace) != 0 || flags&flagRequestID != 0 && k != kindTxn && k != kindUploadTxn {
+	if flags&^(flagRequestID|callerFlags|flagAuthor|flagTrace) != 0 || flags&flagRequestID != 0 && k != kindTxn && k != kindUploadTxn {
 		d.fail(errUnknown)
 	}
 	if flags&flagTrace != 0 {
 		d.trace()
 	}
+	m.recorder.setAuthor(&d, flags)
 	m.access.caller = auth.Subject{}
 	if flags&callerFlags != 0 {
 		if err := m.authorizeCommand(&d, k, flags); err != nil && d.err == nil {
@@ -86,6 +87,10 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 		return m.runLoginToken(d)
 	case kindAccessToken:
 		return m.runAccessToken(d)
+	case kindHistory:
+		return m.runHistory(d)
+	case kindPurge:
+		return m.runPurge(d)
 	}
 	return nil
 }
@@ -149,7 +154,7 @@ func (m *Machine) runPut(op *kv.Op, wantResult bool) any {
 	if wantResult && op.PrevKV && replaced.Version != 0 {
 		prev = []kv.KeyValue{replaced.Clone()}
 	}
-	revision := tx.Commit()
+	revision := m.commit(tx)
 	if !wantResult {
 		return (*kv.TxnResult)(nil)
 	}
@@ -203,6 +208,7 @@ func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
 	}
 	record, prev := tx.Put(op.Key, value, id, expires)
 	m.notePut(op.Key)
+	m.recorder.notePut(&record.KeyValue, &prev.KeyValue)
 	m.updateLeaseTable(op.Key, &prev, id, expires)
 	m.applied.writtenBytes += int64(len(op.Key)+len(value)) + recordOverhead
 	m.applied.hash.put(op.Key, value, &record.KeyValue)
@@ -228,6 +234,7 @@ func (m *Machine) updateLeaseTable(key []byte, prev *mvcc.Record, id kv.LeaseID,
 
 func (m *Machine) delete(tx *mvcc.Tx, key []byte) (prev mvcc.Record, existed bool) {
 	if prev, existed = tx.Delete(key); existed {
+		m.recorder.noteDelete(&prev.KeyValue)
 		m.updateLeaseTable(key, &prev, 0, 0)
 		m.applied.writtenBytes += int64(len(key)) + recordOverhead
 		m.applied.hash.bytes(key)
@@ -243,7 +250,7 @@ func (m *Machine) deleteListedKeys() {
 		m.delete(tx, key)
 	}
 	if tx.Changed() {
-		tx.Commit()
+		m.commit(tx)
 	} else {
 		tx.Discard()
 	}
@@ -261,6 +268,8 @@ func (m *Machine) runCompact(d *decoder) any {
 	case rev > m.store.Revision():
 		return kv.ErrFutureRevision
 	}
+	m.auditCompaction(rev)
+	m.retainChanges()
 	m.store.SetCompacted(rev)
 	m.lock()
 	m.shared.history.dropBefore(rev)

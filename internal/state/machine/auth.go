@@ -48,5 +48,6 @@ func (m *Machine) changeAuth(c *auth.Change) error {
 	}
 	m.applied.hash.bytes(next.AppendChanged(nil, c))
 	m.access.set(next, tokens)
+	m.auditAuth(c)
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 // Commands have a binary format. Numbers are unsigned varints unless stated
 // otherwise, durations are in milliseconds, and strings have a length and bytes.
 //
-//	command  = kind (1 byte) flags (1 byte) body [caller trailer] [trace trailer]
+//	command  = kind (1 byte) flags (1 byte) body [caller trailer] [author trailer] [trace trailer]
 //	put      = op                        a transaction of one put, without request ID
 //	txn      = [client (16 bytes) seq] branches          request ID if flagRequestID is set
 //	branches = n compare… n op… n op…
@@ -28,7 +28,7 @@ import (
 //	expire   = term, n × (zigzag id, generation), n × (key, mod revision)
 //
 // The other commands are described in settings.go, members.go, maintenance.go, auth.go,
-// login_tokens.go and access_tokens.go, and the trailers in caller.go and trace.go.
+// login_tokens.go, access_tokens.go and history.go, and the trailers in caller.go, author.go and trace.go.
 //
 // The meaning of a kind never changes; a new format needs a new kind. A member
 // rejects commands with unknown kinds or flags.
@@ -52,6 +52,8 @@ const (
 const (
 	kindAlarm kind = iota + 64
 	kindDowngrade
+	kindHistory
+	kindPurge
 )
 
 // Kinds for authentication.
@@ -61,7 +63,7 @@ const (
 	kindAccessToken
 )
 
-// flagRequestID marks a transaction with a request ID. Other flags are in caller.go and trace.go.
+// flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go and trace.go.
 const flagRequestID = 1 << 1
 
 // Bits of put and delete operations.

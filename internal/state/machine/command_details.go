@@ -12,6 +12,7 @@ var kindNames = [256]string{
 	kindGrant: "lease grant", kindKeepAlive: "lease keep-alive", kindRevoke: "lease revoke",
 	kindCompact: "compact", kindExpire: "expire", kindSettings: "settings", kindMembers: "member update",
 	kindAlarm: "alarm", kindDowngrade: "downgrade", kindAuth: "auth", kindLoginToken: "token", kindAccessToken: "access token",
+	kindHistory: "history settings", kindPurge: "purge",
 }
 
 // KindName returns the name of a command's kind, or "unknown".
@@ -55,6 +56,9 @@ func DetailsOf(command []byte) (details CommandDetails, ok bool) {
 	k, flags := kind(d.byte()), d.byte()
 	if flags&flagTrace != 0 {
 		d.trace()
+	}
+	if flags&flagAuthor != 0 {
+		d.author()
 	}
 	if flags&callerFlags != 0 {
 		d.caller(flags)

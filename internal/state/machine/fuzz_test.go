@@ -38,13 +38,13 @@ func FuzzCommand(f *testing.F) {
 		}
 		m := New(Options{})
 		m.Bootstrap(1, []kv.Member{{ID: 1}})
-		m.Apply(Position{2, 1, 1}, [][]byte{
+		m.Apply(Position{2, 1, 1, 0}, [][]byte{
 			EncodeGrant(nil, 3, time.Second),
 			encodeOps(kv.Op{Kind: kv.OpPut, Key: []byte("k01"), Value: []byte("v"), Lease: 3, TTL: time.Second}),
 		}, nil)
 		before := m.header().Revision
 		results := make([]any, 1)
-		if r := recovered(func() { m.Apply(Position{3, 1, 2000}, [][]byte{command}, results) }); r != nil {
+		if r := recovered(func() { m.Apply(Position{3, 1, 2000, 0}, [][]byte{command}, results) }); r != nil {
 			if _, ok := r.(*CommandError); !ok {
 				panic(r)
 			}
@@ -136,7 +136,7 @@ func FuzzSections(f *testing.F) {
 		for _, e := range g.entries(n) {
 			m.index++
 			m.time = max(m.time, e.now)
-			m.Apply(Position{m.index, 99, m.time}, e.commands, nil)
+			m.Apply(Position{m.index, 99, m.time, 0}, e.commands, nil)
 		}
 		f.Add(sectionsOf(f, m.Machine))
 	}

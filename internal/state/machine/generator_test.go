@@ -246,7 +246,7 @@ func (g *generator) entries(n int) []entry {
 
 // apply applies e and returns the results. If results is nil, it returns none.
 func (e *entry) apply(m *Machine, index int, results []any) []any {
-	at := Position{uint64(index), e.term, e.now}
+	at := Position{uint64(index), e.term, e.now, 0}
 	if e.members != nil {
 		return []any{m.ApplyMembers(at, e.members)}
 	}

@@ -8,18 +8,20 @@ import (
 
 // A feature level is a generation of commands and formats. Each member record contains
 // the level of the member's program. The cluster level is a replicated setting, which
-// the leader raises to the lowest level of all members. A member does not propose a
-// command that needs a higher level. So members can be upgraded one at a time.
+// rises when an operator enables a feature that needs it, and only if all members support
+// it. A member does not propose a command that needs a higher level. So members can be
+// upgraded one at a time, and downgraded until the cluster level rises.
 
 // ProgramLevel is the highest feature level that this program supports. Increment it for each new
 // command or field of a command, and set the level of the command in kindLevels.
-const ProgramLevel = 1
+const ProgramLevel = 2
 
 // kindLevels maps each kind of command to the cluster level that it needs. 0 means an unknown kind.
 var kindLevels = [256]uint8{
 	kindPut: 1, kindTxn: 1, kindUploadTxn: 1, kindUploadPiece: 1, kindGrant: 1, kindKeepAlive: 1, kindRevoke: 1,
 	kindCompact: 1, kindExpire: 1, kindSettings: 1, kindMembers: 1,
 	kindAlarm: 1, kindDowngrade: 1, kindAuth: 1, kindLoginToken: 1, kindAccessToken: 1,
+	kindHistory: HistoryLevel, kindPurge: HistoryLevel,
 }
 
 // LevelError reports that a program does not support the cluster level.
@@ -49,8 +51,7 @@ func (m *Machine) CheckProposable(command []byte) error {
 		KindName(command), command[0], needs, level, kv.ErrUnsupported)
 }
 
-// LowestMemberLevel returns the highest feature level that all members support. The
-// leader raises the cluster level to this level.
+// LowestMemberLevel returns the highest feature level that all members support.
 func (m *Machine) LowestMemberLevel() uint32 { return m.config.Load().membership.lowestLevel() }
 
 // lowestLevel returns the lowest feature level of all members that have started. Members that have

@@ -28,12 +28,13 @@ type Options struct {
 
 // Position is the position of an entry in the log. The field Now is the cluster time in
 // milliseconds at which the leader proposed the entry; 0 means the time of the previous entry.
+// Wall is the leader's wall-clock time in milliseconds since 1970, or 0.
 //
 // Position is a type alias, so that other packages can declare an interface with [Machine.Apply]
 // without importing this package.
 type Position = struct {
 	Index, Term uint64
-	Now         int64
+	Now, Wall   int64
 }
 
 // appliedState contains the values that change with every applied entry.
@@ -54,11 +55,13 @@ type Machine struct {
 	options       Options
 	kindLevels    *[256]uint8 // the global kindLevels, except in tests
 	prefixWritten chan struct{}
+	feed          *Feed // set by OpenFeed; can be nil
 
 	// Owned by the goroutine that applies entries.
 	applied  appliedState
 	requests *requestResults
 	uploads  uploads
+	recorder recorder
 	scratch
 	holdsMu bool
 	access  accessControl // other goroutines may read access.published
@@ -105,6 +108,7 @@ type config struct {
 	membership
 	maintenance
 	settings Settings
+	history  *History
 	changed  chan struct{} // closed when another config replaces this one
 }
 
@@ -131,7 +135,7 @@ func New(o Options) *Machine {
 		kindLevels:    &kindLevels,
 		prefixWritten: make(chan struct{}), unwrittenPrefix: o.Prefix,
 	}
-	m.setConfig(&config{settings: DefaultSettings()})
+	m.setConfig(&config{settings: DefaultSettings(), history: defaultHistory()})
 	m.access.set(auth.New(), auth.NewLoginTokens())
 	return m
 }
@@ -144,7 +148,7 @@ func (m *Machine) Close() { m.store.Close() }
 //
 // If m was restored from a backup, it retains all data and settings, users, access
 // tokens and the cluster time. It discards the members of the old cluster, request
-// results, uploads and login tokens.
+// results, uploads and login tokens. Its history starts again.
 func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	c := *m.config.Load()
 	c.membership = newMembership(cluster, members)
@@ -155,6 +159,7 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	c.membership.hash(&m.applied.hash)
 	m.applied.hash.mix(uint64(m.applied.time), uint64(m.store.Revision()))
 	m.applied.hash.bytes(m.AuthTables().Append(nil))
+	m.RestartHistory()
 	m.publish()
 }
 
@@ -211,8 +216,8 @@ func (m *Machine) prefetch(commands [][]byte) {
 // more, it returns nil.
 func putKey(command []byte) []byte {
 	const header = 4 // kind, flags, op bits and key length
-	if len(command) < header || kind(command[0]) != kindPut || command[1]&^(callerFlags|flagTrace) != 0 || command[3] >= 0x80 ||
-		len(command)-header < int(command[3]) {
+	if len(command) < header || kind(command[0]) != kindPut || command[1]&^(callerFlags|flagAuthor|flagTrace) != 0 ||
+		command[3] >= 0x80 || len(command)-header < int(command[3]) {
 		return nil
 	}
 	return command[header:][:command[3]]
@@ -229,6 +234,7 @@ func (m *Machine) advance(at Position) {
 		panic(fmt.Sprintf("machine: entry with index %d, term %d, time %d follows entry with index %d, term %d, time %d",
 			index, term, now, m.applied.index, m.applied.term, m.applied.time))
 	}
+	m.advanceWall(at.Wall, now-m.applied.time)
 	m.applied.index, m.applied.term, m.applied.time = index, term, now
 	m.applied.hash.mix(uint64(index)^uint64(term)<<32, uint64(now))
 	if now >= m.access.nextExpiry {
@@ -240,6 +246,7 @@ func (m *Machine) advance(at Position) {
 
 // publish makes the state after an entry visible to other goroutines.
 func (m *Machine) publish() {
+	m.flushEvents()
 	revision := m.store.Revision()
 	m.mu.Lock()
 	m.shared.published = m.applied

@@ -32,7 +32,7 @@ func newTestMachine(t testing.TB) *testMachine {
 	return m
 }
 
-func (m *testMachine) position() Position { return Position{m.index, 1, m.time} }
+func (m *testMachine) position() Position { return Position{m.index, 1, m.time, 0} }
 
 // apply applies a command in the next entry and returns its result.
 func (m *testMachine) apply(command []byte) any {
@@ -218,16 +218,16 @@ func TestExceededLimitIsAnError(t *testing.T) {
 }
 
 func TestPositionMustNotDecrease(t *testing.T) {
-	for name, at := range map[string]Position{"index": {5, 2, 100}, "term": {6, 1, 100}, "time": {6, 2, 99}} {
+	for name, at := range map[string]Position{"index": {5, 2, 100, 0}, "term": {6, 1, 100, 0}, "time": {6, 2, 99, 0}} {
 		m := newTestMachine(t)
-		m.Apply(Position{5, 2, 100}, nil, nil)
+		m.Apply(Position{5, 2, 100, 0}, nil, nil)
 		if recovered(func() { m.Apply(at, nil, nil) }) == nil {
 			t.Errorf("no panic after a lower %s", name)
 		}
 	}
 	m := newTestMachine(t)
-	m.Apply(Position{5, 2, 100}, nil, nil)
-	m.Apply(Position{6, 2, 0}, nil, nil)
+	m.Apply(Position{5, 2, 100, 0}, nil, nil)
+	m.Apply(Position{6, 2, 0, 0}, nil, nil)
 	wantEqual(t, "time after an entry without a time", m.Status().Time, 100)
 }
 

@@ -72,6 +72,7 @@ func (m *Machine) runAlarm(d *decoder) any {
 	}
 	if changed {
 		m.applied.hash.mix(uint64(a.Member), uint64(a.Type)<<1|uint64(boolByte(raised)))
+		m.auditAlarm(a, raised)
 		m.setConfig(&c)
 	}
 	return &changed

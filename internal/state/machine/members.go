@@ -44,7 +44,7 @@ const (
 // EncodeMembers encodes the context of a Raft configuration change, for
 // [Machine.ApplyMembers]. Either all changes are applied or none.
 //
-//	context = changes [caller flag (1 byte) [caller trailer]]          see caller.go
+//	context = changes [flags (1 byte) [caller trailer] [author trailer]]    see caller.go and author.go
 //	changes = n (op (1 byte) member)…
 //	member  = bits (1 byte) id (8 bytes, little endian) name, n peer, n client addresses [level version]
 func EncodeMembers(dst []byte, changes ...MemberChange) []byte {
@@ -302,6 +302,7 @@ func (m *Machine) runUpdateMember(d *decoder) any {
 	if err := c.membership.apply(changes, c.settings.Level, true); err != nil {
 		return err
 	}
+	m.auditMembers(changes, &m.config.Load().membership, &c.membership)
 	m.setMembersAndSettings(&c)
 	return m.headerResult()
 }
@@ -323,11 +324,14 @@ func (m *Machine) ApplyMembers(at Position, context []byte) any {
 	changes := d.memberChanges()
 	m.access.caller = auth.Subject{}
 	var denied error
+	var flags byte
 	if len(d.data) > 0 {
-		flags := d.byte()
-		if flags == 0 || flags&^byte(callerFlags) != 0 {
+		if flags = d.byte(); flags == 0 || flags&^byte(callerFlags|flagAuthor) != 0 {
 			d.fail(errUnknown)
 		}
+	}
+	m.recorder.setAuthor(&d, flags)
+	if flags&callerFlags != 0 {
 		denied = m.authorizeCommand(&d, kindMembers, flags)
 	}
 	if d.end() != nil {
@@ -338,6 +342,7 @@ func (m *Machine) ApplyMembers(at Position, context []byte) any {
 		m.applied.hash.mix(uint64(kindMembers), uint64(kv.CodeOf(err))+1)
 		return err
 	}
+	m.auditMembers(changes, &m.config.Load().membership, &c.membership)
 	m.setMembersAndSettings(&c)
 	return &h
 }

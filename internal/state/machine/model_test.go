@@ -25,7 +25,7 @@ type modelTest struct {
 func (x *modelTest) apply(command []byte) any {
 	x.index++
 	results := make([]any, 1)
-	x.m.Apply(Position{x.index, 1, x.now}, [][]byte{command}, results)
+	x.m.Apply(Position{x.index, 1, x.now, 0}, [][]byte{command}, results)
 	return results[0]
 }
 
@@ -90,7 +90,7 @@ func (x *modelTest) expire() {
 		}
 	}
 	x.index++
-	x.m.Apply(Position{x.index, 1, x.now}, nil, nil)
+	x.m.Apply(Position{x.index, 1, x.now, 0}, nil, nil)
 }
 
 // compareState compares all leases, and the keys at several revisions.

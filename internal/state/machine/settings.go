@@ -148,6 +148,7 @@ func (m *Machine) runSettings(d *decoder) any {
 	if c.settings.Level > m.options.ProgramLevel {
 		panic(&LevelError{Cluster: c.settings.Level, Program: m.options.ProgramLevel})
 	}
+	m.auditSettings(m.Settings(), c.settings)
 	m.setMembersAndSettings(&c)
 	return m.headerResult()
 }

@@ -32,12 +32,16 @@ import (
 //	uploads  = n (id (16 bytes) size lastPiece n (offset string)…)…
 //	auth     = a string in the format of package auth      since format version 3;
 //	           with access tokens since format version 5
+//	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history.go
+//
+// A cluster of level 1 writes format version 5, which the programs of that level can read.
 //
 // Everything before the keys is logical state in a defined order. Therefore, members at the
 // same index write the same bytes.
 const (
 	snapshotMagic   = "CONCORDM"
-	snapshotVersion = 5
+	snapshotVersion = 6
+	level1Snapshot  = 5
 	oldestSnapshot  = 2 // the oldest version that Restore reads
 )
 
@@ -51,6 +55,7 @@ const (
 	tagUploads
 	tagKeys
 	tagAuth
+	tagJournal
 )
 
 // stateSnapshot contains the state after one log entry. Any goroutine can encode it while
@@ -63,6 +68,8 @@ type stateSnapshot struct {
 	requests *requestResults
 	uploads  []upload
 	access   *publishedAccess
+	wall     int64
+	last     Marks
 	keys     mvcc.View
 }
 
@@ -76,6 +83,8 @@ func (m *Machine) Snapshot() (write func(io.Writer) error, release func()) {
 		requests: m.requests.copy(),
 		uploads:  m.uploads.copy(),
 		access:   m.access.published.Load(),
+		wall:     m.recorder.wall,
+		last:     m.recorder.last,
 		keys:     m.store.View(),
 	}
 	m.mu.Lock()
@@ -89,7 +98,11 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	buffered := bufio.NewWriterSize(w, 64<<10)
 	s := sectionWriter{w: buffered}
 	s.raw(snapshotMagic)
-	s.byte(snapshotVersion)
+	version := byte(snapshotVersion)
+	if c.config.settings.Level < HistoryLevel {
+		version = level1Snapshot
+	}
+	s.byte(version)
 	s.byte(tagPosition)
 	c.applied.write(&s)
 	s.byte(tagConfig)
@@ -106,6 +119,10 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	c.writeUploads(&s)
 	s.byte(tagAuth)
 	s.bytes(c.access.tokens.Append(c.access.tables.Append(nil)))
+	if version > level1Snapshot {
+		s.byte(tagJournal)
+		c.writeJournal(&s)
+	}
 	s.byte(tagKeys)
 	if s.err == nil {
 		s.err = buffered.Flush()
@@ -135,6 +152,7 @@ func (m *Machine) Restore(r io.Reader) error {
 		store.Close()
 		return fmt.Errorf("restore keys: %w", err)
 	}
+	m.retainChanges()
 	old, replaced := m.store, m.storeReplaced
 	m.storeMu.Lock()
 	m.mu.Lock()
@@ -155,6 +173,8 @@ func (m *Machine) Restore(r io.Reader) error {
 	}
 	m.uploadBytes.Store(int64(m.uploads.reserved))
 	m.setConfig(c.config)
+	m.recorder.wall, m.recorder.last = c.wall, c.last
+	m.resetEvents()
 	old.Close()
 	return nil
 }
@@ -169,7 +189,8 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 			"use a newer version of concord: %w", s.version, oldestSnapshot, snapshotVersion, kv.ErrUnsupported)
 	}
 	c := &stateSnapshot{
-		config: &config{}, requests: newRequestResults(), access: &publishedAccess{tables: auth.New(), tokens: auth.NewLoginTokens()},
+		config: &config{history: defaultHistory()}, requests: newRequestResults(),
+		access: &publishedAccess{tables: auth.New(), tokens: auth.NewLoginTokens()},
 	}
 	for _, section := range [...]struct {
 		tag  byte
@@ -182,9 +203,10 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 		{tagRequests, c.requests.read},
 		{tagUploads, c.readUploads},
 		{tagAuth, c.readAuth},
+		{tagJournal, c.readJournal},
 		{tagKeys, func(*sectionReader) {}},
 	} {
-		if section.tag == tagAuth && s.version < 3 {
+		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot {
 			continue
 		}
 		if tag := s.byte(); s.err == nil && tag != section.tag {

@@ -22,6 +22,7 @@ func (m *Machine) Status() kv.Status {
 		LiveBytes:       stats.LiveBytes,
 		HistoryBytes:    stats.HistoryBytes,
 		MemoryBytes:     stats.MemoryBytes,
+		ClusterLevel:    m.ClusterLevel(),
 	}
 }
 

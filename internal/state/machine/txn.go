@@ -79,7 +79,7 @@ func (m *Machine) runNewTxn(t *kv.Txn, uploadIncomplete bool) any {
 	x := execution{m: m, tx: tx, plan: &p, now: m.applied.time}
 	x.txn(t, result)
 	if tx.Changed() {
-		tx.Commit()
+		m.commit(tx)
 	} else {
 		tx.Discard()
 	}

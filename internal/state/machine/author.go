@@ -1,0 +1,148 @@
+package machine
+
+import (
+	"encoding/binary"
+	"math"
+	"net/netip"
+	"unicode/utf8"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// flagAuthor is set if a command has an author trailer, which needs cluster level 2. The trailer follows
+// that of the caller, and ends with the length of the preceding part (2 bytes, little endian). Each bit
+// in the first byte means that one of the other fields exists.
+//
+//	trailer = bits (1 byte) [interface] [address] [name] [message] [reverts] [restores] length
+//
+// The state does not depend on the trailer. Only the journal stores it.
+const flagAuthor = 1 << 5
+
+const (
+	authorInterface = 1 << iota
+	authorAddress
+	authorName
+	authorMessage
+	authorReverts
+	authorRestores
+)
+
+// embeddedAuthor is the author of a command that has neither a caller nor an author trailer.
+var embeddedAuthor = appendAuthor(nil, &kv.Author{Interface: kv.InterfaceEmbedded})
+
+// AppendAuthor adds the author a, which can be nil, to the encoded command cmd. Call it after [AppendCaller].
+// It does nothing if the journal would not store the author. It shortens fields that are too long.
+func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
+	if c := m.config.Load(); a == nil || !c.history.Enabled && kind(cmd[0]) != kindHistory {
+		return cmd
+	}
+	switch kind(cmd[0]) {
+	case kindUploadPiece, kindGrant, kindKeepAlive, kindLoginToken:
+		return cmd
+	}
+	cmd[1] |= flagAuthor
+	return appendAuthorTrailer(cmd, a)
+}
+
+// AppendMembersAuthor is like [AppendMembersCaller], but also adds the author a if history is enabled.
+func (m *Machine) AppendMembersAuthor(context []byte, c *kv.Caller, a *kv.Author) []byte {
+	flagAt := len(context)
+	context = AppendMembersCaller(context, c)
+	if a == nil || !m.config.Load().history.Enabled {
+		return context
+	}
+	if c == nil {
+		context = append(context, 0)
+	}
+	context[flagAt] |= flagAuthor
+	return appendAuthorTrailer(context, a)
+}
+
+func appendAuthorTrailer(dst []byte, a *kv.Author) []byte {
+	start := len(dst)
+	dst = appendAuthor(dst, a)
+	return binary.LittleEndian.AppendUint16(dst, uint16(len(dst)-start))
+}
+
+func appendAuthor(dst []byte, a *kv.Author) []byte {
+	at, bits := len(dst), byte(0)
+	dst = append(dst, 0)
+	if a.Interface != "" {
+		bits, dst = bits|authorInterface, appendBytes(dst, shorten(a.Interface, kv.MaxAuthorInterface))
+	}
+	if addr := a.Address.Unmap(); addr.Is4() {
+		ip := addr.As4()
+		bits, dst = bits|authorAddress, append(append(dst, byte(len(ip))), ip[:]...)
+	} else if addr.Is6() {
+		ip := addr.As16()
+		bits, dst = bits|authorAddress, append(append(dst, byte(len(ip))), ip[:]...)
+	}
+	if a.Name != "" {
+		bits, dst = bits|authorName, appendBytes(dst, shorten(a.Name, kv.MaxAuthorName))
+	}
+	if a.Message != "" {
+		bits, dst = bits|authorMessage, appendBytes(dst, shorten(a.Message, kv.MaxAuthorMessage))
+	}
+	if a.Reverts > 0 {
+		bits, dst = bits|authorReverts, binary.AppendUvarint(dst, uint64(a.Reverts))
+	}
+	if a.Restores > 0 {
+		bits, dst = bits|authorRestores, binary.AppendUvarint(dst, uint64(a.Restores))
+	}
+	dst[at] = bits
+	return dst
+}
+
+// shorten returns at most the first limit bytes of s. It does not split a character.
+func shorten(s string, limit int) string {
+	if len(s) <= limit {
+		return s
+	}
+	end := limit
+	for end > limit-utf8.UTFMax && !utf8.RuneStart(s[end]) {
+		end--
+	}
+	return s[:end]
+}
+
+// author returns the author trailer without its length, and removes it from d.data.
+func (d *decoder) author() []byte {
+	if d.err != nil {
+		return nil
+	}
+	end := len(d.data) - 2
+	if end < 0 || int(binary.LittleEndian.Uint16(d.data[end:])) > end {
+		d.fail(errTruncated)
+		return nil
+	}
+	begin := end - int(binary.LittleEndian.Uint16(d.data[end:]))
+	trailer := d.data[begin:end:end]
+	d.data = d.data[:begin:begin]
+	return trailer
+}
+
+// DecodeAuthor decodes [Event.Author]. Fields that cannot be decoded are empty.
+func DecodeAuthor(data []byte) (a kv.Author) {
+	d := decoder{data: data}
+	a.User = string(d.bytes())
+	bits := d.byte()
+	if bits&authorInterface != 0 {
+		a.Interface = string(d.bytes())
+	}
+	if bits&authorAddress != 0 {
+		a.Address, _ = netip.AddrFromSlice(d.bytes())
+	}
+	if bits&authorName != 0 {
+		a.Name = string(d.bytes())
+	}
+	if bits&authorMessage != 0 {
+		a.Message = string(d.bytes())
+	}
+	if bits&authorReverts != 0 {
+		a.Reverts = kv.Revision(d.atMost(math.MaxInt64, errNegative))
+	}
+	if bits&authorRestores != 0 {
+		a.Restores = kv.Revision(d.atMost(math.MaxInt64, errNegative))
+	}
+	return a
+}

@@ -1,0 +1,218 @@
+package machine
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/concord-kv/concord/internal/state/mvcc"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Series is the position of a [kv.Series] in [Marks].
+type Series uint8
+
+// The series.
+const (
+	Main Series = iota
+	Busy
+	Admin
+	SeriesCount
+)
+
+// Public returns s as a [kv.Series].
+func (s Series) Public() kv.Series { return 1 << s }
+
+// Mark identifies a record. The records of each series have consecutive numbers from 1, which are equal on all
+// members. A member therefore knows exactly which records it lacks.
+type Mark struct {
+	Seq      uint64
+	Revision kv.Revision
+	// Wall is the wall-clock time in milliseconds since 1970.
+	Wall int64
+	Time kv.Time
+}
+
+// Marks contains a mark for each series.
+type Marks [SeriesCount]Mark
+
+// Event announces a record to the journal. Its slices are valid as long as its [Batch].
+type Event struct {
+	Series Series
+	// Prev is the mark of the previous record of the series.
+	Prev, Mark Mark
+	// Author is the input of [DecodeAuthor].
+	Author []byte
+	// Admin is the input of [DecodeAdmin] in the series Admin, and otherwise empty.
+	Admin []byte
+}
+
+// The format of the events in memory. The time and the author are omitted if they equal those of the previous event.
+//
+//	event = series and flags (1 byte) [wall time] [author] [admin]
+const (
+	eventSeries = 3
+	eventTime   = 1 << 2
+	eventAuthor = 1 << 3
+)
+
+const (
+	// maxWall is the last millisecond of the year 9999.
+	maxWall = 253402300799999
+	// ignoredStep is the largest step, in milliseconds, by which the wall-clock time does not follow a clock
+	// backwards. It follows larger steps, because one wrong clock would otherwise freeze all later times.
+	ignoredStep = 60_000
+	// busyVersion is the version above which a put is a heartbeat. Lease objects of Kubernetes have no lease.
+	busyVersion = 1000
+)
+
+// recorder describes the changes for the journal. Only the goroutine that applies entries uses it.
+type recorder struct {
+	// Replicated state.
+	wall int64
+	last Marks
+
+	// on is a copy of History.Enabled.
+	on bool
+	// user and trailer are the author of the current command.
+	user, trailer []byte
+	// notable is true if the open transaction has a change that is not a heartbeat.
+	notable bool
+
+	// pending contains the events that the feed has not received yet. author is the last author in it.
+	pending      Batch
+	author, next []byte
+}
+
+// advanceWall sets the wall-clock time for an entry. If the entry has none, the time advances like the cluster time.
+func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
+	r := &m.recorder
+	switch {
+	case wall <= 0 || wall > maxWall:
+		if r.wall != 0 {
+			r.wall += int64(elapsed)
+		}
+	case wall > r.wall || r.wall-wall >= ignoredStep:
+		r.wall = wall
+	}
+	if r.wall == 0 {
+		return
+	}
+	m.applied.hash.mix(uint64(r.wall), r.last[Main].Seq^r.last[Admin].Seq<<32)
+	if h := m.History(); r.on && h.Started == 0 {
+		started := *h
+		started.Started = r.wall
+		m.setHistory(&started)
+	}
+}
+
+// setAuthor removes the author trailer from d, if flags announce one.
+func (r *recorder) setAuthor(d *decoder, flags byte) {
+	r.user, r.trailer = nil, nil
+	if flags&flagAuthor != 0 {
+		r.trailer = d.author()
+	} else if flags&callerFlags == 0 {
+		r.trailer = embeddedAuthor
+	}
+}
+
+func temporary(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0 }
+
+func reserved(key []byte) bool {
+	return len(key) >= len(kv.ReservedPrefix) && string(key[:len(kv.ReservedPrefix)]) == kv.ReservedPrefix
+}
+
+// MayBeBusy reports whether a change of the series Busy can have created or deleted the key k.
+func MayBeBusy(k *kv.KeyValue) bool { return temporary(k) || reserved(k.Key) }
+
+func (r *recorder) notePut(now, prev *kv.KeyValue) {
+	if r.on && !r.notable {
+		r.notable = now.Version <= busyVersion && !(MayBeBusy(now) && (prev.Version == 0 || MayBeBusy(prev)))
+	}
+}
+
+func (r *recorder) noteDelete(prev *kv.KeyValue) {
+	if r.on && !r.notable {
+		r.notable = !MayBeBusy(prev)
+	}
+}
+
+// commit commits a transaction that has changes.
+func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
+	revision := tx.Commit()
+	if r := &m.recorder; r.on {
+		series := Busy
+		if r.notable {
+			series, r.notable = Main, false
+		}
+		m.addEvent(series)
+	}
+	return revision
+}
+
+func (m *Machine) addEvent(series Series) {
+	r := &m.recorder
+	events := append(r.pending.events, byte(series))
+	at := len(events) - 1
+	if at == 0 || series == Admin { // a command can change the time only before an administrative event
+		events[at] |= eventTime
+		events = binary.AppendUvarint(binary.AppendUvarint(events, uint64(r.wall)), uint64(m.applied.time))
+	}
+	r.next = append(appendBytes(r.next[:0], r.user), r.trailer...)
+	if at == 0 || !bytes.Equal(r.next, r.author) {
+		events[at] |= eventAuthor
+		events = appendBytes(events, r.next)
+		r.author, r.next = r.next, r.author
+	}
+	r.pending.events = events
+	r.pending.count++
+	r.last[series] = Mark{r.last[series].Seq + 1, m.store.Revision(), r.wall, m.applied.time}
+}
+
+// flushEvents passes the pending events to the feed.
+func (m *Machine) flushEvents() {
+	if r := &m.recorder; r.pending.count > 0 {
+		r.pending.written = m.applied.writtenBytes - r.pending.written
+		m.feed.add(&r.pending, m.feedPosition())
+		m.startEvents()
+	}
+}
+
+// resetEvents must be called after a change of the History or of the marks.
+func (m *Machine) resetEvents() {
+	m.recorder.on = m.History().Enabled
+	m.feed.add(nil, m.feedPosition())
+	m.startEvents()
+}
+
+func (m *Machine) startEvents() {
+	r := &m.recorder
+	r.pending = Batch{Before: m.feedPosition(), events: r.pending.events[:0], written: m.applied.writtenBytes}
+}
+
+func (m *Machine) feedPosition() FeedPosition {
+	return FeedPosition{History: m.History(), Last: m.recorder.last, Revision: m.store.Revision()}
+}
+
+// Events calls yield for each event of the batch, in order. yield must not retain the pointer.
+func (b *Batch) Events(yield func(*Event)) {
+	last, revision := b.Before.Last, b.Before.Revision
+	var e Event
+	for d := (decoder{data: b.events}); len(d.data) > 0; {
+		flags := d.byte()
+		if flags&eventTime != 0 {
+			e.Mark.Wall, e.Mark.Time = int64(d.uint()), kv.Time(d.uint())
+		}
+		if flags&eventAuthor != 0 {
+			e.Author = d.bytes()
+		}
+		if e.Series, e.Admin = Series(flags&eventSeries), nil; e.Series == Admin {
+			e.Admin = d.bytes()
+		} else {
+			revision++
+		}
+		e.Prev = last[e.Series]
+		e.Mark.Seq, e.Mark.Revision = e.Prev.Seq+1, revision
+		last[e.Series] = e.Mark
+		yield(&e)
+	}
+}

@@ -1,0 +1,55 @@
+package mvcc
+
+import "github.com/concord-kv/concord/kv"
+
+// Change is the effect of one revision on one key.
+type Change struct {
+	Key []byte
+	// Prev and New are the key before and after the revision. Their Version is 0 if the key does not exist.
+	Prev, New kv.KeyValue
+	// Total is the number of keys that the revision has changed.
+	Total int
+}
+
+// RevisionChanges calls yield once for each key that the revision rev has changed, in the order of the transaction.
+// It does nothing unless rev is above CompactRevision and in the view. It stores each change in c, which then refers
+// to memory of the store: it must not be modified, or used after yield returns.
+func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
+	if !v.open || rev <= v.compacted || rev > v.rev {
+		return
+	}
+	s := v.store
+	var buf [1]uint64
+	refs := s.entryRefs(s.index.get(rev), &buf)
+	var replaced map[int64]int // position of a key that was changed twice, and the index of its last change
+	c.Total = 1
+	if len(refs) > 1 {
+		c.Total = 0
+		for i, r := range refs {
+			if sub := s.version(ref(r)).fields().sub; sub == int64(c.Total) {
+				c.Total++
+			} else if replaced == nil {
+				replaced = map[int64]int{sub: i}
+			} else {
+				replaced[sub] = i
+			}
+		}
+	}
+	for i, r := range refs {
+		now := s.version(ref(r))
+		if replaced != nil {
+			if last, ok := replaced[now.fields().sub]; ok && last != i {
+				continue
+			}
+		}
+		k := s.key(now.key())
+		c.Key, c.Prev, c.New = k.bytes(), kv.KeyValue{}, kv.KeyValue{}
+		if !now.tombstone() {
+			c.New = newRecord(k, now).KeyValue
+		}
+		if p, ok := v.previous(now); ok {
+			c.Prev = newRecord(k, p).KeyValue
+		}
+		yield(c)
+	}
+}
