@@ -20,8 +20,9 @@ info:
 
     If authentication is enabled, every request needs the header Authorization with
     "Bearer " and a token: an access token, or a login token of etcd's method
-    Authenticate (POST /v3/auth/authenticate). A client certificate is also
-    accepted; requests for the cluster and for access tokens then need
+    Authenticate (POST /v3/auth/authenticate). Browsers can use the cookie of POST /v1/login
+    instead. A client certificate is also accepted;
+    requests for the cluster and for access tokens then need
     Content-Type: application/json. Every user may make requests that only read, but keys need
     a permission. Changes of the cluster need the role root or concord:cluster. Changes of
     access tokens need the role root or concord:auth.
@@ -161,6 +162,23 @@ paths:
           description: Done.
           content:
             application/json: {schema: {$ref: '#/components/schemas/MemberChange'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/cluster/clear-alarm:
+    post:
+      summary: Clear an alarm of the cluster status.
+      description: |-
+        A member raises the alarm again if its cause remains.
+
+        Requires the role root or concord:cluster.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/Alarm'}, example: {"member": "8e9e05c52164694d", "type": "NOSPACE"}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ClearedAlarm'}}
         default: {$ref: '#/components/responses/Error'}
   /v1/auth/tokens:
     get:
@@ -443,6 +461,115 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Maintenance'}}
         default: {$ref: '#/components/responses/Error'}
+  /v1/login:
+    post:
+      summary: Check a password or a token, and store the token in a cookie.
+      description: |-
+        The cookie is HttpOnly and SameSite=Strict, and its name contains the ID of the cluster.
+        This request, and each request that uses the cookie, needs the header "Concord-Cookie: true".
+        A login with a password needs a quorum; a login with an access token does not.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/Login'}, example: {"user": "alice", "password": "secret"}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/LoggedIn'}}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      summary: Delete the login cookie, and revoke its login token.
+      description: |-
+        The request needs the header "Concord-Cookie: true". An access token or a JSON Web Token
+        remains valid. Without a quorum, a login token remains valid until it expires.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/LoggedIn'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/auth/self:
+    get:
+      summary: Get the name, the roles and the permissions of the caller.
+      description: The member reads its local state, and needs no quorum.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Self'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/auth/users:
+    get:
+      summary: List the users with their roles.
+      description: Requires the role root or concord:auth.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Users'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/auth/roles:
+    get:
+      summary: List the roles with their permissions.
+      description: Requires the role root or concord:auth.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Roles'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/auth/readers:
+    get:
+      summary: List the users and access tokens that may read or write a key.
+      description: |-
+        While authentication is off, every client may also read and write the key.
+
+        Requires the role root or concord:auth.
+      parameters:
+        - {name: key, in: query, required: true, schema: {type: string}, description: The key. It need not exist.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Readers'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/leases:
+    get:
+      summary: List up to 200 leases in the order of their IDs.
+      description: The caller needs the permission to read the keys of all leases.
+      parameters:
+        - {name: start-after, in: query, schema: {type: string}, description: List only leases with a higher ID than this hexadecimal ID.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Leases'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/leases/{name}:
+    delete:
+      summary: Revoke a lease, and delete its keys.
+      description: The caller needs the permission to write these keys.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The hexadecimal ID of the lease.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Revision'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/cluster/samples:
+    get:
+      summary: Get the load of this member in the last hour.
+      description: |-
+        The member records a sample every 10 seconds, and loses the samples when it stops. The last
+        sample describes the time since the last record. The request needs no quorum.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Samples'}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/keys/{key}:
     description: |
       One key. The key is the rest of the path, percent-decoded: it can contain slashes, //
@@ -521,6 +648,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: The maximum number of items; 0 means no limit.}
         - {name: start-after, in: query, schema: {type: string}, description: List only items that sort after this text.}
         - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: List keys without their values.}
+        - {name: sizes, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: "Add the field value_bytes to keys and levels. The member reads at most about 20,000 keys and 16 MiB for it; the field is missing in the other items, and with where and keys-only."}
         - {name: where, in: query, schema: {type: string}, description: "List only keys that match this expression, as in role == \"web\" && weight > 0."}
         - {$ref: "#/components/parameters/rev"}
         - {$ref: "#/components/parameters/at"}
@@ -595,6 +723,8 @@ paths:
         - {name: changed, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Skip writes of an identical value.}
         - {name: initial, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: "Send the current keys first, unless the stream continues after an ID whose changes are still available."}
         - {name: prev, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Include the previous state of each key.}
+        - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Send the changes without their values.}
+        - {name: interval, in: query, schema: {type: string}, description: "Send at most one event in this time, as in 1s; at most 10s. The event contains the last change of each key, for up to 1,000 keys and 64 KiB of keys. It needs keys-only, and excludes where and prev."}
         - {name: after, in: query, schema: {type: integer, minimum: 0}, description: Continue after this ID. The header Last-Event-ID has priority.}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: Continue after this ID. Browsers set this header when they reconnect.}
       responses:
@@ -682,7 +812,10 @@ components:
           type: array
           items:
             anyOf:
-              - {$ref: "#/components/schemas/Key", unevaluatedProperties: false}
+              - allOf: [{$ref: "#/components/schemas/Key"}]
+                unevaluatedProperties: false
+                properties:
+                  value_bytes: {type: integer, description: "With sizes: the size of the value."}
               - type: object
                 description: "With delimiter: several keys with the same start."
                 required: [count]
@@ -691,6 +824,7 @@ components:
                   prefix: {type: string}
                   prefix_base64: {type: string}
                   count: {type: integer}
+                  value_bytes: {type: integer, description: "With sizes: the total size of the values."}
         more: {type: boolean, description: "If true, there are more keys than limit."}
         next_page: {type: string, description: "The query of the request for the next page, as in ?prefix=…. All pages have the same revision."}
         skipped: {type: integer, description: The number of keys whose value is not a JSON object and which where therefore cannot select.}
@@ -704,6 +838,7 @@ components:
       properties:
         reset: {type: boolean, description: "If true, the complete current state follows: discard all keys that earlier events contained."}
         more: {type: boolean, description: "If true, the next event continues the current state."}
+        omitted: {type: integer, description: "With interval: the number of further changes, which the stream does not send."}
         events:
           type: array
           items:
@@ -909,6 +1044,11 @@ components:
       type: object
       properties:
         member: {type: string, description: The name or ID of a member.}
+    ClearedAlarm:
+      type: object
+      required: [cleared]
+      properties:
+        cleared: {type: boolean, description: False if the alarm was not active.}
     Tokens:
       type: object
       required: [tokens, revision, time_ms]
@@ -1308,3 +1448,99 @@ components:
         id: {type: string}
         disabled: {type: boolean}
         reason: {type: string}
+    Login:
+      type: object
+      description: Either user and password, or token.
+      properties:
+        user: {type: string}
+        password: {type: string}
+        token: {type: string, description: An access token or a login token.}
+    LoggedIn:
+      type: object
+      required: [name]
+      properties:
+        name: {type: string, description: 'The user, or token: and the name of the access token. Empty after a logout.'}
+    Self:
+      type: object
+      required: [auth_enabled, name, roles, permissions]
+      properties:
+        auth_enabled: {type: boolean, description: 'If false, every caller has the role root.'}
+        name: {type: string, description: 'The user, or token: and the name of the access token. Empty while authentication is off.'}
+        roles: {type: array, items: {type: string}}
+        permissions: {type: array, items: {$ref: '#/components/schemas/Permission'}, description: 'The permissions of all roles and of the token. Empty for the role root, which permits everything.'}
+    Users:
+      type: object
+      required: [users]
+      properties:
+        users: {type: array, items: {$ref: '#/components/schemas/User'}}
+    User:
+      type: object
+      required: [name, roles, no_password]
+      properties:
+        name: {type: string}
+        roles: {type: array, items: {type: string}}
+        no_password: {type: boolean, description: Whether the user can log in only with a certificate.}
+    Roles:
+      type: object
+      required: [roles]
+      properties:
+        roles: {type: array, items: {$ref: '#/components/schemas/Role'}}
+    Role:
+      type: object
+      required: [name, permissions]
+      properties:
+        name: {type: string}
+        permissions: {type: array, items: {$ref: '#/components/schemas/Permission'}, description: 'The role root permits everything, whatever this list contains.'}
+    Readers:
+      type: object
+      required: [readers]
+      properties:
+        readers: {type: array, items: {$ref: '#/components/schemas/Reader'}}
+    Reader:
+      type: object
+      required: [kind, name, access, roles]
+      properties:
+        kind: {type: string, enum: [user, token]}
+        name: {type: string, description: 'The name, or the ID of a token without a name.'}
+        access: {type: string, enum: [read, write, readwrite]}
+        roles: {type: array, items: {type: string}, description: The roles that permit the access; empty if only a permission of the token itself does.}
+    Leases:
+      type: object
+      required: [leases, count]
+      properties:
+        leases: {type: array, items: {$ref: '#/components/schemas/Lease'}}
+        count: {type: integer, description: The number of leases on all pages.}
+        next: {type: string, description: The parameter start-after for the next page; missing on the last page.}
+    Lease:
+      type: object
+      required: [id, ttl_ms, left_ms, key_count, keys]
+      properties:
+        id: {type: string}
+        ttl_ms: {type: integer, description: The TTL with which the lease was granted.}
+        left_ms: {type: integer}
+        key_count: {type: integer}
+        keys: {type: array, items: {$ref: '#/components/schemas/LeaseKey'}, description: The first ten keys.}
+    LeaseKey:
+      type: object
+      properties:
+        key: {type: string}
+        key_base64: {type: string}
+    Samples:
+      type: object
+      required: [samples]
+      properties:
+        samples: {type: array, items: {$ref: '#/components/schemas/Sample'}}
+    Sample:
+      type: object
+      required: [age_ms, reads_per_s, writes_per_s, read_p99_us, write_p99_us, state_bytes, resident_bytes, log_bytes, snapshot_bytes, free_bytes]
+      properties:
+        age_ms: {type: integer, description: The time since the sample was taken.}
+        reads_per_s: {type: number, description: Reads of the clients of this member.}
+        writes_per_s: {type: number, description: Writes of the clients of this member.}
+        read_p99_us: {type: integer, description: 99th percentile of the read latency; 0 without reads.}
+        write_p99_us: {type: integer, description: 99th percentile of the write latency; 0 without writes.}
+        state_bytes: {type: integer, description: 'The size of keys, values and history in memory.'}
+        resident_bytes: {type: integer, description: The memory of the process; -1 if unknown.}
+        log_bytes: {type: integer, description: The size of the Raft log on disk.}
+        snapshot_bytes: {type: integer, description: The size of the last snapshot that the member has created.}
+        free_bytes: {type: integer, description: The free space of the disk; -1 if unknown.}

@@ -67,6 +67,9 @@ type Capabilities struct {
 	// Image returns a view of the complete state of this member at one moment. The
 	// caller must close the view.
 	Image func() StoreView
+	// CallerPermissions returns the roles of the caller of ctx, and the permissions of these roles and
+	// of its access token. For the role [RootName], it returns no permissions. It reads only local memory.
+	CallerPermissions func(ctx context.Context) (roles []string, permissions []Permission, err error)
 
 	// History reads the journal and changes its settings.
 	History History

@@ -26,6 +26,8 @@ type Stats struct {
 	UpTime time.Duration
 	// Name is the name of the member.
 	Name string
+	// Resident is the resident memory of the process in bytes. It is negative if this is unknown.
+	Resident int64
 
 	Proposals ProposalStats
 	Log       LogStats

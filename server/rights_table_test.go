@@ -214,6 +214,18 @@ var pageRows = map[string]page{
 	"POST /v1/cluster/move-leader": {need: cluster, body: invalidBody},
 	"POST /v1/cluster/leave":       {need: cluster, body: invalidBody},
 
+	"POST /v1/cluster/clear-alarm": {need: cluster, body: invalidBody},
+	"GET /v1/cluster/samples":      {need: anyUser},
+
+	"POST /v1/login":           {need: nothing, body: invalidBody},
+	"DELETE /v1/login":         {need: nothing},
+	"GET /v1/auth/self":        {need: anyUser},
+	"GET /v1/auth/users":       {need: auth},
+	"GET /v1/auth/roles":       {need: auth},
+	"GET /v1/auth/readers":     {need: auth, target: "/v1/auth/readers?key=k"},
+	"GET /v1/leases":           {need: reads},
+	"DELETE /v1/leases/{name}": {need: writes, target: "/v1/leases/1b59", once: true}, // keyLease
+
 	"GET /v1/log-level": {need: profiles},
 	"PUT /v1/log-level": {need: cluster, body: invalidBody},
 

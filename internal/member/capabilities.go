@@ -9,6 +9,7 @@ func (n *Node) Capabilities() kv.Capabilities {
 		ClusterAdmin: n, Autopilot: n, ReadSettings: n, Alarms: n,
 		Health: n, Stats: n, ServerStats: n, Observe: n.Listen, ReportLimit: n.TellLimit,
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,
-		RevisionAt: n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel,
+		CallerPermissions: n.callerPermissions,
+		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel,
 	}
 }

@@ -76,7 +76,7 @@ func (n *Node) Figures() kv.Stats {
 	access := n.machine.AuthTables()
 	out := kv.Stats{
 		LeaderChanges: c.LeaderChanges.Load(), BadMessages: c.InvalidMessages.Load(),
-		UpTime: n.history.Uptime(time.Now()), Name: n.cfg.Name,
+		UpTime: n.history.Uptime(time.Now()), Name: n.cfg.Name, Resident: stats.ResidentMemory(),
 		Proposals: kv.ProposalStats{Waiting: int64(waiting), WaitingBytes: waitingBytes},
 		Log: kv.LogStats{
 			Entries: c.LogEntries.Load(), Writes: c.LogWrites.Load(), Size: n.wal.Size(),

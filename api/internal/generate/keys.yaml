@@ -77,6 +77,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: The maximum number of items; 0 means no limit.}
         - {name: start-after, in: query, schema: {type: string}, description: List only items that sort after this text.}
         - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: List keys without their values.}
+        - {name: sizes, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: "Add the field value_bytes to keys and levels. The member reads at most about 20,000 keys and 16 MiB for it; the field is missing in the other items, and with where and keys-only."}
         - {name: where, in: query, schema: {type: string}, description: "List only keys that match this expression, as in role == \"web\" && weight > 0."}
         - {$ref: "#/components/parameters/rev"}
         - {$ref: "#/components/parameters/at"}
@@ -151,6 +152,8 @@ paths:
         - {name: changed, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Skip writes of an identical value.}
         - {name: initial, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: "Send the current keys first, unless the stream continues after an ID whose changes are still available."}
         - {name: prev, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Include the previous state of each key.}
+        - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Send the changes without their values.}
+        - {name: interval, in: query, schema: {type: string}, description: "Send at most one event in this time, as in 1s; at most 10s. The event contains the last change of each key, for up to 1,000 keys and 64 KiB of keys. It needs keys-only, and excludes where and prev."}
         - {name: after, in: query, schema: {type: integer, minimum: 0}, description: Continue after this ID. The header Last-Event-ID has priority.}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: Continue after this ID. Browsers set this header when they reconnect.}
       responses:
@@ -228,7 +231,10 @@ components:
           type: array
           items:
             anyOf:
-              - {$ref: "#/components/schemas/Key", unevaluatedProperties: false}
+              - allOf: [{$ref: "#/components/schemas/Key"}]
+                unevaluatedProperties: false
+                properties:
+                  value_bytes: {type: integer, description: "With sizes: the size of the value."}
               - type: object
                 description: "With delimiter: several keys with the same start."
                 required: [count]
@@ -237,6 +243,7 @@ components:
                   prefix: {type: string}
                   prefix_base64: {type: string}
                   count: {type: integer}
+                  value_bytes: {type: integer, description: "With sizes: the total size of the values."}
         more: {type: boolean, description: "If true, there are more keys than limit."}
         next_page: {type: string, description: "The query of the request for the next page, as in ?prefix=…. All pages have the same revision."}
         skipped: {type: integer, description: The number of keys whose value is not a JSON object and which where therefore cannot select.}
@@ -250,6 +257,7 @@ components:
       properties:
         reset: {type: boolean, description: "If true, the complete current state follows: discard all keys that earlier events contained."}
         more: {type: boolean, description: "If true, the next event continues the current state."}
+        omitted: {type: integer, description: "With interval: the number of further changes, which the stream does not send."}
         events:
           type: array
           items:

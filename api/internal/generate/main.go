@@ -19,7 +19,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/authapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/leasesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -53,6 +55,7 @@ func routes() []httpapi.Route {
 	return slices.Concat(
 		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil), keysapi.Routes(keysapi.Config{}),
 		locksapi.Routes(context.Background(), nil), servicesapi.Routes(servicesapi.Config{}),
+		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil)},
 	)
 }
 

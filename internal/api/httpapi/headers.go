@@ -48,10 +48,15 @@ func (r *Request) RejectConditions() error {
 
 // Accepts reports whether the header Accept lists a media type with a weight above 0 (RFC 9110, section
 // 12.4.2). Wildcards do not count.
-func Accepts(h http.Header, mediaType string) bool {
-	for element := range elements(h["Accept"]) {
+func Accepts(h http.Header, mediaType string) bool { return lists(h["Accept"], mediaType) }
+
+// AcceptsEncoding is like [Accepts], for the header Accept-Encoding.
+func AcceptsEncoding(h http.Header, coding string) bool { return lists(h["Accept-Encoding"], coding) }
+
+func lists(lines []string, name string) bool {
+	for element := range elements(lines) {
 		kind, params, _ := strings.Cut(strings.ToLower(element), ";")
-		if strings.TrimSpace(kind) != mediaType {
+		if strings.TrimSpace(kind) != name {
 			continue
 		}
 		for param := range strings.SplitSeq(params, ";") {

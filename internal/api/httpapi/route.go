@@ -51,7 +51,9 @@ type Route struct {
 	Path string
 	// Right is the right that the caller needs. In addition, the store checks the permissions for keys.
 	Right kv.Right
-	Serve Handler
+	// Public is true if the route needs no credentials. Its caller is always anonymous.
+	Public bool
+	Serve  Handler
 
 	// Params contains the names of all query parameters that the route accepts. The server rejects
 	// a request with an unknown parameter.

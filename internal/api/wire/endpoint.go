@@ -30,6 +30,8 @@ type Spec struct {
 	Path string
 	// Right is the right that the caller needs. In addition, the store checks the permissions for keys.
 	Right kv.Right
+	// Public is true if the endpoint needs no credentials. Its caller is always anonymous.
+	Public bool
 	// Params contains all query parameters. The server rejects a request with other parameters.
 	Params []Param
 	// MaxBody is the maximum size of the request body in bytes; 0 means 64 KiB.

@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/leasesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
 	"github.com/concord-kv/concord/internal/server/limits"
@@ -34,6 +35,7 @@ func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 				return p.streamMemory(request).ReserveEvents
 			},
 		}),
+		p.authRoutes(), leasesapi.Routes(),
 		more,
 	)
 	p.apiRoutes = all
@@ -86,8 +88,13 @@ func (p *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // handleREST registers a route. Its handler authorizes the caller and adds it to the context.
 func (p *Router) handleREST(route *httpapi.Route) {
 	pattern := route.Method + " " + route.Path
-	if p.requirements[pattern] = "right"; route.Right == kv.AnyUser {
+	switch {
+	case route.Public:
+		p.requirements[pattern] = "nothing"
+	case route.Right == kv.AnyUser:
 		p.requirements[pattern] = "user"
+	default:
+		p.requirements[pattern] = "right"
 	}
 	if route.Events {
 		p.eventPaths[route.Path] = true
@@ -140,7 +147,10 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 // authorizeREST returns a context with the caller, or an error if the caller lacks the right that the
 // route needs.
 func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.Context, error) {
-	ctx, err := p.gate.Authorize(r.Context(), routeCredentials(route, r), route.Right)
+	if route.Public {
+		return kv.WithCaller(r.Context(), kv.Caller{}), nil
+	}
+	ctx, err := p.gate.Authorize(r.Context(), p.routeCredentials(route, r), route.Right)
 	if err == nil && route.Events && !p.gate.IsCurrent(ctx) { // see gate.Gate.Renewing
 		err = kv.ErrAuthOldRevision
 	}

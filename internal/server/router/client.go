@@ -10,8 +10,11 @@ import (
 )
 
 // routeCredentials returns the token of a request or, without a token, its client certificate.
-func routeCredentials(route *httpapi.Route, r *http.Request) gate.Credentials {
+func (p *Router) routeCredentials(route *httpapi.Route, r *http.Request) gate.Credentials {
 	if c := headerCredentials(r); c.HasToken {
+		return c
+	}
+	if c := p.cookieCredentials(r); c.HasToken {
 		return c
 	}
 	if route.Events {

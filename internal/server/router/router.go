@@ -87,8 +87,8 @@ func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 	})
 }
 
-// LimitRate applies the rate limit to HTTP requests, except health checks. Requests to the JSON
-// gateway are limited later, as gRPC calls.
+// LimitRate applies the rate limit to HTTP requests, except health checks and the files of the console.
+// Requests to the JSON gateway are limited later, as gRPC calls.
 func (p *Router) LimitRate(next http.Handler) http.Handler {
 	if !p.limits.HasRate() {
 		return next
@@ -96,7 +96,7 @@ func (p *Router) LimitRate(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		page, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		switch page {
-		case "health", "livez", "readyz", "v3", "v3alpha", "v3beta": // gateway requests are counted as gRPC calls
+		case "health", "livez", "readyz", "ui", "v3", "v3alpha", "v3beta": // gateway requests are counted as gRPC calls
 			next.ServeHTTP(w, r)
 			return
 		}

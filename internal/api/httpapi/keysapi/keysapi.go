@@ -59,7 +59,7 @@ func Routes(cfg Config) []httpapi.Route {
 		r.Path, r.Params = allPath, append([]string{"key"}, r.Params...)
 		switch r.Method {
 		case http.MethodGet:
-			r.Serve, r.Params = a.getOrList, append(r.Params, "prefix", "limit", "delimiter", "keys-only", "where", "start-after")
+			r.Serve, r.Params = a.getOrList, append(r.Params, "prefix", "limit", "delimiter", "keys-only", "sizes", "where", "start-after")
 		case http.MethodDelete:
 			r.Serve, r.Params = a.deleteOrClear, append(r.Params, "prefix")
 		}
@@ -69,7 +69,7 @@ func Routes(cfg Config) []httpapi.Route {
 	txn.Body = 2 * body // base64 and JSON need more space
 	return append(all, txn, httpapi.BindRequest(&wire.GetRevision, a.revision), httpapi.Route{
 		Method: http.MethodGet, Path: "/v1/watch", Serve: a.watch, Events: true,
-		Params: []string{"prefix", "key", "where", "changed", "initial", "after", "prev"},
+		Params: []string{"prefix", "key", "where", "changed", "initial", "after", "prev", "keys-only", "interval"},
 	})
 }
 

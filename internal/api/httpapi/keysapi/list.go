@@ -24,12 +24,15 @@ type list struct {
 	delimiter []byte
 	limit     int64 // 0 means no limit
 	where     string
+	keysOnly  bool // the response contains no values
+	sizes     bool
+	budget    sizeBudget
 }
 
 func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	p := &r.Params
 	if p.Has("key") {
-		for _, name := range []string{"prefix", "limit", "delimiter", "keys-only", "where", "start-after"} {
+		for _, name := range []string{"prefix", "limit", "delimiter", "keys-only", "sizes", "where", "start-after"} {
 			if p.Has(name) {
 				err := kv.Errorf(kv.InvalidArgument, "the parameters \"key\" and %q cannot be combined", name)
 				return kv.WithNextStep(err, "use prefix to list keys")
@@ -44,6 +47,10 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 		Pager: pager.Pager{Store: r.Store, OneMember: true, Rest: kv.Range{KeysOnly: p.Flag("keys-only"), NoCount: true}},
 		ctx:   r.Context(), store: r.Store, prefix: []byte(p.Text("prefix")), after: []byte(p.Text("start-after")),
 		delimiter: []byte(p.Text("delimiter")), limit: p.Number("limit"), where: p.Text("where"),
+		keysOnly: p.Flag("keys-only"), sizes: p.Flag("sizes"),
+	}
+	if l.sizes {
+		l.budget = sizeBudget{keys: maxSizedKeys, bytes: maxSizedBytes}
 	}
 	var err error
 	if l.Rest.Revision, l.Rest.Level, err = a.readParams(r.Context(), p); err != nil {
@@ -82,7 +89,7 @@ func (l *list) keys(out *listWriter) error {
 		if l.limit > 0 {
 			most = min(l.limit-out.items, math.MaxInt64-1) + 1 // one more, to set more
 		}
-		res, err := l.Next(l.ctx, most)
+		res, err := l.next(most)
 		if err != nil {
 			return err
 		}
@@ -103,7 +110,7 @@ func (l *list) keys(out *listWriter) error {
 func (l *list) levels(out *listWriter) error {
 	end := l.Rest.End
 	for {
-		res, err := l.Next(l.ctx, 1)
+		res, err := l.next(1)
 		if err != nil || len(res.KVs) == 0 || out.failed {
 			return err
 		}
@@ -125,7 +132,11 @@ func (l *list) levels(out *listWriter) error {
 			if err != nil {
 				return err
 			}
-			out.level(level, count.Count)
+			size, err := l.levelBytes(level, count.Count)
+			if err != nil {
+				return err
+			}
+			out.level(level, count.Count, size)
 		}
 		if kv.FromKey(last) || !kv.FromKey(end) && bytes.Compare(last, end) >= 0 {
 			return nil
@@ -177,14 +188,24 @@ func (o *listWriter) key(k *kv.KeyValue) bool {
 		return false
 	}
 	o.begin()
-	o.buf = sendKey(o.send, o.buf, k, o.list.Header.Time, !o.list.Rest.KeysOnly)
+	l := o.list
+	o.buf = sendFields(o.send, append(o.buf, '{'), k, l.Header.Time, !l.keysOnly)
+	if l.sizes && !l.Rest.KeysOnly {
+		o.buf = appendNumber(o.buf, "value_bytes", int64(len(k.Value)))
+	}
+	o.buf = append(o.buf, '}')
 	o.last = k.Key
 	return !o.failed
 }
 
-func (o *listWriter) level(prefix []byte, count int64) {
+// level adds a level to the response. A negative size is unknown.
+func (o *listWriter) level(prefix []byte, count, size int64) {
 	o.begin()
-	o.buf = append(appendNumber(httpapi.AppendText(append(o.buf, '{'), "prefix", prefix), "count", count), '}')
+	o.buf = appendNumber(httpapi.AppendText(append(o.buf, '{'), "prefix", prefix), "count", count)
+	if size >= 0 {
+		o.buf = appendNumber(o.buf, "value_bytes", size)
+	}
+	o.buf = append(o.buf, '}')
 	o.last = prefix
 	o.buf = httpapi.Parts(o.send).Flush(o.buf)
 }
@@ -244,8 +265,11 @@ func (l *list) nextPage(last []byte) string {
 	set("start-after", string(last))
 	set("limit", strconv.FormatInt(l.limit, 10))
 	set("rev", strconv.FormatInt(int64(l.Rest.Revision), 10))
-	if l.Rest.KeysOnly {
+	if l.keysOnly {
 		q.Set("keys-only", "true")
+	}
+	if l.sizes {
+		q.Set("sizes", "true")
 	}
 	return "?" + q.Encode()
 }

@@ -12,7 +12,7 @@ import (
 // first of these events sets the JSON field "reset", so that the client discards its old keys. Each
 // of these events except the last sets the JSON field "more" and has no ID. The caller holds mu.
 func (ws *watch) beginWithState(w http.ResponseWriter, r *httpapi.Request, ranges []keyRange) error {
-	p := pager.Pager{Store: r.Store, OneMember: true}
+	p := pager.Pager{Store: r.Store, OneMember: true, Rest: kv.Range{KeysOnly: ws.keysOnly && ws.selection.Where == nil}}
 	ctx, started := r.Context(), false
 	for i, x := range ranges {
 		p.Rest.Key, p.Rest.End = x.key, x.end

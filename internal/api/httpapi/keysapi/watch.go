@@ -24,12 +24,15 @@ type watch struct {
 	stream    *httpapi.Stream
 	selection filter.Selection
 	prev      bool   // events contain the previous state of the key
+	keysOnly  bool   // events contain no values
 	done      func() // ends the check for a leader; may be nil
 
 	// mu is held while the stream is opened, and during each delivery.
 	mu    sync.Mutex
 	wake  sync.Cond // signals a change of the field pending of a source
 	parts []*source
+	// combiner is nil unless the events combine the changes of an interval.
+	combiner *combiner
 }
 
 // source is the store watch of one key range of an event stream. It implements [kv.WatchHandler].
@@ -52,8 +55,11 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	ws := &watch{prev: p.Flag("prev"), selection: filter.Selection{Changed: p.Flag("changed")}}
+	ws := &watch{prev: p.Flag("prev"), keysOnly: p.Flag("keys-only"), selection: filter.Selection{Changed: p.Flag("changed")}}
 	ws.wake.L = &ws.mu
+	if ws.combiner, err = newCombiner(p); err != nil {
+		return err
+	}
 	initial := p.Flag("initial")
 	after, resumed, err := r.LastRevision()
 	if err = errors.Join(err, p.Err()); err != nil {
@@ -89,6 +95,9 @@ func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	n := int64((len(ranges)-1)*rangeBytes + 3*len(r.URL.RawQuery)) // the keys are copied
 	if ws.selection.Where != nil {
 		n += ws.selection.Where.Bytes()
+	}
+	if ws.combiner != nil {
+		n += 4 * maxCombinedBytes // the keys, their copies in the index, and the events
 	}
 	if n < rangeBytes {
 		return 0
@@ -262,17 +271,27 @@ func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) erro
 		}
 	}
 	switch {
+	case ws.combiner != nil:
+		return ws.combine(rev, events, progress)
 	case len(events) > 0:
-		buf := eventBuffers.Get().(*[eventBytes]byte)
-		defer eventBuffers.Put(buf)
-		return ws.stream.SendParts(httpapi.RevisionID(rev), func(send httpapi.Parts) []byte {
-			out := appendEvents(append(buf[:0], '{'), len(events), func(out []byte, i int) []byte { return ws.appendEvent(send, out, &events[i]) })
-			return appendRevision(out, rev)
-		})
+		return ws.sendEvents(rev, events, 0)
 	case progress:
 		return ws.stream.Send(httpapi.Event{ID: httpapi.RevisionID(rev)})
 	}
 	return nil
+}
+
+// sendEvents sends changes up to revision rev. omitted is the number of further changes.
+func (ws *watch) sendEvents(rev kv.Revision, events []kv.Event, omitted int64) error {
+	buf := eventBuffers.Get().(*[eventBytes]byte)
+	defer eventBuffers.Put(buf)
+	return ws.stream.SendParts(httpapi.RevisionID(rev), func(send httpapi.Parts) []byte {
+		out := appendEvents(append(buf[:0], '{'), len(events), func(out []byte, i int) []byte { return ws.appendEvent(send, out, &events[i]) })
+		if omitted > 0 {
+			out = appendNumber(out, "omitted", omitted)
+		}
+		return appendRevision(out, rev)
+	})
 }
 
 func appendEvents(out []byte, n int, appendOne func(out []byte, i int) []byte) []byte {
@@ -294,9 +313,9 @@ func (ws *watch) appendEvent(send httpapi.Parts, out []byte, ev *kv.Event) []byt
 	if ws.selection.Where != nil {
 		out = append(append(append(out, `"change":"`...), ev.Match.String()...), `",`...)
 	}
-	out = sendFields(send, out, &ev.KV, 0, ev.Type == kv.PutEvent)
+	out = sendFields(send, out, &ev.KV, 0, ev.Type == kv.PutEvent && !ws.keysOnly)
 	if ws.prev && ev.Prev != nil {
-		out = sendKey(send, append(out, `,"prev":`...), ev.Prev, 0, true)
+		out = sendKey(send, append(out, `,"prev":`...), ev.Prev, 0, !ws.keysOnly)
 	}
 	return append(out, '}')
 }

@@ -27,6 +27,7 @@ type eventStream struct {
 type event struct {
 	Reset, More bool
 	Revision    int64
+	Omitted     int64
 	Events      []struct {
 		Type, Change, Key, Value string
 		Prev                     *struct{ Value string }

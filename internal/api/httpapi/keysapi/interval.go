@@ -1,0 +1,99 @@
+package keysapi
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Limits of an event that combines the changes of an interval.
+const (
+	maxCombinedKeys  = 1000
+	maxCombinedBytes = 64 << 10
+	maxInterval      = 10 * time.Second // the stream must send keep-alives
+)
+
+// combiner collects the last change of each key until an interval has passed. The mutex of the watch guards it.
+type combiner struct {
+	interval time.Duration
+	timer    *time.Timer // nil unless an interval is running
+	revision kv.Revision // of the last change or progress
+	sent     kv.Revision // the ID of the last event
+	events   []kv.Event
+	index    map[string]int // the position of each key in events
+	bytes    int
+	omitted  int64
+}
+
+// newCombiner returns nil if the request has no parameter interval.
+func newCombiner(p *httpapi.Params) (*combiner, error) {
+	interval := p.Duration("interval")
+	switch {
+	case interval == 0:
+		return nil, nil
+	case interval > maxInterval:
+		return nil, kv.Errorf(kv.InvalidArgument, "the parameter \"interval\" must be at most %v", maxInterval)
+	case !p.Flag("keys-only") || p.Flag("prev") || p.Has("where"):
+		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameter \"interval\" reports only which keys have changed"),
+			"add keys-only, and remove prev and where")
+	}
+	return &combiner{interval: interval, index: map[string]int{}}, nil
+}
+
+func (c *combiner) add(ev *kv.Event) {
+	at, known := c.index[string(ev.KV.Key)]
+	if !known {
+		if len(c.events) == maxCombinedKeys || c.bytes+len(ev.KV.Key) > maxCombinedBytes {
+			c.omitted++
+			return
+		}
+		at = len(c.events)
+		c.index[string(ev.KV.Key)] = at
+		c.events = append(c.events, kv.Event{KV: kv.KeyValue{Key: bytes.Clone(ev.KV.Key)}})
+		c.bytes += len(ev.KV.Key)
+	}
+	last := &c.events[at]
+	key := last.KV.Key
+	last.Type, last.KV = ev.Type, ev.KV
+	last.KV.Key, last.KV.Value = key, nil
+}
+
+// combine records the changes of a revision. After a pause, it sends them at once. The caller holds mu.
+func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) error {
+	c := ws.combiner
+	if len(events) == 0 && !progress {
+		return nil
+	}
+	c.revision = rev
+	for i := range events {
+		c.add(&events[i])
+	}
+	if c.timer != nil {
+		return nil
+	}
+	return ws.sendCombined()
+}
+
+// sendCombined sends the recorded changes, and starts the next interval. The caller holds mu.
+func (ws *watch) sendCombined() error {
+	c := ws.combiner
+	c.timer, c.sent = time.AfterFunc(c.interval, ws.endInterval), c.revision
+	if len(c.events) == 0 && c.omitted == 0 {
+		return ws.stream.Send(httpapi.Event{ID: httpapi.RevisionID(c.revision)})
+	}
+	err := ws.sendEvents(c.revision, c.events, c.omitted)
+	clear(c.index)
+	c.events, c.bytes, c.omitted = nil, 0, 0
+	return err
+}
+
+func (ws *watch) endInterval() {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	c := ws.combiner
+	if c.timer = nil; c.revision > c.sent && ws.stream.Context().Err() == nil {
+		_ = ws.sendCombined() // an error closes the stream
+	}
+}

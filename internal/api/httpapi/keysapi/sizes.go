@@ -1,0 +1,51 @@
+package keysapi
+
+import (
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The store knows the size of a value only by reading it. These limits bound the work for the sizes of one list.
+const (
+	maxSizedKeys  = 20_000
+	maxSizedBytes = 16 << 20
+)
+
+// sizeBudget contains the numbers of keys and bytes that a list can still read for sizes. The zero
+// value means that the list has no sizes.
+type sizeBudget struct{ keys, bytes int64 }
+
+func (b *sizeBudget) remains() bool { return b.keys > 0 && b.bytes > 0 }
+
+// spend subtracts keys that the list has read from the budget, and returns the size of their values.
+func (l *list) spend(keys ...kv.KeyValue) (size int64) {
+	for i := range keys {
+		size += int64(len(keys[i].Value))
+	}
+	l.budget.keys -= int64(len(keys))
+	l.budget.bytes -= size
+	return size
+}
+
+// next reads the next page. It reads values only if the response needs them or their sizes.
+func (l *list) next(most int64) (kv.RangeResult, error) {
+	l.Rest.KeysOnly = l.keysOnly && !l.budget.remains()
+	res, err := l.Next(l.ctx, most)
+	l.spend(res.KVs...)
+	return res, err
+}
+
+// levelBytes returns the total size of the values of the count keys with a prefix, or -1 if this exceeds the budget.
+func (l *list) levelBytes(prefix []byte, count int64) (size int64, err error) {
+	if count > l.budget.keys {
+		return -1, nil
+	}
+	p := pager.Pager{Store: l.store, Rest: kv.Range{Key: prefix, End: kv.Prefix(prefix), Revision: l.Rest.Revision, Level: kv.Eventual}}
+	for l.budget.bytes > 0 {
+		page, err := p.Next(l.ctx, 0)
+		if size += l.spend(page.KVs...); err != nil || !page.More {
+			return size, err
+		}
+	}
+	return -1, nil
+}

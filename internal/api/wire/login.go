@@ -1,0 +1,64 @@
+package wire
+
+import (
+	"net/http"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// CookieHeader is the header without which a member ignores the login cookie. A page of another site
+// cannot send it, because no member permits it in the response to a CORS preflight request.
+const CookieHeader = "Concord-Cookie"
+
+// loginPath is directly below /v1. The cookie has no attribute Path, so a browser sends it to the
+// parent of this path (RFC 6265, section 5.1.4), which includes the path of a reverse proxy.
+const loginPath = "/v1/login"
+
+// The endpoints for the login of a browser.
+var (
+	LogIn = Endpoint[Login, LoggedIn]{
+		Method: http.MethodPost, Path: loginPath, Public: true,
+		Summary: "Check a password or a token, and store the token in a cookie.",
+		Description: `The cookie is HttpOnly and SameSite=Strict, and its name contains the ID of the cluster.
+This request, and each request that uses the cookie, needs the header "` + CookieHeader + `: true".
+A login with a password needs a quorum; a login with an access token does not.`,
+		Example: `{"user": "alice", "password": "secret"}`,
+	}
+	LogOut = Endpoint[None, LoggedIn]{
+		Method: http.MethodDelete, Path: loginPath, Public: true,
+		Summary: "Delete the login cookie, and revoke its login token.",
+		Description: `The request needs the header "` + CookieHeader + `: true". An access token or a JSON Web Token
+remains valid. Without a quorum, a login token remains valid until it expires.`,
+	}
+	GetSelf = Endpoint[None, Self]{
+		Method: http.MethodGet, Path: "/v1/auth/self",
+		Summary:     "Get the name, the roles and the permissions of the caller.",
+		Description: "The member reads its local state, and needs no quorum.",
+	}
+)
+
+// Login contains a user with a password, or a token.
+type Login struct {
+	_        struct{} `doc:"Either user and password, or token."`
+	User     string   `json:"user,omitempty"`
+	Password string   `json:"password,omitempty"`
+	Token    string   `json:"token,omitempty" doc:"An access token or a login token."`
+}
+
+// LoggedIn names the caller of later requests with the cookie.
+type LoggedIn struct {
+	Name string `json:"name" doc:"The user, or token: and the name of the access token. Empty after a logout."`
+}
+
+// Self describes the caller of a request.
+type Self struct {
+	AuthEnabled bool         `json:"auth_enabled" doc:"If false, every caller has the role root."`
+	Name        string       `json:"name" doc:"The user, or token: and the name of the access token. Empty while authentication is off."`
+	Roles       []string     `json:"roles"`
+	Permissions []Permission `json:"permissions" doc:"The permissions of all roles and of the token. Empty for the role root, which permits everything."`
+}
+
+// FromSelf returns the JSON form of a caller.
+func FromSelf(authEnabled bool, name string, roles []string, permissions []kv.Permission) Self {
+	return Self{AuthEnabled: authEnabled, Name: name, Roles: append([]string{}, roles...), Permissions: fromPermissions(permissions)}
+}

@@ -1,0 +1,104 @@
+// Package samples records the load of a member for the last hour, so that the console can draw
+// charts without a monitoring system.
+package samples
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/align"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	interval = 10 * time.Second
+	retained = int(time.Hour / interval)
+	// shortest is the minimum duration of a sample. A single request would make the rate of a shorter one jump.
+	shortest = time.Second
+)
+
+// Source provides the counters of a member. Member may be nil.
+type Source struct {
+	Status func() kv.Status
+	Member kv.StatsReporter
+	Server func() kv.ServerStats
+}
+
+// Recorder contains the samples. Its methods are safe for concurrent use.
+type Recorder struct {
+	source Source
+
+	mu      sync.Mutex
+	records []record       // oldest first
+	served  kv.ServerStats // at the last record
+}
+
+type record struct {
+	at time.Time
+	wire.Sample
+}
+
+// New returns a recorder without samples.
+func New(s Source) *Recorder { return &Recorder{source: s} }
+
+// Run records samples until ctx ends.
+func (r *Recorder) Run(ctx context.Context) {
+	for {
+		r.record()
+		select {
+		case <-ctx.Done():
+			return
+		case <-align.After(interval):
+		}
+	}
+}
+
+func (r *Recorder) record() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	next, served := r.measure()
+	if len(r.records) == retained {
+		r.records = slices.Delete(r.records, 0, 1)
+	}
+	r.records, r.served = append(r.records, next), served
+}
+
+// measure returns the load since the last record. The caller holds mu.
+func (r *Recorder) measure() (record, kv.ServerStats) {
+	served := r.source.Server()
+	out := record{time.Now(), wire.Sample{StateBytes: r.source.Status().MemoryBytes, ResidentBytes: -1, FreeBytes: -1}}
+	if r.source.Member != nil {
+		f := r.source.Member.Figures()
+		out.ResidentBytes, out.LogBytes, out.SnapshotBytes, out.FreeBytes = f.Resident, f.Log.Size, f.Snapshots.Bytes, f.Log.DiskFree
+	}
+	if len(r.records) > 0 {
+		took := max(out.at.Sub(r.records[len(r.records)-1].at), shortest)
+		out.Reads, out.ReadMicros = load(served.Reads.Took.Since(&r.served.Reads.Took), took)
+		out.Writes, out.WriteMicros = load(served.Writes.Took.Since(&r.served.Writes.Took), took)
+	}
+	return out, served
+}
+
+func load(calls kv.DurationHistogram, took time.Duration) (perSecond float64, p99Micros int64) {
+	return math.Round(100*float64(calls.Count())/took.Seconds()) / 100, calls.Quantile(0.99).Microseconds()
+}
+
+// Recent returns the recorded samples, and a sample for the time since the last one.
+func (r *Recorder) Recent() wire.Samples {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now, _ := r.measure()
+	out := make([]wire.Sample, 0, len(r.records)+1)
+	for _, x := range r.records {
+		x.AgeMillis = now.at.Sub(x.at).Milliseconds()
+		out = append(out, x.Sample)
+	}
+	if len(out) == 0 || out[len(out)-1].AgeMillis >= shortest.Milliseconds() {
+		out = append(out, now.Sample)
+	}
+	return wire.Samples{Samples: out}
+}

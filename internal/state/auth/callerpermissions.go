@@ -1,0 +1,31 @@
+package auth
+
+import (
+	"slices"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Permissions returns the roles of the caller, and the permissions of these roles and of its access
+// token. A caller that may do everything has the role root and no permissions.
+func (s *Subject) Permissions() (roles []string, permissions []kv.Permission, err error) {
+	switch err := s.CheckRight(kv.AnyUser); {
+	case err != nil:
+		return nil, nil, err
+	case s.tables == nil:
+		return []string{kv.RootName}, nil, nil
+	case s.user == nil: // a certificate with a name that is not a user
+		return nil, nil, nil
+	case s.user.grants.root:
+		return slices.Clone(s.user.roles), nil, nil
+	}
+	if s.accessToken != nil {
+		permissions = s.accessToken.export().Permissions
+	}
+	for _, name := range s.user.roles {
+		if role, err := s.tables.Role(name); err == nil { // a token can have a predefined role that was not added
+			permissions = append(permissions, role.Permissions...)
+		}
+	}
+	return slices.Clone(s.user.roles), permissions, nil
+}
