@@ -167,6 +167,8 @@ type HTTPConfig struct {
 	// Profiles enables /debug/pprof/ for callers with the right to read
 	// telemetry (etcd: --enable-pprof).
 	Profiles bool
+	// Console enables the web console at /ui/, and redirects browsers from / to it.
+	Console bool
 }
 
 // ClientLimits limits the resources of one caller. A caller is identified by its access token or

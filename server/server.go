@@ -34,6 +34,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/internal/server/pages"
 	"github.com/concord-kv/concord/internal/server/router"
+	"github.com/concord-kv/concord/internal/server/samples"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
 )
@@ -49,6 +50,7 @@ type Server struct {
 	limits    *limits.Limits
 	gate      *gate.Gate
 	metrics   *metrics.Metrics
+	samples   *samples.Recorder
 	grpc      *grpc.Server
 	health    *pages.HealthService
 	gateway   *gateway.Gateway // nil if disabled
@@ -127,7 +129,9 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 func (s *Server) newHTTPServer() *http.Server {
 	cfg := s.cfg.HTTP
 	s.router = router.New(s.gate, s.limits, s.metrics)
-	s.router.AddAPI(s.member.Store, adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger)...)
+	s.samples = samples.New(samples.Source{Status: s.member.Cluster.Status, Member: s.member.Caps.Stats, Server: s.serverStats})
+	s.router.AddAPI(s.member.Store, append(adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger), adminapi.SamplesRoute(s.samples.Recent))...)
+	pages.AddIndex(s.router, cfg.Console)
 	pages.AddHealth(s.router, s.ready)
 	if !cfg.NoMetrics {
 		pages.AddMetrics(s.router, s.metrics)
@@ -268,6 +272,10 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	group.Go(func() error {
 		s.limits.Run(ctx)
+		return nil
+	})
+	group.Go(func() error {
+		s.samples.Run(ctx)
 		return nil
 	})
 	group.Go(serve(s.split.GRPC()))

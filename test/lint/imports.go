@@ -81,9 +81,10 @@ var mayImport = map[string]string{
 	"client": "kv internal/api/extension internal/api/wire internal/filter internal/follow internal/retry",
 
 	// The server.
+	"internal/console":          "internal/api/httpapi",
 	"internal/telemetry":        "kv observe internal/api/handlers internal/descriptors",
 	"internal/telemetry/docgen": "internal/telemetry/metrics",
-	"internal/server": "kv observe api internal/align internal/api internal/descriptors internal/memshare internal/retry " +
+	"internal/server": "kv observe api internal/align internal/api internal/console internal/descriptors internal/memshare internal/retry " +
 		"internal/server internal/telemetry/metrics",
 	"server": "kv internal/api internal/server internal/telemetry/metrics",
 

@@ -72,7 +72,7 @@ func load(fsys fs.FS) (*tree, error) {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && (name == ".git" || name == "bin" || name == "data"):
+		case d.IsDir() && (name == ".git" || name == "bin" || name == "data" || d.Name() == "node_modules"):
 			return fs.SkipDir
 		case d.IsDir() && name != "." && name != programsModule && exists(fsys, name+"/go.mod"):
 			nested = append(nested, name+"/")

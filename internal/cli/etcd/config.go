@@ -104,7 +104,7 @@ func (v etcdValues) serverConfig(log *slog.Logger) server.Config {
 		Auth: server.AuthConfig{Token: v.text("auth-token"), TTL: time.Duration(v.number("auth-token-ttl")) * time.Second},
 		HTTP: server.HTTPConfig{
 			Origins: listOrAll(v.list("cors")), Hosts: listOrAll(v.list("host-whitelist")), NoGateway: !v.enabled("enable-grpc-gateway"),
-			Profiles: v.enabled("enable-pprof"),
+			Profiles: v.enabled("enable-pprof"), Console: v.enabled("enable-console"),
 		},
 		KeepAlive: server.KeepAliveConfig{
 			MinTime: v.duration("grpc-keepalive-min-time"), Interval: interval,

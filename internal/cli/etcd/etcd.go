@@ -289,7 +289,7 @@ func printEtcdHelp(out io.Writer) error {
 	var b strings.Builder
 	b.WriteString("Usage:\n\n  etcd [flags]\n    Start a member.\n\n  etcd --version\n    Show the version.\n\n" +
 		"  etcd --config-file FILE\n    Start a member with the settings in a file.\n\nFlags:\n")
-	for _, f := range etcdFlags {
+	for _, f := range slices.Concat(etcdFlags, ownFlags) {
 		fmt.Fprintf(&b, "  --%s '%s'\n    %s\n", f.name, f.def, f.helpText())
 	}
 	b.WriteString("\n" + cmdutil.ExitCodesHelp)

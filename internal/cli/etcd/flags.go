@@ -233,6 +233,11 @@ var etcdFlags = []etcdFlag{
 	},
 }
 
+// ownFlags contains flags that etcd does not have.
+var ownFlags = []etcdFlag{
+	{name: "enable-console", def: "false", kind: boolFlag, usage: "serve Concord's web console at /ui/ on the client port"},
+}
+
 // etcdFileOnlyFlags contains settings that etcd accepts only in its settings file.
 var etcdFileOnlyFlags = []etcdFlag{
 	{name: "client-cert-allowed-cn", kind: listFlag, usage: "permitted common names in client certificates"},
@@ -356,7 +361,7 @@ type etcdValues map[string]*etcdValue
 
 func newEtcdValues() etcdValues {
 	v := etcdValues{}
-	for _, flags := range [][]etcdFlag{etcdFlags, etcdFileOnlyFlags, removedEtcdFlags} {
+	for _, flags := range [][]etcdFlag{etcdFlags, ownFlags, etcdFileOnlyFlags, removedEtcdFlags} {
 		for i := range flags {
 			v[flags[i].name] = &etcdValue{etcdFlag: &flags[i], value: flags[i].def}
 		}

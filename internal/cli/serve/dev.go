@@ -29,6 +29,8 @@ type devOptions struct {
 	port     int
 	logLevel string
 	dnsAddr  string
+
+	noConsole bool
 }
 
 // NewDevCommand returns the command 'concord dev'.
@@ -48,6 +50,7 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().StringVar(&opts.dnsAddr, "dns-addr", "",
 		"address of the DNS server of the first member, or off (default "+defaultDNSAddr+", or with --port 0 a free port)")
 	cmd.Flags().StringVar(&opts.logLevel, "log-level", "warn", "debug, info, warn or error")
+	cmd.Flags().BoolVar(&opts.noConsole, "no-console", false, "do not serve the web console at /ui/")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return runDev(cmd.Context(), std, opts) }
 	return cmd
 }
@@ -79,7 +82,7 @@ func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err erro
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	}
-	c := &devCluster{dir: dir, keepData: opts.dataDir != "", log: log, level: level, services: services}
+	c := &devCluster{dir: dir, keepData: opts.dataDir != "", log: log, level: level, services: services, console: !opts.noConsole}
 	if err := c.listen(opts); err != nil {
 		return cmdutil.WithHint(errors.Join(err, c.closeListeners()),
 			"Another cluster may be running. Specify --port 0 to use free ports.")
@@ -94,6 +97,7 @@ type devCluster struct {
 	log      *slog.Logger
 	level    *slog.LevelVar
 	keepData bool
+	console  bool
 	services serviceSettings // of the first member
 	clients  []net.Listener
 	peers    []net.Listener
@@ -174,7 +178,8 @@ func (c *devCluster) runMember(ctx context.Context, i int, ready func(*concord.N
 	group.Go(func() error {
 		WaitUntilReady(ctx, node)
 		return ServeClients(ctx, node, node, server.Config{
-			Listeners: []net.Listener{c.clients[i]}, Logger: c.log, LogLevel: c.level, HTTP: server.HTTPConfig{Profiles: true},
+			Listeners: []net.Listener{c.clients[i]}, Logger: c.log, LogLevel: c.level,
+			HTTP: server.HTTPConfig{Profiles: true, Console: c.console},
 		})
 	})
 	err = group.Wait()
@@ -201,10 +206,15 @@ func (c *devCluster) printReady(out io.Writer, started time.Time, dns string) {
 	if endpoints[0] != cmdutil.DefaultEndpoint {
 		endpointFlag = " --endpoints " + endpoints[0]
 	}
+	console := "off"
+	if c.console {
+		console = "http://" + endpoints[0] + "/ui/"
+	}
 	fmt.Fprintf(out, `The cluster is ready after %v, with %s.
 
   endpoints   %s
   DNS         %[7]s
+  console     %[8]s
 
 Run in another terminal, for example:
 
@@ -213,7 +223,8 @@ Run in another terminal, for example:
   etcdctl --endpoints %[3]s get greeting
 
 Press Ctrl-C to %[6]s.
-`, time.Since(started).Round(time.Millisecond), members, strings.Join(endpoints, ","), programName(), endpointFlag, stop, cmp.Or(dns, "off"))
+`, time.Since(started).Round(time.Millisecond), members, strings.Join(endpoints, ","), programName(), endpointFlag, stop,
+		cmp.Or(dns, "off"), console)
 }
 
 // programName returns the command that starts this program in the current directory.

@@ -14,6 +14,8 @@ import (
 type webSettings struct {
 	Hosts   []string `set:"allowed-hosts" usage:"host names that HTTP requests without TLS can use for this member; * permits all, *.example.com all subdomains. IP addresses, localhost, the name of this host and the names in its addresses are always permitted. Without this flag, host names are not checked while authentication is enabled"`
 	Origins []string `set:"allowed-origins" usage:"origins of web pages that can send requests, for example https://ui.example.com; * permits all"`
+
+	NoConsole bool `set:"no-console" usage:"do not serve the web console at /ui/; the HTTP API remains"`
 }
 
 func (s *webSettings) check() error {
@@ -37,6 +39,7 @@ func (s *webSettings) check() error {
 // accepts requests that use their host names.
 func (s *webSettings) apply(cfg *server.Config, addrs ...string) {
 	cfg.HTTP.Hosts, cfg.HTTP.Origins = s.Hosts, s.Origins
+	cfg.HTTP.Console = !s.NoConsole
 	cfg.HTTP.Profiles = true // require the permission to read telemetry
 	for _, addr := range addrs {
 		host, _, err := net.SplitHostPort(addr)

@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/console"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/kv"
 )
@@ -24,9 +26,27 @@ type Member struct {
 	Caps    kv.Capabilities
 }
 
-// AddHealth adds the index, and the pages for the version and the health in etcd's format.
+// AddIndex adds the page /. With the console, it also adds its files, and sends browsers from / to them.
+func AddIndex(routes *router.Router, withConsole bool) {
+	if !withConsole {
+		routes.Public("/{$}", getOnly(serveIndex))
+		return
+	}
+	routes.Public(console.Path, console.Handler())
+	routes.Public(strings.TrimSuffix(console.Path, "/"), console.Redirect)
+	routes.Public("/{$}", getOnly(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Add("Vary", "Accept")
+		if httpapi.Accepts(r.Header, "text/html") {
+			console.Redirect(w, r)
+			return
+		}
+		serveIndex(w, r)
+		fmt.Fprintln(w, console.Path+"             web console")
+	}))
+}
+
+// AddHealth adds the pages for the version and the health in etcd's format.
 func AddHealth(routes *router.Router, ready *Readiness) {
-	routes.Public("/{$}", getOnly(serveIndex))
 	routes.Public("/version", getOnly(serveVersion))
 	routes.Public("/health", getOnly(serveHealth(ready.member, ready.count)))
 	installChecks(routes, "/livez", ready.live)

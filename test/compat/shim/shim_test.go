@@ -58,6 +58,7 @@ func testFlags(t *testing.T, p programs) {
 	theirs, ours := pages[0], pages[1]
 	theirs["config-file"] = "" // etcd's help lists this flag only in the usage section
 	delete(ours, "version")
+	delete(ours, "enable-console") // Concord's own flag
 	if len(theirs) != 114 {
 		t.Errorf("found only %d flags in etcd's help", len(theirs))
 	}

@@ -1,0 +1,183 @@
+package server_test
+
+import (
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"strings"
+	"testing"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/server"
+)
+
+// browser is a client with cookies that follows no redirects.
+type browser struct {
+	t    *testing.T
+	base string
+	web  *http.Client
+}
+
+func newBrowser(t *testing.T, addr string) *browser {
+	jar, _ := cookiejar.New(nil) // never fails
+	return &browser{t, "http://" + addr, &http.Client{
+		Jar: jar, Transport: &http.Transport{DisableKeepAlives: true},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}
+}
+
+// expect sends a request with header lines, and checks the status and a part of the body.
+func (b *browser) expect(request, header, body string, status int, want string) *http.Response {
+	b.t.Helper()
+	method, target, _ := strings.Cut(request, " ")
+	r, err := http.NewRequestWithContext(b.t.Context(), method, b.base+target, strings.NewReader(body))
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	for line := range strings.SplitSeq(header, "\n") {
+		if name, value, ok := strings.Cut(line, ": "); ok {
+			r.Header.Set(name, value)
+		}
+	}
+	resp, err := b.web.Do(r)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != status || !strings.Contains(string(text), want) {
+		b.t.Errorf("%s with %q: got %d %.500s (%v), want %d and %s", request, header, resp.StatusCode, text, err, status, want)
+	}
+	return resp
+}
+
+func TestConsoleFiles(t *testing.T) {
+	addrs, _ := start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{})
+	b := newBrowser(t, addrs[0].String())
+	b.expect("GET /ui/", "", "", 404, "")
+	b.expect("GET /", "Accept: text/html", "", 200, "/readyz")
+
+	addrs, _ = start(t, kvtest.NewModel(kv.Limits{}), led(), server.Config{
+		HTTP: server.HTTPConfig{Console: true}, Clients: server.ClientLimits{Rate: 0.001, Burst: 2},
+	})
+	b = newBrowser(t, addrs[0].String())
+	b.expect("GET /", "Accept: */*", "", 200, "/ui/")
+	for _, request := range []string{"GET /", "GET /ui"} {
+		if to := b.expect(request, "Accept: text/html", "", 302, "").Header.Get("Location"); to != "ui/" {
+			t.Errorf("%s: got the location %q, want ui/", request, to)
+		}
+	}
+	page := b.expect("GET /ui/", "", "", 200, "<title>Concord</title>")
+	if policy := page.Header.Get("Content-Security-Policy"); !page.Uncompressed || !strings.Contains(policy, "default-src 'none'") {
+		t.Errorf("got compression %v and the policy %q, want gzip and default-src 'none'", page.Uncompressed, policy)
+	}
+	b.expect("GET /ui/", "If-None-Match: "+page.Header.Get("ETag"), "", 304, "")
+	b.expect("GET /ui/", "Accept-Encoding: gzip;q=0", "", 200, "<title>Concord</title>")
+	b.expect("GET /ui/missing.js", "", "", 404, "")
+	b.expect("POST /ui/", "", "", 405, "")
+}
+
+const withCookie = "Concord-Cookie: true"
+
+// startWithUsers starts a member that allows all origins. alice may read and write app/, and the returned token may read app/a.
+func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string) {
+	t.Helper()
+	ctx := t.Context()
+	node, err := concord.Open(ctx, t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = node.Close() })
+	must := func(_ kv.Header, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	addrs, _ := start(t, node, node, server.Config{HTTP: server.HTTPConfig{Origins: []string{"*"}}})
+	b = newBrowser(t, addrs[0].String())
+	for user, role := range map[string]string{"root": "root", "alice": "app"} {
+		must(node.AddUser(ctx, kv.NewUser{Name: user, Password: "pw-" + user}))
+		must(node.AddRole(ctx, role))
+		must(node.GrantRole(ctx, user, role))
+	}
+	must(node.GrantPermission(ctx, "app", kv.Permission{Access: kv.ReadWriteAccess, Key: []byte("app/"), End: []byte("app0")}))
+	token = kv.NewSecretToken()
+	id, _ := kv.ParseSecretToken(token)
+	_, h, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: "ci", Permissions: []kv.Permission{{Key: []byte("app/a")}}})
+	must(h, err)
+	b.expect("GET /v1/auth/self", "", "", 200, `"auth_enabled":false`)
+	must(node.EnableAuth(ctx))
+	return node, b, token
+}
+
+func TestLoginCookie(t *testing.T) {
+	node, b, token := startWithUsers(t)
+	const alice = `{"user":"alice","password":"pw-alice"}`
+	b.expect("POST /v1/login", "", alice, 400, "Concord-Cookie")
+	b.expect("POST /v1/login", withCookie, `{}`, 400, "either")
+	b.expect("POST /v1/login", withCookie, `{"token":"unknown"}`, 401, "invalid auth token")
+	cookie := b.expect("POST /v1/login", withCookie, alice, 200, `"alice"`).Cookies()[0]
+	if !cookie.HttpOnly || cookie.SameSite != http.SameSiteStrictMode || cookie.Path != "" || cookie.Secure ||
+		!strings.Contains(cookie.Name, node.Status().Cluster.String()) {
+		t.Errorf("got the cookie %v, want HttpOnly, SameSite=Strict, no path, and the cluster ID in the name", cookie)
+	}
+	b.expect("GET /v1/auth/self", withCookie, "", 200, `"end":"app0"`)
+	b.expect("PUT /v1/keys/app/a", withCookie, "1", 201, "")
+	b.expect("PUT /v1/keys/other", withCookie, "1", 403, "")
+
+	for _, request := range []string{"GET /v1/keys/app/a", "PUT /v1/keys/app/a", "GET /v1/watch?prefix=app/"} {
+		b.expect(request, "", "", 401, "")
+		b.expect(request, withCookie+"\nSec-Fetch-Site: same-site", "", 401, "")
+		b.expect(request, withCookie+"\nOrigin: http://localhost:1", "", 401, "")
+	}
+	preflight := b.expect("OPTIONS /v1/keys/app/a", "Origin: http://localhost:1", "", 200, "")
+	if allowed := preflight.Header.Get("Access-Control-Allow-Headers"); strings.Contains(strings.ToLower(allowed), "cookie") {
+		t.Errorf("other sites may send the headers %q, want no Concord-Cookie", allowed)
+	}
+
+	b.expect("DELETE /v1/login", "", "", 400, "Concord-Cookie")
+	b.expect("DELETE /v1/login", withCookie, "", 200, "")
+	b.expect("GET /v1/auth/self", withCookie, "", 401, "user name is empty")
+	b.expect("GET /v1/auth/self", "Authorization: "+cookie.Value, "", 401, "invalid auth token")
+
+	b.expect("POST /v1/login", withCookie, `{"token":" `+token+`\n"}`, 200, `"token:ci"`)
+	b.expect("GET /v1/auth/self", withCookie, "", 200, `"key":"app/a"`)
+	b.expect("DELETE /v1/login", withCookie, "", 200, "")
+	b.expect("GET /v1/keys/app/a", "Authorization: "+token, "", 200, "1")
+	if c := b.expect("POST /v1/login", withCookie+"\nOrigin: https://proxy.example", alice, 200, "").Cookies()[0]; !c.Secure {
+		t.Errorf("got the cookie %v behind a proxy with TLS, want Secure", c)
+	}
+}
+
+func TestUsersLeasesAndAlarms(t *testing.T) {
+	node, b, _ := startWithUsers(t)
+	b.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")
+	b.expect("GET /v1/auth/users", withCookie, "", 200, `"alice"`)
+	b.expect("GET /v1/auth/roles", withCookie, "", 200, `"app0"`)
+	b.expect("GET /v1/auth/readers?key=app/a", withCookie, "", 200, `"ci"`)
+	b.expect("GET /v1/auth/readers?key=app/b", withCookie, "", 200, `"alice"`)
+	b.expect("GET /v1/auth/readers", withCookie, "", 400, "")
+
+	for id := range kv.LeaseID(202) {
+		if _, err := node.Grant(t.Context(), kv.Grant{ID: id + 1, TTL: kv.MaxTTL}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b.expect("PUT /v1/keys/leased?lease=ca", withCookie, "", 201, "")
+	b.expect("GET /v1/leases", withCookie, "", 200, `"next":"00000000000000c8"`)
+	b.expect("GET /v1/leases?start-after=c8", withCookie, "", 200, `"leased"`)
+	b.expect("DELETE /v1/leases/ca", withCookie, "", 200, "")
+	b.expect("DELETE /v1/leases/ca", withCookie, "", 404, "")
+	b.expect("GET /v1/keys/leased", withCookie, "", 404, "")
+
+	member := node.Status().Member
+	if _, err := node.SetAlarm(t.Context(), kv.Alarm{Member: member, Type: kv.AlarmNoSpace}, true); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"true", "false"} {
+		b.expect("POST /v1/cluster/clear-alarm", withCookie, `{"member":"`+member.String()+`","type":"NOSPACE"}`, 200, want)
+	}
+	b.expect("GET /v1/cluster/samples", withCookie, "", 200, "resident_bytes")
+}

@@ -1,0 +1,10 @@
+export { defaultKeymap, history, historyKeymap } from '@codemirror/commands';
+export { json } from '@codemirror/lang-json';
+export { yaml } from '@codemirror/lang-yaml';
+export { bracketMatching, HighlightStyle, syntaxHighlighting } from '@codemirror/language';
+export { setDiagnostics } from '@codemirror/lint';
+export { MergeView, unifiedMergeView } from '@codemirror/merge';
+export { search, searchKeymap } from '@codemirror/search';
+export { Compartment, EditorState } from '@codemirror/state';
+export { EditorView, highlightSpecialChars, keymap, lineNumbers } from '@codemirror/view';
+export { tags } from '@lezer/highlight';
