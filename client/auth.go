@@ -44,14 +44,14 @@ func (c *Client) DisableAuth(ctx context.Context) (kv.Header, error) {
 
 // AuthStatus returns the status of authentication with a linearizable read.
 func (c *Client) AuthStatus(ctx context.Context) (kv.AuthStatus, error) {
-	r, h, err := authCall(ctx, c, alwaysRetry, new(pb.AuthStatusRequest), pb.AuthClient.AuthStatus)
+	r, h, err := authCall(ctx, c, readOnly, new(pb.AuthStatusRequest), pb.AuthClient.AuthStatus)
 	return kv.AuthStatus{Header: h, Enabled: r.GetEnabled(), Revision: r.GetAuthRevision()}, err
 }
 
 // Login checks a password and returns a login token for [Config.Token]. It returns
 // [kv.ErrAuthNotEnabled] if authentication is disabled.
 func (c *Client) Login(ctx context.Context, user, password string) (string, error) {
-	r, _, err := authCall(ctx, c, alwaysRetry, &pb.AuthenticateRequest{Name: user, Password: password}, pb.AuthClient.Authenticate)
+	r, _, err := authCall(ctx, c, readOnly, &pb.AuthenticateRequest{Name: user, Password: password}, pb.AuthClient.Authenticate)
 	return r.GetToken(), err
 }
 
@@ -68,12 +68,12 @@ func (c *Client) AddUser(ctx context.Context, u kv.NewUser) (kv.Header, error) {
 
 // User implements [kv.UserStore]. [kv.User.NoPassword] is always false.
 func (c *Client) User(ctx context.Context, name string) (kv.User, kv.Header, error) {
-	r, h, err := authCall(ctx, c, alwaysRetry, &pb.AuthUserGetRequest{Name: name}, pb.AuthClient.UserGet)
+	r, h, err := authCall(ctx, c, readOnly, &pb.AuthUserGetRequest{Name: name}, pb.AuthClient.UserGet)
 	return kv.User{Name: name, Roles: r.GetRoles()}, h, err
 }
 
 func (c *Client) Users(ctx context.Context) ([]string, kv.Header, error) {
-	r, h, err := authCall(ctx, c, alwaysRetry, new(pb.AuthUserListRequest), pb.AuthClient.UserList)
+	r, h, err := authCall(ctx, c, readOnly, new(pb.AuthUserListRequest), pb.AuthClient.UserList)
 	return r.GetUsers(), h, err
 }
 
@@ -104,7 +104,7 @@ func (c *Client) AddRole(ctx context.Context, name string) (kv.Header, error) {
 }
 
 func (c *Client) AuthRole(ctx context.Context, name string) (kv.AuthRole, kv.Header, error) {
-	r, h, err := authCall(ctx, c, alwaysRetry, &pb.AuthRoleGetRequest{Role: name}, pb.AuthClient.RoleGet)
+	r, h, err := authCall(ctx, c, readOnly, &pb.AuthRoleGetRequest{Role: name}, pb.AuthClient.RoleGet)
 	role := kv.AuthRole{Name: name}
 	for _, p := range r.GetPerm() {
 		role.Permissions = append(role.Permissions, kv.Permission{Access: kv.Access(p.PermType), Key: p.Key, End: p.RangeEnd})
@@ -113,7 +113,7 @@ func (c *Client) AuthRole(ctx context.Context, name string) (kv.AuthRole, kv.Hea
 }
 
 func (c *Client) AuthRoles(ctx context.Context) ([]string, kv.Header, error) {
-	r, h, err := authCall(ctx, c, alwaysRetry, new(pb.AuthRoleListRequest), pb.AuthClient.RoleList)
+	r, h, err := authCall(ctx, c, readOnly, new(pb.AuthRoleListRequest), pb.AuthClient.RoleList)
 	return r.GetRoles(), h, err
 }
 

@@ -22,7 +22,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// This request selects an endpoint that responds.
-	if _, err := call(ctx, c, alwaysRetry, c.fetchServerKind); err != nil {
+	if _, err := call(ctx, c, readOnly, c.fetchServerKind); err != nil {
 		return err
 	}
 	if serverKind(c.server.Load()) != concordServer {
@@ -31,7 +31,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	}
 	req := new(pb.SnapshotRequest)
 	extension.Set(req, &extension.SnapshotRequest{Wanted: true, Format: backupFormat})
-	e := c.endpoints[c.current.Load()]
+	e := c.current.Load()
 	stream, err := pb.NewMaintenanceClient(e.conn.Load()).Snapshot(ctx, req)
 	if err != nil {
 		return fromStatus(err)

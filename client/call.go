@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -24,8 +25,10 @@ const (
 	neverRetry retryPolicy = iota
 	// retryOnConcord is for writes with a request ID: Concord deduplicates them, etcd does not.
 	retryOnConcord
-	// alwaysRetry is for reads and idempotent writes.
+	// alwaysRetry is for idempotent writes.
 	alwaysRetry
+	// readOnly is like alwaysRetry, but errors do not mention the outcome of a change.
+	readOnly
 )
 
 // request is a function that sends one gRPC request over conn and returns the response.
@@ -43,14 +46,17 @@ func unary[C, Q, R any](
 // call sends a request to one endpoint after another, until the request succeeds, fails with an
 // error that cannot be retried, or times out.
 func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
+	if again == readOnly {
+		res, err := call(ctx, c, alwaysRetry, f)
+		return res, wire.ForRead(err)
+	}
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	var none R
 	var unknown error // the last error after which the outcome is unknown
 	pause, started, connected := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, time.Now(), false
 	for tries := 1; ; tries++ {
-		i := c.current.Load()
-		e := c.endpoints[i]
+		e := c.current.Load()
 		res, sent, err := callEndpoint(ctx, e, f)
 		if err == nil {
 			return res, nil
@@ -66,8 +72,8 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 		case !lost && !retriable(err):
 			return none, keepUnknownOutcome(err, unknown, again)
 		}
-		c.current.CompareAndSwap(i, (i+1)%int64(len(c.endpoints)))
-		if tries%len(c.endpoints) == 0 {
+		c.moveOn(e)
+		if tries%len(c.endpoints()) == 0 {
 			if limit := c.cfg.ConnectTimeout; !connected && limit > 0 && time.Since(started) >= limit {
 				return none, c.finalError(ctx, err, unknown)
 			}
@@ -132,7 +138,7 @@ func (c *Client) withTimeout(ctx context.Context) (context.Context, context.Canc
 // nil.
 func (c *Client) noEndpointError(cause error) error {
 	var why []string
-	for _, e := range c.endpoints {
+	for _, e := range c.endpoints() {
 		if m := e.notSentReason.Load(); m != nil {
 			why = append(why, *m)
 		}
@@ -225,14 +231,14 @@ func (c *Client) fetchServerKind(ctx context.Context, conn grpc.ClientConnInterf
 
 // isConcord reports whether the server is Concord. If this is not known yet, it sends a request.
 func (c *Client) isConcord(ctx context.Context) bool {
-	for range c.endpoints {
+	for range c.endpoints() {
 		if kind := serverKind(c.server.Load()); kind != unknownServer {
 			return kind == concordServer
 		}
-		i := c.current.Load()
-		_, _, err := callEndpoint(ctx, c.endpoints[i], c.fetchServerKind)
+		e := c.current.Load()
+		_, _, err := callEndpoint(ctx, e, c.fetchServerKind)
 		if err != nil {
-			c.current.CompareAndSwap(i, (i+1)%int64(len(c.endpoints)))
+			c.moveOn(e)
 		}
 	}
 	return serverKind(c.server.Load()) == concordServer

@@ -25,6 +25,11 @@ type Config struct {
 	// Endpoints are the client addresses of the members, as host:port or as URL with
 	// the scheme http, https or unix. The client tries them in this order.
 	Endpoints []string
+	// LearnMembers makes the client also use the other members of a Concord cluster if the endpoints
+	// fail. It reads their addresses in the background, and uses an address only after the right member
+	// has responded there to a request without credentials. It learns nothing through a proxy, a port
+	// mapping or a Unix socket.
+	LearnMembers bool
 	// TLS is the configuration for all endpoints. If it is nil, only endpoints with the
 	// scheme https use TLS, with the default configuration.
 	TLS *tls.Config
@@ -101,15 +106,16 @@ const (
 // It is safe for concurrent use.
 type Client struct {
 	// Set by New, then read only.
-	cfg       Config
-	endpoints []*endpoint
-	session   *session        // nil without credentials
-	ctx       context.Context // canceled by Close
-	stop      context.CancelFunc
+	cfg     Config
+	session *session        // nil without credentials
+	members *memberFinder   // nil without Config.LearnMembers
+	ctx     context.Context // canceled by Close
+	stop    context.CancelFunc
 
 	// Safe for concurrent use.
-	current atomic.Int64 // index of the endpoint in use
-	server  atomic.Int32 // serverKind
+	all     atomic.Pointer[[]*endpoint] // see endpoints
+	current atomic.Pointer[endpoint]    // the endpoint in use
+	server  atomic.Int32                // serverKind
 	ids     requestIDs
 	running sync.WaitGroup
 }
@@ -123,6 +129,7 @@ func New(cfg Config) (_ *Client, err error) {
 		return nil, kv.Errorf(kv.InvalidArgument, "client: no endpoints; set at least one host:port")
 	}
 	c := &Client{cfg: cfg}
+	c.all.Store(new([]*endpoint))
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.ids.random = func() (id [16]byte) {
 		_, _ = rand.Read(id[:]) // never fails: crypto/rand
@@ -141,7 +148,12 @@ func New(cfg Config) (_ *Client, err error) {
 		if err != nil {
 			return nil, err
 		}
-		c.endpoints = append(c.endpoints, e)
+		c.all.Store(new(append(c.endpoints(), e)))
+	}
+	c.current.Store(c.endpoints()[0])
+	if cfg.LearnMembers {
+		c.members = &memberFinder{client: c, changed: make(chan struct{}, 1)}
+		c.running.Go(func() { c.members.run(c.ctx) })
 	}
 	c.running.Go(func() { c.watchStalls(c.ctx) })
 	return c, nil
@@ -152,7 +164,7 @@ func (c *Client) Close() error {
 	c.stop()
 	c.running.Wait()
 	var errs []error
-	for _, e := range c.endpoints {
+	for _, e := range c.endpoints() {
 		errs = append(errs, e.close())
 	}
 	return errors.Join(errs...)

@@ -14,10 +14,10 @@ import (
 // Status returns the status of the member at an endpoint of [Config]. An empty endpoint
 // means the one that the client currently uses. Status does not try other endpoints.
 func (c *Client) Status(ctx context.Context, endpoint string) (kv.Status, error) {
-	e := c.endpoints[c.current.Load()]
+	e := c.current.Load()
 	if endpoint != "" {
 		e = nil
-		for _, known := range c.endpoints {
+		for _, known := range c.endpoints() {
 			if known.address == endpoint {
 				e = known
 			}
@@ -64,7 +64,7 @@ func (c *Client) status(ctx context.Context, e *endpoint) (kv.Status, error) {
 // Members returns the members, sorted by ID. It is a linearizable read.
 func (c *Client) Members(ctx context.Context) ([]kv.Member, error) {
 	req := &pb.MemberListRequest{Linearizable: true}
-	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberList, req))
+	resp, err := call(ctx, c, readOnly, unary(pb.NewClusterClient, pb.ClusterClient.MemberList, req))
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ func (c *Client) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	var last error
-	for _, e := range c.endpoints {
+	for _, e := range c.endpoints() {
 		_, _, err := callEndpoint(ctx, e, unary(pb.NewMaintenanceClient, pb.MaintenanceClient.MoveLeader, req))
 		if err == nil {
 			return nil

@@ -108,6 +108,7 @@ func (c *Client) header(p *pb.ResponseHeader) kv.Header {
 	if c.server.Load() != int32(kind) {
 		c.server.Store(int32(kind))
 	}
+	c.members.observe(p.GetClusterId())
 	return h
 }
 

@@ -34,9 +34,16 @@ type endpoint struct {
 	dial    func() (*connection, error)
 	http    httpEndpoint // for Concord's HTTP API
 
+	// Set before the first connection of a learned endpoint; zero for a configured one.
+	learned identity
+	verify  func(context.Context) error
+
 	// The method watchStalls uses these counters to detect an endpoint that does not respond.
 	callsInProgress atomic.Int64
 	answeredCalls   atomic.Uint64
+	// Their state at the last check, owned by watchStalls.
+	wasWaiting  bool
+	seenAnswers uint64
 
 	// dialError is the error of the last attempt to connect, or nil. notSentReason is
 	// the reason why the last call was not sent, or nil if it was sent.
@@ -172,8 +179,13 @@ func (e *endpoint) notSent(err error) error {
 	return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: " + why, Err: errNotSent}
 }
 
-func (e *endpoint) connect(ctx context.Context, target string) (net.Conn, error) {
-	conn, err := dial(ctx, target)
+func (e *endpoint) connect(ctx context.Context, target string) (conn net.Conn, err error) {
+	if e.verify != nil {
+		err = e.verify(ctx)
+	}
+	if err == nil {
+		conn, err = dial(ctx, target)
+	}
 	switch {
 	case err == nil:
 		e.dialError.Store(nil)
@@ -222,21 +234,19 @@ func (e *endpoint) reconnect(conn *connection) error {
 func (c *Client) watchStalls(ctx context.Context) {
 	tick := time.NewTicker(c.cfg.Stall)
 	defer tick.Stop()
-	seen := make([]uint64, len(c.endpoints))
-	waiting := make([]bool, len(c.endpoints))
 	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		for i, e := range c.endpoints {
+		for _, e := range c.endpoints() {
 			answers, calls := e.answeredCalls.Load(), e.callsInProgress.Load()
-			if waiting[i] && calls > 0 && answers == seen[i] {
+			if e.wasWaiting && calls > 0 && answers == e.seenAnswers {
 				c.probe(ctx, e)
 				answers = e.answeredCalls.Load()
 			}
-			seen[i], waiting[i] = answers, calls > 0
+			e.seenAnswers, e.wasWaiting = answers, calls > 0
 		}
 	}
 }

@@ -62,7 +62,7 @@ func (c *Client) find(ctx context.Context, r *kv.Range, where string) (res FindR
 	send := func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.RangeResponse, error) {
 		return pb.NewKVClient(conn).Range(ctx, req, opts...)
 	}
-	resp, err := call(ctx, c, alwaysRetry, send)
+	resp, err := call(ctx, c, readOnly, send)
 	if err != nil {
 		return FindResult{}, false, err
 	}

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -46,8 +47,7 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 	stop := context.AfterFunc(c.ctx, cancel) // Close cancels the call
 	defer stop()
 	var missed []error
-	for i := range c.responsiveFirst(ctx) {
-		e := c.endpoints[i]
+	for e := range c.responsiveFirst(ctx) {
 		text, sent, err := withSession(ctx, e, func() ([]byte, bool, error) { return e.callHTTP(ctx, method, path, body) })
 		switch {
 		case err == nil && answer == nil:
@@ -61,7 +61,7 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 		case !retriable(err):
 			return err
 		}
-		c.current.CompareAndSwap(i, (i+1)%int64(len(c.endpoints)))
+		c.moveOn(e)
 		switch lost := errors.Is(err, errNoAnswer); {
 		case lost && sent && method != http.MethodGet:
 			return &kv.Error{Code: kv.Unavailable, Message: err.Error() + "; " + kv.ErrUnavailable.Message, Err: kv.ErrUnavailable}
@@ -93,23 +93,24 @@ func sendTo[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], na
 	return response, nil
 }
 
-// responsiveFirst yields the indexes of all endpoints, starting at the current endpoint. Endpoints
+// responsiveFirst yields all endpoints, starting at the current endpoint. Endpoints
 // that fail a health check are last, because a request to them could block until its timeout.
-func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[int64] {
-	return func(yield func(int64) bool) {
-		start, n := c.current.Load(), int64(len(c.endpoints))
-		var silent []int64
-		for k := range n {
-			i := (start + k) % n
-			if k+1 < n && !responds(ctx, c.endpoints[i].conn.Load(), c.cfg.Stall) {
-				silent = append(silent, i)
-				c.current.CompareAndSwap(i, (i+1)%n)
-			} else if !yield(i) {
+func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[*endpoint] {
+	return func(yield func(*endpoint) bool) {
+		all := c.endpoints()
+		start := max(0, slices.Index(all, c.current.Load()))
+		var silent []*endpoint
+		for k := range all {
+			e := all[(start+k)%len(all)]
+			if k+1 < len(all) && !responds(ctx, e.conn.Load(), c.cfg.Stall) {
+				silent = append(silent, e)
+				c.moveOn(e)
+			} else if !yield(e) {
 				return
 			}
 		}
-		for _, i := range silent {
-			if !yield(i) {
+		for _, e := range silent {
+			if !yield(e) {
 				return
 			}
 		}

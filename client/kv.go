@@ -24,7 +24,7 @@ func (c *Client) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 		ext.Level = proto.Uint64(uint64(r.Level)) // etcd ignores the field and makes a strong read
 	}
 	extension.Set(req, ext)
-	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewKVClient, pb.KVClient.Range, req))
+	resp, err := call(ctx, c, readOnly, unary(pb.NewKVClient, pb.KVClient.Range, req))
 	if err != nil {
 		return kv.RangeResult{}, err
 	}
@@ -45,7 +45,7 @@ func (c *Client) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	again := retryOnConcord
 	switch {
 	case t.ReadOnly() && t.ID.IsZero():
-		again = alwaysRetry
+		again = readOnly
 	case !t.ID.IsZero():
 	case c.cfg.NoRequestIDs:
 		again = neverRetry

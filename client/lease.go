@@ -83,7 +83,7 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 	req := &pb.LeaseKeepAliveRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})
 	limit := 2 * c.cfg.Stall
-	if deadline, ok := ctx.Deadline(); ok && len(c.endpoints) > 1 {
+	if deadline, ok := ctx.Deadline(); ok && len(c.endpoints()) > 1 {
 		limit = min(limit, time.Until(deadline)/4)
 	}
 	renew := func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
@@ -119,7 +119,7 @@ func (c *Client) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 func (c *Client) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
 	req := &pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: keys}
 	extension.Set(req, &extension.Request{Wanted: true})
-	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseTimeToLive, req))
+	resp, err := call(ctx, c, readOnly, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseTimeToLive, req))
 	if err != nil {
 		return kv.LeaseResult{}, err
 	}
@@ -134,7 +134,7 @@ func (c *Client) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.L
 func (c *Client) Leases(ctx context.Context) (kv.LeasesResult, error) {
 	req := new(pb.LeaseLeasesRequest)
 	extension.Set(req, &extension.Request{Wanted: true})
-	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseLeases, req))
+	resp, err := call(ctx, c, readOnly, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseLeases, req))
 	if err != nil {
 		return kv.LeasesResult{}, err
 	}

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"iter"
@@ -12,7 +14,7 @@ import (
 )
 
 // stateWatch implements [FilteredWatch.Initial]. It is both the source and the copy of a follower: it reads only the
-// matching keys, and stores no values.
+// matching keys, and stores their values only for [kv.WatchRequest.PrevKV].
 type stateWatch struct {
 	client *Client
 	req    FilteredWatch
@@ -21,6 +23,8 @@ type stateWatch struct {
 
 	// known contains the matching keys as they were last yielded to the caller.
 	known map[string]keyVersion
+	// previous contains their values if the caller wants previous values, which a listing lacks. Otherwise it is nil.
+	previous map[string]*kv.KeyValue
 }
 
 // keyVersion identifies one state of a key. With [FilteredWatch.Changed], revision is always 0.
@@ -36,6 +40,9 @@ func (c *Client) watchState(ctx context.Context, w FilteredWatch, f *eventFilter
 		return
 	}
 	s := &stateWatch{client: c, req: w, filter: f, yield: yield, known: map[string]keyVersion{}}
+	if w.PrevKV {
+		s.previous = map[string]*kv.KeyValue{}
+	}
 	if err := follow.Run(ctx, s, follow.Request{Watch: w.WatchRequest, FailFast: true}, s); err != nil {
 		yield(kv.WatchBatch{}, err)
 	}
@@ -75,11 +82,7 @@ func (s *stateWatch) Apply(ctx context.Context, b kv.WatchBatch, listing bool) e
 		}
 	}
 	for i := range b.Events {
-		if ev := &b.Events[i]; ev.Type == kv.DeleteEvent || ev.Match == kv.MatchLeave {
-			delete(s.known, string(ev.KV.Key))
-		} else {
-			s.known[string(ev.KV.Key)] = s.versionOf(&ev.KV)
-		}
+		s.record(&b.Events[i])
 	}
 	b.Events = slices.DeleteFunc(b.Events, func(ev kv.Event) bool {
 		return ev.Type == kv.DeleteEvent && s.req.NoDelete || ev.Type == kv.PutEvent && s.req.NoPut && ev.Match != kv.MatchInitial
@@ -88,6 +91,23 @@ func (s *stateWatch) Apply(ctx context.Context, b kv.WatchBatch, listing bool) e
 		return nil
 	}
 	return follow.ErrStop
+}
+
+// record applies ev to the known keys, and adds a missing previous value to ev.
+func (s *stateWatch) record(ev *kv.Event) {
+	key := string(ev.KV.Key)
+	ev.Prev = cmp.Or(ev.Prev, s.previous[key])
+	if ev.Type == kv.DeleteEvent || ev.Match == kv.MatchLeave {
+		delete(s.known, key)
+		delete(s.previous, key)
+		return
+	}
+	s.known[key] = s.versionOf(&ev.KV)
+	if s.previous != nil {
+		k := ev.KV
+		k.Key, k.Value = []byte(key), bytes.Clone(k.Value) // the caller owns the event
+		s.previous[key] = &k
+	}
 }
 
 // Listed yields nothing. The first batch of the following watch is the empty batch that ends the listing.

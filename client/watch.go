@@ -88,9 +88,9 @@ func (f *watch) run(ctx context.Context) error {
 	c := f.client
 	pause, logins := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, 0
 	for tries := 1; ctx.Err() == nil; tries++ {
-		i := c.current.Load()
+		e := c.current.Load()
 		before, shown := f.next, c.session.current()
-		err := f.runStream(ctx, c.endpoints[i])
+		err := f.runStream(ctx, e)
 		if f.stopped || ctx.Err() != nil {
 			return nil
 		}
@@ -99,7 +99,7 @@ func (f *watch) run(ctx context.Context) error {
 			pause.Reset()
 		}
 		if !resumable(err) {
-			again, failed := c.session.retryAfterLogin(ctx, c.endpoints[i], shown, err)
+			again, failed := c.session.retryAfterLogin(ctx, e, shown, err)
 			logins++
 			if again && logins <= maxLogins {
 				continue
@@ -108,8 +108,8 @@ func (f *watch) run(ctx context.Context) error {
 				return err
 			}
 		}
-		c.current.CompareAndSwap(i, (i+1)%int64(len(c.endpoints)))
-		if tries%len(c.endpoints) == 0 {
+		c.moveOn(e)
+		if tries%len(c.endpoints()) == 0 {
 			pause.Wait(ctx)
 		}
 	}
@@ -176,10 +176,15 @@ func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	case id != 0 && id != f.cluster:
 		return kv.Errorf(kv.OutOfRange, "%w: its ID has changed from %v to %v", follow.ErrReplaced, kv.ClusterID(f.cluster), kv.ClusterID(id))
 	}
-	if kv.Revision(h.GetRevision()) < f.seen {
-		return retry.Do(ctx, retry.Backoff{}, func() error { return follow.CheckRevision(ctx, f.client, f.req.Key, f.seen) })
-	}
-	return nil
+	return retry.Do(ctx, retry.Backoff{}, func() (err error) {
+		if kv.Revision(h.GetRevision()) < f.seen {
+			err = follow.CheckRevision(ctx, f.client, f.req.Key, f.seen)
+		}
+		if err == nil && f.opened {
+			err = follow.Resumed(ctx)
+		}
+		return err
+	})
 }
 
 func (f *watch) start(stream pb.Watch_WatchClient) error {

@@ -26,6 +26,7 @@ type Env struct {
 	Endpoints string        // separated by commas
 	Timeout   time.Duration // 0 means no timeout
 
+	command     *cobra.Command // nil if the client must use only Endpoints
 	timeoutFlag *pflag.Flag
 	credentials credentials
 	clientTLS   clientTLS
@@ -59,7 +60,7 @@ func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 	env.clientTLS.addFlags(f)
 	f.VisitAll(func(f *pflag.Flag) { SetFlagGroup(clientFlags, f) })
 	cmd.Flags().AddFlagSet(f)
-	env.timeoutFlag = f.Lookup("timeout")
+	env.command, env.timeoutFlag = cmd, f.Lookup("timeout")
 	if words := strings.Fields(cmd.Use); len(words) > 1 && (words[1] == "KEY" || words[1] == "[PREFIX]") {
 		cmd.ValidArgsFunction = env.completeKey
 	}
@@ -78,7 +79,7 @@ func (env *Env) Connect() (*client.Client, error) {
 	if timeout == 0 {
 		timeout = math.MaxInt64
 	}
-	cfg := client.Config{Endpoints: endpoints, Timeout: timeout}
+	cfg := client.Config{Endpoints: endpoints, Timeout: timeout, LearnMembers: IsLongRunning(env.command)}
 	if env.timeoutFlag != nil && !env.timeoutFlag.Changed {
 		cfg.ConnectTimeout = time.Second
 	}
@@ -119,6 +120,6 @@ func Call[R any](ctx context.Context, env *Env, f func(*client.Client, context.C
 // ForEndpoint returns a copy of the options that connects only to endpoint.
 func (env *Env) ForEndpoint(endpoint string) *Env {
 	single := *env
-	single.Endpoints = endpoint
+	single.Endpoints, single.command = endpoint, nil
 	return &single
 }

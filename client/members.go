@@ -1,0 +1,274 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// membersInterval is the time between two reads of the member list. After a failure, the pause starts at
+// membersRetry, and doubles up to membersInterval.
+const membersInterval, membersRetry = 30 * time.Second, 500 * time.Millisecond
+
+// endpoints returns the configured endpoints, followed by the learned ones. The caller must not change the result.
+func (c *Client) endpoints() []*endpoint { return *c.all.Load() }
+
+// moveOn selects the endpoint after failed, unless another call has already selected another one.
+func (c *Client) moveOn(failed *endpoint) {
+	all := c.endpoints()
+	c.current.CompareAndSwap(failed, all[(slices.Index(all, failed)+1)%len(all)])
+}
+
+// identity names a member of a cluster. Concord chooses both IDs at random.
+type identity struct{ cluster, member uint64 }
+
+// memberFinder implements [Config.LearnMembers].
+type memberFinder struct {
+	client  *Client
+	cluster atomic.Uint64 // ID in the last response
+	changed chan struct{} // cluster has changed
+	mu      sync.Mutex    // guards the replacement of Client.all
+
+	// Owned by run. origin is a configured endpoint that leads directly to a member of the cluster, or nil.
+	origin         *endpoint
+	originIdentity identity
+	originIsLocal  bool
+}
+
+// observe receives the cluster ID of each response. f can be nil.
+func (f *memberFinder) observe(cluster uint64) {
+	if f == nil || cluster == 0 || f.cluster.Load() == cluster {
+		return
+	}
+	f.cluster.Store(cluster)
+	select {
+	case f.changed <- struct{}{}:
+	default:
+	}
+}
+
+// run starts after the first response, so that it neither connects nor logs in before the caller does.
+func (f *memberFinder) run(ctx context.Context) {
+	var next <-chan time.Time
+	for pause := membersRetry; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-f.changed:
+		case <-next:
+		}
+		if f.refresh(ctx) {
+			next, pause = time.After(membersInterval), membersRetry
+		} else {
+			next, pause = time.After(pause), min(2*pause, membersInterval)
+		}
+	}
+}
+
+// refresh updates the learned endpoints. It returns false if an early repetition can find more of them.
+func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
+	c, cluster := f.client, f.cluster.Load()
+	if f.originIdentity.cluster != cluster {
+		f.origin = nil
+		f.forget(func(*endpoint) bool { return true })
+	}
+	ctx, cancel := context.WithTimeout(ctx, membersInterval)
+	defer cancel()
+	if !c.isConcord(ctx) { // etcd derives its IDs from the configuration, so two clusters can have the same ones
+		return true
+	}
+	e := c.current.Load()
+	var remote peer.Peer
+	list, _, err := callEndpoint(ctx, e,
+		func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.MemberListResponse, error) {
+			return pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true}, append(opts, grpc.Peer(&remote))...)
+		})
+	if err != nil || list.Header.GetClusterId() != cluster {
+		return false
+	}
+	if f.origin == nil && !f.setOrigin(ctx, e, remote.Addr, list) {
+		return true
+	}
+	f.forget(func(e *endpoint) bool {
+		return !slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return isEndpointOf(e, m) })
+	})
+	var searches sync.WaitGroup
+	var missing atomic.Bool
+	for _, m := range list.Members {
+		known := slices.IndexFunc(c.endpoints(), func(e *endpoint) bool { return isEndpointOf(e, m) })
+		switch {
+		case known >= 0:
+			c.endpoints()[known].conn.Load().Connect() // so that a change of the endpoint needs no new connection
+		case m.ID != f.originIdentity.member:
+			searches.Go(func() {
+				if !f.learn(ctx, identity{cluster, m.ID}, toAddrs(m.ClientURLs)) {
+					missing.Store(true)
+				}
+			})
+		}
+	}
+	searches.Wait()
+	return !missing.Load()
+}
+
+func isEndpointOf(e *endpoint, m *pb.Member) bool {
+	return (e.learned == identity{} || e.learned.member == m.ID) && slices.Contains(toAddrs(m.ClientURLs), e.hostPort())
+}
+
+// hostPort returns the address of e without its scheme.
+func (e *endpoint) hostPort() string {
+	return strings.TrimSuffix(toAddrs([]string{e.address})[0], "/")
+}
+
+// setOrigin reports whether the connection of e ends at an address of the member that has sent the list. Otherwise, it
+// passes a proxy or a NAT, which the client must not bypass.
+func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Addr, list *pb.MemberListResponse) bool {
+	tcp, ok := remote.(*net.TCPAddr)
+	self := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == list.Header.MemberId })
+	if !ok || self < 0 {
+		return false
+	}
+	for _, addr := range toAddrs(list.Members[self].ClientURLs) {
+		if isAddress(ctx, addr, tcp) {
+			f.origin, f.originIdentity, f.originIsLocal = e, identity{list.Header.ClusterId, list.Header.MemberId}, tcp.IP.IsLoopback()
+			return true
+		}
+	}
+	return false
+}
+
+// isAddress reports whether remote is the address that a member advertises. The same port on this machine counts too,
+// because a member that listens on all addresses does not advertise the loopback address.
+func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool {
+	host, port, err := net.SplitHostPort(advertised)
+	if _, remotePort, _ := net.SplitHostPort(remote.String()); err != nil || port != remotePort {
+		return false
+	}
+	if remote.IP.IsLoopback() {
+		return true
+	}
+	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host) // an unknown name matches nothing
+	return slices.ContainsFunc(ips, remote.IP.Equal)
+}
+
+// learn adds the first address at which the member responds. It uses the scheme of the origin, so that a member list
+// cannot disable TLS.
+func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) bool {
+	scheme, _, _ := strings.Cut(f.origin.http.base, "://")
+	for _, addr := range addrs {
+		host, _, _ := net.SplitHostPort(addr)
+		if ip, _ := netip.ParseAddr(host); !f.originIsLocal && (ip.IsLoopback() || host == "localhost") {
+			continue // an address on another machine
+		}
+		for _, cfg := range f.configs(scheme) {
+			if e := f.connect(ctx, id, scheme+"://"+addr, cfg); e != nil {
+				f.mu.Lock()
+				defer f.mu.Unlock()
+				f.client.all.Store(new(append(slices.Clip(f.client.endpoints()), e)))
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// configs returns the configurations to try for a learned address. The second one accepts a certificate for the name of
+// the origin, because members can share a certificate that lacks their IP addresses.
+func (f *memberFinder) configs(scheme string) []*Config {
+	own := &f.client.cfg
+	if scheme != "https" {
+		return []*Config{own}
+	}
+	name, _, _ := net.SplitHostPort(f.origin.hostPort())
+	shared := *own
+	shared.LoadTLS = func() *tls.Config {
+		t := cmp.Or(own.tls().Clone(), new(tls.Config))
+		t.ServerName = cmp.Or(t.ServerName, name)
+		return t
+	}
+	return []*Config{own, &shared}
+}
+
+// connect returns an endpoint for address if the member id responds there, otherwise nil. The endpoint repeats this
+// check before each new connection, because another cluster can take over the address.
+func (f *memberFinder) connect(ctx context.Context, id identity, address string, cfg *Config) *endpoint {
+	verify := func(ctx context.Context) error {
+		if id.cluster != f.cluster.Load() {
+			return errOtherMember
+		}
+		return checkIdentity(ctx, id, address, cfg)
+	}
+	if verify(ctx) != nil {
+		return nil
+	}
+	e, err := newEndpoint(address, cfg, f.client.session)
+	if err != nil {
+		return nil
+	}
+	e.learned, e.verify = id, verify
+	transport := e.http.client.Transport.(*http.Transport)
+	transport.DialContext, transport.DialTLSContext = dialAfter(verify, transport.DialContext), dialAfter(verify, transport.DialTLSContext)
+	e.conn.Load().Connect()
+	return e
+}
+
+type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+func dialAfter(verify func(context.Context) error, dial dialFunc) dialFunc {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if err := verify(ctx); err != nil {
+			return nil, err
+		}
+		return dial(ctx, network, addr)
+	}
+}
+
+var errOtherMember = kv.Errorf(kv.Unavailable, "the address no longer belongs to this member of the cluster")
+
+// checkIdentity returns an error unless the member id responds at address. It sends no token and no password.
+func checkIdentity(ctx context.Context, id identity, address string, cfg *Config) (err error) {
+	e, err := newEndpoint(address, cfg, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, e.close()) }()
+	ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
+	defer cancel()
+	r, _, err := callOnce(ctx, e, unary(pb.NewAuthClient, pb.AuthClient.AuthStatus, new(pb.AuthStatusRequest)))
+	if refused := e.dialError.Load(); err != nil && refused != nil {
+		return *refused
+	}
+	if err == nil && (identity{r.Header.GetClusterId(), r.Header.GetMemberId()}) != id {
+		return errOtherMember
+	}
+	return err
+}
+
+// forget closes the learned endpoints for which obsolete returns true. Their calls continue at another endpoint.
+func (f *memberFinder) forget(obsolete func(*endpoint) bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	c := f.client
+	for _, e := range c.endpoints()[len(c.cfg.Endpoints):] {
+		if obsolete(e) {
+			c.all.Store(new(slices.DeleteFunc(slices.Clone(c.endpoints()), func(other *endpoint) bool { return other == e })))
+			c.moveOn(e)
+			_ = e.close() // the connection is not used any more
+		}
+	}
+}
