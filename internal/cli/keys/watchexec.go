@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -25,12 +26,18 @@ environment contains:
   CONCORD_VALUE        the new value, if it is a text of at most 64 KiB
   CONCORD_PREV_VALUE   the value before the change, if it is a text of at most 64 KiB
   CONCORD_PREV_FILE    a temporary file with the value before the change, if there was one
-If the command fails, the watch prints the exit code and continues.`
+If the command fails, the watch prints the exit code and continues. It also prints an error, and
+skips the change, if the key contains a zero byte, which no variable can contain.`
 
 // maxEnvValue is the maximum length of a value in the environment. Linux limits a variable to 128 KiB.
 const maxEnvValue = 64 << 10
 
 func runForEvent(ctx context.Context, std cmdutil.Streams, command string, rev kv.Revision, ev *kv.Event) error {
+	if !isEnvKey(ev.KV.Key) { // an empty variable could make the command change the wrong files
+		fmt.Fprintf(std.Err, "the command of --exec was not run for the key %s at revision %d: CONCORD_KEY cannot contain this key\n",
+			cmdutil.Printable(ev.KV.Key), rev)
+		return nil
+	}
 	name, args := cmdutil.ShellCommand(command)
 	cmd := exec.Command(name, args...)
 	prevFile := ""
@@ -50,6 +57,9 @@ func runForEvent(ctx context.Context, std cmdutil.Streams, command string, rev k
 		return nil // the loop over the events ends
 	case err != nil:
 		return fmt.Errorf("start the command of --exec: %w", err)
+	case isBrokenPipe(std.Out):
+		_, err = fmt.Fprintln(std.Out) // ends this process with SIGPIPE, like a watch that prints the changes
+		return err
 	case status.Code != 0:
 		fmt.Fprintf(std.Err, "the command of --exec failed with exit code %d for the key %s at revision %d\n",
 			status.Code, cmdutil.Printable(ev.KV.Key), rev)
@@ -65,9 +75,14 @@ func eventEnv(rev kv.Revision, ev *kv.Event) []string {
 		prev = ev.Prev.Value
 	}
 	return []string{
-		"CONCORD_EVENT=" + ev.Type.String(), "CONCORD_CHANGE=" + ev.Match.String(), "CONCORD_KEY=" + envText(ev.KV.Key),
+		"CONCORD_EVENT=" + ev.Type.String(), "CONCORD_CHANGE=" + ev.Match.String(), "CONCORD_KEY=" + string(ev.KV.Key),
 		"CONCORD_REVISION=" + strconv.FormatInt(int64(rev), 10), "CONCORD_VALUE=" + envText(ev.KV.Value), "CONCORD_PREV_VALUE=" + envText(prev),
 	}
+}
+
+// isEnvKey reports whether an environment variable can contain key. Windows accepts only Unicode text.
+func isEnvKey(key []byte) bool {
+	return !bytes.ContainsRune(key, 0) && (runtime.GOOS != "windows" || utf8.Valid(key))
 }
 
 // envText returns data as a string, or "" if an environment variable cannot contain the data.
