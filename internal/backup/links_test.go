@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -181,7 +182,7 @@ func TestFilesOfOtherUser(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if _, err := Recover(dir); err == nil {
+	if _, err := Recover(dir, time.Time{}); err == nil {
 		t.Error("Recover accepted an empty directory")
 	}
 	check()
@@ -189,7 +190,7 @@ func TestFilesOfOtherUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	check()
-	if _, err := Recover(dir); err != nil {
+	if _, err := Recover(dir, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
 	check()

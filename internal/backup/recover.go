@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
+	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -32,7 +33,9 @@ type Recovered struct {
 // clusters that have permanently lost their majority.
 //   - The member retains its whole log, including entries that it does not know to be
 //     committed, because they may have been acknowledged to clients.
-//   - Keys, history, leases, settings, the cluster ID and the member ID do not change.
+//   - Keys, leases, settings, the cluster ID and the member ID do not change.
+//   - If members are removed and now is not zero, the revision increases as with [Plan].Now, because
+//     they may have used higher revisions. Otherwise, the revision and the history do not change.
 //   - All other members are removed and can join only as new members. Data that only the
 //     lost members had is lost.
 //
@@ -40,8 +43,8 @@ type Recovered struct {
 // could form a majority of the old cluster. Recover may be repeated, also after a crash.
 // A single durable write completes the recovery; before this write, the member is
 // unchanged.
-func Recover(dir string) (Recovered, error) {
-	done, err := recoverFrom(vfs.OS(), dir)
+func Recover(dir string, now time.Time) (Recovered, error) {
+	done, err := recoverFrom(vfs.OS(), dir, now)
 	return done, copyDirOwner(dir, err, "")
 }
 
@@ -54,7 +57,7 @@ func Started(dir string) (bool, error) {
 	return f.ClusterID != 0, err
 }
 
-func recoverFrom(fsys vfs.FS, dir string) (done Recovered, err error) {
+func recoverFrom(fsys vfs.FS, dir string, now time.Time) (done Recovered, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("cannot recover the member in %s: %w", dir, err)
@@ -80,7 +83,7 @@ func recoverFrom(fsys vfs.FS, dir string) (done Recovered, err error) {
 		return done, err
 	}
 	defer func() { err = errors.Join(err, log.Close()) }()
-	r := recovery{fs: fsys, dir: dir, log: log, done: &done}
+	r := recovery{fs: fsys, dir: dir, log: log, now: now, done: &done}
 	if err := r.finishPending(); err != nil { // an interrupted earlier recovery
 		return done, err
 	}
@@ -94,6 +97,7 @@ type recovery struct {
 	fs   vfs.FS
 	dir  string
 	log  *wal.Log
+	now  time.Time
 	done *Recovered
 }
 
@@ -165,6 +169,9 @@ func (r *recovery) run() error {
 	at := wal.Position{Index: last + 1, Term: max(term, state.Term) + 1}
 	if err := r.removeOtherMembers(m, machine.Position{Index: at.Index, Term: at.Term, Now: now}); err != nil {
 		return err
+	}
+	if len(r.done.Removed) > 0 && !r.now.IsZero() {
+		m.AdvanceRevision(Plan{Now: r.now}.firstRevision(m.Status().Revision))
 	}
 	meta, err := replica.BootstrapSnapshot(r.done.Member.ClusterID, []uint64{r.done.Member.ID})
 	if err != nil {

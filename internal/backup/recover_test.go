@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -46,7 +47,7 @@ func TestRecover(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := Recover(dir)
+	r, err := Recover(dir, time.Time{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +72,7 @@ func TestRecover(t *testing.T) {
 		t.Errorf("got %q for key19", got.Value)
 	}
 	n.stop()
-	if again, err := Recover(dir); err != nil || len(again.Removed) != 0 {
+	if again, err := Recover(dir, time.Time{}); err != nil || len(again.Removed) != 0 {
 		t.Errorf("second recovery: %+v, %v", again, err)
 	}
 	n = start(t, dir)
@@ -86,7 +87,7 @@ func TestRecoverLearner(t *testing.T) {
 	for self, ok := range map[uint64]bool{8: true, 9: false} {
 		dir := filepath.Join(t.TempDir(), "data")
 		createMemberDir(t, dir, self, members)
-		r, err := Recover(dir)
+		r, err := Recover(dir, time.Time{})
 		if ok != (err == nil) || !ok && !strings.Contains(err.Error(), "not in its own member list") {
 			t.Fatalf("member %d: %+v, %v", self, r, err)
 		}
@@ -99,7 +100,7 @@ func TestRecoverLearner(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{empty, filepath.Join(empty, "none")} {
-		if _, err := Recover(dir); err == nil {
+		if _, err := Recover(dir, time.Time{}); err == nil {
 			t.Errorf("Recover accepted %s", dir)
 		}
 	}
@@ -158,7 +159,7 @@ func TestInterruptedRecover(t *testing.T) {
 			}
 			return nil
 		}
-		_, err := recoverFrom(disk, "data")
+		_, err := recoverFrom(disk, "data", time.Time{})
 		disk.Hook = nil
 		if err == nil {
 			break
@@ -178,7 +179,7 @@ func TestInterruptedRecover(t *testing.T) {
 				t.Errorf("operation %d: the member can load snapshots %v too early", at, names)
 			}
 		}
-		r, err := recoverFrom(disk, "data")
+		r, err := recoverFrom(disk, "data", time.Time{})
 		if err != nil || r.Status.Revision != 3 || r.Status.Keys != 2 {
 			t.Fatalf("operation %d, second recovery: %+v, %v", at, r.Status, err)
 		}
@@ -216,4 +217,20 @@ func copyToMemory(t testing.TB, dir string) *vfs.Mem {
 		}
 	}
 	return disk
+}
+
+// The removed members may have given out higher revisions as fencing tokens.
+func TestRecoverIncreasesRevision(t *testing.T) {
+	dir, now := newDirWithUncommittedEntry(t), time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	for _, clock := range []time.Time{now, now.Add(time.Hour)} { // the second recovery removes no member
+		if r, err := Recover(dir, clock); err != nil || int64(r.Status.Revision) != now.UnixMicro() {
+			t.Fatalf("got revision %d and %v, want %d", r.Status.Revision, err, now.UnixMicro())
+		}
+	}
+	if _, err := Check(dir); err != nil {
+		t.Error(err)
+	}
+	if got := start(t, dir).get(t, "key19"); string(got.Value) != "later 49" {
+		t.Errorf("got %q for key19", got.Value)
+	}
 }

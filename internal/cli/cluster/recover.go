@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -13,7 +14,7 @@ import (
 
 func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	printer := cmdutil.NewPrinter(std)
-	var yes bool
+	var yes, keepRevision bool
 	cmd := &cobra.Command{
 		Use: "recover [DIR]", Short: "Form a new cluster from the data directory of one member",
 		Long: "Form a cluster of one member from a data directory. Use this command if the quorum of the\n" +
@@ -23,7 +24,8 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			"would be retained, and what can be lost.\n\n" +
 			"If the directory is not damaged, it keeps its cluster ID and member ID, and all other\n" +
 			"members are removed from the cluster. Never start them again with their old data. They\n" +
-			"can join as new members.\n\n" +
+			"can join as new members. They may have used higher revisions, so the revision increases as\n" +
+			"after a restore, and old revisions cannot be read any more.\n\n" +
 			"If the directory is damaged, it is renamed to DIR.aside-1. The newest valid snapshot and\n" +
 			"the log up to the damage become a new cluster in DIR.\n\n" +
 			"If the cluster still has a quorum, do not use this command for a damaged member. Start it\n" +
@@ -31,8 +33,10 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord cluster recover data\n  concord cluster recover data --yes",
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the recovery")
+	cmd.Flags().BoolVar(&keepRevision, "keep-revision", false,
+		"keep the revision and the old revisions of an undamaged directory; revisions and fencing tokens can then repeat")
 	return cmdutil.DataDirCommand(printer, cmd, func(dir string) error {
-		r, err := recoverCluster(dir, yes)
+		r, err := recoverCluster(dir, yes, keepRevision)
 		if err != nil {
 			return err
 		}
@@ -47,7 +51,7 @@ type recoveryResult struct {
 	done bool
 }
 
-func recoverCluster(dir string, yes bool) (r recoveryResult, err error) {
+func recoverCluster(dir string, yes, keepRevision bool) (r recoveryResult, err error) {
 	if r.Salvaged, err = backup.Inspect(dir); err != nil || !yes {
 		return r, err
 	}
@@ -56,7 +60,11 @@ func recoverCluster(dir string, yes bool) (r recoveryResult, err error) {
 		r.Salvaged, err = backup.Salvage(dir)
 		return r, err
 	}
-	recovered, err := backup.Recover(dir)
+	now := time.Now()
+	if keepRevision {
+		now = time.Time{}
+	}
+	recovered, err := backup.Recover(dir, now)
 	r.Status = recovered.Status
 	return r, err
 }

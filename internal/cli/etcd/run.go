@@ -15,6 +15,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -143,7 +144,7 @@ func (v etcdValues) prepareDataDir(log *slog.Logger) (started bool, err error) {
 		return false, err
 	}
 	if v.enabled("force-new-cluster") {
-		r, err := backup.Recover(dir)
+		r, err := backup.Recover(dir, time.Time{}) // as in etcd, the revision does not change
 		if err != nil {
 			return true, err
 		}
