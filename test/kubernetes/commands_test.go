@@ -176,7 +176,7 @@ func (k *kube) waitHealthy(voters int) (ids string) {
 		k.waitReady(k.podName(i))
 	}
 	k.until(func(context.Context) error {
-		status, err := k.exec(k.podName(0), "concord", "cluster", "status")
+		status, err := k.exec(k.podName(0), "concord", "cluster", "status", "--upgrade")
 		if err != nil {
 			return err
 		}

@@ -15,7 +15,8 @@ import (
 
 func newClusterStatusCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
-	return env.Command(&cobra.Command{
+	var upgrade bool
+	cmd := &cobra.Command{
 		Use: "status", Short: "Show the health of the cluster and of its members", Args: cobra.NoArgs,
 		Long: "Show the health of the cluster and of its members. One member responds, after it has\n" +
 			"waited up to one second for the status of the others. The first line contains the number\n" +
@@ -27,16 +28,18 @@ func newClusterStatusCommand(std cmdutil.Streams) *cobra.Command {
 			"  MEMORY    resident memory of the process\n" +
 			"  FREE      free disk space of the data directory\n" +
 			"  UP        time since the member was started\n\n" +
-			"The last two lines describe a rolling upgrade: whether the next member can be replaced now,\n" +
-			"and whether an upgrade to this program can be undone. Before an upgrade, run this command\n" +
-			"with the new program.\n\n" +
+			"If a member runs another version than this program, the last two lines describe a rolling\n" +
+			"upgrade: whether the next member can be replaced now, and whether an upgrade to this program\n" +
+			"can be undone. Before an upgrade, run this command with the new program.\n\n" +
 			"The format value prints only the first line, and jsonl one line per member.",
-	}, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
+	}
+	cmd.Flags().BoolVar(&upgrade, "upgrade", false, "always print the lines about an upgrade, for example for a rolling restart")
+	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
 		s, err := cmdutil.Call(ctx, env, (*client.Client).ClusterStatus)
 		if err != nil {
 			return err
 		}
-		if err := printStatus(&env.Printer, &s); err != nil {
+		if err := printStatus(&env.Printer, &s, upgrade || hasOtherVersion(&s, concord.Version)); err != nil {
 			return err
 		}
 		if !s.Health.Serving {
@@ -46,7 +49,7 @@ func newClusterStatusCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus) error {
+func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus, upgrade bool) error {
 	advice := adviseUpgrade(s, concord.FeatureLevel)
 	switch printer.Format {
 	case "json":
@@ -73,7 +76,7 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus) error {
 		rows[i] = statusRow(s, &s.Members[i])
 	}
 	if err := cmdutil.PrintTable(printer.Out, []string{"NAME", "ROLE", "LAG", "RTT", "LOG P99", "MEMORY", "FREE", "VERSION", "UP"},
-		rows); err != nil {
+		rows); err != nil || !upgrade {
 		return err
 	}
 	if b := s.Backups; b != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/client"
@@ -44,6 +45,12 @@ func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
 	a.ClusterLevel = max(a.ClusterLevel, 1)
 	a.CanReplace, a.Reversible = a.Reason == "", programLevel <= a.ClusterLevel
 	return a
+}
+
+// hasOtherVersion reports whether a member that has responded runs another version. Feature levels are no sign of an
+// upgrade: a cluster can stay at a lower level for as long as it needs no newer feature.
+func hasOtherVersion(s *client.ClusterStatus, version string) bool {
+	return slices.ContainsFunc(s.Members, func(m client.MemberStatus) bool { return m.Report != nil && m.Version != version })
 }
 
 // reasonNotToReplace returns the reason why stopping a member is unsafe now, or "". All members

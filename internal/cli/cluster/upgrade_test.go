@@ -76,3 +76,10 @@ func TestUpgradeReversible(t *testing.T) {
 		}
 	}
 }
+
+func TestHasOtherVersion(t *testing.T) {
+	s := &client.ClusterStatus{Members: []client.MemberStatus{{Report: &client.MemberReport{Version: "0.2.0"}, FeatureLevel: 1}, {}}}
+	if hasOtherVersion(s, "0.2.0") || !hasOtherVersion(s, "0.3.0") {
+		t.Error("only a member that reports another version must count as an upgrade")
+	}
+}
