@@ -11,6 +11,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -27,6 +29,9 @@ func (c *Client) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 	resp, err := call(ctx, c, readOnly, unary(pb.NewKVClient, pb.KVClient.Range, req))
 	if err != nil {
 		return kv.RangeResult{}, err
+	}
+	if !pager.SameOrigin(ctx, r.Level, kv.ClusterID(resp.Header.GetClusterId()), kv.Revision(resp.Header.GetRevision())) {
+		return kv.RangeResult{}, kv.Errorf(kv.OutOfRange, "%w since the first page was read", follow.ErrReplaced)
 	}
 	return toRange(&r, resp, c.header(resp.Header)), nil
 }

@@ -68,6 +68,8 @@ type Pager struct {
 	OneMember bool
 	// Header is the header of the first response.
 	Header kv.Header
+
+	origin Origin
 }
 
 // Next reads the next page. If most is positive, the page has at most that many keys. The revision of the result is the
@@ -78,7 +80,7 @@ func (p *Pager) Next(ctx context.Context, most int64) (kv.RangeResult, error) {
 	if most > 0 {
 		r.Limit = min(r.Limit, most)
 	}
-	page, err := p.read(ctx, r)
+	page, err := p.read(p.origin.Bind(ctx), r)
 	if err != nil {
 		return kv.RangeResult{}, err
 	}

@@ -66,6 +66,9 @@ var mayImport = map[string]string{
 	"service":                  "kv service internal/follow internal/pager internal/registry/layout internal/registry/target internal/retry",
 	"internal/registry":        "kv service internal/api/dnsapi internal/descriptors internal/follow internal/registry internal/retry",
 
+	// Templates.
+	"internal/render": "kv service internal/configfile internal/follow internal/registry/layout internal/textfile",
+
 	// APIs. They use a member only through kv, and do not import each other.
 	"api":                    "",
 	"api/internal/generate":  "kv internal/api/httpapi internal/api/wire internal/member",
@@ -78,7 +81,7 @@ var mayImport = map[string]string{
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
 	"internal/api/httpapi": "kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
 		"history internal/pasttime internal/spelling internal/textfile",
-	"client": "kv internal/api/extension internal/api/wire internal/filter internal/follow internal/retry",
+	"client": "kv internal/api/extension internal/api/wire internal/filter internal/follow internal/pager internal/retry",
 
 	// The server.
 	"internal/console":          "internal/api/httpapi",
@@ -93,7 +96,8 @@ var mayImport = map[string]string{
 	"internal/cli": ". kv client coord history service server internal/pasttime " +
 		"internal/align internal/api/dnsapi internal/api/wire internal/backup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +
-		"internal/pager internal/registry/layout internal/registry/target internal/retry internal/spelling internal/telemetry/tracing internal/textfile",
+		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
+		"internal/render internal/spelling internal/telemetry/tracing internal/textfile",
 	"cmd/concord": "internal/cli",
 	"concordtest": ". kv internal/storage/vfs internal/testhooks",
 }

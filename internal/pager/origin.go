@@ -1,0 +1,40 @@
+package pager
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Origin identifies the cluster that has served a sequence of reads. A revision alone does not identify a state,
+// because a cluster that was created again uses the same revisions for other keys. The reads must not be concurrent.
+type Origin struct {
+	cluster  kv.ClusterID
+	revision kv.Revision // the highest current revision in a linearizable response
+}
+
+type originKey struct{}
+
+// Bind returns a context for the reads of the sequence. If ctx belongs to a sequence already, the reads are part of that one.
+func (o *Origin) Bind(ctx context.Context) context.Context {
+	if ctx.Value(originKey{}) != nil {
+		return ctx
+	}
+	return context.WithValue(ctx, originKey{}, o)
+}
+
+// SameOrigin reports whether the response to a read continues the sequence of ctx, if there is one. A network client
+// calls it with the cluster ID and the current revision of each response. A restore can retain the ID.
+func SameOrigin(ctx context.Context, level kv.ReadLevel, cluster kv.ClusterID, revision kv.Revision) bool {
+	o, _ := ctx.Value(originKey{}).(*Origin)
+	switch {
+	case o == nil:
+		return true
+	case o.cluster != 0 && o.cluster != cluster, level == kv.Strong && revision < o.revision:
+		return false
+	case level == kv.Strong:
+		o.revision = revision
+	}
+	o.cluster = cluster
+	return true
+}
