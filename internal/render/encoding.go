@@ -1,0 +1,216 @@
+package render
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"math/big"
+	"reflect"
+	"regexp"
+	"strconv"
+	"strings"
+	"text/template"
+	"unicode/utf8"
+
+	"github.com/pelletier/go-toml/v2"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/concord-kv/concord/internal/textfile"
+)
+
+func encodingFunctions() template.FuncMap {
+	return template.FuncMap{
+		"base64Encode": toBase64(base64.StdEncoding), "base64URLEncode": toBase64(base64.URLEncoding),
+		"base64Decode": fromBase64(base64.StdEncoding), "base64URLDecode": fromBase64(base64.URLEncoding),
+		"parseBool":  parser(strconv.ParseBool),
+		"parseInt":   parser(parseInt),
+		"parseUint":  parser(func(text string) (uint64, error) { return strconv.ParseUint(text, 10, 64) }),
+		"parseFloat": parser(func(text string) (float64, error) { return strconv.ParseFloat(text, 64) }),
+		"parseJSON":  parseJSON, "parseYAML": parseYAML, "toYAML": toYAML, "toTOML": toTOML,
+		"toJSON": toJSON("", true), "toJSONPretty": toJSON("  ", true),
+		"toUnescapedJSON": toJSON("", false), "toUnescapedJSONPretty": toJSON("  ", false),
+	}
+}
+
+func toBase64(enc *base64.Encoding) func(string) string {
+	return func(text string) string { return enc.EncodeToString([]byte(text)) }
+}
+
+func fromBase64(enc *base64.Encoding) func(string) (string, error) {
+	return func(text string) (string, error) {
+		data, err := enc.DecodeString(text)
+		return string(data), err
+	}
+}
+
+func parseInt(text string) (int64, error) { return strconv.ParseInt(text, 10, 64) }
+
+// parser returns a function that ignores white space, such as the line end of a file. An empty text is the zero value.
+func parser[T any](parse func(string) (T, error)) func(string) (T, error) {
+	return func(text string) (zero T, _ error) {
+		if text = strings.TrimSpace(text); text == "" {
+			return zero, nil
+		}
+		return parse(text)
+	}
+}
+
+// decimal is a number in JSON. Unlike a float64, it prints 1048576 without an exponent.
+type decimal float64
+
+func (d decimal) String() string {
+	text, _ := json.Marshal(float64(d)) // a number from JSON is finite
+	return string(text)
+}
+
+func (d decimal) MarshalYAML() (any, error) {
+	return &yaml.Node{Kind: yaml.ScalarNode, Value: d.String()}, nil
+}
+
+func parseJSON(text string) (value any, _ error) {
+	if text = textfile.Decode([]byte(text)); text == "" {
+		return map[string]any{}, nil
+	}
+	if err := json.Unmarshal([]byte(text), new(json.RawMessage)); err != nil {
+		return nil, err
+	}
+	if !utf8.ValidString(text) || textfile.UnpairedSurrogate([]byte(text)) >= 0 {
+		return nil, errors.New("the JSON contains an incomplete character, or is not in UTF-8")
+	}
+	dec := json.NewDecoder(strings.NewReader(text))
+	dec.UseNumber()
+	err := dec.Decode(&value)
+	return convertNumbers(value), err
+}
+
+// convertNumbers replaces each [json.Number] by a decimal, unless the number would lose digits.
+func convertNumbers(value any) any {
+	switch value := value.(type) {
+	case map[string]any:
+		for name, item := range value { // the order has no effect
+			value[name] = convertNumbers(item)
+		}
+	case []any:
+		for i, item := range value {
+			value[i] = convertNumbers(item)
+		}
+	case json.Number:
+		const precision = 256
+		f, err := value.Float64()
+		written, _, _ := big.ParseFloat(value.String(), 10, precision, big.ToNearestEven)
+		printed, _, _ := big.ParseFloat(decimal(f).String(), 10, precision, big.ToNearestEven)
+		if err == nil && written != nil && written.Cmp(printed) == 0 {
+			return decimal(f)
+		}
+		if n, err := value.Int64(); err == nil {
+			return n
+		}
+	}
+	return value
+}
+
+func parseYAML(text string) (value any, _ error) {
+	var document yaml.Node
+	if err := yaml.Unmarshal([]byte(textfile.Decode([]byte(text))), &document); err != nil {
+		return nil, err
+	}
+	if document.IsZero() {
+		return map[string]any{}, nil
+	}
+	useYAML11(&document)
+	err := document.Decode(&value)
+	return value, err
+}
+
+// The plain scalars that YAML 1.1, which consul-template reads, treats as booleans (yaml.org/type/bool.html).
+var (
+	yamlTrue    = regexp.MustCompile(`^(y|Y|yes|Yes|YES|on|On|ON)$`)
+	yamlFalse   = regexp.MustCompile(`^(n|N|no|No|NO|off|Off|OFF)$`)
+	longInteger = regexp.MustCompile(`^[-+]?[0-9]{19,}$`)
+)
+
+// useYAML11 changes the types of the values in n. Dates, and integers with more than 64 bits, remain text.
+func useYAML11(n *yaml.Node) {
+	for i, child := range n.Content {
+		if n.Kind != yaml.MappingNode || i%2 == 1 {
+			useYAML11(child)
+		}
+	}
+	switch {
+	case n.Kind != yaml.ScalarNode || n.Style != 0:
+	case yamlTrue.MatchString(n.Value), yamlFalse.MatchString(n.Value):
+		n.Tag, n.Value = "!!bool", strconv.FormatBool(yamlTrue.MatchString(n.Value))
+	case n.Tag == "!!timestamp", n.Tag == "!!float" && longInteger.MatchString(n.Value):
+		n.Tag = "!!str"
+	}
+}
+
+func toJSON(indent string, escapeHTML bool) func(any) (string, error) {
+	return func(value any) (string, error) {
+		var b strings.Builder
+		enc := json.NewEncoder(&b)
+		enc.SetIndent("", indent)
+		enc.SetEscapeHTML(escapeHTML)
+		err := checkEncodable(reflect.ValueOf(value), 0, true)
+		if err == nil {
+			err = enc.Encode(value)
+		}
+		return strings.TrimSuffix(b.String(), "\n"), err
+	}
+}
+
+// toYAML omits the last line end.
+func toYAML(value any) (string, error) {
+	if err := checkEncodable(reflect.ValueOf(value), 0, false); err != nil {
+		return "", err
+	}
+	var b strings.Builder
+	enc := yaml.NewEncoder(&b)
+	enc.SetIndent(2)
+	enc.CompactSeqIndent()
+	err := errors.Join(enc.Encode(value), enc.Close())
+	return strings.TrimSuffix(b.String(), "\n"), err
+}
+
+func toTOML(value any) (string, error) {
+	if err := checkEncodable(reflect.ValueOf(value), 0, true); err != nil {
+		return "", err
+	}
+	data, err := toml.Marshal(value)
+	return string(bytes.TrimSpace(data)), err
+}
+
+const maxDepth = 10_000
+
+var errDeep = errors.New("the value contains itself, or has more than 10,000 levels")
+
+// checkEncodable returns an error if an encoder would never end, or would replace bytes that are not UTF-8.
+func checkEncodable(v reflect.Value, depth int, onlyText bool) (err error) {
+	if depth > maxDepth {
+		return errDeep
+	}
+	check := func(part reflect.Value) {
+		if err == nil {
+			err = checkEncodable(part, depth+1, onlyText)
+		}
+	}
+	switch v.Kind() {
+	case reflect.String:
+		if onlyText && !utf8.ValidString(v.String()) {
+			return errors.New("a name or value is not in UTF-8; use base64Encode or toYAML")
+		}
+	case reflect.Interface, reflect.Pointer:
+		return checkEncodable(v.Elem(), depth, onlyText)
+	case reflect.Map, reflect.Slice:
+		for name, item := range v.Seq2() {
+			check(name)
+			check(item)
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			check(v.Field(i))
+		}
+	}
+	return err
+}

@@ -1,0 +1,143 @@
+package render
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// pair is a key in the result of ls and tree.
+type pair struct {
+	// Path is the complete key, and Key the part after the argument.
+	Path, Key, Value         string
+	CreateIndex, ModifyIndex uint64
+	// Concord has no equivalent of these fields, so they are zero.
+	LockIndex, Flags uint64
+	Session          string
+}
+
+// readPath reads the keys of a path, and returns the form of the path that they start with. Consul ignores a
+// slash at the start, but the keys of many etcd clients have one. So the slash is ignored only if it finds no keys.
+func (e *execution) readPath(path string, read func(context.Context, string) ([]kv.KeyValue, error)) ([]kv.KeyValue, string, error) {
+	denied := func(err error) bool { return err != nil && kv.CodeOf(err) == kv.PermissionDenied }
+	keys, err := read(e.ctx, path)
+	if short, ok := strings.CutPrefix(path, "/"); ok && len(keys) == 0 && (err == nil || denied(err)) {
+		if other, otherErr := read(e.ctx, short); !denied(otherErr) {
+			return other, short, otherErr
+		}
+	}
+	return keys, path, err
+}
+
+func (e *execution) value(path string) (value string, exists bool, err error) {
+	if path == "" || path == "/" {
+		return "", false, nil
+	}
+	keys, _, err := e.readPath(path, e.snapshot.Key)
+	if err != nil || len(keys) == 0 {
+		return "", false, err
+	}
+	return string(keys[0].Value), true, nil
+}
+
+func (e *execution) key(path string) (string, error) {
+	value, exists, err := e.value(path)
+	if err == nil && !exists { // also for an empty path, which often comes from an unset variable
+		err = &kv.Error{Code: kv.NotFound, Message: fmt.Sprintf("the key %q does not exist", path), Err: kv.ErrKeyNotFound}
+	}
+	return value, err
+}
+
+func (e *execution) keyExists(path string) (bool, error) {
+	_, exists, err := e.value(path)
+	return exists, err
+}
+
+// keyOrDefault also returns fallback for an empty value.
+func (e *execution) keyOrDefault(path, fallback string) (string, error) {
+	value, _, err := e.value(path)
+	if value == "" {
+		value = fallback
+	}
+	return value, err
+}
+
+// oneLevel and allLevels select the names in a directory. A name that ends with a slash is a folder of Consul.
+func oneLevel(name string) bool  { return name != "" && !strings.Contains(name, "/") }
+func allLevels(name string) bool { return name != "" && !strings.HasSuffix(name, "/") }
+
+// list returns a function that lists a directory. If required is true, an empty result is an error.
+func (e *execution) list(selects func(name string) bool, required bool) func(string) ([]*pair, error) {
+	return func(dir string) ([]*pair, error) {
+		pairs := []*pair{}
+		if dir != "" {
+			keys, prefix, err := e.readPath(strings.TrimSuffix(dir, "/")+"/", e.snapshot.Prefix)
+			if err != nil {
+				return nil, err
+			}
+			for _, k := range keys {
+				path := string(k.Key)
+				if name := path[len(prefix):]; selects(name) && (prefix != "" || !strings.HasPrefix(path, kv.ReservedPrefix)) {
+					pairs = append(pairs, &pair{
+						Path: path, Key: name, Value: string(k.Value), CreateIndex: uint64(k.CreateRevision), ModifyIndex: uint64(k.ModRevision),
+					})
+				}
+			}
+		}
+		if required && len(pairs) == 0 {
+			return nil, &kv.Error{Code: kv.NotFound, Message: fmt.Sprintf("%q contains no keys", dir), Err: kv.ErrKeyNotFound}
+		}
+		return pairs, nil
+	}
+}
+
+// byKey groups keys by their first level, and omits keys that have only one.
+func byKey(pairs []*pair) map[string]map[string]*pair {
+	groups := map[string]map[string]*pair{}
+	for _, p := range pairs {
+		inner := *p
+		group, rest, _ := strings.Cut(p.Key, "/")
+		if inner.Key = rest; rest == "" {
+			continue
+		}
+		if groups[group] == nil {
+			groups[group] = map[string]*pair{}
+		}
+		groups[group][rest] = &inner
+	}
+	return groups
+}
+
+func explode(pairs []*pair) (map[string]any, error) {
+	flat := make(map[string]any, len(pairs))
+	for _, p := range pairs {
+		flat[p.Key] = p.Value
+	}
+	return explodeMap(flat)
+}
+
+var errValueAndMap = errors.New("a name cannot have both a value and further levels")
+
+// explodeMap converts names with slashes to nested maps.
+func explodeMap(flat map[string]any) (map[string]any, error) {
+	root := map[string]any{}
+	for _, path := range sortedNames(flat) { // a name precedes the names below it
+		level, names := root, strings.Split(path, "/")
+		for i, name := range names[:len(names)-1] {
+			if _, exists := level[name]; !exists {
+				level[name] = map[string]any{}
+			}
+			var ok bool
+			if level, ok = level[name].(map[string]any); !ok {
+				return nil, fmt.Errorf("%q and %q: %w", strings.Join(names[:i+1], "/"), path, errValueAndMap)
+			}
+		}
+		if name := names[len(names)-1]; name != "" {
+			level[name] = flat[path]
+		}
+	}
+	return root, nil
+}

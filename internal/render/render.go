@@ -1,0 +1,159 @@
+// Package render renders Go templates from keys and services. The functions have the names and results of those
+// of consul-template (github.com/hashicorp/consul-template, docs/templating-language.md).
+package render
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"text/template"
+	"time"
+
+	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/service"
+)
+
+// Limits of a template.
+const (
+	// MaxTemplateBytes is the maximum size of the file of a template.
+	MaxTemplateBytes = 16 << 20
+	maxOutputBytes   = 256 << 20
+	maxLoop          = 1_000_000
+	maxNesting       = 100 // of executeTemplate
+)
+
+var errLargeOutput = fmt.Errorf("the output has more than %d MiB", maxOutputBytes>>20)
+
+// Template is a parsed template. It is not safe for concurrent use.
+type Template struct {
+	parsed *template.Template
+	hosts  hostCache
+
+	// The last output, and the time for which it was rendered.
+	last []byte
+	now  time.Time
+}
+
+// Parse parses the content of a file. name is for error messages.
+func Parse(name string, data []byte) (*Template, error) {
+	text, err := configfile.DecodeText(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	parsed, err := template.New(name).Option("missingkey=zero").Funcs(new(execution).functions()).Parse(text)
+	if err != nil {
+		return nil, errors.New(strings.TrimPrefix(err.Error(), "template: "))
+	}
+	return &Template{parsed: parsed}, nil
+}
+
+// Render returns the output for the keys of s. The function timestamp advances only if the rest of the output has
+// changed, so that the time alone causes no reload.
+func (t *Template) Render(ctx context.Context, s *follow.Snapshot) ([]byte, error) {
+	if t.now.IsZero() {
+		t.now = time.Now()
+	}
+	t.hosts.forgetUnused()
+	e := &execution{ctx: ctx, template: t, snapshot: s, now: t.now}
+	out, err := e.run()
+	if err == nil && e.usedTime && !bytes.Equal(out, t.last) {
+		t.now = time.Now()
+		out, err = (&execution{ctx: ctx, template: t, snapshot: s, now: t.now}).run()
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.last = out
+	return out, nil
+}
+
+// UsesDNS reports whether the last output contains addresses of host names. They can change without a change of the keys.
+func (t *Template) UsesDNS() bool { return len(t.hosts.used) > 0 }
+
+// execution is the state of one execution of a template.
+type execution struct {
+	ctx      context.Context
+	template *Template
+	snapshot *follow.Snapshot
+	now      time.Time
+
+	usedTime bool
+	nesting  int
+	scratch  scratch
+	services map[string]service.Service // by name
+}
+
+func (e *execution) functions() template.FuncMap {
+	all := template.FuncMap{
+		"key": e.key, "keyExists": e.keyExists, "keyOrDefault": e.keyOrDefault,
+		"ls": e.list(oneLevel, false), "safeLs": e.list(oneLevel, true), "tree": e.list(allLevels, false), "safeTree": e.list(allLevels, true),
+		"service": e.service, "services": e.allServices, "byTag": byTag, "byMeta": byMeta, "lookupIP": e.lookupIP,
+		"scratch": func() scratch { return e.scratch }, "executeTemplate": e.executeTemplate, "timestamp": e.timestamp,
+	}
+	for _, group := range []template.FuncMap{textFunctions(), encodingFunctions(), collectionFunctions(), numberFunctions()} {
+		maps.Copy(all, group)
+	}
+	return all
+}
+
+func (e *execution) run() ([]byte, error) {
+	e.scratch, e.services = scratch{}, map[string]service.Service{}
+	out := output{ctx: e.ctx}
+	if err := e.template.parsed.Funcs(e.functions()).Execute(&out, nil); err != nil {
+		return nil, executionError{err}
+	}
+	return out.data, nil
+}
+
+// executionError has the message of package template without its first word.
+type executionError struct{ error }
+
+func (e executionError) Error() string { return strings.TrimPrefix(e.error.Error(), "template: ") }
+func (e executionError) Unwrap() error { return e.error }
+
+func (e *execution) executeTemplate(name string, data ...any) (string, error) {
+	switch {
+	case len(data) > 1:
+		return "", errors.New("the arguments are a name and at most one value")
+	case e.nesting == maxNesting:
+		return "", fmt.Errorf("more than %d nested calls", maxNesting)
+	}
+	e.nesting++
+	defer func() { e.nesting-- }()
+	out := output{ctx: e.ctx}
+	err := e.template.parsed.ExecuteTemplate(&out, name, append(data, nil)[0])
+	return string(out.data), err
+}
+
+func (e *execution) timestamp(layout ...string) (string, error) {
+	e.usedTime = true
+	switch now := e.now.UTC(); {
+	case len(layout) == 0:
+		return now.Format(time.RFC3339), nil
+	case len(layout) > 1:
+		return "", errors.New("the only argument is a layout")
+	case layout[0] == "unix":
+		return strconv.FormatInt(now.Unix(), 10), nil
+	default:
+		return now.Format(layout[0]), nil
+	}
+}
+
+// output ends an execution that writes too much, or whose context has ended.
+type output struct {
+	ctx  context.Context
+	data []byte
+}
+
+func (o *output) Write(p []byte) (int, error) {
+	if len(p) > maxOutputBytes-len(o.data) {
+		return 0, errLargeOutput
+	}
+	o.data = append(o.data, p...)
+	return len(p), o.ctx.Err()
+}

@@ -1,0 +1,207 @@
+package render
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/service"
+)
+
+// instance is an element of the result of the function service.
+type instance struct {
+	// Concord has no nodes. Node is the ID with only the characters that proxies accept in the name of a server.
+	Node, NodeID, NodeAddress     string
+	NodeTaggedAddresses, NodeMeta map[string]string
+	ServiceMeta                   map[string]string
+	Address                       string
+	ServiceTaggedAddresses        map[string]any
+	ID, Name                      string
+	Tags                          tags
+	Checks                        []struct{}
+	Status                        string
+	Port                          int
+	Weights                       struct{ Passing, Warning int }
+	// HostPort is ADDRESS:PORT, with brackets around an IPv6 address. consul-template lacks it.
+	HostPort string `json:"-" yaml:"-" toml:"-"`
+}
+
+// summary is an element of the result of the function services.
+type summary struct {
+	Name string
+	Tags tags
+}
+
+// tags is sorted.
+type tags []string
+
+// Contains is the method that old templates use instead of the function contains.
+func (t tags) Contains(tag string) bool { return slices.Contains(t, tag) }
+
+func sortedTags(all []string) tags {
+	sorted := append(tags{}, all...)
+	slices.Sort(sorted)
+	return slices.Compact(sorted)
+}
+
+// The states of Consul. No instance has the state warning.
+const passing, critical, maintenance = "passing", "critical", "maintenance"
+
+var (
+	filters         = []string{"any", passing, "warning", critical, maintenance}
+	notInServerName = regexp.MustCompile(`[^\w.:-]`)
+	notInGroupName  = regexp.MustCompile(`[^\w-]`)
+)
+
+// query is the argument of the function service: [TAG.]NAME[|STATE,STATE].
+type query struct {
+	name   string
+	tags   []string
+	states []string
+}
+
+func parseQuery(text string) (q query, err error) {
+	text, states, _ := strings.Cut(text, "|")
+	if dot := strings.LastIndexByte(text, '.'); dot >= 0 {
+		q.tags, text = []string{text[:dot]}, text[dot+1:]
+	}
+	if strings.ContainsAny(text, "@?~") {
+		return q, errNoDatacenters
+	}
+	for state := range strings.SplitSeq(cmp.Or(states, passing), ",") {
+		if state = strings.TrimSpace(state); !slices.Contains(filters, state) {
+			return q, fmt.Errorf("invalid state %q: must be one of %s", state, strings.Join(filters, ", "))
+		}
+		q.states = append(q.states, state)
+	}
+	q.name, err = service.ParseName(text)
+	return q, err
+}
+
+var errNoDatacenters = errors.New("a cluster has no datacenters, namespaces or distances; remove the part that starts with @, ? or ~")
+
+func (e *execution) service(arguments ...string) ([]*instance, error) {
+	q, err := parseQuery(strings.Join(arguments, "|"))
+	if err != nil {
+		return nil, err
+	}
+	s, known := e.services[q.name]
+	if !known {
+		if _, err := e.readServices(layout.ServicePrefix(q.name)); err != nil {
+			return nil, err
+		}
+		s = e.services[q.name]
+	}
+	healthy := map[string]bool{}
+	for _, in := range s.Healthy() {
+		healthy[in.ID] = true
+	}
+	selected := []*instance{}
+	for _, in := range s.WithTags(q.tags...).Instances {
+		if status := statusOf(&in, healthy[in.ID]); slices.Contains(q.states, status) || slices.Contains(q.states, "any") {
+			selected = append(selected, newInstance(&in, status))
+		}
+	}
+	return selected, nil
+}
+
+// statusOf returns passing for exactly the instances that DNS returns.
+func statusOf(in *service.Instance, healthy bool) string {
+	switch {
+	case healthy:
+		return passing
+	case in.State == "disabled":
+		return maintenance
+	}
+	return critical
+}
+
+func newInstance(in *service.Instance, status string) *instance {
+	out := &instance{
+		Node: notInServerName.ReplaceAllString(in.ID, "_"), NodeID: in.ID, NodeAddress: in.Address, ServiceMeta: in.Meta, Address: in.Address,
+		ID: in.ID, Name: in.Service, Tags: sortedTags(in.Tags), Status: status, Port: in.Port, HostPort: in.HostPort(),
+	}
+	out.Weights.Passing, out.Weights.Warning = in.Weight, in.Weight
+	return out
+}
+
+// readServices adds the services with a prefix to e.services, and returns their sorted names.
+func (e *execution) readServices(prefix string) ([]string, error) {
+	keys, err := e.snapshot.Prefix(e.ctx, prefix)
+	var c service.Catalog
+	for _, k := range keys {
+		c.Put(k)
+	}
+	for _, name := range c.Names() {
+		e.services[name] = c.Service(name)
+	}
+	return c.Names(), err
+}
+
+func (e *execution) allServices(arguments ...string) ([]*summary, error) {
+	if strings.Join(arguments, "") != "" {
+		return nil, errNoDatacenters
+	}
+	names, err := e.readServices(service.Prefix)
+	all := []*summary{}
+	for _, name := range names {
+		var used []string
+		for _, in := range e.services[name].Instances {
+			used = append(used, in.Tags...)
+		}
+		if len(e.services[name].Instances) > 0 {
+			all = append(all, &summary{Name: name, Tags: sortedTags(used)})
+		}
+	}
+	return all, err
+}
+
+func byTag(list any) (map[string][]any, error) {
+	groups := map[string][]any{}
+	add := func(item any, t tags) {
+		for _, tag := range t {
+			groups[tag] = append(groups[tag], item)
+		}
+	}
+	switch list := list.(type) {
+	case []*instance:
+		for _, in := range list {
+			add(in, in.Tags)
+		}
+	case []*summary:
+		for _, s := range list {
+			add(s, s.Tags)
+		}
+	default:
+		return nil, errors.New("the argument must be a result of service or services")
+	}
+	return groups, nil
+}
+
+// byMeta groups instances by the metadata with the given names. NAME|int is a number, which gets five digits.
+func byMeta(names string, instances []*instance) (map[string][]*instance, error) {
+	groups := map[string][]*instance{}
+	for _, in := range instances {
+		var parts []string
+		for name := range strings.SplitSeq(names, ",") {
+			name, numeric := strings.CutSuffix(name, "|int")
+			part := cmp.Or(in.ServiceMeta[name], "_no_"+name+"_")
+			if numeric {
+				n, err := strconv.Atoi(cmp.Or(in.ServiceMeta[name], "0"))
+				if err != nil {
+					return nil, fmt.Errorf("the metadata %q of the instance %s is not a whole number", name, in.ID)
+				}
+				part = fmt.Sprintf("%05d", n)
+			}
+			parts = append(parts, notInGroupName.ReplaceAllString(part, "_"))
+		}
+		group := strings.Join(parts, "_")
+		groups[group] = append(groups[group], in)
+	}
+	return groups, nil
+}

@@ -1,0 +1,101 @@
+package render
+
+import (
+	"crypto/hmac"
+	"crypto/md5"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"text/template"
+
+	"golang.org/x/text/cases"
+	"golang.org/x/text/language"
+)
+
+// textFunctions have the text as their last argument, so that it can come from a pipeline.
+func textFunctions() template.FuncMap {
+	return template.FuncMap{
+		"env": os.Getenv, "mustEnv": mustEnv, "envOrDefault": envOrDefault,
+		"toLower": strings.ToLower, "toUpper": strings.ToUpper, "trimSpace": strings.TrimSpace,
+		"toTitle":    func(text string) string { return cases.Title(language.Und, cases.NoLower).String(text) },
+		"trim":       func(characters, text string) string { return strings.Trim(text, characters) },
+		"trimPrefix": func(prefix, text string) string { return strings.TrimPrefix(text, prefix) },
+		"trimSuffix": func(suffix, text string) string { return strings.TrimSuffix(text, suffix) },
+		"replaceAll": func(from, to, text string) string { return strings.ReplaceAll(text, from, to) },
+		"join":       func(separator string, parts []string) string { return strings.Join(parts, separator) },
+		"split":      split, "splitToMap": splitToMap, "indent": indent,
+		"regexMatch": regexp.MatchString, "regexReplaceAll": regexReplaceAll,
+		"hostPort":  func(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) },
+		"md5sum":    func(text string) string { return fmt.Sprintf("%x", md5.Sum([]byte(text))) },
+		"sha256Hex": func(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) },
+		"hmacSHA256Hex": func(message, key string) string {
+			mac := hmac.New(sha256.New, []byte(key))
+			_, _ = mac.Write([]byte(message)) // never fails
+			return hex.EncodeToString(mac.Sum(nil))
+		},
+	}
+}
+
+func mustEnv(name string) (string, error) {
+	if value := os.Getenv(name); value != "" {
+		return value, nil
+	}
+	return "", fmt.Errorf("the environment variable %s is not set, or empty", name)
+}
+
+func envOrDefault(name, fallback string) string {
+	if value, set := os.LookupEnv(name); set {
+		return value
+	}
+	return fallback
+}
+
+// split ignores white space around the text, but not around its parts.
+func split(separator, text string) []string {
+	if text = strings.TrimSpace(text); text == "" {
+		return []string{}
+	}
+	return strings.Split(text, separator)
+}
+
+func splitToMap(between, within, text string) map[string]string {
+	values := map[string]string{}
+	for _, item := range split(between, text) {
+		if name, value, ok := strings.Cut(item, within); ok {
+			values[name] = value
+		}
+	}
+	return values
+}
+
+// indent does not change empty lines.
+func indent(spaces int, text string) (string, error) {
+	switch {
+	case spaces < 0:
+		return "", errors.New("the number of spaces is negative")
+	case spaces > maxOutputBytes/(1+strings.Count(text, "\n")):
+		return "", errLargeOutput
+	}
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		if line != "\n" {
+			b.WriteString(strings.Repeat(" ", spaces))
+		}
+		b.WriteString(line)
+	}
+	return b.String(), nil
+}
+
+func regexReplaceAll(pattern, replacement, text string) (string, error) {
+	re, err := regexp.Compile(pattern)
+	if err != nil {
+		return "", err
+	}
+	return re.ReplaceAllString(text, replacement), nil
+}
