@@ -89,12 +89,17 @@ func FromFile(f *etcdfile.File) Source { return fileSource{f} }
 func (f fileSource) Revision() kv.Revision { return f.File.Revision }
 
 func (f fileSource) bounds(key, end []byte) (from, to int) {
-	from, to = f.Search(key), f.Len()
+	return bounds(f.Search, f.Len(), key, end)
+}
+
+// bounds returns the positions of a range in n sorted keys. search returns the position of the first key that is not smaller.
+func bounds(search func(key []byte) int, n int, key, end []byte) (from, to int) {
+	from, to = search(key), n
 	switch {
 	case len(end) == 0:
-		to = f.Search(append(bytes.Clone(key), 0))
+		to = search(append(bytes.Clone(key), 0))
 	case !kv.FromKey(end):
-		to = f.Search(end)
+		to = search(end)
 	}
 	return from, max(from, to)
 }

@@ -47,7 +47,7 @@ type importOptions struct {
 
 // NewImportCommand returns the command 'concord import'.
 func NewImportCommand(std cmdutil.Streams) *cobra.Command {
-	return cmdutil.NewGroup("import", "Copy data from other stores", "", newImportEtcdCommand(std))
+	return cmdutil.NewGroup("import", "Copy data from other stores", "", newImportEtcdCommand(std), newImportConsulCommand(std))
 }
 
 func newImportEtcdCommand(std cmdutil.Streams) *cobra.Command {

@@ -1,0 +1,173 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/migrate"
+	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+const importConsulHelp = `Copy the keys of a running Consul into a running cluster. ADDRESS is the HTTP address of an
+agent. The command reads all keys at one index, writes only those that are different, and
+deletes nothing. Run it again after an interruption, or to update the copy.
+
+These are not copied: flags and sessions of keys, which the command lists, and services, ACLs
+and the keys of other datacenters. Consul omits the keys that the token cannot read.
+
+The command reads the same environment variables as the program consul: CONSUL_HTTP_TOKEN,
+CONSUL_HTTP_TOKEN_FILE, CONSUL_HTTP_SSL, CONSUL_CACERT, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY
+and CONSUL_TLS_SERVER_NAME.`
+
+// consulTimeout limits the request for all keys.
+const consulTimeout = 5 * time.Minute
+
+func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts importOptions
+	cmd := &cobra.Command{
+		Use: "consul ADDRESS", Short: "Copy keys from Consul", Long: importConsulHelp, Args: cobra.ExactArgs(1),
+		Example: "  concord import consul 10.0.0.1:8500\n  concord import consul https://consul.example.com:8501 --prefix app/",
+	}
+	cmd.Flags().StringVar(&opts.prefix, "prefix", "", "copy only keys that start with this prefix")
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if err := cmdutil.CheckWritePrefix(cmd.Flags(), opts.prefix); err != nil {
+			return err
+		}
+		source, err := readConsul(ctx, args[0], opts.prefix)
+		if err != nil {
+			return err
+		}
+		return env.WithStore(ctx, func(ctx context.Context, target kv.Store) error {
+			c, err := opts.copyKeys(ctx, env.Streams, source, target)
+			if err != nil {
+				return fmt.Errorf("import: %w", err)
+			}
+			return printConsulImport(&env.Printer, source, c.Summary())
+		})
+	})
+}
+
+func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, error) {
+	r := migrate.ConsulRequest{Prefix: prefix}
+	var err error
+	if r.Address, err = consulURL(address); err != nil {
+		return nil, err
+	}
+	if r.Token, err = consulToken(); err != nil {
+		return nil, err
+	}
+	transport := &http.Transport{DialContext: (&net.Dialer{Timeout: 10 * time.Second}).DialContext, DisableKeepAlives: true}
+	if transport.TLSClientConfig, err = consulTLS(); err != nil {
+		return nil, err
+	}
+	r.Transport = transport
+	ctx, cancel := context.WithTimeout(ctx, consulTimeout)
+	defer cancel()
+	source, err := migrate.ReadConsul(ctx, r)
+	if err == nil {
+		if n, _ := source.Count(ctx, []byte{0}, []byte{0}); n == 0 {
+			err = kv.Errorf(kv.NotFound, "it has no keys that start with %q, or the token cannot read them", prefix)
+		}
+	}
+	if err != nil {
+		return nil, cmdutil.WithHint(fmt.Errorf("read Consul at %s: %w", r.Address.Redacted(), err),
+			"Nothing was written. Check ADDRESS, and the variables CONSUL_HTTP_TOKEN and CONSUL_CACERT.")
+	}
+	return source, nil
+}
+
+func consulURL(address string) (*url.URL, error) {
+	if !strings.Contains(address, "://") {
+		scheme := "http://"
+		if secure, _ := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL")); secure {
+			scheme = "https://"
+		}
+		address = scheme + address
+	}
+	u, err := url.Parse(address)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.RawQuery+u.Fragment != "" {
+		return nil, cmdutil.Usage(errors.New("invalid argument ADDRESS"), "Specify HOST:PORT, http://HOST:PORT or https://HOST:PORT.")
+	}
+	return u, nil
+}
+
+func consulToken() (string, error) {
+	path := os.Getenv("CONSUL_HTTP_TOKEN_FILE")
+	if path == "" {
+		return strings.TrimSpace(os.Getenv("CONSUL_HTTP_TOKEN")), nil
+	}
+	in, closeFile, err := cmdutil.OpenInput(path)
+	if err != nil {
+		return "", fmt.Errorf("CONSUL_HTTP_TOKEN_FILE: %w", err)
+	}
+	defer closeFile()
+	token, err := textfile.FirstLine(in, textfile.Content)
+	return cmp.Or(token, strings.TrimSpace(os.Getenv("CONSUL_HTTP_TOKEN"))), err
+}
+
+func consulTLS() (*tls.Config, error) {
+	config := &tls.Config{}
+	files := certs.Files{CA: os.Getenv("CONSUL_CACERT"), Cert: os.Getenv("CONSUL_CLIENT_CERT"), Key: os.Getenv("CONSUL_CLIENT_KEY")}
+	if (files.Cert == "") != (files.Key == "") {
+		return nil, cmdutil.Usagef("CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY must be set together")
+	}
+	if files.CA+files.Cert != "" {
+		source, err := certs.Open(files, nil)
+		if err != nil {
+			return nil, err
+		}
+		config = source.Client().Clone()
+	}
+	config.ServerName, config.NextProtos = os.Getenv("CONSUL_TLS_SERVER_NAME"), nil
+	return config, nil
+}
+
+func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migrate.Summary) error {
+	if source.Filtered {
+		fmt.Fprintln(printer.Err, "warning: Consul has omitted keys that the token cannot read")
+	}
+	if printer.Format == "json" {
+		return cmdutil.PrintJSON(printer.Out, map[string]any{
+			"index": int64(s.Revision), "keys": s.Keys, "written": s.Written, "unchanged": s.Unchanged, "filtered": source.Filtered,
+			"without_flags": append([]string{}, source.Flagged...), "without_session": append([]string{}, source.Locked...),
+			"reserved": append([]string{}, source.Reserved...),
+		})
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "source     index %d\nkeys       %d: %d written, %d unchanged\n", s.Revision, s.Keys, s.Written, s.Unchanged)
+	list := func(text string, keys []string) {
+		const most = 20
+		if len(keys) > 0 {
+			fmt.Fprintf(&b, "not copied "+text+":\n", len(keys))
+		}
+		for _, key := range keys[:min(len(keys), most)] {
+			fmt.Fprintf(&b, "           %s\n", cmdutil.OneLine(key))
+		}
+		if len(keys) > most {
+			fmt.Fprintf(&b, "           and %d more; -o json lists all\n", len(keys)-most)
+		}
+	}
+	list("the flags of %d keys", source.Flagged)
+	list("the sessions of %d keys, which are now permanent and not locked", source.Locked)
+	list("%d keys that start with "+kv.ReservedPrefix, source.Reserved)
+	b.WriteString("not copied services, ACLs, other datacenters\n")
+	_, err := io.WriteString(printer.Out, b.String())
+	return err
+}
