@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -47,8 +49,8 @@ type commandCase struct {
 }
 
 // commandCases returns at least one case for each command with the flag --endpoints. No
-// case affects the result of a later one. etcd is the address of another store.
-func commandCases(etcd string) []commandCase {
+// case affects the result of a later one. etcd and consul are the addresses of other stores.
+func commandCases(etcd, consul string) []commandCase {
 	cases := []commandCase{
 		{canReadWrite, "txn", "value(\"in/key\") = \"x\"\n\nput in/new x\n\nget in/key\n"},
 		{authAdmin, "user passwd nobody", "x\n"},
@@ -66,11 +68,11 @@ func commandCases(etcd string) []commandCase {
 		}},
 		{anyAccessToken, []string{"token ls"}},
 		{canRead, []string{
-			"get in/key", "get in/ --prefix --consistency eventual", "ls in/", "dump --prefix in/", "run --prefix in/ -- true", "du in/", "watch in/ --prefix --rev 2 --limit 1", "find in/ --prefix version>0", "wait in/key", "lease ls", "lease ttl 1b59 --keys",
+			"get in/key", "get in/ --prefix --consistency eventual", "ls in/", "dump --prefix in/", "run --prefix in/ -- true", "template testdata/rights.tmpl --dry-run", "du in/", "watch in/ --prefix --rev 2 --limit 1", "find in/ --prefix version>0", "wait in/key", "lease ls", "lease ttl 1b59 --keys",
 			"lock ls in/", "lock break in/nothing", "elect --watch in/held --limit 1",
 		}},
 		{canWrite, []string{"put in/new x", "del in/nothing", "lease keep-alive --once 1b59"}},
-		{canReadWrite, []string{"put in/key x --if-rev 1", "lock in/held --try", "edit in/edited", "import etcd --prefix in/ --endpoint " + etcd}},
+		{canReadWrite, []string{"put in/key x --if-rev 1", "lock in/held --try", "edit in/edited", "import consul --prefix in/ " + consul, "import etcd --prefix in/ --endpoint " + etcd}},
 		{otherKeys, []string{"get out/key", "put out/new x"}},
 		{clusterAdmin, []string{
 			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster add nowhere", "cluster promote nosuch",
@@ -100,7 +102,7 @@ func commandCases(etcd string) []commandCase {
 
 // onlyDenied contains commands that would affect the result of later commands. The test
 // runs them only with callers that lack the permission.
-var onlyDenied = []string{"service register", "service watch", "import etcd", "compact 1", "auth disable", "user grant insider root", "token create --role root"}
+var onlyDenied = []string{"service register", "service watch", "import etcd", "import consul", "compact 1", "auth disable", "user grant insider root", "token create --role root"}
 
 type callerCase struct {
 	name, token string
@@ -260,7 +262,12 @@ func TestRights(t *testing.T) {
 	}
 	etcd, stop := startServer(t, source)
 	defer stop()
-	cases := commandCases(etcd)
+	consul := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("X-Consul-Index", "1")
+		fmt.Fprint(w, `[{"Key": "in/imported", "Value": "eA=="}]`)
+	}))
+	defer consul.Close()
+	cases := commandCases(etcd, consul.URL)
 	for _, name := range clientCommands(cli.NewRootCommand(cmdutil.Streams{In: strings.NewReader("")})) {
 		if !slices.ContainsFunc(cases, func(c commandCase) bool { return strings.HasPrefix(c.args+" ", name+" ") }) {
 			t.Errorf("'concord %s' is missing in commandCases: add the permission that it requires", name)

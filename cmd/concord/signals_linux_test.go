@@ -42,6 +42,7 @@ var programCommands = map[string]programCommand{
 	"run":         {source: "config/run.go", args: "run --prefix NAME/ --random-delay 0 -- sh job", reloads: true},
 	"service run": {source: "services/run.go", args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 -- sh job", reloads: true},
 	"watch":       {source: "keys/watchexec.go", args: "watch NAME/key --rev 1 --exec $VISUAL", endCode: new(0)},
+	"template":    {source: "config/templatefile.go", args: "template job rendered --reload $VISUAL", endCode: new(0)},
 	"edit":        {source: "config/edit.go", args: "edit NAME/key", endCode: new(1)},
 }
 
@@ -52,9 +53,10 @@ var inputCommands = map[string]string{
 	"txn":                                 "keys/txn.go",
 	"txn in.env":                          "keys/txn.go",
 	"load -":                              "config/load.go",
-	"apply --prefix a/ -f - --format env": "config/apply.go",
+	"apply --prefix a/ -f - --format env": "config/inputs.go",
 	"load in.env":                         "config/load.go",
-	"apply --prefix a/ -f in.env":         "config/apply.go",
+	"apply --prefix a/ -f in.env":         "config/inputs.go",
+	"template in.env rendered":            "config/inputs.go",
 	"user add ann":                        "cmdutil/credentials.go",
 	"user passwd ann":                     "cmdutil/credentials.go",
 	"get key --token-file in.env":         "cmdutil/credentials.go",

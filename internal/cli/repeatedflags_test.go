@@ -16,9 +16,10 @@ var (
 	acceptOneValue = strings.Split("prefix,to,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
 		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
 		"etcd-cacert,etcd-cert,etcd-key", ",")
-	useLastValue = strings.Fields(`address allow auth-token check client-addr cluster consistency dns-addr endpoint endpoints env
+	combineValues = []string{"apply --file", "run --prefix"}
+	useLastValue  = strings.Fields(`address allow auth-token check client-addr cluster consistency dns-addr endpoint endpoints env
 		etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
-		on-lost order output peer-addr rate-limit secret signal sort tls-min-version tls-server-name token trace-endpoint
+		mode on-lost order output owner reload peer-addr rate-limit secret signal sort tls-min-version tls-server-name token trace-endpoint
 		trace-protocol trace-sample user value
 		check-method check-server-name dns-datacenter reason`)
 )
@@ -51,6 +52,10 @@ func checkRepeatedFlag(t *testing.T, cmd *cobra.Command, f *pflag.Flag) {
 	case replacesSetting:
 		if err != nil || f.Value.String() != "second" {
 			t.Errorf("%s with two values: got %q and the error %v, want the last value", name, f.Value, err)
+		}
+	case slices.Contains(combineValues, cmd.Name()+" "+flag):
+		if err != nil || f.Value.String() != "first,second" {
+			t.Errorf("%s with two values: got %q and the error %v, want both", name, f.Value, err)
 		}
 	case slices.Contains(acceptOneValue, f.Name) || slices.Contains(acceptOneValue, cmd.Name()+" "+flag):
 		if err == nil || !strings.Contains(err.Error(), "only one value") {

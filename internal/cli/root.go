@@ -69,6 +69,7 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 		}},
 		{"Configuration:", constructors{
 			config.NewApplyCommand, config.NewDumpCommand, config.NewLoadCommand, config.NewEditCommand, config.NewRunCommand,
+			config.NewTemplateCommand,
 		}},
 		{"Service discovery:", constructors{services.NewServiceCommand, services.NewDNSCommand}},
 		{"Members and clusters:", constructors{

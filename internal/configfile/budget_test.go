@@ -60,7 +60,8 @@ func TestBudget(t *testing.T) {
 			{"long name", "[" + long + "]\n" + repeat("k%[1]d = ''\n", 5000), large},
 			{"late error", repeat("k%[1]d = ''\n", 50_000) + "=", "line 50001: "},
 		},
-		Env: {{"quoted values", repeat("K%[1]d='value'\n", 20_000), ""}},
+		Properties: {{"continued lines", "a=" + strings.Repeat("\\u00e9\\\n", 100_000), ""}, {"documents", repeat("k%[1]d=1\n#---\n", 20_000), "second document"}},
+		Env:        {{"quoted values", repeat("K%[1]d='value'\n", 20_000), ""}},
 	}
 	for _, format := range Formats {
 		if len(cases[format]) == 0 {

@@ -1,6 +1,6 @@
 // Package configfile reads and writes configurations in files: a directory with one file per key, or
-// a YAML, JSON, TOML or .env file with one key per leaf. If the package reads a file that it has
-// written, the result contains exactly the same keys and values.
+// a YAML, JSON, TOML, .env or .properties file with one key per leaf. If the package reads a file
+// that it has written, the result contains exactly the same keys and values.
 package configfile
 
 import (
@@ -32,10 +32,12 @@ const (
 	JSON Format = "json"
 	TOML Format = "toml"
 	Env  Format = "env"
+	// Properties is the format of Java.
+	Properties Format = "properties"
 )
 
 // Formats contains all formats.
-var Formats = []Format{YAML, JSON, TOML, Env}
+var Formats = []Format{YAML, JSON, TOML, Env, Properties}
 
 // File is the content of a configuration file.
 type File struct {
@@ -53,56 +55,100 @@ func FormatOf(path string) (Format, error) {
 		return Format(ext), nil
 	case ext == "yml":
 		return YAML, nil
+	case ext == "jsonc":
+		return JSON, nil
 	case strings.HasPrefix(name, ".env."):
 		return Env, nil
 	case ext == "jsonl" || ext == "ndjson":
 		return "", fmt.Errorf("%s contains JSON lines; 'concord load' imports this format", path)
 	}
-	return "", fmt.Errorf("%s has no known format: the name must end with .yaml, .yml, .json, .toml or .env", path)
+	return "", fmt.Errorf("%s has no known format: the name must end with .yaml, .yml, .json, .jsonc, .toml, .env or .properties", path)
 }
 
-// Parse converts the content of a configuration file to entries, one for each leaf of its nested
+// Document is a part of a file. Only YAML and .properties files can have several.
+type Document struct {
+	File
+	// Line is the number of its first line.
+	Line int
+}
+
+// Parse converts the content of a configuration file with one document to entries, one for each leaf of its nested
 // maps. The key of an entry is the path to the leaf, with "/" between the names.
 // docs/CONFIGURATION.md describes how values are converted. An error contains the line number.
 func Parse(format Format, data []byte) (File, error) {
-	text, err := decodeText(data)
-	if err != nil {
+	documents, err := ParseDocuments(format, data)
+	switch {
+	case err != nil || len(documents) == 0:
 		return File{}, err
+	case len(documents) > 1:
+		return File{}, secondDocumentError(documents[1].Line)
 	}
-	if format == Env {
-		return parseEnv(text)
-	}
-	root, err := parseTree(format, text)
-	if err != nil || root == nil {
-		return File{}, err
-	}
-	if root.kind != mapNode {
-		return File{}, fmt.Errorf("line %d: the file must contain a map of names and values", max(1, root.line))
-	}
-	var out collector
-	if err := root.flattenMap(nil, &out); err != nil {
-		return File{}, err
-	}
-	return out.File, nil
+	return documents[0].File, nil
 }
 
-// parseTree returns the values of a file, or nil for a file without content. The tree is within the
-// limits also if its shared nodes are expanded.
-func parseTree(format Format, text string) (*node, error) {
-	parse := map[Format]func(string) (*node, error){YAML: parseYAML, JSON: parseJSON, TOML: parseTOML}[format]
-	if parse == nil {
-		return nil, fmt.Errorf("unknown format %q", format)
-	}
-	root, err := parse(text)
-	if err != nil || root == nil {
+func secondDocumentError(line int) error {
+	return fmt.Errorf("line %d: a second document starts here; the file can contain only one", line)
+}
+
+// ParseDocuments is like [Parse], but returns all documents that are not empty.
+func ParseDocuments(format Format, data []byte) (documents []Document, _ error) {
+	text, err := DecodeText(data)
+	switch {
+	case err != nil:
 		return nil, err
+	case format == Properties:
+		return parseProperties(text)
+	case format == Env:
+		file, err := parseEnv(text)
+		return []Document{{file, 1}}, err
+	}
+	trees, err := parseTrees(format, text)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range trees {
+		if t.root.kind != mapNode {
+			return nil, fmt.Errorf("line %d: the file must contain a map of names and values", max(1, t.root.line))
+		}
+		var out collector
+		if err := t.root.flattenMap(nil, &out); err != nil {
+			return nil, err
+		}
+		documents = append(documents, Document{out.File, t.line})
+	}
+	return documents, nil
+}
+
+// tree contains the values of a document, which starts in line.
+type tree struct {
+	root *node
+	line int
+}
+
+// parseTrees returns the documents that have content. Together they are within the limits, also if their shared
+// nodes are expanded.
+func parseTrees(format Format, text string) (trees []tree, err error) {
+	switch parse := map[Format]func(string) (*node, error){JSON: parseJSON, TOML: parseTOML}[format]; {
+	case format == YAML:
+		trees, err = parseYAML(text)
+	case parse == nil:
+		err = fmt.Errorf("unknown format %q", format)
+	default:
+		var root *node
+		if root, err = parse(text); root != nil {
+			trees = []tree{{root, 1}}
+		}
 	}
 	b := newBudget(text)
 	b.values-- // the root is not a value
-	return root, b.measure(root, 0, 0)
+	for i := 0; err == nil && i < len(trees); i++ {
+		err = b.measure(trees[i].root, 0, 0)
+	}
+	return trees, err
 }
 
-func decodeText(data []byte) (string, error) {
+// DecodeText returns the content of a text file in UTF-8, or an error with the line that is not text.
+func DecodeText(data []byte) (string, error) {
 	if line, broken := textfile.BrokenUTF16(data); broken {
 		return "", fmt.Errorf("line %d: the line contains an incomplete UTF-16 character; save the file with the encoding UTF-8", line)
 	}

@@ -109,7 +109,7 @@ func (r *directoryReader) readFile(name string, info fs.FileInfo) error {
 // user can read the files, because values can be secrets. If a key cannot be used as a file name,
 // WriteDirectory writes no files and returns a [KeyError].
 func WriteDirectory(dir string, entries []Entry) error {
-	names, err := namesOf(entries)
+	names, err := fileNames(keysOf(entries))
 	if err != nil {
 		return err
 	}

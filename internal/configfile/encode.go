@@ -61,6 +61,8 @@ func encode(format Format, entries []Entry) ([]byte, error) {
 		enc.SetEscapeHTML(false)
 		enc.SetIndent("", "  ")
 		err = enc.Encode(nested[string](entries))
+	case Properties:
+		return encodeProperties(entries), nil
 	case TOML:
 		err = toml.NewEncoder(&out).Encode(nested[string](entries))
 	default:

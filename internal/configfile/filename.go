@@ -51,6 +51,31 @@ func splitKeys(keys []string) [][]string {
 // fileNames returns the path of the file for each key, with slashes. The names are valid on Linux, macOS
 // and Windows, also if the file system does not distinguish between upper and lower case.
 func fileNames(keys []string) ([]string, error) {
+	return escapedNames(keys, func(name string, _, foldedTwice bool) string { return fileName(name, foldedTwice) })
+}
+
+// localName returns the function that escapes only the names that a program on the system goos cannot receive unchanged.
+func localName(goos string) func(name string, top, foldedTwice bool) string {
+	return func(name string, top, foldedTwice bool) string {
+		special := name == "." || name == ".." || strings.ContainsAny(name, "/\x00") || top && ownName(name)
+		switch goos {
+		case "windows":
+			special = special || reservedName.MatchString(name) || strings.ContainsAny(name[len(name)-1:], ". ") ||
+				strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || strings.ContainsRune(`\<>:"|?*`, r) })
+			fallthrough
+		case "darwin":
+			special = special || foldedTwice || !utf8.ValidString(name)
+		}
+		if special {
+			return fileName(name, foldedTwice)
+		}
+		return name
+	}
+}
+
+// escapedNames returns the path of the file for each key. It calls escape for each name in the path. top is true for the first
+// name, and foldedTwice if another name in the directory differs only in upper and lower case.
+func escapedNames(keys []string, escape func(name string, top, foldedTwice bool) string) ([]string, error) {
 	paths := splitKeys(keys)
 	// Group the file names that are in the same directory and differ only in upper and lower case.
 	names := map[string]map[string]bool{}
@@ -70,10 +95,18 @@ func fileNames(keys []string) ([]string, error) {
 		})
 	}
 	out := make([]string, len(keys))
+	origins := map[string]string{} // from the path of each file and directory to its part of a key
 	for i, parts := range paths {
 		var encoded []string
-		each(parts, func(name, folded string) { encoded = append(encoded, fileName(name, len(names[folded]) > 1)) })
-		for _, name := range encoded {
+		each(parts, func(name, folded string) {
+			encoded = append(encoded, escape(name, len(encoded) == 0, len(names[folded]) > 1))
+		})
+		for j, name := range encoded {
+			path, origin := strings.Join(encoded[:j+1], "/"), strings.Join(parts[:j+1], "/")
+			if other, exists := origins[path]; exists && other != origin {
+				return nil, &KeyError{Key: keys[i], Err: fmt.Errorf("the file name %s is also the name for %q", path, other)}
+			}
+			origins[path] = origin
 			if len(name) > maxNameBytes {
 				err := fmt.Errorf("the file name would have %d bytes; file systems allow %d", len(name), maxNameBytes)
 				return nil, &KeyError{Key: keys[i], Err: err}

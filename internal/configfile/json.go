@@ -12,13 +12,16 @@ import (
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
-// parseJSON returns nil for a file without content.
+// parseJSON accepts the comments and trailing commas of JSONC. It returns nil for a file without content.
 func parseJSON(text string) (*node, error) {
-	if strings.TrimSpace(text) == "" {
-		return nil, nil
+	data, err := blankComments(text)
+	if text = string(data); err != nil || strings.TrimSpace(text) == "" {
+		return nil, err
 	}
-	data := []byte(text)
 	if err := json.Unmarshal(data, new(json.RawMessage)); err != nil {
+		if syntax := (*json.SyntaxError)(nil); errors.As(err, &syntax) && strings.ContainsAny(text[errorOffset(text, syntax):][:1], "#/") {
+			return nil, fmt.Errorf("line %d: a comment must start with // or /*", lineAt(text, errorOffset(text, syntax)))
+		}
 		return nil, jsonError(text, err)
 	}
 	if i := textfile.UnpairedSurrogate(data); i >= 0 {
@@ -27,6 +30,49 @@ func parseJSON(text string) (*node, error) {
 	p := jsonParser{dec: json.NewDecoder(strings.NewReader(text)), lines: newLines(text), budget: newBudget(text)}
 	p.dec.UseNumber()
 	return p.value()
+}
+
+// blankComments replaces comments, and a comma after the last value of a map or list, by spaces. All offsets remain valid.
+func blankComments(text string) ([]byte, error) {
+	data := []byte(text)
+	var last byte // the last byte that is neither white space nor in a comment
+	comma := -1   // the offset of last, if it is a comma after a value
+	for i := 0; i < len(text); i++ {
+		c, size := text[i], 0
+		switch rest := text[i:]; {
+		case strings.HasPrefix(rest, "//"):
+			if size = strings.IndexAny(rest, "\r\n"); size < 0 {
+				size = len(rest)
+			}
+		case strings.HasPrefix(rest, "/*"):
+			if size = strings.Index(rest[2:], "*/") + len("/**/"); size < len("/**/") {
+				return nil, fmt.Errorf("line %d: the comment that starts with /* does not end", lineAt(text, i))
+			}
+		case c == ' ' || c == '\t' || c == '\r' || c == '\n':
+			continue
+		case c == '"':
+			for i++; i < len(text) && text[i] != '"'; i++ {
+				if text[i] == '\\' {
+					i++
+				}
+			}
+		case (c == '}' || c == ']') && comma >= 0:
+			data[comma] = ' '
+		}
+		if size == 0 {
+			if comma = -1; c == ',' && strings.IndexByte("[{,:", last) < 0 {
+				comma = i
+			}
+			last = c
+		}
+		for j := i; j < i+size; j++ {
+			if data[j] != '\n' {
+				data[j] = ' '
+			}
+		}
+		i += max(0, size-1)
+	}
+	return data, nil
 }
 
 func jsonError(text string, err error) error {

@@ -54,6 +54,9 @@ func TestParse(t *testing.T) {
 		{YAML, "cert: |\n  a\n  b\nlast: |-\n  c\n", "cert=a\nb\n;last=c"},
 		// Comments, quotes and several lines.
 		{Env, "# comment\n\nexport A = x y # rest\nB=\"a \\\"b\\\" \\$HOME\\n\" # c\nC='  a\n# b '\nD=a#b\nE=$HOME\n", "A=x y;B=a \"b\" $HOME\n;C=  a\n# b ;D=a#b;E=$HOME"},
+		{JSON, "// x \"\n{/* a\n*/ \"a\": \"//b/*\\\"\", // c\n\"d\": [1, /**/ ],\n} // end\n", `a=//b/*";d=[1]`},
+		{Properties, "# a\\\n! b\n\n a.b = x y \nc:1\nd 2\ne\nf==:#\ng\\ \\=h=\\ i\nj=1,\\\n   #2\\\\\nk=é\\u00e9\\\n", `a.b=x y ;c=1;d=2;e=;f==:#;g =h= i;j=1,#2\;k=éé`},
+		{Properties, "a=1\nb=\"x\"\na=2\n #---\n#----\nc=${a}\n", `a=2;b="x";c=${a}`},
 		// Quotes inside of a value are part of the value.
 		{YAML, "a: \"“x”\"\nb: say “x”\n", "a=“x”;b=say “x”"},
 		{YAML, "# only a comment\n", ""}, {JSON, "\n", ""}, {TOML, "# only a comment\n", ""}, {Env, "\n", ""},
@@ -85,8 +88,17 @@ func TestParseErrors(t *testing.T) {
 		{YAML, "- a\n- b\n", "line 1: the file must contain a map"},
 		{YAML, "a: 1\nb: caf\xe9\n", `line 2: the character after "b: caf" is not in UTF-8`},
 		{YAML, "a: 1\n'': 2\n", "line 2: the name is empty"},
-		{JSON, "{\n \"a\": 1,\n}", "line 3: JSON allows no comma before }"},
-		{JSON, "{\n// x\n}", "line 2: JSON allows no comments"},
+		{JSON, "{\n \"a\": [,\n]}", "line 2: invalid character ','"},
+		{JSON, "{\n \"a\": 1,,\n}", "line 2: invalid character ','"},
+		{JSON, "{\n# x\n}", "line 2: a comment must start with // or /*"},
+		{JSON, "{\n/*/ x\n}", "line 2: the comment that starts with /* does not end"},
+		{JSON, "{/*\n*/\"a\": 1/**/2}", "line 2: invalid character '2'"},
+		{Properties, "a=1\nb=\\u00e\n", `line 2: \u00e is not a complete character`},
+		{Properties, "a=1\\\n 2\nb=C:\\users\n", `line 3: \users is not a complete character`},
+		{Properties, "a=1\nb\u00a0=2\n", "line 2: the line contains the invisible character U+00A0"},
+		{Properties, "a=1\nb=caf\xe9\n", `line 2: the character after "b=caf" is not in UTF-8`},
+		{Properties, "a=1\n=2\n", "line 2: the name is empty"},
+		{Properties, "a=1\n#---\na=2\n", "line 2: a second document starts here"},
 		{JSON, "{\n “a”: 1}", "line 2: typographic quote “ (U+201C); type quotes as \""},
 		{JSON, "{\n 'a': 1}", "line 2: JSON requires double quotes"},
 		{JSON, "{\"a\": 1,\n \"a\": 2}", `line 2: the name "a" exists already, in line 1`},
@@ -128,6 +140,7 @@ func TestParseManyAliases(t *testing.T) {
 func TestFormatOf(t *testing.T) {
 	for name, want := range map[string]Format{
 		"a.yaml": YAML, "A.YML": YAML, "dir/x.json": JSON, "x.toml": TOML, ".env": Env, "prod.env": Env, ".env.local": Env,
+		"x.jsonc": JSON, "application.properties": Properties,
 	} {
 		if got, err := FormatOf(name); got != want || err != nil {
 			t.Errorf("%s: got %q, %v; want %s", name, got, err, want)

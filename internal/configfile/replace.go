@@ -1,59 +1,110 @@
 package configfile
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	slashpath "path"
 	"path/filepath"
+	"runtime"
 	"strings"
 )
 
-// ownerFile marks a directory whose content [ReplaceDirectory] may delete.
+// ownerFile marks a directory whose content [Files.Replace] may delete.
 const ownerFile = ".concord-run"
 
-// ReplaceDirectory makes the files in dir equal to the entries, and deletes all other files. dir must be new,
-// empty, or written by ReplaceDirectory; otherwise the error is [ErrNotEmpty]. It replaces one file after
-// the other. While a program reads the files, use [SwitchDirectory] instead.
-func ReplaceDirectory(dir string, entries []Entry) error {
-	names, err := namesOf(entries)
+// ownName reports whether [Files] uses a name in its directory for itself.
+func ownName(name string) bool {
+	name = strings.ToLower(name)
+	return name == CurrentLink || name == newLink || strings.HasPrefix(name, ".concord-") || strings.HasPrefix(name, filesPrefix)
+}
+
+// Files is a directory with one file per key, for a program on this machine. The name of a file is its key, unless
+// the system does not allow that name.
+type Files struct {
+	// Dir must be new, empty, or written by Files; otherwise the error is [ErrNotEmpty].
+	Dir string
+	// Access defaults to files that only the current user can read.
+	Access Access
+}
+
+// Names returns the path of the file for each entry, with slashes, or a [KeyError].
+func (Files) Names(entries []Entry) ([]string, error) {
+	return escapedNames(keysOf(entries), localName(runtime.GOOS))
+}
+
+// Replace makes the files equal to the entries, and deletes all other files. It replaces one file after
+// the other. While a program reads the files, use [Files.Switch] instead.
+func (f Files) Replace(entries []Entry) error {
+	names, err := f.Names(entries)
 	if err != nil {
 		return err
 	}
-	if dir, err = ownDirectory(dir); err != nil {
+	dir, err := f.own()
+	if err != nil {
 		return err
 	}
 	// Delete first, because a new directory can have the name of an old file.
 	if err := deleteOthers(dir, names); err != nil {
 		return err
 	}
+	return f.write(dir, names, entries)
+}
+
+// write writes the files that do not have their content already. A reader sees the old or the new content of each.
+func (f Files) write(dir string, names []string, entries []Entry) error {
+	access, prepared := f.Access, map[string]bool{}
+	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600))) // also for a file that had another mode in an earlier run
 	for i, name := range names {
-		if err := replaceFile(filepath.Join(dir, filepath.FromSlash(name)), entries[i].Value); err != nil {
+		path := filepath.Join(dir, filepath.FromSlash(name))
+		err := os.MkdirAll(filepath.Dir(path), 0o700)
+		for parent := name; err == nil && parent != "."; {
+			if parent = slashpath.Dir(parent); !prepared[parent] {
+				prepared[parent], err = true, f.Access.ofDirectory().setPath(filepath.Join(dir, filepath.FromSlash(parent)))
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if old, unreadable := os.ReadFile(path); unreadable == nil && bytes.Equal(old, entries[i].Value) {
+			err = access.setPath(path)
+		} else {
+			err = writeAtomically(path, entries[i].Value, 0o600, access, (*os.File).Close)
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// ownDirectory creates dir and its marker file if needed. It returns dir with symlinks resolved.
-func ownDirectory(dir string) (string, error) {
+// own creates the directory and its marker file if needed. It returns the directory with symlinks resolved.
+func (f Files) own() (string, error) {
+	dir := f.Dir
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil { // otherwise dir does not exist
 		dir = resolved
 	}
 	owner := filepath.Join(dir, ownerFile)
 	_, err := os.Stat(owner)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = createEmpty(dir); err == nil {
+		if err = createEmpty(dir, f.Access); err == nil {
 			err = os.WriteFile(owner, []byte("'concord run --files' replaces all files in this directory.\n"), 0o600)
 		}
 	}
-	return dir, err
+	if err != nil {
+		return "", err
+	}
+	return dir, f.Access.ofDirectory().setPath(dir)
 }
 
 // createEmpty creates dir if it does not exist. If dir contains any file, also a hidden one, the error is
 // [ErrNotEmpty].
-func createEmpty(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+func createEmpty(dir string, access Access) error {
+	mode := cmp.Or(access.ofDirectory().Mode, new(fs.FileMode(0o700))) // also for new parents
+	if err := os.MkdirAll(dir, *mode); err != nil {
 		return err
 	}
 	existing, err := os.ReadDir(dir)
@@ -63,18 +114,12 @@ func createEmpty(dir string) error {
 	return err
 }
 
-// CheckNames returns a [KeyError] if the key of an entry cannot be converted to a file name.
-func CheckNames(entries []Entry) error {
-	_, err := namesOf(entries)
-	return err
-}
-
-func namesOf(entries []Entry) ([]string, error) {
+func keysOf(entries []Entry) []string {
 	keys := make([]string, len(entries))
 	for i := range entries {
 		keys[i] = entries[i].Key
 	}
-	return fileNames(keys)
+	return keys
 }
 
 func deleteOthers(dir string, names []string) error {
@@ -106,26 +151,4 @@ func deleteOthers(dir string, names []string) error {
 		}
 		return fs.SkipDir
 	})
-}
-
-// replaceFile writes a file, unless it has the content already. A reader sees the old or the new content.
-func replaceFile(path string, data []byte) error {
-	if old, err := os.ReadFile(path); err == nil && string(old) == string(data) {
-		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return err
-	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".concord-*") // readable only by this user
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return nil
 }

@@ -5,9 +5,46 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 )
+
+// visibleFiles returns the files below dir/path that a program uses, with their paths as keys.
+func visibleFiles(t *testing.T, dir, path string) (files []Entry) {
+	t.Helper()
+	all, err := os.ReadDir(filepath.Join(dir, path))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range all {
+		if path == "" && ownName(f.Name()) {
+			continue
+		}
+		if data, err := os.ReadFile(filepath.Join(dir, path, f.Name())); err == nil {
+			files = append(files, Entry{Key: path + f.Name(), Value: data})
+		} else {
+			files = append(files, visibleFiles(t, dir, path+f.Name()+"/")...)
+		}
+	}
+	return files
+}
+
+func TestLocalNames(t *testing.T) {
+	for _, c := range []struct{ goos, keys, want string }{
+		{"linux", ".htpasswd aux.conf site:443.conf 100% a~ A a x/.current", ".htpasswd aux.conf site:443.conf 100% a~ A a x/.current"},
+		{"linux", "../up a/./b /etc/passwd .current .concord-run", "%2E%2E/up a/%2E/b %2Fetc/passwd %2Ecurrent %2Econcord-run"},
+		{"linux", "a a/b", "a a%2Fb"},
+		{"linux", "a a/b a%2Fb", `key "a%2Fb": the file name a%2Fb is also the name for "a/b"`},
+		{"darwin", ".htpasswd site:443.conf A a", ".htpasswd site:443.conf %41 a"},
+		{"windows", `.htpasswd aux.conf site:443.conf ..\up`, ".htpasswd %61ux.conf site%3A443.conf %2E.%5Cup"},
+	} {
+		names, err := escapedNames(strings.Fields(c.keys), localName(c.goos))
+		if got := strings.Join(names, " "); got != c.want && (err == nil || err.Error() != c.want) {
+			t.Errorf("%s, %s: got %s, %v; want %s", c.goos, c.keys, got, err, c.want)
+		}
+	}
+}
 
 func TestReplaceDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "config")
@@ -17,16 +54,19 @@ func TestReplaceDirectory(t *testing.T) {
 	}
 	for seed := range uint64(50) {
 		entries := oddEntries(seed)
-		write := ReplaceDirectory
+		write := Files{Dir: link}.Replace
 		if seed%5 >= 2 { // each function follows itself and the other one
-			write = SwitchDirectory
+			write = Files{Dir: link}.Switch
 		}
-		if err := write(link, entries); err != nil {
+		if err := write(entries); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
-		got, err := ReadDirectory(dir)
-		if err != nil || sortedText(got.Entries) != sortedText(entries) {
-			t.Fatalf("seed %d: %v\ngot\n%s\nwant\n%s", seed, err, sortedText(got.Entries), sortedText(entries))
+		names, _ := Files{}.Names(entries)
+		for i := range entries {
+			entries[i].Key = names[i]
+		}
+		if got := visibleFiles(t, dir, ""); sortedText(got) != sortedText(entries) {
+			t.Fatalf("seed %d: got\n%s\nwant\n%s", seed, sortedText(got), sortedText(entries))
 		}
 	}
 	for _, name := range []string{"file", ".git"} {
@@ -34,11 +74,11 @@ func TestReplaceDirectory(t *testing.T) {
 		if err := os.WriteFile(other, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := ReplaceDirectory(filepath.Dir(other), nil); !errors.Is(err, ErrNotEmpty) {
+		if err := (Files{Dir: filepath.Dir(other)}).Replace(nil); !errors.Is(err, ErrNotEmpty) {
 			t.Errorf("a directory that contains %s: got %v, want ErrNotEmpty", name, err)
 		}
 		if _, err := os.Stat(other); err != nil {
-			t.Errorf("ReplaceDirectory has deleted a file of the user: %v", err)
+			t.Errorf("Replace has deleted a file of the user: %v", err)
 		}
 	}
 }
@@ -53,7 +93,7 @@ func TestSwitchDirectory(t *testing.T) {
 		for _, name := range names {
 			entries = append(entries, Entry{Key: name, Value: []byte(strconv.Itoa(version))})
 		}
-		if err := SwitchDirectory(dir, entries); err != nil {
+		if err := (Files{Dir: dir}).Switch(entries); err != nil {
 			t.Fatal(err)
 		}
 	}

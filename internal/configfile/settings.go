@@ -28,18 +28,21 @@ func ReadSettings(path string) ([]Setting, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := decodeText(data)
+	text, err := DecodeText(data)
 	if err != nil {
 		return nil, err
 	}
-	root, err := parseTree(YAML, text)
+	trees, err := parseTrees(YAML, text)
 	if twice := (*duplicateError)(nil); errors.As(err, &twice) {
 		return nil, fmt.Errorf("line %d: setting %s is set twice", twice.line, twice.name)
 	}
-	if err != nil || root == nil {
+	if err != nil || len(trees) == 0 {
 		return nil, err
 	}
-	settings, ok := Setting{value: root}.Section()
+	if len(trees) > 1 {
+		return nil, secondDocumentError(trees[1].line)
+	}
+	settings, ok := Setting{value: trees[0].root}.Section()
 	if !ok {
 		return nil, errors.New("the file contains no settings")
 	}

@@ -7,28 +7,32 @@ import (
 	"strings"
 )
 
-// CurrentLink is the name of the symbolic link to the files of the current configuration, see [SwitchDirectory].
+// CurrentLink is the name of the symbolic link to the files of the current configuration, see [Files.Switch].
 const CurrentLink = ".current"
 
-// SwitchDirectory is like [ReplaceDirectory], but replaces all files in one atomic step: after a program has
+// The name of a link before it is renamed, and the start of the name of each subdirectory with files.
+const newLink, filesPrefix = ".new-link", ".files-"
+
+// Switch is like [Files.Replace], but replaces all files in one atomic step: after a program has
 // opened a file of the new configuration, it cannot open a file of the old one.
 //
 // Each configuration has its own hidden subdirectory, and the link [CurrentLink] refers to the current one. Each
-// visible name in dir is a symbolic link to the same name below CurrentLink. The subdirectory of the previous
+// visible name in the directory is a symbolic link to the same name below CurrentLink. The subdirectory of the previous
 // configuration remains until the next call, because a program may still read from it.
-func SwitchDirectory(dir string, entries []Entry) error {
-	names, err := namesOf(entries)
+func (f Files) Switch(entries []Entry) error {
+	names, err := f.Names(entries)
 	if err != nil {
 		return err
 	}
-	if dir, err = ownDirectory(dir); err != nil {
-		return err
-	}
-	next, err := os.MkdirTemp(dir, ".files-")
+	dir, err := f.own()
 	if err != nil {
 		return err
 	}
-	if err := WriteDirectory(next, entries); err != nil {
+	next, err := os.MkdirTemp(dir, filesPrefix)
+	if err != nil {
+		return err
+	}
+	if err := f.write(next, names, entries); err != nil {
 		return errors.Join(err, os.RemoveAll(next))
 	}
 	previous, _ := os.Readlink(filepath.Join(dir, CurrentLink)) // empty before the first configuration
@@ -47,9 +51,9 @@ func SwitchDirectory(dir string, entries []Entry) error {
 		return err
 	}
 	existing, err := os.ReadDir(dir)
-	for _, f := range existing {
-		if !retained[f.Name()] {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, f.Name())))
+	for _, old := range existing {
+		if !retained[old.Name()] {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, old.Name())))
 		}
 	}
 	return err
@@ -61,12 +65,12 @@ func setLink(path, target string) error {
 	if old == target {
 		return nil
 	}
-	if err != nil { // path does not exist, or ReplaceDirectory has written it
+	if err != nil { // path does not exist, or Files.Replace has written it
 		if err := os.RemoveAll(path); err != nil {
 			return err
 		}
 	}
-	temporary := filepath.Join(filepath.Dir(path), ".new-link")
+	temporary := filepath.Join(filepath.Dir(path), newLink)
 	if err := errors.Join(os.RemoveAll(temporary), os.Symlink(target, temporary)); err != nil {
 		return err
 	}

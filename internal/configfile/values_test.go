@@ -17,9 +17,11 @@ import (
 // positions contains, for each format, files with one value (%s) in each position, and the expected entry.
 var positions = map[Format][][2]string{
 	YAML: {{"a: %s\n", "a=%s"}, {"a:\n  b: %s\n", "a/b=%s"}, {"a:\n- %s\n", "a=[%s]"}, {"a:\n- b: %s\n", `a=[{"b":%s}]`}, {"<<:\n  a: %s\n", "a=%s"}},
-	JSON: {{`{"a": %s}`, "a=%s"}, {`{"a": {"b": %s}}`, "a/b=%s"}, {`{"a": [%s]}`, "a=[%s]"}, {`{"a": [{"b": %s}]}`, `a=[{"b":%s}]`}},
-	TOML: {{"a = %s\n", "a=%s"}, {"[a]\nb = %s\n", "a/b=%s"}, {"a = [%s]\n", "a=[%s]"}, {"[[a]]\nb = %s\n", `a=[{"b":%s}]`}},
-	Env:  {{"a=%s\n", "a=%s"}, {"export a=%s # comment\n", "a=%s"}},
+	JSON: {{`{"a": %s}`, "a=%s"}, {`{"a": {"b": %s}}`, "a/b=%s"}, {`{"a": [%s]}`, "a=[%s]"}, {`{"a": [{"b": %s}]}`, `a=[{"b":%s}]`},
+		{"{\"a\": /* , */%s, // ]\n}", "a=%s"}, {`{"a": [%s,]}`, "a=[%s]"}},
+	TOML:       {{"a = %s\n", "a=%s"}, {"[a]\nb = %s\n", "a/b=%s"}, {"a = [%s]\n", "a=[%s]"}, {"[[a]]\nb = %s\n", `a=[{"b":%s}]`}},
+	Properties: {{"a=%s\n", "a=%s"}, {"a : %s", "a=%s"}, {"a \\\n  %s\n", "a=%s"}, {"%s=a\n", "%s=a"}},
+	Env:        {{"a=%s\n", "a=%s"}, {"export a=%s # comment\n", "a=%s"}},
 }
 
 // TestValuesInAllPositions checks that a value arrives unchanged or causes an error, wherever it is.
@@ -36,9 +38,14 @@ func TestValuesInAllPositions(t *testing.T) {
 		},
 		JSON: {
 			{`"\ud83d\ude00"`, "😀", ""}, {`"\\ud800"`, `\ud800`, ""}, {`"\\ufffd\ud800"`, fails, ""}, {`"\ude00\ud83d"`, fails, ""},
+			{`"/* a */ // b,]"`, "/* a */ // b,]", ""}, {`"\\"`, `\`, ""},
 			{`"\ufffd"`, "\ufffd", ""}, {"1e999", "1e999", "1e999"}, {"18446744073709551616", "18446744073709551616", "18446744073709551616"},
 		},
 		TOML: {{`"\ud800"`, fails, ""}, {"9223372036854775808", fails, ""}, {"nan", "nan", ""}, {"0o644", "0o644", ""}},
+		Properties: {
+			{`\ud83d\ude00`, "😀", ""}, {`\ud800`, fails, ""}, {`\ude00\ud83d`, fails, ""}, {`\u+0e9`, fails, ""}, {`\\u00e9`, `\u00e9`, ""},
+			{`\u0000\t\r\n`, "\x00\t\r\n", ""}, {`\ x\ `, " x ", ""}, {`a#b`, "a#b", ""}, {"«x»", "«x»", ""}, {"\u00a0x", fails, ""},
+		},
 		Env: {
 			{"#1e90ff", "#1e90ff", ""}, {"#", "#", ""}, {"# text", fails, ""}, {"x\u00a0", fails, ""}, {"1\rb=2", fails, ""},
 			{"\"\\`a\\\nb\"", "`ab", ""}, {`"\n"`, "\n", ""},
@@ -112,6 +119,8 @@ func TestWarnings(t *testing.T) {
 		{YAML, "a:\n  b: {}\n", empty}, {JSON, "{\"a\":\n{\"b\": {}}}", empty}, {TOML, "x = 1\n[a.b]\n", empty}, {TOML, "[a]\nb = {}\n", empty},
 		{YAML, "a: 1\nb: #1e90ff\nc: 2\n", comment}, {YAML, "a: 1\nb: #1e90ff\n", comment},
 		{Env, "a=1\nb= #1e90ff\n", comment}, {Env, "a=1\nb='x'#y\n", comment},
+		{Properties, "a=1\na=2\n", `line 2: this value of "a" replaces the value in line 1`}, {Properties, "a=1\na=1\nb=\\:\n", ""},
+		{Properties, "a=1\nb=C:\\dir\\sub\n", "line 2: the backslash before d is not stored"},
 		{YAML, "a: 1\nb: &secret\n", `line 2: the text that starts with & is not stored in "b"`},
 		{YAML, "a: [{}]\nb: # none\nc: 1 #one\nd: #map\n  e: []\n", ""}, {Env, "a= # none\nb=1 #one\n", ""}, {JSON, "{}", ""},
 	} {

@@ -10,21 +10,22 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// parseYAML returns nil for a file without content.
-func parseYAML(text string) (*node, error) {
+func parseYAML(text string) (trees []tree, _ error) {
 	documents, err := yamlDocuments(text)
-	switch {
-	case err != nil || len(documents) == 0:
+	if err != nil {
 		return nil, err
-	case len(documents) > 1:
-		return nil, fmt.Errorf("line %d: a second document starts here; a file can contain only one YAML document", documents[1].Line)
 	}
 	t := yamlTree{budget: newBudget(text), anchors: map[*yaml.Node]*node{}}
-	root, err := t.block(documents[0].Content[0])
-	if err != nil || root.null {
-		return nil, err
+	for _, d := range documents {
+		root, err := t.block(d.Content[0])
+		if err != nil {
+			return nil, err
+		}
+		if !root.null {
+			trees = append(trees, tree{root, d.Line})
+		}
 	}
-	return root, nil
+	return trees, nil
 }
 
 // yamlTree converts the nodes of the YAML library. It converts a value with an anchor only once.

@@ -8,14 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/configfile/apply"
 	"github.com/concord-kv/concord/kv"
 )
@@ -26,18 +24,23 @@ changes at one revision. If another client changes one of these keys at the same
 command changes nothing and the exit code is 4.
 
 In a directory, each file is a key: the name of the key is the path of the file, and the
-value is the content. In a YAML, JSON, TOML or .env file, each value is a key: the name of
-the key contains the names of all levels, joined with /. Values are stored as written, for
-example "no" or "0644". A list is stored as JSON. The keys have no lease or TTL afterwards.
-See docs/CONFIGURATION.md for details.
+value is the content. In a YAML, JSON, TOML, .env or .properties file, each value is a key:
+the name of the key contains the names of all levels, joined with /. Values are stored as
+written, for example "no" or "0644". A list is stored as JSON. The keys have no lease or TTL
+afterwards. See docs/CONFIGURATION.md for details.
+
+Repeat -f to merge several inputs. If they contain the same key, the later input wins. If a
+YAML or .properties file has several documents, select one or more with --document.
 
 With --prune, the command also deletes keys that the files do not contain. It deletes only
 keys that an earlier apply with the same --name and --prefix created, that no other client
-has changed in the meantime, and that no other configuration contains.`
+has changed in the meantime, and that no other configuration contains. With --adopt, the
+keys in the files that exist already count as created by this configuration.`
 
 type applyOptions struct {
-	file, prefix, name, format string
-	prune, check, dryRun       bool
+	inputs
+	prefix, name                string
+	prune, adopt, check, dryRun bool
 }
 
 // NewApplyCommand returns the command 'concord apply'.
@@ -48,19 +51,23 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "apply -f FILE", Short: "Write a configuration from files, at one revision",
 		Long: applyHelp, Args: noFileArguments,
 		Example: "  concord apply -f config/ --prefix app/\n  concord apply -f app.yaml --prefix app/ --prune\n" +
-			"  concord apply -f config/ --prefix app/ --check",
+			"  concord apply -f base.yaml -f prod.yaml --prefix app/ --check\n" +
+			"  concord apply -f application.yml --document 1 --document spring.config.activate.on-profile=prod --prefix app/",
 	}
 	flags := cmd.Flags()
-	flags.StringVarP(&opts.file, "file", "f", "", "directory or file with the configuration; - means standard input")
+	flags.VarP(&opts.files, "file", "f", "directory or file with the configuration; - means standard input; can be repeated")
+	flags.StringArrayVar(&opts.documents, "document", nil,
+		"use this document of a file with several: a number from 1, or NAME=VALUE for a value in it; can be repeated")
 	flags.StringVar(&opts.prefix, "prefix", "", "start of all keys, usually with / at the end")
 	flags.StringVar(&opts.name, "name", "", "name of the configuration for --prune (default: the value of --prefix)")
-	flags.StringVar(&opts.format, "format", "", "format of the file: yaml, json, toml or env (default: according to the file name)")
+	flags.StringVar(&opts.format, "format", "", "format of the file: yaml, json, toml, env or properties (default: according to the file name)")
 	flags.BoolVar(&opts.prune, "prune", false, "delete the keys that an earlier apply created and that the files do not contain")
+	flags.BoolVar(&opts.adopt, "adopt", false, "take over the keys in the files that exist already, so that a later --prune can delete them")
 	flags.BoolVar(&opts.check, "check", false, "change nothing; if there are differences, the exit code is 4")
 	flags.BoolVar(&opts.dryRun, "dry-run", false, "change nothing and display the differences")
 	env.AddYesFlag(flags)
 	_ = cmd.MarkFlagFilename("file") // fails only for unknown flags
-	cmdutil.CompleteValues(cmd, "format", []string{"yaml", "json", "toml", "env"})
+	cmdutil.CompleteValues(cmd, "format", formatNames())
 	return env.Command(cmd, []string{"value", "json"}, func(ctx context.Context, _ []string) error {
 		if err := cmdutil.CheckWritePrefix(flags, opts.prefix); err != nil {
 			return err
@@ -82,7 +89,7 @@ func noFileArguments(cmd *cobra.Command, args []string) error {
 	}
 	hint := "Specify the directory or file with -f."
 	if cmd.Flags().Changed("file") {
-		hint = "-f accepts one directory or file. Apply each file separately, with its own --prefix or --name."
+		hint = "Write -f before each directory or file."
 	}
 	return cmdutil.Usage(fmt.Errorf("unexpected argument %q; nothing was written", args[0]), hint)
 }
@@ -91,7 +98,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	if o.check && o.dryRun {
 		return cmdutil.Usagef("--check and --dry-run cannot be combined")
 	}
-	entries, err := readConfiguration(env.Streams, o)
+	entries, err := o.read(env.Streams)
 	if err != nil {
 		return err
 	}
@@ -100,7 +107,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 			cmdutil.Printable([]byte(o.prefix+entries[0].Key)))
 	}
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
-		p, err := apply.New(ctx, s, apply.Request{Prefix: o.prefix, Entries: entries, Name: o.name, Prune: o.prune})
+		p, err := apply.New(ctx, s, apply.Request{Prefix: o.prefix, Entries: entries, Name: o.name, Prune: o.prune, Adopt: o.adopt})
 		if err != nil {
 			return err
 		}
@@ -116,73 +123,6 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	})
 }
 
-func readConfiguration(std cmdutil.Streams, o *applyOptions) ([]configfile.Entry, error) {
-	entries, err := readEntries(std, o)
-	if err == nil && len(entries) == 0 {
-		err = cmdutil.Usage(fmt.Errorf("%s contains no values; nothing was done", o.file),
-			"Check the path. 'concord del --prefix' deletes all keys with a prefix.")
-	}
-	return entries, err
-}
-
-func readEntries(std cmdutil.Streams, o *applyOptions) ([]configfile.Entry, error) {
-	var data []byte
-	format := configfile.Format(o.format)
-	switch info, err := os.Stat(o.file); {
-	case o.file == "":
-		return nil, cmdutil.Usage(errors.New("missing flag --file"), "Specify a directory or file with -f.")
-	case format != "" && !slices.Contains(configfile.Formats, format):
-		return nil, cmdutil.Usagef("invalid value %q for --format: must be yaml, json, toml or env", o.format)
-	case o.file == "-":
-		if format == "" {
-			return nil, cmdutil.Usagef("standard input has no file name; specify its format with --format")
-		}
-		if data, err = configfile.ReadAll(std.In, configfile.MaxBytes); err != nil {
-			return nil, fmt.Errorf("read standard input: %w", err)
-		}
-	case err != nil:
-		return nil, err
-	case info.IsDir():
-		dir, err := configfile.ReadDirectory(o.file)
-		if len(dir.Ignored) > 0 {
-			fmt.Fprintf(std.Err, "ignored hidden and temporary files: %s\n", strings.Join(dir.Ignored, ", "))
-		}
-		if len(dir.Empty) > 0 {
-			fmt.Fprintf(std.Err, "ignored empty directories: %s\n", strings.Join(dir.Empty, ", "))
-		}
-		warnOfMarks(std, dir.Entries)
-		return dir.Entries, err
-	case info.Size() > configfile.MaxBytes:
-		return nil, cmdutil.Usagef("%s has %d bytes; the maximum is %d", o.file, info.Size(), int64(configfile.MaxBytes))
-	default:
-		if format == "" {
-			if format, err = configfile.FormatOf(o.file); err != nil {
-				return nil, cmdutil.Usage(err, "Rename the file, or specify its format with --format.")
-			}
-		}
-		if data, err = readFile(o.file); err != nil {
-			return nil, err
-		}
-	}
-	file, err := configfile.Parse(format, data)
-	if err != nil {
-		return nil, cmdutil.Usage(fmt.Errorf("%s: %w", o.file, err), "Correct the file. Nothing was written.")
-	}
-	for _, warning := range file.Warnings {
-		fmt.Fprintf(std.Err, "warning: %s: %s\n", o.file, warning)
-	}
-	return file.Entries, nil
-}
-
-func readFile(path string) ([]byte, error) {
-	in, closeFile, err := cmdutil.OpenInput(path)
-	if err != nil {
-		return nil, err
-	}
-	defer closeFile()
-	return configfile.ReadAll(in, configfile.MaxBytes)
-}
-
 func explainPlan(std cmdutil.Streams, p *apply.Plan) {
 	for _, key := range p.Retained {
 		fmt.Fprintf(std.Err, "not deleted: %s, because another client has changed it\n", cmdutil.Printable([]byte(key)))
@@ -192,6 +132,9 @@ func explainPlan(std cmdutil.Streams, p *apply.Plan) {
 	}
 	for _, key := range p.Adopted {
 		fmt.Fprintf(std.Err, "note: %s is unchanged, and moves from another configuration to this one\n", cmdutil.Printable([]byte(key)))
+	}
+	for _, key := range p.TakenOver {
+		fmt.Fprintf(std.Err, "note: this configuration adopts %s\n", cmdutil.Printable([]byte(key)))
 	}
 	if p.NoOtherRecords {
 		fmt.Fprintf(std.Err, "note: without permission to read the keys %sapply/*, --prune also deletes keys that other configurations contain\n",
@@ -295,19 +238,4 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s kv.Store, p *apply.Plan
 	}
 	fmt.Fprintf(env.Err, "OK, revision %d\n", revision)
 	return nil
-}
-
-// warnOfMarks warns of byte-order marks: editors hide them, and few programs expect them in values.
-func warnOfMarks(std cmdutil.Streams, files []configfile.Entry) {
-	var marked []string
-	for _, f := range files {
-		if start := string(f.Value[:min(3, len(f.Value))]); start == "\uFEFF" || strings.HasPrefix(start, "\xff\xfe") ||
-			strings.HasPrefix(start, "\xfe\xff") {
-			marked = append(marked, f.Source)
-		}
-	}
-	if len(marked) > 0 {
-		fmt.Fprintf(std.Err, "warning: %d files start with a byte-order mark, for example %s. "+
-			"Their values contain the mark; save text files as UTF-8 without a mark\n", len(marked), marked[0])
-	}
 }

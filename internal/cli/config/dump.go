@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&prefix, "prefix", "", "write only the keys that start with this prefix")
 	env.AddStateFlags(flags, &rev)
-	env.Command(cmd, []string{"yaml", "json", "toml", "env", "jsonl"}, func(ctx context.Context, args []string) error {
+	env.Command(cmd, []string{"yaml", "json", "toml", "env", "properties", "jsonl"}, func(ctx context.Context, args []string) error {
 		if err := cmdutil.CheckKey("value of --prefix", prefix); err != nil {
 			return err
 		}
@@ -45,26 +46,43 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 		revision := kv.Revision(rev)
 		return env.WithState(ctx, &revision, func(ctx context.Context, s *client.Client) error {
 			r := cmdutil.NewPrefixReader(s, []byte(prefix), revision)
+			var err error
 			if len(args) == 0 && env.Format == "jsonl" {
-				return dumpLines(ctx, std, r)
+				err = dumpLines(ctx, std, r)
+			} else {
+				err = dumpEntries(ctx, &env.Printer, r, strings.Join(args, ""))
 			}
-			return dumpEntries(ctx, &env.Printer, r, strings.Join(args, ""))
+			if errors.Is(err, kv.ErrCompacted) && r.Revision != revision {
+				return cmdutil.WithHint(err, "The dump is incomplete. Run the command again, and write to a file instead of a slow pipe.")
+			}
+			return err
 		})
 	})
 	flags.Lookup("output").Usage += ". Ignored with DIR"
 	return cmd
 }
 
+// readAhead is the size of the lines that 'concord dump' collects before it prints them. The cluster can compact
+// the revision of the dump while a slow reader blocks the output.
+const readAhead = 16 << 20
+
 func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader) error {
+	var lines bytes.Buffer
 	for {
 		res, err := r.Next(ctx)
-		if err != nil || len(res.KVs) == 0 {
+		if err != nil {
 			return err
 		}
 		for i := range res.KVs {
-			if err := cmdutil.PrintJSONLine(std.Out, cmdutil.ToJSONKeyValue(&res.KVs[i], res.Time, true)); err != nil {
+			if err := cmdutil.PrintJSONLine(&lines, cmdutil.ToJSONKeyValue(&res.KVs[i], res.Time, true)); err != nil {
 				return err
 			}
+		}
+		if len(res.KVs) > 0 && lines.Len() < readAhead {
+			continue
+		}
+		if _, err := lines.WriteTo(std.Out); err != nil || len(res.KVs) == 0 {
+			return err
 		}
 	}
 }

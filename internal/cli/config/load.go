@@ -22,11 +22,13 @@ const loadHelp = `Write keys from a file with one JSON object per line, for exam
 UTF-8 are in the fields key_base64 and value_base64, in base64. If a value is not a text
 but, for example, an object, it is stored as JSON. The fields lease and ttl_ms are optional.
 
+The file can also be the output of 'consul kv export'. The flags of its keys are not stored.
+
 The command first checks the whole file. If a line is invalid, it reports the line and
 writes nothing. Then it writes the keys with many transactions, so the keys have different
 revisions. After an interruption, run the same command again: it continues after the last
-written line. If the lines come from a pipe, the command cannot check them first, and cannot
-continue after an interruption.`
+written line, and repeats the lines whose keys were deleted or changed in the meantime. If the
+lines come from a pipe, the command cannot check them first, and cannot continue.`
 
 type loadOptions struct {
 	prefix       string
@@ -38,7 +40,7 @@ func NewLoadCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var opts loadOptions
 	cmd := &cobra.Command{
-		Use: "load FILE", Short: "Write any number of keys from JSON lines",
+		Use: "load FILE", Short: "Write any number of keys from JSON lines or an export of Consul",
 		Long: loadHelp, Args: cobra.ExactArgs(1),
 		Example: "  concord load keys.jsonl\n  concord dump -o jsonl | concord load - --endpoints 10.0.0.1:2379",
 	}
@@ -102,6 +104,9 @@ func runLoad(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in io.Re
 }
 
 func printLoad(printer *cmdutil.Printer, sum *load.Summary) error {
+	if sum.Flagged > 0 {
+		fmt.Fprintf(printer.Err, "warning: %d keys have flags in Consul, which Concord does not store\n", sum.Flagged)
+	}
 	if printer.Format == "json" {
 		return cmdutil.PrintJSON(printer.Out,
 			map[string]int64{"lines": sum.Lines, "written": sum.Written, "continued": sum.Continued, "reserved": sum.Reserved})

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -27,6 +28,8 @@ starts with the prefix as an environment variable. The name of the variable is t
 the key in upper case, with _ instead of all characters except letters and digits: with the
 prefix app/, the key app/db/host is the variable DB_HOST. With --files, the command writes
 each key to a file in a directory instead.
+
+Repeat --prefix to merge several prefixes. If they contain the same name, the later one wins.
 
 After a change of the keys, the command restarts the program. With --signal, it sends a
 signal to the program instead. It first waits for a random time, so that not all machines
@@ -43,9 +46,11 @@ The command returns the exit code of the program. Additional exit codes:
   127  the program was not found`
 
 type runOptions struct {
-	prefix, files, signal string
-	keepNames             bool
-	randomDelay, grace    time.Duration
+	prefixes           layers
+	files, signal      string
+	access             accessFlags
+	keepNames          bool
+	randomDelay, grace time.Duration
 }
 
 // NewRunCommand returns the command 'concord run'.
@@ -60,15 +65,16 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // flags after PROGRAM belong to the program
-	flags.StringVar(&opts.prefix, "prefix", "", "use the keys that start with this prefix")
+	flags.Var(&opts.prefixes, "prefix", "use the keys that start with this prefix; can be repeated")
 	flags.StringVar(&opts.files, "files", "", "write each key to a file in this directory, which belongs to the command")
+	opts.access.addFlags(flags, "the files of --files", "0600")
 	flags.BoolVar(&opts.keepNames, "keep-names", false, "use the rest of each key as the name of its variable, without changes")
 	flags.StringVar(&opts.signal, "signal", "", "send this signal after a change, for example HUP, and do not restart the program")
 	flags.DurationVar(&opts.randomDelay, "random-delay", 5*time.Second, "after a change, wait for a random time up to this limit")
 	flags.DurationVar(&opts.grace, "grace", 10*time.Second, "time from SIGTERM to SIGKILL when the program is restarted")
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := cmdutil.CheckFlagsNotEmpty(flags, "files", "signal"); err != nil {
+		if err := cmdutil.CheckFlagsNotEmpty(flags, "files", "signal", "mode", "owner"); err != nil {
 			return err
 		}
 		return runProgram(cmd.Context(), env, &opts, args)
@@ -78,23 +84,35 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 
 func (o *runOptions) check() error {
 	switch {
-	case o.prefix == "":
+	case slices.Contains(o.prefixes, "") && len(o.prefixes) > 1:
+		return cmdutil.Usage(errors.New("a value of --prefix is empty"), "Check that the variable in the command is set.")
+	case o.prefixes.String() == "":
 		return cmdutil.Usage(errors.New("missing flag --prefix"), "Specify the start of the keys, for example --prefix app/.")
 	case o.randomDelay < 0 || o.grace <= 0:
 		return cmdutil.Usagef("invalid duration: --random-delay must not be negative, and --grace must be positive")
 	case o.files != "" && o.keepNames:
 		return cmdutil.Usagef("--files and --keep-names cannot be combined")
+	case o.files == "" && o.access != (accessFlags{}):
+		return cmdutil.Usagef("--mode and --owner require --files")
 	}
-	return cmdutil.CheckKey("value of --prefix", o.prefix)
+	for _, prefix := range o.prefixes {
+		if err := cmdutil.CheckKey("value of --prefix", prefix); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []string) error {
 	if err := o.check(); err != nil {
 		return err
 	}
+	access, err := o.access.parse()
+	if err != nil {
+		return err
+	}
 	var reload os.Signal
 	if o.signal != "" {
-		var err error
 		if reload, err = parseSignal(o.signal); err != nil {
 			return err
 		}
@@ -104,25 +122,27 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
 	}
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
-		keys, stop, err := followKeys(ctx, s, o.prefix, env.Err)
-		if err != nil {
+		r := runner{
+			std: env.Streams, runOptions: o, keys: follow.NewTracker(s), program: program, reload: reload, signals: make(chan os.Signal, 1),
+			dir: configfile.Files{Dir: o.files, Access: access}, noted: map[string]bool{},
+		}
+		defer r.keys.Close()
+		if r.entries, _, err = r.read(ctx); err != nil {
 			return err
 		}
-		defer stop()
-		defer cmdutil.ReportOutages(ctx, env.Err, s, []byte(o.prefix))()
-		r := runner{std: env.Streams, runOptions: o, keys: keys, program: program, reload: reload, signals: make(chan os.Signal, 1)}
-		if r.entries, _, err = keys.entries(); err != nil {
-			return err
-		}
+		defer cmdutil.ReportOutages(ctx, env.Err, s, []byte(o.prefixes[0]))()
 		return r.run(ctx)
 	})
 }
 
-// runner runs a program with the keys of a prefix.
+// runner runs a program with the keys of its prefixes.
 type runner struct {
 	std cmdutil.Streams
 	*runOptions
-	keys    *runKeys
+	keys *follow.Tracker
+	dir  configfile.Files
+	// noted contains the keys whose escaped file names were reported.
+	noted   map[string]bool
 	program []string
 	reload  os.Signal      // the value of --signal
 	signals chan os.Signal // for the program
@@ -187,28 +207,38 @@ func (r *runner) run(ctx context.Context) error {
 // follow waits for changes of the keys. After a change, it either sends a signal to the user's
 // program, or calls the function stop so that the program restarts.
 func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
-	for r.awaitChange(ctx) {
-		entries, revision, err := r.keys.entries()
+	for problems := (problemLog{out: r.std.Err}); r.awaitChange(ctx); {
+		entries, revision, err := r.read(ctx)
 		if err == nil {
 			_, err = r.environment(entries)
 		}
-		if err != nil {
-			fmt.Fprintf(r.std.Err, "concord run: the program continues with the old configuration: %v\n", err)
+		switch {
+		case ctx.Err() != nil:
+			r.keys.SetChanged() // for the next start of the program
+			return
+		case err == nil:
+			problems.clear()
+		case kv.CodeOf(err) == kv.Unavailable: // cmdutil.ReportOutages reports it
+			continue
+		case errors.As(err, new(*readError)):
+			problems.printf("concord run: the new configuration cannot be read yet; the program continues: %v", err)
+			continue
+		default:
+			problems.printf("concord run: the program continues with the old configuration: %v", err)
 			continue
 		}
-		if slices.EqualFunc(entries, r.entries, func(a, b configfile.Entry) bool {
-			return a.Key == b.Key && string(a.Value) == string(b.Value)
-		}) {
+		if maps.Equal(r.received(entries), r.received(r.entries)) {
 			continue
 		}
-		r.entries = entries
-		if r.signal == "" {
+		old := r.entries
+		if r.entries = entries; r.signal == "" {
 			fmt.Fprintf(r.std.Err, "concord run: restart after a change at revision %d\n", revision)
 			stop(errRestart)
 			return
 		}
 		if err := r.writeFiles(); err != nil {
 			fmt.Fprintf(r.std.Err, "concord run: %v\n", err)
+			r.entries = old // so that the next change writes the files again
 			continue
 		}
 		select {
@@ -218,15 +248,31 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 	}
 }
 
+// received returns the values of the program by the names of their variables or files.
+func (r *runner) received(entries []configfile.Entry) map[string]string {
+	values := map[string]string{}
+	for _, e := range entries {
+		values[r.nameOf(e)] = string(e.Value)
+	}
+	return values
+}
+
+func (r *runner) nameOf(e configfile.Entry) string {
+	if r.keepNames || r.files != "" {
+		return e.Key
+	}
+	return variableName(e.Key)
+}
+
 // awaitChange waits for a change of the keys, and then for the random delay. It returns false if ctx ends first.
 func (r *runner) awaitChange(ctx context.Context) bool {
 	select {
-	case <-r.keys.changed:
+	case <-r.keys.Changed():
 	case <-ctx.Done():
 		return false
 	}
 	if !retry.Sleep(ctx, rand.N(r.randomDelay+1)) || ctx.Err() != nil {
-		r.keys.setChanged() // for the next start of the program
+		r.keys.SetChanged() // for the next start of the program
 		return false
 	}
 	return true
@@ -236,28 +282,34 @@ func (r *runner) awaitChange(ctx context.Context) bool {
 // the keys are valid file names.
 func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	if r.files != "" {
-		return nil, configfile.CheckNames(entries)
+		names, err := r.dir.Names(entries)
+		for i, name := range names {
+			if e := entries[i]; name != e.Key && !r.noted[e.Key] {
+				r.noted[e.Key] = true
+				fmt.Fprintf(r.std.Err, "note: the file of the key %s has the name %s\n",
+					cmdutil.Printable([]byte(e.Source)), cmdutil.Printable([]byte(name)))
+			}
+		}
+		return nil, err
 	}
 	variables := map[string]string{} // from each variable to its key
-	values := map[string]string{}
+	layer := map[string]string{}     // from each variable to the prefix of its key
 	for _, e := range entries {
-		name, key := e.Key, cmdutil.Printable([]byte(r.prefix+e.Key))
-		if !r.keepNames {
-			name = variableName(name)
-		}
+		name, key := r.nameOf(e), cmdutil.Printable([]byte(e.Source))
 		switch other, exists := variables[name]; {
 		case !configfile.VariableName.MatchString(name):
 			return nil, cmdutil.WithHint(fmt.Errorf("key %s: %q is not a valid name of an environment variable", key, name),
 				"Use letters, digits and _, and no digit at the start, or use --files.")
-		case exists:
+		case exists && layer[name] == prefixOf(e):
 			return nil, cmdutil.WithHint(fmt.Errorf("the keys %s and %s are the same environment variable %s", other, key, name),
 				"Rename a key, or use --files.")
 		case strings.Contains(string(e.Value), "\x00"):
 			return nil, cmdutil.WithHint(fmt.Errorf("key %s: an environment variable cannot contain a zero byte", key), "Use --files.")
 		}
-		variables[name], values[name] = key, string(e.Value)
+		variables[name], layer[name] = key, prefixOf(e)
 	}
 	var env []string
+	values := r.received(entries)
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		env = append(env, name+"="+values[name])
 	}
@@ -281,11 +333,11 @@ func (r *runner) writeFiles() error {
 	if r.files == "" {
 		return nil
 	}
-	write := configfile.ReplaceDirectory // the program is not running
+	write := r.dir.Replace // the program is not running
 	if r.signal != "" {
-		write = configfile.SwitchDirectory
+		write = r.dir.Switch
 	}
-	err := write(r.files, r.entries)
+	err := write(r.entries)
 	if errors.Is(err, configfile.ErrNotEmpty) {
 		return cmdutil.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
 	}

@@ -27,6 +27,8 @@ type Request struct {
 	// are not in Entries. A key is retained if another client has changed it since then, or if another
 	// configuration contains it.
 	Prune bool
+	// Adopt makes the configuration the owner of the keys in Entries that exist already, as if it had created them.
+	Adopt bool
 }
 
 // Change is the change of one key.
@@ -50,6 +52,8 @@ type Plan struct {
 	// Adopted contains the unchanged keys that another configuration has created. The plan writes their
 	// values again, so that the other configuration cannot prune them.
 	Adopted []string
+	// TakenOver contains the existing keys that the configuration owns only because of [Request.Adopt].
+	TakenOver []string
 	// Released contains the keys that [Request.Prune] would delete, but that another configuration contains.
 	Released []string
 	// NoRecord is true if the caller has no permission to read the stored list of created keys.
@@ -58,6 +62,7 @@ type Plan struct {
 	// other configurations contain them.
 	NoOtherRecords bool
 
+	adopt   bool
 	record  *record
 	others  otherRecords
 	compare []kv.Compare
@@ -75,8 +80,8 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 		}
 	}
 	record, err := loadRecord(ctx, s, r.Name, r.Prefix)
-	p := &Plan{record: record, others: otherRecords{store: s, except: record.key}}
-	if kv.CodeOf(err) == kv.PermissionDenied && err != nil && !r.Prune {
+	p := &Plan{adopt: r.Adopt, record: record, others: otherRecords{store: s, except: record.key}}
+	if kv.CodeOf(err) == kv.PermissionDenied && err != nil && !r.Prune && !r.Adopt {
 		p.NoRecord = true
 	} else if err != nil {
 		return nil, fmt.Errorf("read the list of keys that the configuration has created: %w", err)
@@ -125,6 +130,10 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		}
 		adopted = slices.Contains(versions, applyrecord.VersionOf(current))
 	}
+	takenOver := p.adopt && current != nil && !adopted && p.record.keys[key].Version != applyrecord.VersionOf(current)
+	if takenOver {
+		owned, p.TakenOver = true, append(p.TakenOver, key)
+	}
 	if current != nil {
 		change.Old, change.Temporary = append([]byte{}, current.Value...), current.Lease != 0 || current.Expires != 0
 	}
@@ -132,6 +141,10 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		p.Changes = append(p.Changes, change)
 	} else {
 		p.Unchanged++
+		if takenOver { // without a write, which would restart the programs that watch the key
+			p.record.adopt(current)
+			p.compare = append(p.compare, unchanged(key, current.ModRevision))
+		}
 		if !adopted {
 			return nil
 		}

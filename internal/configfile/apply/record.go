@@ -68,6 +68,12 @@ func (r *record) written(key string, before *kv.KeyValue, owned bool) {
 	}
 }
 
+// adopt adds an existing key that the plan does not write.
+func (r *record) adopt(k *kv.KeyValue) {
+	r.keys[string(k.Key)] = applyrecord.Entry{Key: k.Key, Version: applyrecord.VersionOf(k), PrefixBytes: new(len(r.prefix))}
+	r.moved = true
+}
+
 func (r *record) sorted() []string { return slices.Sorted(maps.Keys(r.keys)) }
 
 // op returns the operation that stores the list of created keys. If the list is empty, the

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,19 +37,60 @@ func (l *lane) run(ctx context.Context, input <-chan item) error {
 		}
 	}
 	l.index = map[string]int{}
+	earlier := earlierImport{done: l.done, revision: l.revision}
 	for it := range input {
-		if it.number <= l.done {
-			l.loader.count(func(s *Summary) { s.Continued++ })
-			continue
+		var err error
+		if it.number <= earlier.done {
+			earlier.items, earlier.bytes = append(earlier.items, it), earlier.bytes+len(it.op.Value)
 		}
-		if err := l.add(ctx, it); err != nil {
+		if it.number > earlier.done || len(earlier.items) == batchOps || earlier.bytes > batchBytes {
+			err = l.repair(ctx, &earlier)
+		}
+		if err == nil && it.number > earlier.done {
+			err = l.add(ctx, it)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	if ctx.Err() != nil {
-		return ctx.Err()
+	if err := cmp.Or(ctx.Err(), l.repair(ctx, &earlier)); err != nil {
+		return err
 	}
 	return l.flush(ctx)
+}
+
+// earlierImport is the progress of an interrupted import of the same input.
+type earlierImport struct {
+	done     int
+	revision kv.Revision // of its last write
+	items    []item      // that it has written, and whose keys are not checked yet
+	bytes    int
+}
+
+// repair writes the items of e again whose keys were deleted or changed after the interruption. Such a write is
+// itself a change, so the later lines with the same key are also written again.
+func (l *lane) repair(ctx context.Context, e *earlierImport) error {
+	if len(e.items) == 0 {
+		return nil
+	}
+	keys := make([][]byte, len(e.items))
+	for i := range e.items {
+		keys[i] = e.items[i].op.Key
+	}
+	current, err := kv.GetKeys(ctx, l.loader.store, 0, keys...)
+	unreadable := err != nil && kv.CodeOf(err) == kv.PermissionDenied
+	if err != nil && !unreadable {
+		return fmt.Errorf("read the keys of an earlier import: %w", err)
+	}
+	for i, it := range e.items {
+		if !unreadable && current.KVs[i] != nil && current.KVs[i].ModRevision <= e.revision {
+			l.loader.count(func(s *Summary) { s.Continued++ })
+		} else if err := l.add(ctx, it); err != nil {
+			return err
+		}
+	}
+	e.items, e.bytes = e.items[:0], 0
+	return nil
 }
 
 // readRecord reads from the store the number of the last input line that this writer has written.
@@ -168,5 +210,5 @@ func (l *lane) lineError(err error) error {
 			largest = it
 		}
 	}
-	return &LineError{Line: largest.number, Err: err}
+	return &LineError{Line: largest.line, Err: err}
 }

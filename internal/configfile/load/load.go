@@ -38,6 +38,8 @@ type Summary struct {
 	Lines, Written, Continued int64
 	// Reserved is the number of lines that were ignored, because their key starts with [kv.ReservedPrefix].
 	Reserved int64
+	// Flagged is the number of keys of Consul that were written without their flags.
+	Flagged int64
 }
 
 // Check reads the whole input and returns the number of lines, and an ID of the content for [Request]. An
@@ -47,18 +49,15 @@ func Check(ctx context.Context, r io.Reader, prefix string) (lines int64, id str
 	fmt.Fprintf(hash, "%d %q ", lanes, prefix)
 	s := newScanner(io.TeeReader(r, hash))
 	for ; ; lines++ {
-		data, number, err := s.next()
+		_, err := s.next()
 		if errors.Is(err, io.EOF) {
 			return lines, hex.EncodeToString(hash.Sum(nil)[:12]), nil
 		}
-		if err == nil {
-			_, err = parseLine(data)
-		}
-		if err == nil && number%1000 == 0 {
+		if err == nil && lines%1000 == 0 {
 			err = ctx.Err()
 		}
 		if err != nil {
-			return lines, "", &LineError{Line: number, Err: err}
+			return lines, "", err
 		}
 	}
 }
@@ -78,10 +77,12 @@ const (
 	batchLines = 1000
 )
 
-// item is a line with its put.
+// item is a line, or an element of a list, with its put.
 type item struct {
-	number int
-	op     kv.Op
+	number  int // increases with each item
+	line    int
+	op      kv.Op
+	flagged bool
 }
 
 // Run writes the keys of all input lines to the store. If r.ID is set, Run continues an earlier
@@ -128,17 +129,14 @@ func (l *loader) read(ctx context.Context, in io.Reader, inputs *[lanes]chan ite
 		}
 	}()
 	for s := newScanner(in); ; {
-		data, number, err := s.next()
+		it, err := s.next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		var op kv.Op
-		if err == nil {
-			op, err = parseLine(data)
-		}
 		if err != nil {
-			return &LineError{Line: number, Err: err}
+			return err
 		}
+		op := &it.op
 		op.Key = append([]byte(l.request.Prefix), op.Key...)
 		if l.request.IgnoreLeases {
 			op.Lease = 0
@@ -148,6 +146,8 @@ func (l *loader) read(ctx context.Context, in io.Reader, inputs *[lanes]chan ite
 			s.Lines++
 			if reserved {
 				s.Reserved++
+			} else if it.flagged {
+				s.Flagged++
 			}
 		})
 		if reserved {
@@ -156,7 +156,7 @@ func (l *loader) read(ctx context.Context, in io.Reader, inputs *[lanes]chan ite
 		hash := fnv.New32a()
 		_, _ = hash.Write(op.Key) // never fails
 		select {
-		case inputs[hash.Sum32()%lanes] <- item{number, op}:
+		case inputs[hash.Sum32()%lanes] <- it:
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -1,5 +1,5 @@
-// Package load imports keys from JSON lines into a store, in parallel transactions. An interrupted
-// import can be continued, and it then writes no key twice.
+// Package load imports keys from JSON lines or an export of Consul into a store, in parallel transactions. An
+// interrupted import can be continued, and it then writes no key twice.
 package load
 
 import (
@@ -153,8 +153,7 @@ func checkFields(data []byte) error {
 func lineError(data []byte, err error) error {
 	var syntax *json.SyntaxError
 	if bytes.HasPrefix(data, []byte("[")) {
-		return errors.New(`the input is a JSON list; write one object per line, for example with: jq -c '.[]'. ` +
-			`For the output of 'consul kv export', use: jq -c '.[] | {key, value_base64: (.value // "")}'`)
+		return errors.New(`the input is a JSON list after other lines; load the output of 'consul kv export' from its own file`)
 	}
 	if bytes.HasPrefix(data, []byte("```")) {
 		return errors.New("the line with ``` is from a Markdown document; delete it")
@@ -173,14 +172,16 @@ func lineError(data []byte, err error) error {
 
 type scanner struct {
 	in     *bufio.Reader
-	number int
+	number int // of the lines that were read completely
 	utf16  bool
+	export bool // the input is a JSON list
+	items  int
 }
 
 func newScanner(r io.Reader) *scanner {
 	in := bufio.NewReaderSize(r, 256<<10)
 	start, _ := in.Peek(2)
-	utf16 := slices.Contains([]string{"{\x00", "\xff\xfe", "\xfe\xff"}, string(start))
+	utf16 := slices.Contains([]string{"{\x00", "[\x00", "\xff\xfe", "\xfe\xff"}, string(start))
 	fallback := encoding.Nop.NewDecoder()
 	if utf16 { // for an input without a byte-order mark
 		fallback = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewDecoder()
@@ -188,17 +189,52 @@ func newScanner(r io.Reader) *scanner {
 	return &scanner{in: bufio.NewReaderSize(transform.NewReader(in, unicode.BOMOverride(fallback)), 256<<10), utf16: utf16}
 }
 
-// next returns the next line that is not blank, with its number. At the end it returns [io.EOF].
-func (s *scanner) next() (data []byte, number int, err error) {
+var errZeroByte = errors.New("the line contains a zero byte; the input is not a text file")
+
+// next returns the next put. At the end it returns [io.EOF], and otherwise a [LineError].
+func (s *scanner) next() (it item, err error) {
+	if s.items == 0 {
+		c, err := s.skipSpace()
+		if err != nil {
+			return it, atLine(s.number+1, err)
+		}
+		s.export = c == '['
+	}
+	read := s.nextLine
+	if s.export {
+		read = s.nextElement
+	}
+	data, line, err := read()
+	s.items++
+	it.line, it.number = line, line
+	switch {
+	case err != nil:
+	case s.utf16 && bytes.Contains(data, []byte(string(utf8.RuneError))): // the decoder's result for an incomplete character
+		err = errors.New("the line contains an incomplete UTF-16 character or U+FFFD; save the file with the encoding UTF-8")
+	case s.export:
+		it.number = s.items // a line can contain several
+		it.op, it.flagged, err = parseExportEntry(data)
+	default:
+		it.op, err = parseLine(data)
+	}
+	return it, atLine(line, err)
+}
+
+func atLine(line int, err error) error {
+	if err == nil || errors.Is(err, io.EOF) {
+		return err
+	}
+	return &LineError{Line: line, Err: err}
+}
+
+// nextLine returns the next line that is not blank, with its number. At the end it returns [io.EOF].
+func (s *scanner) nextLine() (data []byte, number int, err error) {
 	for len(data) == 0 {
 		if err != nil {
 			return nil, s.number, err
 		}
 		data, err = s.line(configfile.MaxBytes)
 		data = bytes.TrimSpace(data)
-	}
-	if s.utf16 && bytes.Contains(data, []byte(string(utf8.RuneError))) { // the decoder's result for an incomplete character
-		return nil, s.number, errors.New("the line contains an incomplete UTF-16 character or U+FFFD; save the file with the encoding UTF-8")
 	}
 	return data, s.number, nil
 }
@@ -212,7 +248,7 @@ func (s *scanner) line(limit int) (data []byte, err error) {
 		case len(part) > limit-len(data):
 			return nil, fmt.Errorf("the line has more than %d bytes", limit)
 		case bytes.IndexByte(part, 0) >= 0:
-			return nil, errors.New("the line contains a zero byte; the input is not a text file")
+			return nil, errZeroByte
 		case errors.Is(err, bufio.ErrBufferFull):
 			data = append(data, part...)
 		case err != nil && !errors.Is(err, io.EOF):

@@ -1,0 +1,70 @@
+package config
+
+import (
+	"io/fs"
+	"os/user"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/configfile"
+)
+
+// layers is the value of a text flag that can be repeated. A value that occurs twice counts at its last position.
+type layers []string
+
+func (l *layers) Set(value string) error {
+	*l = append(slices.DeleteFunc(*l, func(earlier string) bool { return earlier == value }), value)
+	return nil
+}
+
+func (l *layers) String() string             { return strings.Join(*l, ",") }
+func (l *layers) Type() string               { return "string" }
+func (l *layers) Append(value string) error  { return l.Set(value) }
+func (l *layers) GetSlice() []string         { return *l }
+func (l *layers) Replace(all []string) error { *l = all; return nil }
+
+// accessFlags are the flags --mode and --owner.
+type accessFlags struct{ mode, owner string }
+
+func (f *accessFlags) addFlags(flags *pflag.FlagSet, files, defaultMode string) {
+	flags.StringVar(&f.mode, "mode", "", "permissions of "+files+", in octal (default: "+defaultMode+")")
+	flags.StringVar(&f.owner, "owner", "", "owner of "+files+": USER, USER:GROUP or :GROUP, as names or numbers")
+}
+
+func (f *accessFlags) parse() (a configfile.Access, err error) {
+	if f.mode != "" {
+		mode, err := strconv.ParseUint(strings.TrimPrefix(f.mode, "0o"), 8, 32)
+		if err != nil || mode > 0o777 || mode&0o400 == 0 {
+			return a, cmdutil.Usagef("invalid value %q for --mode: must be an octal number from 0400 to 0777, for example 0640", f.mode)
+		}
+		a.Mode = new(fs.FileMode(mode))
+	}
+	name, group, _ := strings.Cut(f.owner, ":")
+	if a.UID, err = ownerID(name, user.Lookup, func(u *user.User) string { return u.Uid }); err == nil {
+		a.GID, err = ownerID(group, user.LookupGroup, func(g *user.Group) string { return g.Gid })
+	}
+	if err != nil {
+		return a, cmdutil.Usagef("invalid value %q for --owner: %v", f.owner, err)
+	}
+	return a, nil
+}
+
+// ownerID returns the number of a user or group, or nil for an empty name.
+func ownerID[T any](name string, lookup func(string) (T, error), id func(T) string) (*int, error) {
+	if name == "" {
+		return nil, nil
+	}
+	if strings.Trim(name, "0123456789") != "" {
+		found, err := lookup(name)
+		if err != nil {
+			return nil, err
+		}
+		name = id(found)
+	}
+	n, err := strconv.ParseUint(name, 10, 32)
+	return new(int(n)), err
+}

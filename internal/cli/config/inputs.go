@@ -1,0 +1,177 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/configfile"
+)
+
+// inputs are the flags that select the files of 'concord apply'.
+type inputs struct {
+	files     layers
+	documents []string
+	format    string
+}
+
+func formatNames() (names []string) {
+	for _, format := range configfile.Formats {
+		names = append(names, string(format))
+	}
+	return names
+}
+
+func (in *inputs) check() error {
+	if in.format == "jsonc" {
+		in.format = string(configfile.JSON)
+	}
+	switch {
+	case len(in.files) == 0 || slices.Contains(in.files, ""):
+		return cmdutil.Usage(errors.New("missing flag --file, or its value is empty"), "Specify a directory or file with -f.")
+	case in.format != "" && !slices.Contains(formatNames(), in.format):
+		return cmdutil.Usagef("invalid value %q for --format: must be %s", in.format, cmdutil.OneOf(formatNames()))
+	}
+	for _, d := range in.documents {
+		if err := configfile.Selector(d).Check(); err != nil {
+			return cmdutil.Usagef("invalid value for --document: %v", err)
+		}
+	}
+	return nil
+}
+
+// read returns the merged entries of all inputs. An input without values is an error: it is often the result of
+// a failed command, and --prune would delete its keys.
+func (in *inputs) read(std cmdutil.Streams) (merged []configfile.Entry, _ error) {
+	if err := in.check(); err != nil {
+		return nil, err
+	}
+	matched := map[string]bool{}
+	for _, path := range in.files {
+		documents, err := in.readDocuments(std, path)
+		if err == nil {
+			documents, err = in.selectDocuments(path, documents, matched)
+		}
+		if err != nil {
+			return nil, err
+		}
+		all, values := [][]configfile.Entry{merged}, 0
+		for _, d := range documents {
+			for _, warning := range d.Warnings {
+				fmt.Fprintf(std.Err, "warning: %s: %s\n", path, warning)
+			}
+			all, values = append(all, d.Entries), values+len(d.Entries)
+		}
+		if values == 0 {
+			return nil, cmdutil.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
+				"Check the path. 'concord del --prefix' deletes all keys with a prefix.")
+		}
+		merged = configfile.Merge(all...)
+	}
+	for _, d := range in.documents {
+		if !matched[d] {
+			return nil, cmdutil.Usagef("--document %s selects no document; nothing was done", cmdutil.ShellQuote(d))
+		}
+	}
+	return merged, nil
+}
+
+// selectDocuments returns the only document of a file, or those that --document selects. It adds the
+// values of --document that select one to matched.
+func (in *inputs) selectDocuments(path string, all []configfile.Document, matched map[string]bool) ([]configfile.Document, error) {
+	var selected []configfile.Document
+	for _, d := range in.documents {
+		found := configfile.Selector(d).Select(all)
+		matched[d], selected = matched[d] || len(found) > 0, append(selected, found...)
+	}
+	if len(all) < 2 {
+		return all, nil
+	}
+	if len(selected) > 0 {
+		return selected, nil
+	}
+	var lines []string
+	for _, d := range all[:min(len(all), 20)] {
+		lines = append(lines, strconv.Itoa(d.Line))
+	}
+	return nil, cmdutil.Usage(
+		fmt.Errorf("%s has %d documents, which start in the lines %s, and none is selected", path, len(all), strings.Join(lines, ", ")),
+		"Select documents with --document NUMBER or --document NAME=VALUE, for example --document 1. Nothing was written.")
+}
+
+func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.Document, error) {
+	var data []byte
+	format := configfile.Format(in.format)
+	switch info, err := os.Stat(path); {
+	case path == "-":
+		if format == "" {
+			return nil, cmdutil.Usagef("standard input has no file name; specify its format with --format")
+		}
+		if data, err = configfile.ReadAll(std.In, configfile.MaxBytes); err != nil {
+			return nil, fmt.Errorf("read standard input: %w", err)
+		}
+	case err != nil:
+		return nil, err
+	case info.IsDir():
+		return readDirectory(std, path)
+	case info.Size() > configfile.MaxBytes:
+		return nil, cmdutil.Usagef("%s has %d bytes; the maximum is %d", path, info.Size(), int64(configfile.MaxBytes))
+	default:
+		// With several inputs, --format is only for those whose name has no format.
+		named, err := configfile.FormatOf(path)
+		if err != nil && format == "" {
+			return nil, cmdutil.Usage(err, "Rename the file, or specify its format with --format.")
+		}
+		if err == nil && (format == "" || len(in.files) > 1) {
+			format = named
+		}
+		if data, err = readFile(path, configfile.MaxBytes); err != nil {
+			return nil, err
+		}
+	}
+	documents, err := configfile.ParseDocuments(format, data)
+	if err != nil {
+		return nil, cmdutil.Usage(fmt.Errorf("%s: %w", path, err), "Correct the file. Nothing was written.")
+	}
+	return documents, nil
+}
+
+func readDirectory(std cmdutil.Streams, path string) ([]configfile.Document, error) {
+	dir, err := configfile.ReadDirectory(path)
+	if len(dir.Ignored) > 0 {
+		fmt.Fprintf(std.Err, "ignored hidden and temporary files: %s\n", strings.Join(dir.Ignored, ", "))
+	}
+	if len(dir.Empty) > 0 {
+		fmt.Fprintf(std.Err, "ignored empty directories: %s\n", strings.Join(dir.Empty, ", "))
+	}
+	warnOfMarks(std, dir.Entries)
+	return []configfile.Document{{File: configfile.File{Entries: dir.Entries}}}, err
+}
+
+func readFile(path string, limit int64) ([]byte, error) {
+	in, closeFile, err := cmdutil.OpenInput(path)
+	if err != nil {
+		return nil, err
+	}
+	defer closeFile()
+	return configfile.ReadAll(in, limit)
+}
+
+// warnOfMarks warns of byte-order marks: editors hide them, and few programs expect them in values.
+func warnOfMarks(std cmdutil.Streams, files []configfile.Entry) {
+	var marked []string
+	for _, f := range files {
+		if start := string(f.Value[:min(3, len(f.Value))]); start == "\uFEFF" || strings.HasPrefix(start, "\xff\xfe") ||
+			strings.HasPrefix(start, "\xfe\xff") {
+			marked = append(marked, f.Source)
+		}
+	}
+	if len(marked) > 0 {
+		fmt.Fprintf(std.Err, "warning: %d files start with a byte-order mark, for example %s. "+
+			"Their values contain the mark; save text files as UTF-8 without a mark\n", len(marked), marked[0])
+	}
+}

@@ -1,0 +1,222 @@
+package config
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/render"
+	"github.com/concord-kv/concord/kv"
+)
+
+const templateHelp = `Render a Go template from keys and services into FILE, and again after each change, until
+the command is interrupted. All values are from one revision. For example:
+
+  upstream web {
+  {{- range service "web" }}
+      server {{ .Address }}:{{ .Port }};
+  {{- end }}
+  }
+  keepalive_timeout {{ keyOrDefault "nginx/keepalive" "65" }};
+
+The functions have the names and results of those of consul-template: key, keyOrDefault,
+keyExists, ls, tree, service, services, env, parseJSON, toJSON, parseYAML, toYAML and others.
+docs/CONFIGURATION.md lists them all.
+
+If the output differs from FILE, the command writes a temporary file, runs --check with it,
+replaces FILE atomically, and runs --reload. If a key is missing or cannot be read, or the
+check fails, FILE keeps its content. A failed check or reload is repeated until it succeeds.
+
+With --once or --dry-run, the exit code is 3 if a key is missing, and 1 if the check or the
+reload fails.`
+
+type templateOptions struct {
+	check, reload             string
+	access                    accessFlags
+	once, dryRun              bool
+	wait, maxWait, runTimeout time.Duration
+}
+
+// NewTemplateCommand returns the command 'concord template'.
+func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts templateOptions
+	cmd := &cobra.Command{
+		Use: "template TEMPLATE [FILE]", Short: "Keep a file up to date with a template of keys and services",
+		Long: templateHelp, Args: cobra.RangeArgs(1, 2),
+		Example: "  concord template nginx.conf.tmpl /etc/nginx/nginx.conf --check 'nginx -t -c {}' --reload 'nginx -s reload'\n" +
+			"  concord template app.conf.tmpl app.conf --once --mode 0640 --owner root:app\n  concord template app.conf.tmpl --dry-run",
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&opts.check, "check", "", "shell command that must accept the new file; {} stands for its path")
+	flags.StringVar(&opts.reload, "reload", "", "shell command to run after FILE was replaced")
+	opts.access.addFlags(flags, "FILE", "those of the existing file, or 0644")
+	flags.BoolVar(&opts.once, "once", false, "render the template once, and exit")
+	flags.BoolVar(&opts.dryRun, "dry-run", false, "print the output once and run --check, but do not change FILE or run --reload")
+	flags.DurationVar(&opts.wait, "wait", 100*time.Millisecond, "after a change, wait until there was no further change for this time")
+	flags.DurationVar(&opts.maxWait, "max-wait", 2*time.Second, "wait at most this time while changes continue, but at least --wait")
+	flags.DurationVar(&opts.runTimeout, "command-timeout", 30*time.Second, "time limit of --check and --reload; 0 means no limit")
+	env.AddConnectionFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := cmdutil.CheckFlagsNotEmpty(flags, "check", "reload", "mode", "owner"); err != nil {
+			return err
+		}
+		if err := cmdutil.CheckNotEmpty("TEMPLATE or FILE", args); err != nil {
+			return err
+		}
+		r, err := newRenderer(env, &opts, args[0], strings.Join(args[1:], ""))
+		if err != nil {
+			return err
+		}
+		return env.WithStore(cmd.Context(), r.run)
+	}
+	return cmd
+}
+
+// renderer keeps one file equal to the output of a template.
+type renderer struct {
+	*templateOptions
+	env      *cmdutil.Env
+	template *render.Template
+	file     configfile.Output // without a path for --dry-run without FILE
+}
+
+func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*renderer, error) {
+	switch {
+	case file == "" && !o.dryRun:
+		return nil, cmdutil.Usage(errors.New("missing argument FILE"), "To print the output, specify --dry-run.")
+	case o.wait < 0 || o.maxWait < 0 || o.runTimeout < 0:
+		return nil, cmdutil.Usagef("invalid duration: --wait, --max-wait and --command-timeout must not be negative")
+	case o.check != "" && !strings.Contains(o.check, "{}"):
+		return nil, cmdutil.Usage(errors.New("--check does not contain {}, so it would check the old file"),
+			"Write {} for the path of the new file, for example --check 'nginx -t -c {}'.")
+	}
+	access, err := o.access.parse()
+	if err != nil {
+		return nil, err
+	}
+	r := &renderer{templateOptions: o, env: env, file: configfile.Output{Path: file, Access: access}}
+	if file != "" {
+		_, existing, err := r.file.Target()
+		if err != nil {
+			return nil, cmdutil.Usage(err, "FILE must be a file in an existing directory. To print the output, specify --dry-run.")
+		}
+		if info, err := os.Stat(source); err == nil && existing != nil && os.SameFile(info, existing) {
+			return nil, cmdutil.Usagef("TEMPLATE and FILE are the same file; nothing was done")
+		}
+		if strings.HasSuffix(file, ".tmpl") || strings.HasSuffix(file, ".ctmpl") { // swapped arguments, or the pattern *.tmpl
+			return nil, cmdutil.Usage(fmt.Errorf("FILE %s has the name of a template; nothing was done", file),
+				"The first argument is the template, and the second is the file that the command replaces.")
+		}
+	}
+	data, err := readFile(source, render.MaxTemplateBytes)
+	if err != nil {
+		return nil, fmt.Errorf("read the template: %w", err)
+	}
+	if len(data) == 0 {
+		return nil, cmdutil.Usagef("the template %s is empty; nothing was done", source)
+	}
+	if r.template, err = render.Parse(source, data); err != nil {
+		return nil, cmdutil.Usage(err, "Correct the template. docs/CONFIGURATION.md lists the functions.")
+	}
+	return r, nil
+}
+
+func (r *renderer) run(ctx context.Context, s kv.Store) error {
+	if !r.once && !r.dryRun {
+		return r.follow(ctx, s)
+	}
+	snapshot := follow.NewSnapshot(s)
+	output, err := r.template.Render(ctx, snapshot)
+	switch {
+	case err != nil:
+		return err
+	case r.dryRun:
+		return r.preview(ctx, output)
+	}
+	return r.install(ctx, output, snapshot.Revision())
+}
+
+// The pauses before a failed write, check or reload is repeated.
+const firstRepeat, maxRepeat = time.Second, 30 * time.Second
+
+// follow ends with an error only if its first reads show that the credentials are wrong. Later it keeps
+// trying, because an operator can correct the cause.
+func (r *renderer) follow(ctx context.Context, s kv.Store) error {
+	keys := follow.NewTracker(s)
+	defer keys.Close()
+	// The permission for the key does not matter: a refusal also shows that the cluster responds.
+	defer cmdutil.ReportOutages(ctx, r.env.Err, s, []byte(kv.ReservedPrefix))()
+	problems := problemLog{out: r.env.Err}
+	for first, pause := true, time.Duration(0); ; first = false {
+		var output []byte
+		var revision kv.Revision
+		err := keys.Read(ctx, func(s *follow.Snapshot) (err error) {
+			output, err = r.template.Render(ctx, s)
+			revision = s.Revision()
+			return err
+		})
+		var again <-chan time.Time
+		if r.template.UsesDNS() {
+			again = time.After(render.DNSInterval)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil && first && cmdutil.ExitCode(err) == cmdutil.ExitDenied:
+			return err
+		case err != nil:
+			err = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
+		default:
+			if err = r.install(ctx, output, revision); err != nil {
+				pause = min(max(2*pause, firstRepeat), maxRepeat)
+				again = time.After(pause)
+			}
+		}
+		if err == nil {
+			pause = 0
+			problems.clear()
+		} else if ctx.Err() == nil {
+			problems.printf("concord template: %v", withoutTemporaryName(err))
+		}
+		if !r.awaitChanges(ctx, keys.Changed(), again) {
+			return nil
+		}
+	}
+}
+
+// withoutTemporaryName returns the message of err without a path that is different for each attempt.
+func withoutTemporaryName(err error) string {
+	if path := (*fs.PathError)(nil); errors.As(err, &path) && strings.HasSuffix(path.Path, ".tmp") {
+		return strings.ReplaceAll(err.Error(), path.Path, "the new file")
+	}
+	return err.Error()
+}
+
+// awaitChanges waits for again, or for the end of a burst of changes. It returns false if ctx ends first.
+func (r *renderer) awaitChanges(ctx context.Context, changed <-chan struct{}, again <-chan time.Time) bool {
+	var quiet, latest <-chan time.Time
+	for {
+		select {
+		case <-changed:
+			if again, quiet = nil, time.After(r.wait); latest == nil {
+				latest = time.After(max(r.wait, r.maxWait))
+			}
+			continue
+		case <-again:
+		case <-quiet:
+		case <-latest:
+		case <-ctx.Done():
+		}
+		return ctx.Err() == nil
+	}
+}

@@ -1,0 +1,115 @@
+package config
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// install writes the output of the template if it differs from the file, and runs the commands.
+func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revision) error {
+	target, _, err := r.file.Target()
+	if err != nil {
+		return err
+	}
+	// This file exists from before the replacement until the reload succeeds. The next run of the command
+	// finds equal content, and would otherwise leave the program with its old configuration.
+	name := sha256.Sum256([]byte(filepath.Base(target)))
+	pending := filepath.Join(filepath.Dir(target), fmt.Sprintf(".concord-%x.reload", name[:8]))
+	changed, err := r.file.Replace(output, func(path string) error {
+		if err := r.runCheck(ctx, path); err != nil || r.reload == "" {
+			return err
+		}
+		f, err := os.OpenFile(pending, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if errors.Is(err, os.ErrExist) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		return f.Close()
+	})
+	if err != nil {
+		return fmt.Errorf("%s is not changed: %w", r.file.Path, err)
+	}
+	if changed {
+		fmt.Fprintf(r.env.Err, "wrote %s at revision %d\n", r.file.Path, revision)
+	}
+	if _, err := os.Lstat(pending); r.reload == "" || !changed && err != nil {
+		return nil
+	}
+	if err := r.runCommand(ctx, "--reload", r.reload); err != nil {
+		return fmt.Errorf("%s is up to date, but %w", r.file.Path, err)
+	}
+	if err := os.Remove(pending); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// preview prints the output, and checks it in the directory of the file, so that relative paths have the same meaning.
+func (r *renderer) preview(ctx context.Context, output []byte) error {
+	if _, err := r.env.Out.Write(output); err != nil || r.check == "" {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(r.file.Path), ".concord-*.tmp")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	_, err = f.Write(output)
+	path, unknown := filepath.Abs(f.Name())
+	if err := errors.Join(err, f.Close(), unknown); err != nil {
+		return err
+	}
+	return r.runCheck(ctx, path)
+}
+
+func (r *renderer) runCheck(ctx context.Context, path string) error {
+	if r.check == "" {
+		return nil
+	}
+	if runtime.GOOS != "windows" {
+		path = cmdutil.ShellQuote(path)
+	}
+	return r.runCommand(ctx, "--check", strings.NewReplacer(`'{}'`, path, `"{}"`, path, "{}", path).Replace(r.check))
+}
+
+// runCommand runs the shell command of a flag. Its output goes to standard error, because --dry-run prints the file.
+// A daemon that the command starts continues.
+func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
+	name, args := cmdutil.ShellCommand(command)
+	cmd := exec.Command(name, args...)
+	cmd.Env = append(os.Environ(), r.env.ConnectionVariables()...)
+	cmd.Stdout, cmd.Stderr = r.env.Err, r.env.Err
+	limited := context.WithoutCancel(ctx)
+	if r.runTimeout > 0 {
+		var cancel context.CancelFunc
+		limited, cancel = context.WithTimeout(limited, r.runTimeout)
+		defer cancel()
+	}
+	status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
+	if flag == "--reload" { // Raise can end this process, and the temporary file of a check must be deleted
+		status.Raise()
+	}
+	switch {
+	case limited.Err() != nil:
+		return fmt.Errorf("the command of %s has not ended within the --command-timeout of %v", flag, r.runTimeout)
+	case err != nil:
+		return fmt.Errorf("the command of %s cannot start: %w", flag, err)
+	case status.Code != 0:
+		return fmt.Errorf("the command of %s has failed with exit code %d", flag, status.Code)
+	case flag == "--check":
+		return ctx.Err() // a check that handles a signal can exit with 0 before it is complete
+	}
+	return nil
+}
