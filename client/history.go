@@ -1,0 +1,118 @@
+package client
+
+import (
+	"context"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The methods in this file need a Concord server with a history. With other servers, their errors have the code
+// [kv.Unsupported]. Package history builds diff, blame and undo on them.
+
+var _ kv.History = (*Client)(nil)
+
+// Records implements [kv.History]. The URL of the request limits q.Revisions to about 1,000 revisions.
+func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
+	revisions := make([]string, len(q.Revisions))
+	for i, rev := range q.Revisions {
+		revisions[i] = decimal(rev)
+	}
+	query := queryOf(map[string]string{
+		"key": string(q.Key), "end": string(q.End), "series": wire.SeriesNames(q.Series), "rev": strings.Join(revisions, ","),
+		"since": timeText(q.Since), "until": timeText(q.Until), "author": q.Author, "continue": q.Continue,
+		"min-rev": decimal(q.MinRevision), "max-rev": decimal(q.MaxRevision), "limit": decimal(q.Limit), "consistency": q.Level.String(),
+		"own": strconv.FormatBool(q.Own), "no-values": strconv.FormatBool(q.NoValues), "no-changes": strconv.FormatBool(q.NoChanges),
+	})
+	endpoint := &wire.GetHistory
+	if q.Audit {
+		endpoint = &wire.GetAudit
+	}
+	page, err := sendHistory(ctx, c, endpoint, query, wire.None{})
+	return wire.ToHistoryPage(&page), err
+}
+
+// RangeAt implements [kv.History].
+func (c *Client) RangeAt(ctx context.Context, r kv.PastRange) (kv.PastRangeResult, error) {
+	if len(r.Key) == 0 {
+		return kv.PastRangeResult{}, kv.ErrEmptyKey
+	}
+	page, err := sendHistory(ctx, c, &wire.GetHistoryState, queryOf(map[string]string{
+		"key": string(r.Key), "end": string(r.End), "rev": decimal(r.Revision), "limit": decimal(r.Limit),
+		"keys-only": strconv.FormatBool(r.KeysOnly), "consistency": r.Level.String(),
+	}), wire.None{})
+	if err != nil {
+		return kv.PastRangeResult{}, err
+	}
+	return wire.ToPastKeys(&page)
+}
+
+// RevisionAtTime implements [kv.History].
+func (c *Client) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, error) {
+	res, err := sendHistory(ctx, c, &wire.GetHistoryRevision, url.Values{"at": {t.UTC().Format(time.RFC3339Nano)}}, wire.None{})
+	return res.Revision, err
+}
+
+// HistoryStatus implements [kv.History]. It describes the journal of the first endpoint that responds.
+func (c *Client) HistoryStatus(ctx context.Context) (kv.HistoryStatus, error) {
+	status, err := sendHistory(ctx, c, &wire.GetHistoryStatus, nil, wire.None{})
+	return wire.ToHistoryStatus(&status), err
+}
+
+// ChangeHistory implements [kv.History].
+func (c *Client) ChangeHistory(ctx context.Context, change kv.HistoryChange) error {
+	_, err := sendHistory(ctx, c, &wire.ChangeHistory, nil, wire.FromHistoryChange(&change))
+	return err
+}
+
+// Purge implements [kv.History].
+func (c *Client) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, error) {
+	purged, err := sendHistory(ctx, c, &wire.Purge, nil, wire.SelectKeys(key, end))
+	return wire.ToPurged(&purged), err
+}
+
+// RequestLimits returns the limits for requests of the first endpoint that responds.
+func (c *Client) RequestLimits(ctx context.Context) (kv.Limits, error) {
+	limits, err := sendHistory(ctx, c, &wire.GetLimits, nil, wire.None{})
+	return kv.Limits(limits), err
+}
+
+// sendHistory calls an endpoint that older members do not have.
+func sendHistory[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], query url.Values, request Q) (A, error) {
+	response, err := sendTo(ctx, c, e, "", query, request)
+	if kv.CodeOf(err) == kv.NotFound { // these endpoints report missing keys as empty lists
+		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord without a history"),
+			"upgrade all members; then run 'concord cluster history --enable'")
+	}
+	return response, err
+}
+
+// queryOf returns a query with the parameters that are not empty.
+func queryOf(params map[string]string) url.Values {
+	query := url.Values{}
+	for name, value := range params { // Encode sorts them
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
+	return query
+}
+
+// decimal returns n as text, or "" for 0.
+func decimal[N ~int | ~int64](n N) string {
+	if n == 0 {
+		return ""
+	}
+	return strconv.FormatInt(int64(n), 10)
+}
+
+func timeText(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format(time.RFC3339Nano)
+}

@@ -1,0 +1,123 @@
+package history
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/applyrecord"
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The records of 'concord apply' identify the keys of a configuration by their revisions. An undo gives these keys
+// new revisions, so it cannot restore a record like other keys.
+
+func isRecord(key []byte) bool { return bytes.HasPrefix(key, []byte(applyrecord.Prefix)) }
+
+// resolveRecord returns an old state of a key in a form that has the same meaning at a new revision.
+func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
+	if k == nil || !isRecord(k.Key) {
+		return k
+	}
+	entries, err := applyrecord.Decode(k)
+	if err != nil || len(entries) == 0 {
+		return k
+	}
+	resolved := *k
+	resolved.Value = applyrecord.Op(k.Key, entries).Value
+	return &resolved
+}
+
+// updateRecords gives the keys that were written at the revision rev the owners that they had in the restored state.
+// It is a separate transaction, because callers with a permission for their keys often have none for the records.
+func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revision) error {
+	past := p.Request.To
+	if past == 0 {
+		past = p.Request.Revisions[0] - 1
+	}
+	current, err := readApplyRecords(ctx, p.store, 0)
+	if err == nil && p.oldRecords == nil {
+		p.oldRecords, err = readApplyRecords(ctx, p.store, past)
+	}
+	if kv.CodeOf(err) == kv.PermissionDenied {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("read the records of apply: %w", err)
+	}
+	all := maps.Clone(current)
+	maps.Copy(all, p.oldRecords)
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		record := &Change{[]byte(key), p.oldRecords[key], current[key]}
+		entries, changed := restoredEntries(record, written, rev)
+		if !changed {
+			continue
+		}
+		res, err := p.store.Txn(ctx, kv.Txn{
+			Compare: []kv.Compare{unchanged(record.Key, modRevision(record.New))}, Success: []kv.Op{applyrecord.Op(record.Key, entries)},
+		})
+		if err == nil && !res.Succeeded {
+			err = ErrConflict
+		}
+		if err != nil {
+			return fmt.Errorf("update %s: %w", quote(record.Key), err)
+		}
+	}
+	return nil
+}
+
+func readApplyRecords(ctx context.Context, s Store, rev kv.Revision) (map[string]*kv.KeyValue, error) {
+	r, records := pager.Prefix(applyrecord.Prefix), map[string]*kv.KeyValue{}
+	for c := newCursor(s, r.Key, r.End, rev); ; {
+		if err := c.fill(ctx); err != nil {
+			return nil, err
+		}
+		key := c.key()
+		if key == nil {
+			return records, nil
+		}
+		records[string(key)], _ = c.take(key) // an unknown record owns no keys
+	}
+}
+
+// restoredEntries returns the entries of record.New, in which those for the written keys are from record.Old.
+func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries []applyrecord.Entry, changed bool) {
+	find := func(key []byte) *Change {
+		if i, ok := slices.BinarySearchFunc(written, key, func(c Change, key []byte) int { return bytes.Compare(c.Key, key) }); ok {
+			return &written[i]
+		}
+		return nil
+	}
+	current, err := decodeRecord(record.New)
+	if err != nil {
+		return nil, false
+	}
+	entries = slices.DeleteFunc(current, func(e applyrecord.Entry) bool { return find(e.Key) != nil })
+	changed = len(entries) < len(current)
+	old, _ := decodeRecord(record.Old) // an invalid record owns no keys
+	for _, e := range old {
+		c := find(e.Key)
+		if c == nil || c.New == nil || e.Created != c.New.CreateRevision {
+			continue
+		}
+		if e.Changed == c.New.ModRevision { // otherwise another client had changed the key
+			e.Changed = rev
+		}
+		e.Created = rev
+		if c.Old != nil {
+			e.Created = c.Old.CreateRevision
+		}
+		entries, changed = append(entries, e), true
+	}
+	slices.SortFunc(entries, func(a, b applyrecord.Entry) int { return bytes.Compare(a.Key, b.Key) })
+	return entries, changed
+}
+
+func decodeRecord(k *kv.KeyValue) ([]applyrecord.Entry, error) {
+	if k == nil {
+		return nil, nil
+	}
+	return applyrecord.Decode(k)
+}

@@ -1,0 +1,132 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// UndoResult describes the writes of [Plan.Commit].
+type UndoResult struct {
+	// Revisions contains the revision of each transaction. An undo of these revisions reverts the undo.
+	Revisions []kv.Revision
+	// Keys is the number of written keys. They are the first ones of [Plan.Changes].
+	Keys int
+	// Warning describes a problem that has not prevented the undo, or is empty.
+	Warning string
+}
+
+// Transactions returns the number of transactions that Commit needs.
+func (p *Plan) Transactions() (n int) {
+	for rest := p.Changes; len(rest) > 0; rest = rest[p.batch(rest):] {
+		n++
+	}
+	return n
+}
+
+// batch returns how many of the changes fit into one transaction, at least one.
+func (p *Plan) batch(changes []Change) int {
+	limits, size := &p.Request.Limits, int64(0)
+	for i := range changes {
+		size += int64(2*len(changes[i].Key) + len(valueOf(changes[i].New))) // the comparison also contains the key
+		if i > 0 && (i == limits.Ops || size > limits.RequestBytes) {
+			return i
+		}
+	}
+	return len(changes)
+}
+
+// Commit writes the changes, unless [Plan.Check] returns an error. If a key has changed since the plan was made, its
+// transaction writes nothing, and the error wraps [ErrConflict].
+//
+// After an error, the result describes the transactions that have succeeded. To resume, plan the same
+// revisions or the same state again.
+func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
+	if err := p.Check(); err != nil {
+		return res, err
+	}
+	for marked := p.mark(ctx); res.Keys < len(p.Changes); {
+		rest := p.Changes[res.Keys:]
+		batch := rest[:p.batch(rest)]
+		var rev kv.Revision
+		if rev, err = p.write(marked, batch); err != nil {
+			break
+		}
+		res.Revisions, res.Keys = append(res.Revisions, rev), res.Keys+len(batch)
+		if err := p.updateRecords(ctx, batch, rev); err != nil {
+			res.Warning = "a later 'concord apply --prune' may not delete the restored keys: " + err.Error()
+		}
+		if p.Progress != nil {
+			p.Progress(res.Keys)
+		}
+	}
+	switch {
+	case err != nil && res.Keys > 0:
+		return res, fmt.Errorf("the undo has stopped after %d of %d keys: %w", res.Keys, len(p.Changes), err)
+	case errors.Is(err, ErrConflict):
+		return res, fmt.Errorf("%w; nothing was written", err)
+	}
+	return res, err
+}
+
+// mark returns a context whose author states what the undo reverts.
+func (p *Plan) mark(ctx context.Context) context.Context {
+	var author kv.Author
+	if known := kv.AuthorOf(ctx); known != nil {
+		author = *known
+	} else if kv.CallerOf(ctx) == nil {
+		author.Interface = kv.InterfaceEmbedded
+	}
+	author.Reverts, author.Restores = 0, p.Request.To
+	if len(p.Request.Revisions) == 1 {
+		author.Reverts = p.Request.Revisions[0]
+	}
+	return kv.WithAuthor(ctx, author)
+}
+
+func (p *Plan) write(ctx context.Context, batch []Change) (kv.Revision, error) {
+	t := kv.Txn{Compare: make([]kv.Compare, len(batch)), Success: make([]kv.Op, len(batch))}
+	for i, c := range batch {
+		t.Compare[i] = unchanged(c.Key, modRevision(c.Old))
+		if c.New == nil {
+			t.Success[i] = kv.Op{Kind: kv.OpDelete, Key: c.Key}
+			continue
+		}
+		t.Success[i] = kv.Op{Kind: kv.OpPut, Key: c.Key, Value: c.New.Value, Lease: c.New.Lease}
+		if c.New.Expires != 0 {
+			t.Success[i].TTL = max(c.New.Expires.Sub(p.now)-time.Since(p.clockRead), time.Millisecond)
+		}
+	}
+	res, err := p.store.Txn(ctx, t)
+	switch {
+	case errors.Is(err, kv.ErrLeaseNotFound):
+		return 0, conflictError("the lease of a key has ended in the meantime")
+	case err != nil:
+		return 0, err
+	case !res.Succeeded:
+		return 0, p.conflict(ctx, batch)
+	}
+	return res.Revision, nil
+}
+
+func unchanged(key []byte, rev kv.Revision) kv.Compare {
+	return kv.Compare{Key: key, Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
+}
+
+// conflict returns the error for a transaction whose comparisons have failed. It names a key if it can.
+func (p *Plan) conflict(ctx context.Context, batch []Change) error {
+	keys := make([][]byte, len(batch))
+	for i := range batch {
+		keys[i] = batch[i].Key
+	}
+	current, _ := kv.GetKeys(ctx, p.store, 0, keys...) // the conflict is the more important error
+	for i, k := range current.KVs {
+		if modRevision(k) != modRevision(batch[i].Old) {
+			return conflictError("another client has changed %s in the meantime", quote(keys[i]))
+		}
+	}
+	return ErrConflict
+}

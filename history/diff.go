@@ -1,0 +1,166 @@
+package history
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+// DiffRequest selects two states of a range of keys.
+type DiffRequest struct {
+	// Key and End select the keys, see [kv.Range]. Keys below [kv.ReservedPrefix] are omitted, unless Key starts
+	// with this prefix.
+	Key, End []byte
+	// From and To are the revisions of the old and the new state. To can be 0 for the latest revision.
+	From, To kv.Revision
+	// Limit is the maximum number of changes and unknown keys; 0 means no limit. With a limit, the result also
+	// ends after [kv.HistoryPageBytes].
+	Limit int
+	// Start is the [Difference.Next] of the previous result, or nil.
+	Start []byte
+	// Reserve limits the memory for the result; nil means no limit. It is called with the total size so far.
+	Reserve func(bytes int64) error
+}
+
+// Difference is the result of [Diff].
+type Difference struct {
+	From, To kv.Revision
+	// Changes contains the keys whose value, lease or TTL differs, in key order.
+	Changes []Change
+	// Unknown contains the keys for which one of the states is unknown.
+	Unknown []kv.UnknownKey
+	// Gaps contains the gaps that can affect the result: keys that were deleted in a gap can be missing.
+	Gaps []kv.HistoryGap
+	// Next is the key at which the rest starts if the limit was reached, otherwise nil.
+	Next []byte
+}
+
+// Diff compares two states of a range of keys. It needs the journal only for compacted revisions.
+func Diff(ctx context.Context, s Store, r DiffRequest) (Difference, error) {
+	if r.From < 1 || r.To < 0 {
+		return Difference{}, kv.Errorf(kv.InvalidArgument, "invalid revision: the first revision is 1")
+	}
+	d, memory := Difference{From: r.From}, budget{reserve: r.Reserve}
+	var err error
+	d.To, d.Gaps, err = compareStates(ctx, s, r, func(c Change, unknown kv.Omission) (bool, error) {
+		if r.Limit > 0 && (len(d.Changes)+len(d.Unknown) >= r.Limit || memory.total >= kv.HistoryPageBytes) {
+			d.Next = c.Key
+			return false, nil
+		}
+		if unknown != 0 {
+			d.Unknown = append(d.Unknown, kv.UnknownKey{Key: c.Key, Reason: unknown})
+		} else {
+			d.Changes = append(d.Changes, c)
+		}
+		return true, memory.add(c.size())
+	})
+	return d, err
+}
+
+// compareStates passes each key that differs or is unknown to visit, until visit returns false or an error. The
+// keys and values are copies, so they do not retain their page.
+func compareStates(
+	ctx context.Context, s Store, r DiffRequest, visit func(c Change, unknown kv.Omission) (more bool, err error),
+) (to kv.Revision, gaps []kv.HistoryGap, err error) {
+	first := r.Key
+	if bytes.Compare(r.Start, first) > 0 && len(r.End) > 0 {
+		first = r.Start
+	}
+	before, after := newCursor(s, first, r.End, r.From), newCursor(s, first, r.End, r.To)
+	for more := true; more; {
+		if err := after.fill(ctx); err != nil {
+			return 0, nil, err
+		}
+		if err := before.fill(ctx); err != nil {
+			return 0, nil, err
+		}
+		key := before.key()
+		if other := after.key(); key == nil || other != nil && bytes.Compare(other, key) < 0 {
+			key = other
+		}
+		if key == nil {
+			break
+		}
+		old, oldUnknown := before.take(key)
+		now, nowUnknown := after.take(key)
+		if unknown := max(oldUnknown, nowUnknown); !isHidden(key, r.Key) && (unknown != 0 || !equal(old, now)) {
+			key = bytes.Clone(key)
+			if more, err = visit(Change{key, clone(old, key), clone(now, key)}, unknown); err != nil {
+				return 0, nil, err
+			}
+		}
+	}
+	return after.pages.Rest.Revision, addGaps(after.gaps, before.gaps), nil
+}
+
+func clone(k *kv.KeyValue, key []byte) *kv.KeyValue {
+	if k == nil {
+		return nil
+	}
+	copied := *k
+	copied.Key, copied.Value = key, bytes.Clone(k.Value)
+	return &copied
+}
+
+// cursor reads a range at one revision in key order: from memory, or from the journal if the revision is compacted.
+type cursor struct {
+	journal   kv.History
+	pages     pager.Pager
+	compacted bool
+	done      bool
+
+	kvs     []kv.KeyValue // the rest of the current page
+	unknown []kv.UnknownKey
+	gaps    []kv.HistoryGap
+}
+
+func newCursor(s Store, key, end []byte, rev kv.Revision) *cursor {
+	return &cursor{journal: s, pages: pager.Pager{Store: s, Rest: kv.Range{Key: key, End: end, Revision: rev}}}
+}
+
+// fill reads pages until the cursor has a key or is at the end.
+func (c *cursor) fill(ctx context.Context) error {
+	for rest := &c.pages.Rest; !c.done && c.key() == nil; {
+		if !c.compacted {
+			page, err := c.pages.Next(ctx, 0)
+			c.compacted = errors.Is(err, kv.ErrCompacted)
+			if err != nil && !c.compacted {
+				return err
+			}
+			c.kvs, c.done = page.KVs, !c.compacted && !page.More
+			continue
+		}
+		page, err := c.journal.RangeAt(ctx, kv.PastRange{Key: rest.Key, End: rest.End, Revision: rest.Revision, Limit: kv.MaxHistoryLimit})
+		if err != nil {
+			return err
+		}
+		c.kvs, c.unknown, c.gaps = page.KVs, page.Unknown, addGaps(c.gaps, page.Gaps)
+		rest.Key, c.done = page.Next, page.Next == nil
+	}
+	return nil
+}
+
+// key returns the next key of the current page, or nil.
+func (c *cursor) key() []byte {
+	switch {
+	case len(c.unknown) > 0 && (len(c.kvs) == 0 || bytes.Compare(c.unknown[0].Key, c.kvs[0].Key) < 0):
+		return c.unknown[0].Key
+	case len(c.kvs) > 0:
+		return c.kvs[0].Key
+	}
+	return nil
+}
+
+// take returns the state of a key that is not after [cursor.key], and moves past it.
+func (c *cursor) take(key []byte) (k *kv.KeyValue, unknown kv.Omission) {
+	switch {
+	case len(c.kvs) > 0 && bytes.Equal(c.kvs[0].Key, key):
+		k, c.kvs = &c.kvs[0], c.kvs[1:]
+	case len(c.unknown) > 0 && bytes.Equal(c.unknown[0].Key, key):
+		unknown, c.unknown = c.unknown[0].Reason, c.unknown[1:]
+	}
+	return k, unknown
+}

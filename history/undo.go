@@ -1,0 +1,268 @@
+package history
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// UndoRequest selects the changes to revert: the revisions in Revisions, or all changes of a range of keys after
+// the revision To. The zero value selects the caller's last change.
+//
+// The caller's changes are those with the same user and stated name (see [kv.HistoryQuery.Own]), without
+// heartbeats and lock traffic. A change that the caller has already reverted does not count, and neither does
+// its undo. Repeated undos therefore go further back.
+type UndoRequest struct {
+	// Revisions contains at most [MaxRevisions] revisions, in any order.
+	Revisions []kv.Revision
+	// To is the revision to whose state the keys return. It needs Key.
+	To kv.Revision
+	// Key and End select the keys, see [kv.Range]. With Revisions, an empty Key selects all changed keys. With To,
+	// keys below [kv.ReservedPrefix] are omitted, unless Key starts with this prefix.
+	Key, End []byte
+
+	// Force also reverts keys that have changed again after Revisions.
+	Force bool
+	// Partial permits an undo that cannot revert all keys, because of later changes or unknown values.
+	Partial bool
+	// Base is the revision whose keys the undo replaces; 0 means the latest. To commit exactly the changes that
+	// a user has seen, repeat the request with the [Plan.Request] of that plan, which contains its revision.
+	Base kv.Revision
+
+	// Limits are the limits of the store for one transaction. The default is the result of the store's method
+	// RequestLimits, which the client has, or else the default of [kv.Limits].
+	Limits kv.Limits
+	// Reserve limits the memory for the plan; nil means no limit. It is called with the total size so far.
+	Reserve func(bytes int64) error
+}
+
+// MaxRevisions is the maximum length of [UndoRequest.Revisions].
+const MaxRevisions = revisionsPerQuery
+
+// Reason is the reason why an undo does not revert a key.
+type Reason string
+
+// An undo skips these keys, because their old state has ended or belongs to a running client.
+const (
+	LeaseEnded Reason = "lease_ended"
+	TTLEnded   Reason = "ttl_ended"
+	Temporary  Reason = "temporary"
+)
+
+// These keys prevent an undo, unless [UndoRequest.Partial] is set.
+const (
+	Changed  Reason = "changed"
+	Excluded Reason = "excluded"
+	Purged   Reason = "purged"
+	InGap    Reason = "gap"
+)
+
+var skipReasons = map[kv.Omission]Reason{kv.ValueExcluded: Excluded, kv.ValuePurged: Purged, kv.ValueInGap: InGap}
+
+var explanations = map[Reason]string{
+	LeaseEnded: "its lease has ended", TTLEnded: "its TTL has ended", Temporary: "it has a lease or TTL, so a running client can own it",
+	Changed: "it was changed again later", Excluded: "its values are not recorded", Purged: "its old value was purged",
+	InGap: "its changes are in a gap of the history",
+}
+
+// Explain returns the reason for people, as in "its lease has ended".
+func (r Reason) Explain() string { return explanations[r] }
+
+// Skipped is a key that an undo does not revert.
+type Skipped struct {
+	Key    []byte
+	Reason Reason
+}
+
+// Plan contains the writes of an undo. It is not safe for concurrent use.
+type Plan struct {
+	// Request is the request with its Base and Limits. For the caller's last change, Revisions contains this change.
+	Request UndoRequest
+	// Records contains time and author of each revision in the request, newest first.
+	Records []kv.HistoryRecord
+	// Changes contains the writes in key order. Old is the current state of a key, and New the state to restore.
+	// Keys that already have this state are not written.
+	Changes []Change
+	Skipped []Skipped
+	// Gaps contains the gaps that can hide keys. Only gaps of [kv.SeriesBusy] do not prevent the undo.
+	Gaps []kv.HistoryGap
+	// Progress, if set, is called after each transaction with the number of keys written so far.
+	Progress func(keys int)
+
+	store   Store
+	exclude []string
+	memory  budget
+	leases  map[kv.LeaseID]bool // whether the lease exists
+	// now is the cluster time at the local time clockRead. Both are zero if no key has a TTL.
+	now       kv.Time
+	clockRead time.Time
+	// oldRecords contains the records of apply in the restored state. It is nil until they are needed.
+	oldRecords map[string]*kv.KeyValue
+	// rewritten is true if the revisions of the request have changed a value or a lifetime.
+	rewritten bool
+}
+
+// ErrConflict is wrapped by the error of an undo that would overwrite a later change.
+var ErrConflict = &kv.Error{Code: kv.FailedPrecondition, Message: "the keys have changed in the meantime"}
+
+// PlanUndo determines the writes of an undo, and changes nothing. The caller needs the permission to read and
+// write the keys.
+func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
+	if err := r.check(); err != nil {
+		return nil, err
+	}
+	status, err := s.HistoryStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if limiter, ok := s.(interface {
+		RequestLimits(context.Context) (kv.Limits, error)
+	}); ok && r.Limits == (kv.Limits{}) {
+		if r.Limits, err = limiter.RequestLimits(ctx); err != nil {
+			return nil, err
+		}
+	}
+	r.Limits = r.Limits.WithDefaults()
+	empty := Plan{Request: r, store: s, exclude: status.Exclude, memory: budget{reserve: r.Reserve}, leases: map[kv.LeaseID]bool{}}
+	switch {
+	case r.To != 0:
+		return empty.forRange(ctx)
+	case len(r.Revisions) > 0:
+		return empty.forRevisions(ctx, r.Revisions...)
+	}
+	return empty.forLastChange(ctx)
+}
+
+func (r *UndoRequest) check() error {
+	problem := ""
+	switch {
+	case r.To < 0 || r.Base < 0 || slices.ContainsFunc(r.Revisions, func(rev kv.Revision) bool { return rev < 1 }):
+		problem = "a revision must be positive"
+	case len(r.Revisions) > MaxRevisions:
+		problem = fmt.Sprintf("it accepts at most %d revisions", MaxRevisions)
+	case r.To != 0 && len(r.Revisions) > 0:
+		problem = "revisions to revert cannot be combined with a state to restore"
+	case len(r.Key) == 0 && (r.To != 0 || len(r.End) > 0):
+		problem = "the key or prefix to restore is missing"
+	case len(r.Key) > 0 && r.To == 0 && len(r.Revisions) == 0:
+		problem = "a key or prefix needs a revision or a time"
+	case r.Limits.Ops < 0 || r.Limits.RequestBytes < 0:
+		problem = "a limit must not be negative"
+	default:
+		return nil
+	}
+	return kv.Errorf(kv.InvalidArgument, "invalid undo: %s; nothing was done", problem)
+}
+
+// forRange returns the plan that restores the state at the revision To.
+func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
+	r := &p.Request
+	states := DiffRequest{Key: r.Key, End: r.End, From: r.To, To: r.Base}
+	r.Base, p.Gaps, err = compareStates(ctx, p.store, states, func(c Change, unknown kv.Omission) (bool, error) {
+		switch {
+		case isTemporary(c.New) && (c.Old == nil || isTemporary(c.Old)):
+			p.skip(c.Key, Temporary)
+		case unknown != 0:
+			p.skip(c.Key, skipReasons[unknown])
+		default:
+			if err := p.add(ctx, Change{c.Key, c.New, c.Old}); err != nil {
+				return false, err
+			}
+		}
+		return true, p.memory.add(c.size())
+	})
+	return &p, err
+}
+
+func (p *Plan) skip(key []byte, why Reason) { p.Skipped = append(p.Skipped, Skipped{key, why}) }
+
+// add plans a write, unless the old lifetime of the key has ended or the write could not be reverted.
+func (p *Plan) add(ctx context.Context, c Change) error {
+	if c.Old != nil && slices.ContainsFunc(p.exclude, func(prefix string) bool { return strings.HasPrefix(string(c.Key), prefix) }) {
+		p.skip(c.Key, Excluded)
+		return nil
+	}
+	ended, err := p.ended(ctx, c.New)
+	switch {
+	case err != nil:
+		return err
+	case ended != "":
+		p.skip(c.Key, ended)
+		return nil
+	}
+	c.New = resolveRecord(c.New)
+	p.Changes = append(p.Changes, c)
+	return nil
+}
+
+// ended returns LeaseEnded, TTLEnded or "" for an old state of a key.
+func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
+	if !isTemporary(k) {
+		return "", nil
+	}
+	if _, known := p.leases[k.Lease]; !known && k.Lease != 0 {
+		_, err := p.store.TimeToLive(ctx, k.Lease, false)
+		if err != nil && !errors.Is(err, kv.ErrLeaseNotFound) {
+			return "", fmt.Errorf("check the lease of %s: %w", quote(k.Key), err)
+		}
+		p.leases[k.Lease] = err == nil
+	}
+	if k.Lease != 0 && !p.leases[k.Lease] {
+		return LeaseEnded, nil
+	}
+	if k.Expires != 0 && p.clockRead.IsZero() {
+		// A read returns the time of the last log entry, which can be hours old. This write never has an effect.
+		res, err := p.store.Txn(ctx, kv.Txn{
+			Compare: []kv.Compare{{Key: k.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}},
+		})
+		if err != nil {
+			return "", fmt.Errorf("check the TTL of %s: %w", quote(k.Key), err)
+		}
+		p.now, p.clockRead = res.Time, time.Now()
+	}
+	if k.Expires != 0 && k.Expires <= p.now {
+		return TTLEnded, nil
+	}
+	return "", nil
+}
+
+// Check returns the error with which [Plan.Commit] refuses an incomplete undo, or nil. The error wraps
+// [ErrConflict] or [kv.ErrHistoryGap].
+func (p *Plan) Check() error {
+	if p.Request.Partial {
+		return nil
+	}
+	for _, why := range []Reason{InGap, Excluded, Purged, Changed} {
+		keys := slices.DeleteFunc(slices.Clone(p.Skipped), func(s Skipped) bool { return s.Reason != why })
+		if len(keys) == 0 {
+			continue
+		}
+		text := fmt.Sprintf("cannot revert %s: %s", quote(keys[0].Key), why.Explain())
+		if len(keys) > 1 {
+			text += fmt.Sprintf(" (%d such keys)", len(keys))
+		}
+		if why == Changed {
+			return conflictError("%s; nothing was written", text)
+		}
+		if why == InGap && mainGap(p.Gaps) != nil {
+			text += ", " + mainGap(p.Gaps).String()
+		}
+		return gapError("%s; nothing was written", text)
+	}
+	if gap := mainGap(p.Gaps); gap != nil {
+		return gapError("the history lacks %v; keys that were deleted in this range cannot be restored; nothing was written", gap)
+	}
+	return nil
+}
+
+func conflictError(format string, args ...any) error {
+	return &kv.Error{Code: kv.FailedPrecondition, Message: fmt.Sprintf(format, args...), Err: ErrConflict}
+}
+
+func compareKeys(a, b kv.KeyChange) int { return bytes.Compare(a.Key, b.Key) }

@@ -1,0 +1,81 @@
+package wire
+
+import (
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// The headers in which a client describes the author of its changes, over HTTP and gRPC. Their values can be
+// percent-encoded, because gRPC accepts only ASCII.
+const (
+	AuthorHeader   = "concord-author"
+	MessageHeader  = "concord-message"
+	RevertsHeader  = "concord-reverts"
+	RestoresHeader = "concord-restores"
+)
+
+// AuthorHeaders returns the headers for the fields that a client states, or nil.
+func AuthorHeaders(a *kv.Author) map[string]string {
+	if !HasStatedFields(a) {
+		return nil
+	}
+	h := make(map[string]string, 2)
+	if a.Name != "" {
+		h[AuthorHeader] = url.PathEscape(shortened(a.Name, kv.MaxAuthorName))
+	}
+	if a.Message != "" {
+		h[MessageHeader] = url.PathEscape(shortened(a.Message, kv.MaxAuthorMessage))
+	}
+	if a.Reverts > 0 {
+		h[RevertsHeader] = strconv.FormatInt(int64(a.Reverts), 10)
+	}
+	if a.Restores > 0 {
+		h[RestoresHeader] = strconv.FormatInt(int64(a.Restores), 10)
+	}
+	return h
+}
+
+// HasStatedFields reports whether a, which can be nil, has a field that a client sends.
+func HasStatedFields(a *kv.Author) bool {
+	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0)
+}
+
+// StatedAuthor returns the author in the headers of a request. header returns the values of a header. An invalid
+// header never rejects a write: text is shortened and repaired, and an invalid revision is ignored.
+func StatedAuthor(header func(name string) []string) kv.Author {
+	text := func(name string, limit int) string {
+		values := header(name)
+		if len(values) == 0 {
+			return ""
+		}
+		decoded, err := url.PathUnescape(values[0])
+		if err != nil { // as in "100% done"
+			decoded = values[0]
+		}
+		return shortened(decoded, limit)
+	}
+	revision := func(name string) kv.Revision {
+		if digits := text(name, 20); digits != "" {
+			if n, err := strconv.ParseUint(digits, 10, 63); err == nil {
+				return kv.Revision(n)
+			}
+		}
+		return 0
+	}
+	return kv.Author{
+		Name: text(AuthorHeader, kv.MaxAuthorName), Message: text(MessageHeader, kv.MaxAuthorMessage),
+		Reverts: revision(RevertsHeader), Restores: revision(RestoresHeader),
+	}
+}
+
+// shortened returns valid UTF-8 of at most limit bytes.
+func shortened(text string, limit int) string {
+	text = strings.ToValidUTF8(text, "\uFFFD")
+	if len(text) > limit {
+		return strings.ToValidUTF8(text[:limit], "")
+	}
+	return text
+}
