@@ -461,6 +461,197 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Maintenance'}}
         default: {$ref: '#/components/responses/Error'}
+  /v1/history:
+    get:
+      summary: List the changes of keys with time and author, newest first.
+      description: |-
+        Without key and prefix, the list contains all keys that the caller may read. A page can be
+        empty although more follow.
+      parameters:
+        - {name: key, in: query, schema: {type: string}, description: 'One key, or the first key of a range.'}
+        - {name: end, in: query, schema: {type: string}, description: 'With key: the end of the range, which is not included; %00 means no end.'}
+        - {name: prefix, in: query, schema: {type: string}, description: All keys that start with this text.}
+        - {name: since, in: query, schema: {type: string}, description: 'Only records from this time on. A duration before now, as in 90s or 1d, or a time with its zone, as in 2026-01-31T12:00:00Z.'}
+        - {name: until, in: query, schema: {type: string}, description: Only records up to this time.}
+        - {name: min-rev, in: query, schema: {type: integer, minimum: 0}, description: Only records from this revision on.}
+        - {name: max-rev, in: query, schema: {type: integer, minimum: 0}, description: Only records up to this revision.}
+        - {name: rev, in: query, schema: {type: string}, description: 'Only these revisions, separated by commas.'}
+        - {name: author, in: query, schema: {type: string}, description: 'Only records with this user, token name or stated name.'}
+        - {name: own, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Only records with the user of this request and its header Concord-Author.}
+        - {name: series, in: query, schema: {type: string}, description: 'main, busy (heartbeats and locks) or admin, separated by commas; default: all.'}
+        - {name: no-values, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Omit the values.}
+        - {name: no-changes, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Omit the keys and the values.}
+        - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: 'The maximum number of records; default 100, at most 10,000.'}
+        - {name: continue, in: query, schema: {type: string}, description: The field continue of the previous page.}
+        - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/HistoryPage'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/audit:
+    get:
+      summary: List the changes of keys, users, roles, tokens, members and settings, without values.
+      description: Requires the role root or concord:auth.
+      parameters:
+        - {name: key, in: query, schema: {type: string}, description: 'One key, or the first key of a range.'}
+        - {name: end, in: query, schema: {type: string}, description: 'With key: the end of the range, which is not included; %00 means no end.'}
+        - {name: prefix, in: query, schema: {type: string}, description: All keys that start with this text.}
+        - {name: since, in: query, schema: {type: string}, description: 'Only records from this time on. A duration before now, as in 90s or 1d, or a time with its zone, as in 2026-01-31T12:00:00Z.'}
+        - {name: until, in: query, schema: {type: string}, description: Only records up to this time.}
+        - {name: min-rev, in: query, schema: {type: integer, minimum: 0}, description: Only records from this revision on.}
+        - {name: max-rev, in: query, schema: {type: integer, minimum: 0}, description: Only records up to this revision.}
+        - {name: rev, in: query, schema: {type: string}, description: 'Only these revisions, separated by commas.'}
+        - {name: author, in: query, schema: {type: string}, description: 'Only records with this user, token name or stated name.'}
+        - {name: own, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Only records with the user of this request and its header Concord-Author.}
+        - {name: series, in: query, schema: {type: string}, description: 'main, busy (heartbeats and locks) or admin, separated by commas; default: all.'}
+        - {name: no-values, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Omit the values.}
+        - {name: no-changes, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Omit the keys and the values.}
+        - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: 'The maximum number of records; default 100, at most 10,000.'}
+        - {name: continue, in: query, schema: {type: string}, description: The field continue of the previous page.}
+        - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/HistoryPage'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/history/revision:
+    get:
+      summary: Get the revision that was current at a time, according to the history.
+      parameters:
+        - {name: at, in: query, required: true, schema: {type: string}, description: 'A duration before now, as in 90s or 1d, or a time with its zone, as in 2026-01-31T12:00:00Z.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Revision'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/history/state:
+    get:
+      summary: Get keys as they were at a revision or time.
+      description: Unlike GET /v1/keys, this route also succeeds if the state of some keys is unknown.
+      parameters:
+        - {name: key, in: query, schema: {type: string}, description: 'One key, or the first key of a range.'}
+        - {name: end, in: query, schema: {type: string}, description: 'With key: the end of the range, which is not included; %00 means no end.'}
+        - {name: prefix, in: query, schema: {type: string}, description: All keys that start with this text.}
+        - {name: rev, in: query, schema: {type: integer, minimum: 0}, description: The revision of the old state.}
+        - {name: at, in: query, schema: {type: string}, description: 'The time of the old state. A duration before now, as in 90s or 1d, or a time with its zone, as in 2026-01-31T12:00:00Z.'}
+        - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: 'The maximum number of keys; default 100, at most 10,000.'}
+        - {name: start, in: query, schema: {type: string}, description: The field next of the previous page.}
+        - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Omit the values.}
+        - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/PastKeys'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/history/diff:
+    get:
+      summary: Compare the keys at a revision or time with the current keys, or with a later state.
+      parameters:
+        - {name: key, in: query, schema: {type: string}, description: 'One key, or the first key of a range.'}
+        - {name: end, in: query, schema: {type: string}, description: 'With key: the end of the range, which is not included; %00 means no end.'}
+        - {name: prefix, in: query, schema: {type: string}, description: All keys that start with this text.}
+        - {name: rev, in: query, schema: {type: integer, minimum: 0}, description: The revision of the old state.}
+        - {name: at, in: query, schema: {type: string}, description: 'The time of the old state. A duration before now, as in 90s or 1d, or a time with its zone, as in 2026-01-31T12:00:00Z.'}
+        - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: 'The maximum number of keys; default 100, at most 10,000.'}
+        - {name: start, in: query, schema: {type: string}, description: The field next of the previous page.}
+        - {name: to-rev, in: query, schema: {type: integer, minimum: 0}, description: 'The revision of the new state; default: the latest.'}
+        - {name: to-at, in: query, schema: {type: string}, description: The time of the new state.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Difference'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/history/blame:
+    get:
+      summary: Get the time and the author of the last change of each current key.
+      parameters:
+        - {name: key, in: query, schema: {type: string}, description: 'One key, or the first key of a range.'}
+        - {name: end, in: query, schema: {type: string}, description: 'With key: the end of the range, which is not included; %00 means no end.'}
+        - {name: prefix, in: query, schema: {type: string}, description: All keys that start with this text.}
+        - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: 'The maximum number of keys; default 100, at most 10,000.'}
+        - {name: start, in: query, schema: {type: string}, description: The field next of the previous page.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Blame'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/history/undo:
+    post:
+      summary: Revert revisions, restore an earlier state of keys, or revert the caller's last change.
+      description: |-
+        The caller needs the permission to read and write the keys. To show a preview, send the request
+        with dry_run. Then send the field request of the response: it fails if the keys have changed since the preview.
+
+        An undo above the limits of a transaction uses several. After an error, repeat the request with the same revisions
+        or rev, and without base.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/UndoRequest'}, example: {"prefix": "app/", "at": "2026-01-31T12:00:00Z", "dry_run": true}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/UndoResult'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/history/purge:
+    post:
+      summary: Remove the old values of keys from the journals of all members.
+      description: |-
+        Copies remain in backups, in snapshots and the Raft log until these are replaced, and in memory
+        until the next compaction.
+
+        Requires the role root or concord:cluster.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/KeySelection'}, example: {"key": "app/password"}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Purged'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/cluster/history:
+    get:
+      summary: Get the settings of the history, and the state of the journal of this member.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/HistoryStatus'}}
+        default: {$ref: '#/components/responses/Error'}
+    put:
+      summary: Change the settings of the history. Missing fields keep their value.
+      description: |-
+        After the history was enabled, members cannot return to a version without it. Disabling deletes the journals.
+
+        Requires the role root or concord:cluster.
+      requestBody:
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/HistoryChange'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/HistoryStatus'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/limits:
+    get:
+      summary: Get the limits of this member for one request.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Limits'}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/login:
     post:
       summary: Check a password or a token, and store the token in a cookie.
@@ -1292,6 +1483,7 @@ components:
             - LAST_ROOT
             - HISTORY_DISABLED
             - HISTORY_GAP
+            - UNDO_CONFLICT
             - LOCK_HELD
             - LOCK_LOST
             - CONDITION_FAILED
@@ -1448,6 +1640,234 @@ components:
         id: {type: string}
         disabled: {type: boolean}
         reason: {type: string}
+    HistoryPage:
+      type: object
+      required: [records, gaps, revision]
+      properties:
+        records: {type: array, items: {$ref: '#/components/schemas/HistoryRecord'}}
+        gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
+        continue: {type: string, description: Missing on the last page.}
+        revision: {type: integer, description: The latest revision.}
+    HistoryRecord:
+      type: object
+      required: [revision, time, series, author, total]
+      properties:
+        revision: {type: integer}
+        time: {type: string, format: date-time}
+        series: {type: string, enum: [main, busy, admin]}
+        author: {$ref: '#/components/schemas/Author'}
+        changes: {type: array, items: {$ref: '#/components/schemas/KeyChange'}}
+        total: {type: integer, description: 'The number of changed keys, including those that are not selected or not readable.'}
+        partial: {type: boolean, description: The next page starts with further changes of this revision.}
+        admin: {$ref: '#/components/schemas/AdminChange'}
+    Author:
+      type: object
+      properties:
+        user: {type: string, description: 'The authenticated user, or token:NAME.'}
+        stated_name: {type: string, description: A name that the client has stated. It is not verified.}
+        interface: {type: string, description: 'grpc, gateway, http, console, embedded or cluster. Later versions can add values.'}
+        address: {type: string, description: The IP address of the client; only for callers who may manage users.}
+        message: {type: string}
+        reverts: {type: integer, description: 'The revision that this change undoes, as the client has stated.'}
+        restores: {type: integer, description: 'The revision whose state this change restores, as the client has stated.'}
+    KeyChange:
+      type: object
+      required: [change]
+      properties:
+        key: {type: string}
+        key_base64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8.}
+        change: {type: string, enum: [create, update, delete]}
+        old: {$ref: '#/components/schemas/KeyVersion'}
+        new: {$ref: '#/components/schemas/KeyVersion'}
+        omitted: {type: string, enum: [excluded, purged], description: The reason why the history has no values.}
+    KeyVersion:
+      type: object
+      description: A state of a key. It has no value if values were not requested or are not recorded.
+      required: [create_revision, mod_revision, version]
+      properties:
+        value: {type: string}
+        value_base64: {type: string, contentEncoding: base64, description: Replaces value if the value is not valid UTF-8.}
+        size: {type: integer, description: The length of the value in bytes.}
+        create_revision: {type: integer}
+        mod_revision: {type: integer}
+        version: {type: integer}
+        lease: {type: string, description: The hexadecimal ID of the lease.}
+        expires_ms: {type: integer, description: The cluster time at which the TTL of the key ends.}
+    AdminChange:
+      type: object
+      required: [index, action]
+      properties:
+        index: {type: integer, description: The position in the Raft log.}
+        action: {type: string, description: 'An object and a verb, as in user add.'}
+        target: {type: string}
+        details: {type: string}
+    HistoryGap:
+      type: object
+      description: Revisions for which the member lacks records.
+      required: [from, to, reason, text]
+      properties:
+        from: {type: integer}
+        to: {type: integer}
+        since: {type: string, format: date-time}
+        until: {type: string, format: date-time}
+        series: {type: string, description: 'The only series that is affected; default: all.'}
+        reason: {type: string, enum: [disabled, expired, missing]}
+        text: {type: string, description: A description for people.}
+    PastKeys:
+      type: object
+      required: [keys, unknown, gaps, rev, revision, time_ms]
+      properties:
+        keys: {type: array, items: {$ref: '#/components/schemas/PastKey'}}
+        unknown: {type: array, items: {$ref: '#/components/schemas/OmittedKey'}, description: The keys whose state is unknown.}
+        gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}, description: Keys that were deleted in these gaps can be missing.}
+        next: {type: string, description: Missing on the last page. Request further pages with the parameter rev.}
+        rev: {type: integer, description: The revision of the keys.}
+        revision: {type: integer, description: The latest revision.}
+        time_ms: {type: integer, description: The cluster time.}
+    PastKey:
+      type: object
+      required: [create_revision, mod_revision, version]
+      properties:
+        key: {type: string}
+        key_base64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8.}
+        value: {type: string}
+        value_base64: {type: string, contentEncoding: base64, description: Replaces value if the value is not valid UTF-8.}
+        size: {type: integer, description: The length of the value in bytes.}
+        create_revision: {type: integer}
+        mod_revision: {type: integer}
+        version: {type: integer}
+        lease: {type: string, description: The hexadecimal ID of the lease.}
+        expires_ms: {type: integer, description: The cluster time at which the TTL of the key ends.}
+    OmittedKey:
+      type: object
+      required: [reason]
+      properties:
+        key: {type: string}
+        key_base64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8.}
+        reason: {type: string, description: 'excluded, purged or gap. For an undo also changed, lease_ended, ttl_ended or temporary.'}
+    Difference:
+      type: object
+      required: [from, to, changes, unknown, gaps]
+      properties:
+        from: {type: integer, description: The revision of the old state.}
+        to: {type: integer, description: The revision of the new state.}
+        changes: {type: array, items: {$ref: '#/components/schemas/KeyChange'}}
+        unknown: {type: array, items: {$ref: '#/components/schemas/OmittedKey'}, description: The keys for which a state is unknown.}
+        gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}, description: Keys that were deleted in these gaps can be missing.}
+        next: {type: string, description: Missing on the last page. Request further pages with the parameters rev and to-rev.}
+    Blame:
+      type: object
+      required: [keys, gaps, revision]
+      properties:
+        keys: {type: array, items: {$ref: '#/components/schemas/LastChange'}}
+        gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
+        next: {type: string, description: Missing on the last page.}
+        revision: {type: integer}
+    LastChange:
+      type: object
+      required: [revision]
+      properties:
+        key: {type: string}
+        key_base64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8.}
+        revision: {type: integer}
+        record: {$ref: '#/components/schemas/HistoryRecord', description: Time and author; missing if the revision is in a gap.}
+    UndoRequest:
+      type: object
+      additionalProperties: false
+      description: Without revisions, rev and at, the undo reverts the last change with the same user and header Concord-Author.
+      properties:
+        key: {type: string, description: 'One key, or the first key of a range.'}
+        key_base64: {type: string}
+        end: {type: string, description: 'With key: the end of the range, which is not included.'}
+        end_base64: {type: string}
+        prefix: {type: string, description: All keys that start with this text. It must not be empty.}
+        prefix_base64: {type: string}
+        revisions: {type: array, items: {type: integer}, description: The revisions to revert.}
+        rev: {type: integer, description: Restore the state of the selected keys at this revision.}
+        at: {type: string, description: 'Restore the state at this time: a duration before now, or a time with its zone.'}
+        force: {type: boolean, description: Also revert keys that have changed again after the revisions.}
+        partial: {type: boolean, description: 'Skip the keys that cannot be reverted, instead of failing.'}
+        base: {type: integer, description: Fail if a key to write has changed after this revision.}
+        dry_run: {type: boolean, description: Change nothing.}
+        limit: {type: integer, description: 'The maximum length of each list in the response; default 100, at most 10,000.'}
+    UndoResult:
+      type: object
+      required: [request, reverts, changes, keys, skipped, skipped_keys, gaps, transactions, revisions]
+      properties:
+        request: {$ref: '#/components/schemas/UndoRequest', description: The request that makes exactly these changes.}
+        reverts: {type: array, items: {$ref: '#/components/schemas/HistoryRecord'}, description: Time and author of the revisions in the request.}
+        changes: {type: array, items: {$ref: '#/components/schemas/KeyChange'}, description: The first changes; old is the state before the undo.}
+        keys: {type: integer, description: The number of all changes.}
+        skipped: {type: array, items: {$ref: '#/components/schemas/OmittedKey'}, description: The first keys that the undo does not revert.}
+        skipped_keys: {type: integer, description: The number of all skipped keys.}
+        gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
+        transactions: {type: integer}
+        refusal: {type: string, description: The reason why the undo fails without force or partial.}
+        revisions: {type: array, items: {type: integer}, description: 'The revisions that the undo has written. To revert the undo, undo these.'}
+        warning: {type: string}
+    KeySelection:
+      type: object
+      properties:
+        key: {type: string, description: 'One key, or the first key of a range.'}
+        key_base64: {type: string}
+        end: {type: string, description: 'With key: the end of the range, which is not included.'}
+        end_base64: {type: string}
+        prefix: {type: string, description: All keys that start with this text. It must not be empty.}
+        prefix_base64: {type: string}
+    Purged:
+      type: object
+      required: [revision, compacted, pending]
+      properties:
+        revision: {type: integer, description: The values were removed from the records up to this revision.}
+        compacted: {type: integer, description: The oldest revision in memory. Values from this revision on are readable until a compaction.}
+        pending: {type: array, items: {$ref: '#/components/schemas/Member'}, description: The members that have not rewritten their files yet. They do so as soon as they can.}
+    HistoryStatus:
+      type: object
+      required: [enabled, max_age_ms, max_bytes, exclude, start, gaps, journal, revision]
+      properties:
+        enabled: {type: boolean}
+        max_age_ms: {type: integer, description: The time for which records are retained.}
+        max_bytes: {type: integer, description: The maximum size of the journal on each member.}
+        exclude: {type: array, items: {$ref: '#/components/schemas/KeyName'}, description: The prefixes of the keys whose values are never recorded.}
+        start: {type: integer, description: The revision at which the history was enabled.}
+        started: {type: string, format: date-time}
+        oldest: {type: string, format: date-time, description: 'The time of the oldest change on this member, without heartbeats and locks.'}
+        gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
+        journal: {$ref: '#/components/schemas/Journal'}
+        revision: {type: integer}
+    KeyName:
+      type: object
+      properties:
+        key: {type: string}
+        key_base64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8.}
+    Journal:
+      type: object
+      required: [bytes, limit, records, missing, waiting, copied, errors]
+      properties:
+        bytes: {type: integer, description: The size of the journal on this member.}
+        limit: {type: integer, description: The maximum size on this member.}
+        records: {type: integer}
+        missing: {type: integer, description: The number of records that this member lacks.}
+        waiting: {type: integer, description: The number of records that wait to be written.}
+        copied: {type: integer, description: The number of records that were copied from other members.}
+        errors: {type: integer, description: The number of failed writes and damaged files.}
+    HistoryChange:
+      type: object
+      additionalProperties: false
+      properties:
+        enabled: {type: boolean}
+        max_age_ms: {type: integer}
+        max_bytes: {type: integer}
+        add_exclude: {type: array, items: {$ref: '#/components/schemas/KeyName'}, description: Prefixes whose values are not recorded from now on.}
+        remove_exclude: {type: array, items: {$ref: '#/components/schemas/KeyName'}}
+    Limits:
+      type: object
+      required: [key_bytes, request_bytes, ops, depth]
+      properties:
+        key_bytes: {type: integer, description: The maximum length of a key.}
+        request_bytes: {type: integer, description: The maximum size of all keys and values of a request.}
+        ops: {type: integer, description: 'The maximum number of conditions, and of operations, in a transaction.'}
+        depth: {type: integer, description: The maximum depth of nested transactions.}
     Login:
       type: object
       description: Either user and password, or token.

@@ -58,6 +58,9 @@ type Config struct {
 	// Token is an access token, or a login token from [Client.Login]. Set either Token, or User and
 	// Password. [New] rejects an access token that is incomplete or mistyped.
 	Token string
+	// Author is the name that the history shows, as unverified, for the changes of this client; for example
+	// "deploy@build-1". [kv.WithAuthor] sets a name and a message for the calls with one context.
+	Author string
 	// NoRequestIDs disables request IDs. The client then never retries a write that may
 	// have reached a server.
 	NoRequestIDs bool

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
 )
 
 const (
@@ -101,7 +103,7 @@ func (c *connection) take(ctx context.Context, method string) *callStream {
 	if _, ok := extension.KVStreamMethods[method]; !ok || ctx.Err() != nil {
 		return nil
 	}
-	if _, ok := metadata.FromOutgoingContext(ctx); ok {
+	if _, ok := metadata.FromOutgoingContext(ctx); ok || wire.HasStatedFields(kv.AuthorOf(ctx)) {
 		return nil // the call needs its own headers
 	}
 	c.mu.Lock()

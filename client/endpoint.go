@@ -30,6 +30,7 @@ import (
 type endpoint struct {
 	// Set by newEndpoint, then read only.
 	address string
+	author  authorHeaders
 	session *session
 	dial    func() (*connection, error)
 	http    httpEndpoint // for Concord's HTTP API
@@ -69,10 +70,11 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 	if err != nil {
 		return nil, err
 	}
-	e := &endpoint{address: address, session: session, http: newHTTPEndpoint(address, cfg)}
+	e := &endpoint{address: address, session: session, author: authorHeaders(cfg.Author), http: newHTTPEndpoint(address, cfg)}
 	e.dial = func() (*connection, error) {
 		opts := []grpc.DialOption{
 			grpc.WithTransportCredentials(security),
+			grpc.WithPerRPCCredentials(e.author),
 			grpc.WithContextDialer(e.connect),
 			grpc.WithNoProxy(),
 			grpc.WithDisableServiceConfig(),

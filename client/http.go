@@ -23,7 +23,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-const maxHTTPResponse = 16 << 20
+// maxHTTPResponse returns the maximum size of the response for a path. A record of the history can contain two
+// values of the maximum size, which JSON makes up to six times as long.
+func maxHTTPResponse(path string) int64 {
+	if strings.HasPrefix(path, wire.GetHistory.Path) {
+		return 1 << 30
+	}
+	return 16 << 20
+}
 
 // CallHTTP calls Concord's HTTP API, which api/openapi.yaml describes. path begins with
 // /v1/. request is sent as JSON, except for a GET; it can be nil. The response is
@@ -181,10 +188,13 @@ func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byt
 	if shown := e.session.current(); shown != nil && (*shown)[rpctypes.TokenFieldNameGRPC] != "" {
 		req.Header.Set("Authorization", "Bearer "+(*shown)[rpctypes.TokenFieldNameGRPC])
 	}
+	for name, value := range e.author.of(ctx) { // the order does not matter
+		req.Header.Set(name, value)
+	}
 	resp, err := e.http.client.Do(req)
 	if err == nil {
 		defer resp.Body.Close()
-		text, err = io.ReadAll(io.LimitReader(resp.Body, maxHTTPResponse))
+		text, err = io.ReadAll(io.LimitReader(resp.Body, maxHTTPResponse(path)))
 	}
 	switch {
 	case err != nil && connected.Load():

@@ -247,6 +247,19 @@ var pageRows = map[string]page{
 	"GET /v1/revision":         {need: anyUser, target: "/v1/revision?at=1ms"},
 	"GET /v1/watch":            {need: reads, target: "/v1/watch?prefix=in/"},
 
+	// TestPermissions in package history tests the permissions for keys.
+	"GET /v1/history":          {need: anyUser},
+	"GET /v1/history/revision": {need: anyUser},
+	"GET /v1/history/state":    {need: anyUser},
+	"GET /v1/history/diff":     {need: reads, target: "/v1/history/diff?prefix=in/&rev=1"},
+	"GET /v1/history/blame":    {need: reads, target: "/v1/history/blame?prefix=in/"},
+	"POST /v1/history/undo":    {need: anyUser, body: invalidBody},
+	"POST /v1/history/purge":   {need: cluster, body: invalidBody},
+	"GET /v1/audit":            {need: auth},
+	"GET /v1/cluster/history":  {need: anyUser},
+	"PUT /v1/cluster/history":  {need: cluster, body: invalidBody},
+	"GET /v1/limits":           {need: anyUser},
+
 	"GET /v1/locks":              {need: reads, target: "/v1/locks?prefix=in/"},
 	"GET /v1/locks/{name...}":    {need: reads, target: "/v1/locks/in/lock"},
 	"POST /v1/locks/{name...}":   {need: both, target: "/v1/locks/in/lock"}, // another client holds the lock

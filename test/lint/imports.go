@@ -75,7 +75,7 @@ var mayImport = map[string]string{
 	"internal/api/extension": "",
 	"internal/api/handlers":  "",
 	"internal/api/gate":      "kv",
-	"internal/api/wire":      "kv coord service",
+	"internal/api/wire":      "kv coord history service",
 	"internal/api/dnsapi":    "internal/retry",
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/handlers internal/api/wire " +
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",

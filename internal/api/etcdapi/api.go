@@ -97,7 +97,7 @@ type API struct {
 func New(g *gate.Gate, o Options) *API {
 	cfg := g.Config()
 	a := &API{
-		gate: g, store: g.Store(CredentialsOf), stopped: g.Stopping(), opts: o.withDefaults(),
+		gate: g, store: authorStore{g.Store(CredentialsOf), cfg.Capabilities.Auth}, stopped: g.Stopping(), opts: o.withDefaults(),
 		cluster: cfg.Cluster, caps: cfg.Capabilities, identity: cfg.Capabilities.Identity, limits: cfg.Limits, callerLimits: cfg.CallerLimits,
 	}
 	if a.identity == nil {

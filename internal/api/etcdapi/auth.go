@@ -39,7 +39,7 @@ func (s *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest
 	if err != nil {
 		return nil, err
 	}
-	token, h, err := s.gate.Login(ctx, OriginOf(ctx), r.Name, r.Password)
+	token, h, err := s.gate.Login(withAuthor(ctx), OriginOf(ctx), r.Name, r.Password)
 	if err != nil {
 		return nil, toStatus(err)
 	}

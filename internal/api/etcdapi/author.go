@@ -5,19 +5,15 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
-// withAuthor adds the author of a gRPC call to its context, unless the context has one. All calls on a stream
-// of the service KVStream have the headers of this stream.
+// withAuthor adds the author of a gRPC call to its context. All calls on a stream of the
+// service KVStream have the headers of this stream.
 func withAuthor(ctx context.Context) context.Context {
-	if kv.AuthorOf(ctx) != nil {
-		return ctx
-	}
 	stated := wire.StatedAuthor(func(name string) []string { return metadata.ValueFromIncomingContext(ctx, name) })
-	return gate.WithAuthor(ctx, OriginOf(ctx), stated)
+	return kv.WithAuthor(ctx, OriginOf(ctx).Author(stated))
 }
 
 // authorStore adds the author to the calls that can change keys. The other methods of the API receive it from

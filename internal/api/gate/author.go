@@ -1,7 +1,6 @@
 package gate
 
 import (
-	"context"
 	"net"
 	"net/netip"
 
@@ -10,11 +9,10 @@ import (
 
 var interfaceNames = [...]string{GRPC: kv.InterfaceGRPC, Gateway: kv.InterfaceGateway, HTTP: kv.InterfaceHTTP}
 
-// WithAuthor returns a context whose changes have the author that the client has stated, with the interface and
-// the address of the request.
-func WithAuthor(ctx context.Context, from Origin, stated kv.Author) context.Context {
+// Author returns the author that a client has stated, with the interface and the address of its request.
+func (from Origin) Author(stated kv.Author) kv.Author {
 	stated.Interface, stated.Address = interfaceNames[from.Interface], ipOf(from.Addr)
-	return kv.WithAuthor(ctx, stated)
+	return stated
 }
 
 // ipOf returns the IP address of a client, or the zero value for a Unix socket.

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -234,6 +235,7 @@ var errorTable = []errorRow{
 		err: kv.ErrHistoryGap, reason: "HISTORY_GAP",
 		advice: "use a later time or revision, or a backup; 'concord cluster history' shows what the history contains",
 	},
+	{err: history.ErrConflict, reason: "UNDO_CONFLICT"},
 	{err: coord.ErrHeld, reason: "LOCK_HELD"},
 	{err: coord.ErrLost, reason: "LOCK_LOST"},
 	{err: ErrConditionFailed, reason: "CONDITION_FAILED", http: http.StatusPreconditionFailed},

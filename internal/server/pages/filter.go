@@ -182,7 +182,7 @@ func allowOrigin(h http.Header, path, origin string) {
 	methods, headers := "POST, GET, OPTIONS, PUT, DELETE", "accept, content-type, authorization" // as in etcd
 	if strings.HasPrefix(path, httpapi.Prefix) {
 		methods += ", HEAD, PATCH"
-		headers += ", if-match, if-none-match, last-event-id"
+		headers += ", if-match, if-none-match, last-event-id, concord-author, concord-message"
 		h.Add("Access-Control-Expose-Headers", "ETag")
 	}
 	h.Add("Access-Control-Allow-Methods", methods)

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/historyapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/leasesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
@@ -28,6 +29,7 @@ func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 		keysapi.Routes(keysapi.Config{
 			Store: store, Capabilities: cfg.Capabilities, Limits: cfg.Limits, RequireLeader: p.gate.RequireLeader,
 		}),
+		historyapi.Routes(cfg.Capabilities.History, cfg.Limits),
 		locksapi.Routes(p.gate.Stopping(), p.gate.Renewing(store)),
 		servicesapi.Routes(servicesapi.Config{
 			Store: p.gate.Renewing(store), Members: cfg.Cluster.Members, RequireLeader: p.gate.RequireLeader,
@@ -147,10 +149,11 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 // authorizeREST returns a context with the caller, or an error if the caller lacks the right that the
 // route needs.
 func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.Context, error) {
+	ctx := withAuthor(r)
 	if route.Public {
-		return kv.WithCaller(r.Context(), kv.Caller{}), nil
+		return kv.WithCaller(ctx, kv.Caller{}), nil
 	}
-	ctx, err := p.gate.Authorize(r.Context(), p.routeCredentials(route, r), route.Right)
+	ctx, err := p.gate.Authorize(ctx, p.routeCredentials(route, r), route.Right)
 	if err == nil && route.Events && !p.gate.IsCurrent(ctx) { // see gate.Gate.Renewing
 		err = kv.ErrAuthOldRevision
 	}

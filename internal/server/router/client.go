@@ -1,12 +1,15 @@
 package router
 
 import (
+	"context"
 	"crypto/tls"
 	"net/http"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
 )
 
 // routeCredentials returns the token of a request or, without a token, its client certificate.
@@ -46,6 +49,15 @@ func restClientTLS(route *httpapi.Route, r *http.Request) *tls.ConnectionState {
 
 func httpOrigin(r *http.Request) gate.Origin {
 	return gate.Origin{Addr: gate.TextAddr(r.RemoteAddr), Conn: gate.ConnOfRequest(r.Context()), Interface: gate.HTTP}
+}
+
+// withAuthor returns the context of r with the author of its changes.
+func withAuthor(r *http.Request) context.Context {
+	author := httpOrigin(r).Author(wire.StatedAuthor(r.Header.Values))
+	if len(r.Header[wire.CookieHeader]) > 0 {
+		author.Interface = kv.InterfaceConsole
+	}
+	return kv.WithAuthor(r.Context(), author)
 }
 
 // httpClient returns the client whose limits apply to r. It ignores cookies and certificates,

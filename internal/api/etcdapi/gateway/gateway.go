@@ -101,9 +101,11 @@ func New(entrance *gate.Gate, limit int64, elements int, limits Limits) (*Gatewa
 // Listener returns the in-process listener on which the gateway calls the gRPC methods.
 func (g *Gateway) Listener() net.Listener { return g.pipe }
 
-// connMetadata tells the gRPC method on which connection the request has arrived.
+// connMetadata tells the gRPC method on which connection the request has arrived, and the author that it states.
 func connMetadata(_ context.Context, r *http.Request) metadata.MD {
-	return metadata.Pairs(etcdapi.ConnHeader, strconv.FormatUint(uint64(gate.ConnOfRequest(r.Context())), 10))
+	md := metadata.New(wire.AuthorHeaders(new(wire.StatedAuthor(r.Header.Values))))
+	md.Set(etcdapi.ConnHeader, strconv.FormatUint(uint64(gate.ConnOfRequest(r.Context())), 10))
+	return md
 }
 
 func (g *Gateway) register() error {

@@ -1,11 +1,14 @@
 package keysapi
 
 import (
+	"cmp"
 	"context"
-	"strings"
+	"errors"
+	"net/http"
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
@@ -16,22 +19,32 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 	return wire.Revision{Revision: rev}, err
 }
 
-// revisionAt returns the revision at the time in the parameter at: a duration before now, or a time in
-// the format of RFC 3339.
+// revisionAt returns the revision at the time in the parameter at.
 func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, error) {
+	at, err := httpapi.PastTime("at", p.Text("at"))
+	if err = cmp.Or(p.Err(), err); err != nil {
+		return 0, err
+	}
+	if a.Capabilities.History == nil {
+		return a.recentRevision(ctx, at.Time)
+	}
+	rev, err := a.Capabilities.History.RevisionAtTime(ctx, at.Time)
+	if !errors.Is(err, kv.ErrHistoryDisabled) && !errors.Is(err, kv.ErrHistoryGap) {
+		return rev, err
+	}
+	rev, notRecent := a.recentRevision(ctx, at.Time)
+	if notRecent != nil && errors.Is(err, kv.ErrHistoryGap) {
+		return 0, err
+	}
+	return rev, notRecent
+}
+
+// recentRevision returns the revision at a time from the revisions in memory.
+func (a *api) recentRevision(ctx context.Context, at time.Time) (kv.Revision, error) {
 	if a.Capabilities.RevisionAt == nil {
 		return 0, kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member does not support the parameter \"at\""), "use rev")
 	}
-	var ago time.Duration
-	// In a query, the + of a time zone means a space unless the client has percent-encoded it.
-	if t, err := time.Parse(time.RFC3339, strings.ReplaceAll(p.Text("at"), " ", "+")); err == nil {
-		if ago = time.Since(t); ago < 0 {
-			return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the time of the parameter \"at\" is in the future"), "use an earlier time")
-		}
-	} else if ago = p.Duration("at"); p.Err() != nil || ago == 0 {
-		return 0, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "missing or invalid value of the parameter \"at\""),
-			"write a duration before now, as in at=90s, or a time, as in at=2026-01-31T12:00:00Z")
-	}
+	ago := time.Since(at)
 	now, err := a.clock.now(ctx, a.Store)
 	if err != nil {
 		return 0, err
@@ -40,10 +53,44 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	if rev == 0 {
 		return 0, kv.WithNextStep(kv.Errorf(kv.OutOfRange, "the store has no state from this time (parameter \"at\")"),
 			"use a later time; 'concord cluster reads' shows how long old states are retained, "+
-				"and a member does not know the times before its own start")
+				"and 'concord cluster history --enable' keeps future changes on disk")
 	}
 	return rev, nil
 }
+
+// withHistory makes the reads of a handler use the journal for compacted revisions.
+func (a *api) withHistory(serve httpapi.Handler) httpapi.Handler {
+	return func(w http.ResponseWriter, r *httpapi.Request) error {
+		if a.Capabilities.History != nil && (r.Params.Has("rev") || r.Params.Has("at")) {
+			r.Store = &pastStore{r.Store, history.NewReader(history.Join(r.Store, a.Capabilities.History)), w.Header()}
+		}
+		return serve(w, r)
+	}
+}
+
+// pastStore is a store whose reads fail if the journal does not contain the state of a key.
+type pastStore struct {
+	httpapi.Store
+	reader *history.Reader
+	header http.Header // of the response
+}
+
+func (s *pastStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	res, err := s.reader.Range(ctx, r)
+	if err != nil {
+		return res, err
+	}
+	if err := s.reader.Err(); err != nil {
+		return kv.RangeResult{}, kv.WithNextStep(err, "GET /v1/history/state returns the keys whose state is known")
+	}
+	_, gaps := s.reader.Missing()
+	for _, gap := range gaps[len(s.header[gapHeader]):] {
+		s.header.Add(gapHeader, gap.String())
+	}
+	return res, nil
+}
+
+const gapHeader = "Concord-History-Gap"
 
 // clockInterval is how long the type clock computes the cluster time from its last reading and the
 // local time. After this interval, it writes a log entry to get a new reading.
