@@ -12,8 +12,10 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi/gateway"
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/router"
+	"github.com/concord-kv/concord/kv"
 )
 
 // FilterConfig configures [NewFilter].
@@ -63,8 +65,7 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.TLS = state
 	// Health pages are public, and monitoring uses many host names.
 	if host := requestHost(r); r.TLS == nil && !healthOnly && !a.allowsHost(r, host) {
-		w.Header().Set("X-Content-Type-Options", "nosniff")
-		http.Error(w, fmt.Sprintf(hostRejectedText, host), http.StatusMisdirectedRequest)
+		reject(w, r, http.StatusMisdirectedRequest, fmt.Sprintf(hostRejectedText, host))
 		return
 	}
 	if r.TLS != nil && a.hasOnlyCertificate(r) {
@@ -79,7 +80,7 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Access-Control-Allow-Credentials", "true") // the cookie with the login token
 		}
 	} else if a.isCrossSite(r) {
-		http.Error(w, fmt.Sprintf(originRejectedText, origin), http.StatusForbidden)
+		reject(w, r, http.StatusForbidden, fmt.Sprintf(originRejectedText, origin))
 		return
 	}
 	// A browser's preflight request ends here. The router lists the methods of the HTTP API for other clients.
@@ -87,6 +88,18 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	a.next.ServeHTTP(w, r)
+}
+
+// reject sends text, whose first paragraph is the cause and whose second paragraph is the next step. The HTTP API
+// sends both in its JSON format.
+func reject(w http.ResponseWriter, r *http.Request, status int, text string) {
+	if !strings.HasPrefix(r.URL.Path, httpapi.Prefix) {
+		http.Error(w, text, status)
+		return
+	}
+	cause, next, _ := strings.Cut(strings.TrimSpace(text), "\n\n")
+	body, _ := wire.ErrorOf(kv.WithNextStep(kv.Errorf(kv.PermissionDenied, "%s", cause), strings.ReplaceAll(next, "\n", " ")))
+	httpapi.WriteJSON(w, status, body)
 }
 
 func isHealthPage(path string) bool {

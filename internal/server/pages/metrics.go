@@ -16,7 +16,7 @@ import (
 
 // AddMetrics adds the pages /metrics and /debug/vars.
 func AddMetrics(routes *router.Router, m *metrics.Metrics) {
-	routes.Public("/metrics", getOnly(m.ServeHTTP))
+	routes.Public("/metrics", getOrHead(m.ServeHTTP))
 	routes.RequireRight("/debug/vars", kv.ReadTelemetry, getOnly(serveVars))
 }
 

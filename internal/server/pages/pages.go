@@ -29,12 +29,12 @@ type Member struct {
 // AddIndex adds the page /. With the console, it also adds its files, and sends browsers from / to them.
 func AddIndex(routes *router.Router, withConsole bool) {
 	if !withConsole {
-		routes.Public("/{$}", getOnly(serveIndex))
+		routes.Public("/{$}", getOrHead(serveIndex))
 		return
 	}
 	routes.Public(console.Path, console.Handler())
 	routes.Public(strings.TrimSuffix(console.Path, "/"), console.Redirect)
-	routes.Public("/{$}", getOnly(func(w http.ResponseWriter, r *http.Request) {
+	routes.Public("/{$}", getOrHead(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Add("Vary", "Accept")
 		if httpapi.Accepts(r.Header, "text/html") {
 			console.Redirect(w, r)
@@ -53,6 +53,18 @@ func AddHealth(routes *router.Router, ready *Readiness) {
 	installChecks(routes, "/readyz", ready.ready)
 }
 
+func getOrHead(h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet && r.Method != http.MethodHead {
+			w.Header().Set("Allow", "GET, HEAD")
+			http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
+			return
+		}
+		h(w, r)
+	}
+}
+
+// getOnly is for the pages that etcd has too. As in etcd, it also rejects HEAD.
 func getOnly(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {

@@ -101,6 +101,7 @@ func (p *Router) handleREST(route *httpapi.Route) {
 	if route.Events {
 		p.eventPaths[route.Path] = true
 	}
+	route.Serve = p.denyUnknownCallers(route.Serve)
 	serve := p.countREST(route, pattern)
 	at := strings.LastIndexByte(route.Path, '{')
 	if !route.TakesRest() {
@@ -157,11 +158,30 @@ func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.C
 	if err == nil && route.Events && !p.gate.IsCurrent(ctx) { // see gate.Gate.Renewing
 		err = kv.ErrAuthOldRevision
 	}
-	if errors.Is(err, kv.ErrUserNotFound) { // valid credentials with a name that is not a user
-		err = kv.WithNextStep(kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", err),
-			"add the user, or use a token")
+	if errors.Is(err, kv.ErrUserNotFound) {
+		err = errUnknownCaller
 	}
 	return ctx, err
+}
+
+// errUnknownCaller is the error for valid credentials with a name that is not a user. It does not match
+// [kv.ErrUserNotFound], whose status 404 is for the user in a request.
+var errUnknownCaller = kv.WithNextStep(
+	kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", kv.ErrPermissionDenied),
+	"add the user, or use a token")
+
+// denyUnknownCallers returns a handler that reports [errUnknownCaller] if serve fails because the caller is not a user.
+func (p *Router) denyUnknownCallers(serve httpapi.Handler) httpapi.Handler {
+	return func(w http.ResponseWriter, r *httpapi.Request) error {
+		err := serve(w, r)
+		if !errors.Is(err, kv.ErrUserNotFound) {
+			return err
+		}
+		if _, denied := p.gate.Authorize(r.Context(), gate.Credentials{}, kv.ManageCluster); errors.Is(denied, kv.ErrUserNotFound) {
+			return errUnknownCaller
+		}
+		return err
+	}
 }
 
 // streamMemory returns the memory of an event stream. request is the context of its HTTP request.

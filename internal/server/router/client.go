@@ -25,7 +25,7 @@ func (p *Router) routeCredentials(route *httpapi.Route, r *http.Request) gate.Cr
 			return gate.Credentials{Token: cookie.Value, HasToken: true}
 		}
 	}
-	return gate.CertificateCredentials(restClientTLS(route, r))
+	return gate.CertificateCredentials(restClientTLS(r))
 }
 
 // headerCredentials returns the token in the header Authorization, if any.
@@ -40,8 +40,8 @@ func headerCredentials(r *http.Request) gate.Credentials {
 // caller, otherwise nil. The certificate alone is not always sufficient, because a browser also
 // sends it with requests from pages of other sites. A JSON request is safe: before such a page can
 // send it, a CORS preflight request must succeed, and browsers send that without a certificate.
-func restClientTLS(route *httpapi.Route, r *http.Request) *tls.ConnectionState {
-	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !route.Lenient && !IsFromOtherSite(r) {
+func restClientTLS(r *http.Request) *tls.ConnectionState {
+	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !IsFromOtherSite(r) {
 		return r.TLS
 	}
 	return nil

@@ -73,7 +73,7 @@ func (p *Router) RequireMethodRights(pattern string, h http.Handler) {
 func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 	p.requirements[pattern] = "right"
 	p.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-		switch _, err := p.gate.Authorize(r.Context(), headerCredentials(r), need); {
+		switch _, err := p.gate.Authorize(r.Context(), p.routeCredentials(new(httpapi.Route), r), need); {
 		case err == nil:
 			h.ServeHTTP(w, r)
 		case kv.CodeOf(err) == kv.Unauthenticated:
