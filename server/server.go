@@ -144,10 +144,7 @@ func (s *Server) newHTTPServer() *http.Server {
 	}
 	filter := pages.FilterConfig{
 		Origins: cfg.Origins, Hosts: cfg.Hosts, Names: cfg.Names, IsEventPath: s.router.IsEventPath,
-		AuthEnabled: func() bool {
-			auth := s.member.Caps.Auth
-			return auth != nil && (s.cfg.Auth.Required || auth.Auth().Enabled)
-		},
+		AuthEnabled: s.authEnabled,
 	}
 	handler := pages.NewFilter(filter, s.router.LimitRate(s.limits.DelayLargeBodies(s.router, gateway.IsStream)))
 	if s.cfg.Tracing != nil {
@@ -210,7 +207,7 @@ func (s *Server) newGRPC() *grpc.Server {
 		}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: s.cfg.KeepAlive.Interval, Timeout: s.cfg.KeepAlive.Timeout}),
 	)
-	var all grpc.ServiceRegistrar = g
+	all := grpcwire.Callers{AuthEnabled: s.authEnabled, Check: s.checkCaller}.Registrar(g)
 	if s.cfg.Streams >= kvstream.MinStreams {
 		all = kvstream.Add(s.gate.Stopping(), all, codec, s.limits)
 	}
@@ -227,6 +224,19 @@ func (s *Server) newGRPC() *grpc.Server {
 	reflectionv1alpha.RegisterServerReflectionServer(all, reflection.NewServer(options)) //nolint:staticcheck // for old clients
 	s.health.AddServices(g.GetServiceInfo())
 	return g
+}
+
+func (s *Server) authEnabled() bool {
+	auth := s.member.Caps.Auth
+	return auth != nil && (s.cfg.Auth.Required || auth.Auth().Enabled)
+}
+
+// checkCaller returns a gRPC status unless the caller of a gRPC call is authenticated.
+func (s *Server) checkCaller(ctx context.Context) error {
+	if _, err := s.gate.Authorize(ctx, etcdapi.CredentialsOf(ctx), kv.AnyUser); err != nil {
+		return etcdapi.StatusOf(err)
+	}
+	return nil
 }
 
 func (s *Server) limitQueues(stream grpc.ServerStream) grpc.ServerStream {

@@ -109,6 +109,8 @@ type Parser struct {
 	calls  map[uint32]*pendingCall // calls in progress, by stream ID
 	spare  *pendingCall            // an ended call, for reuse
 	memory int64
+	// unannounced is the number of calls that have not sent the length of their first message.
+	unannounced int
 	// current is the call whose DATA frame is being read, or nil if this call has ended.
 	current *pendingCall
 	// padding is the length of the frame's padding. It is -1 until the Pad Length has been read.
@@ -126,6 +128,7 @@ type pendingCall struct {
 	messageBytes int64 // size of the current message
 	hasRequest   bool  // the first message is complete
 	queues       callQueues
+	announced    announcements
 }
 
 // NewParser returns the parser for a connection from which [Preface] has been read. send writes to
@@ -173,6 +176,7 @@ func (i *Parser) frameStart() {
 				c = new(pendingCall)
 			}
 			i.calls[f.streamID()] = c
+			i.unannounced++
 			i.account.SetCalls(len(i.calls), true)
 			i.charge(c, PendingCallMemory+int64(f.length()))
 		}
@@ -198,6 +202,7 @@ func (i *Parser) frameEnd() {
 		if c := i.calls[i.fromClient.streamID()]; c != nil {
 			i.charge(c, -c.memory)
 			c.complete = true
+			c.announced.wake()
 		}
 	}
 }
@@ -214,6 +219,10 @@ func (i *Parser) endCall(stream uint32) {
 		if c.queues.counted != 0 {
 			i.account.AddQueued(-c.queues.counted)
 		}
+		if c.announced.count == 0 {
+			i.unannounced--
+		}
+		c.announced.wake()
 		delete(i.calls, stream)
 		i.account.SetCalls(len(i.calls), false)
 		*c = pendingCall{}

@@ -81,6 +81,11 @@ func (i *Parser) delayWindows(p []byte) []byte {
 // announceMessage is called when the client has sent the length of a message of the call c. The caller holds i.mu.
 func (i *Parser) announceMessage(c *pendingCall, size int64) {
 	i.endLarge(c) // the server has processed the previous message of the stream
+	if c.announced.count == 0 {
+		i.unannounced--
+	}
+	c.announced.count++
+	c.announced.wake()
 	if size > StreamWindow && i.internals.tested {
 		c.large = new(largeMessage)
 		i.large.Add(1)

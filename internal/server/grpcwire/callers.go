@@ -1,0 +1,119 @@
+package grpcwire
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"github.com/concord-kv/concord/internal/api/handlers"
+)
+
+// Callers decides who may send large messages.
+type Callers struct {
+	// AuthEnabled reports whether calls need credentials.
+	AuthEnabled func() bool
+	// Check returns a gRPC status unless the caller is authenticated.
+	Check func(context.Context) error
+}
+
+// Registrar returns a registrar whose methods check the caller before they receive a message that is larger than
+// [StreamWindow]. Smaller messages reach their method, so that a login works, and errors have etcd's order.
+func (c Callers) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
+	return handlers.Wrap(s, c.wrapUnary, c.wrapStream)
+}
+
+// parser returns the parser for the connection of a call, or nil if the call needs no check or permits none.
+func (c Callers) parser(ctx context.Context) *Parser {
+	if !c.AuthEnabled() {
+		return nil
+	}
+	if p := parserOf(ctx); p != nil && p.internals.countsQueues() {
+		return p
+	}
+	return nil
+}
+
+func (c Callers) wrapUnary(_ string, m *grpc.MethodDesc) {
+	handle := m.Handler
+	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
+		if p := c.parser(ctx); p != nil && !p.onlySmallRequests() && p.awaitMessage(ctx, 1) {
+			if err := c.Check(ctx); err != nil {
+				return nil, err
+			}
+		}
+		return handle(srv, ctx, decode, by)
+	}
+}
+
+func (c Callers) wrapStream(_ string, m *grpc.StreamDesc) {
+	handle := m.Handler
+	m.Handler = func(srv any, stream grpc.ServerStream) error {
+		if p := c.parser(stream.Context()); p != nil && c.Check(stream.Context()) != nil {
+			stream = &anonymousStream{ServerStream: stream, conn: p, check: c.Check}
+		}
+		return handle(srv, stream)
+	}
+}
+
+// anonymousStream is a stream that was opened without valid credentials.
+type anonymousStream struct {
+	grpc.ServerStream
+	conn     *Parser
+	check    func(context.Context) error
+	received int64
+}
+
+func (s *anonymousStream) RecvMsg(m any) error {
+	s.received++
+	if s.conn.awaitMessage(s.Context(), s.received) {
+		if err := s.check(s.Context()); err != nil {
+			return err
+		}
+	}
+	return s.ServerStream.RecvMsg(m)
+}
+
+// announcements describes the messages of a call whose length has arrived. Parser.mu guards it.
+type announcements struct {
+	count int64
+	next  chan struct{} // closed at the next length and at the end of the requests; nil if no handler waits
+}
+
+func (a *announcements) wake() {
+	if a.next != nil {
+		close(a.next)
+		a.next = nil
+	}
+}
+
+// onlySmallRequests reports whether all calls have announced their first message, and none is large.
+func (i *Parser) onlySmallRequests() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.unannounced == 0 && i.large.Load() == 0
+}
+
+// awaitMessage waits for the length of the nth message of a call, and reports whether this message is large. Flow control
+// ensures that no message follows a large one that the handler has not received.
+func (i *Parser) awaitMessage(ctx context.Context, n int64) (large bool) {
+	stream := i.internals.streamID(ctx)
+	for {
+		i.mu.Lock()
+		c := i.calls[stream]
+		if c == nil || c.complete || c.announced.count >= n {
+			large = c != nil && c.large != nil && c.announced.count == n
+			i.mu.Unlock()
+			return large
+		}
+		if c.announced.next == nil {
+			c.announced.next = make(chan struct{})
+		}
+		next := c.announced.next
+		i.mu.Unlock()
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
