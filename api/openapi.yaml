@@ -21,9 +21,8 @@ info:
     If authentication is enabled, every request needs the header Authorization with
     "Bearer " and a token: an access token, or a login token of etcd's method
     Authenticate (POST /v3/auth/authenticate). Browsers can use the cookie of POST /v1/login
-    instead. A client certificate is also accepted;
-    requests for the cluster and for access tokens then need
-    Content-Type: application/json. Every user may make requests that only read, but keys need
+    instead. A client certificate is also accepted, except from pages of other sites.
+    Every user may make requests that only read, but keys need
     a permission. Changes of the cluster need the role root or concord:cluster. Changes of
     access tokens need the role root or concord:auth.
 paths:

@@ -83,6 +83,12 @@ func TestCallerIsCheckedFirst(t *testing.T) {
 			if wildcard {
 				path += "name"
 			}
+			if route.Public {
+				if code, text := requestWithoutBody(t, p, route.Method, path, token, 64<<10+1); code != http.StatusRequestEntityTooLarge {
+					t.Errorf("%s %s needs no login, but accepts a large body: %d %s", route.Method, route.Path, code, text)
+				}
+				continue
+			}
 			code, text := requestWithoutBody(t, p, route.Method, path+"?where="+url.QueryEscape(invalidFilter), token, 1000)
 			if code != http.StatusUnauthorized || rejectionIn(text) != want {
 				t.Errorf("%s %s with the token %q: %d %s, want 401 with %q", route.Method, route.Path, token, code, text, want)

@@ -27,6 +27,7 @@ func TestRESTCertificate(t *testing.T) {
 	alice, eve, root := certificateFor(t, "alice", clients), certificateFor(t, "eve", clients), certificateFor(t, "root", clients)
 	addrs, stop := start(t, node, node, server.Config{Addrs: []string{"127.0.0.1:0"}, TLS: secure})
 	defer stop()
+	const fromOtherSite = "text/plain; site=other"
 	for _, c := range []struct {
 		cert                  *tls.Certificate
 		method, path, content string
@@ -35,8 +36,14 @@ func TestRESTCertificate(t *testing.T) {
 	}{
 		{&alice, "GET", "status", "application/json", 200, "1 of 1 voters"},
 		{&alice, "GET", "status", "application/json; charset=utf-8", 200, ""},
-		{&alice, "GET", "status", "", 401, "user name is empty"},
-		{&alice, "POST", "leave", "text/plain", 401, ""},
+		{&alice, "GET", "status", "", 200, "1 of 1 voters"},
+		{&alice, "GET", "status", fromOtherSite, 401, "user name is empty"},
+		{&root, "POST", "leave", fromOtherSite, 403, `"code":`},
+		{&alice, "POST", "leave", "text/plain", 403, "permission denied"},
+		{&root, "GET", "/debug/vars", "", 200, "memstats"},
+		{&root, "GET", "/debug/vars", fromOtherSite, 401, ""},
+		{&alice, "GET", "/debug/vars", "", 403, ""},
+		{&eve, "GET", "/v1/auth/tokens", "", 403, "does not belong to a user"},
 		{&alice, "POST", "leave", "application/json", 403, "permission denied"},
 		{&eve, "POST", "leave", "application/json", 403, "does not belong to a user"},
 		{&root, "POST", "leave", "application/json", 409, "the only voter"},
@@ -46,7 +53,13 @@ func TestRESTCertificate(t *testing.T) {
 		if c.cert != nil {
 			cfg.Certificates = []tls.Certificate{*c.cert}
 		}
-		req := newRequest(t, c.method, "https://"+addrs[0].String()+"/v1/cluster/"+c.path, "")
+		if !strings.HasPrefix(c.path, "/") {
+			c.path = "/v1/cluster/" + c.path
+		}
+		req := newRequest(t, c.method, "https://"+addrs[0].String()+c.path, "")
+		if c.content == fromOtherSite {
+			req.Header.Set("Sec-Fetch-Site", "cross-site")
+		}
 		req.Header.Set("Content-Type", c.content)
 		resp, text := do(t, &http.Transport{TLSClientConfig: cfg}, req)
 		if resp.StatusCode != c.status || !strings.Contains(text, c.want) {

@@ -85,6 +85,7 @@ type Stream struct {
 	cancel  context.CancelFunc
 	release func()
 	hooks   Hooks
+	head    bool // the response to HEAD ends after its header
 
 	writing sync.Mutex // held during each write
 
@@ -131,7 +132,7 @@ func (r *Request) Stream(w http.ResponseWriter, h Hooks) (*Stream, error) {
 // NewStream returns a stream that has not started, so that the handler can still return an error. The
 // caller must call Start or Close.
 func (r *Request) NewStream(h Hooks) (*Stream, error) {
-	s := &Stream{streams: r.streams, release: func() {}, hooks: h}
+	s := &Stream{streams: r.streams, release: func() {}, hooks: h, head: r.Method == http.MethodHead}
 	if r.streams.Admit != nil {
 		var err error
 		if s.release, err = r.streams.Admit(r); err != nil {
@@ -194,7 +195,12 @@ func (s *Stream) Start(w http.ResponseWriter) error {
 	var out bytes.Buffer
 	out.WriteString("HTTP/1.1 200 OK\r\n")
 	_ = h.Write(&out) // a bytes.Buffer returns no error
-	fmt.Fprintf(&out, "\r\nretry: %d\n\n", retryMillis)
+	out.WriteString("\r\n")
+	if s.head {
+		defer conn.Close() // ends waitForEnd
+	} else {
+		fmt.Fprintf(&out, "retry: %d\n\n", retryMillis)
+	}
 	s.mu.Lock()
 	s.conn = conn
 	s.mu.Unlock()

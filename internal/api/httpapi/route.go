@@ -58,11 +58,12 @@ type Route struct {
 	// Params contains the names of all query parameters that the route accepts. The server rejects
 	// a request with an unknown parameter.
 	Params []string
-	// Lenient is true for the routes of Concord's first release. They ignore unknown query parameters,
-	// and ignore the client certificate unless the request has Content-Type: application/json.
+	// Lenient is true for the routes of Concord's first release. They ignore unknown query parameters.
 	Lenient bool
 	// Body is the maximum size of the request body in bytes; default 64 KiB.
 	Body int64
+	// BodyFollowsSetting is true if Body depends on the setting max-request-bytes.
+	BodyFollowsSetting bool
 	// Events is true for a route that calls [Request.Stream]. Such a route accepts the login token
 	// also in a cookie, because browsers cannot set a header for an event stream. It has no timeout.
 	Events bool
@@ -98,8 +99,9 @@ type Request struct {
 	// Store is the store for this request. It may be nil in tests of routes that do not use it.
 	Store Store
 
-	ctx     context.Context
-	streams *Streams
+	ctx       context.Context
+	streams   *Streams
+	fixedBody bool // no setting changes the limit of the body
 }
 
 // NewRequest returns a request for a route. ctx contains the caller. streams is nil if the
@@ -122,7 +124,7 @@ func (r *Request) ReadBody() ([]byte, error) {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return nil, errTooLarge(tooLarge.Limit)
+		return nil, r.errTooLarge(tooLarge.Limit)
 	case err != nil:
 		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request body is incomplete: %w; nothing was done", err),
 			"send the request again")
@@ -130,8 +132,15 @@ func (r *Request) ReadBody() ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-func errTooLarge(limit int64) error {
-	return fmt.Errorf("%w: the limit is %d bytes; nothing was done", kv.ErrRequestTooLarge, limit)
+func (r *Request) errTooLarge(limit int64) error {
+	err := fmt.Errorf("%w: the limit is %d bytes; nothing was done", kv.ErrRequestTooLarge, limit)
+	switch {
+	case !r.fixedBody:
+		return err
+	case r.Method == http.MethodPatch:
+		return kv.WithNextStep(err, "send several smaller patches, or the whole value with PUT; no setting changes the limit of a patch")
+	}
+	return kv.WithNextStep(err, "send a smaller body; no setting changes the limit of this route")
 }
 
 // Handle checks the parameters of a request, serves it and writes its error, if any. status is the HTTP
@@ -147,6 +156,9 @@ func (route *Route) Handle(w http.ResponseWriter, r *Request) (status int) {
 func (route *Route) WriteError(w http.ResponseWriter, r *http.Request, err error) (status int) {
 	if r.Header.Get("Expect") != "" { // otherwise net/http waits for the body, while the client waits for "100 Continue"
 		w.Header().Set("Connection", "close")
+	}
+	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+		err = wire.ForRead(err)
 	}
 	if route.Events {
 		WriteStreamError(w, r, err)
@@ -164,10 +176,6 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 	if err := route.checkHeaders(w, r); err != nil {
 		return err
 	}
-	if route.Events && r.Method == http.MethodHead {
-		w.Header().Set("Content-Type", eventType)
-		return nil
-	}
 	if !route.Events {
 		var cancel context.CancelFunc
 		r.ctx, cancel = context.WithTimeout(r.ctx, CallTimeout)
@@ -175,11 +183,12 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 	}
 	if r.Body != nil && r.Body != http.NoBody {
 		limit := route.Body
+		r.fixedBody = !route.BodyFollowsSetting
 		if limit == 0 {
 			limit = defaultBody
 		}
 		if r.ContentLength > limit { // a client that waits for "100 Continue" then does not send the body
-			return errTooLarge(limit)
+			return r.errTooLarge(limit)
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, limit)
 	}

@@ -36,8 +36,7 @@ type Spec struct {
 	Params []Param
 	// MaxBody is the maximum size of the request body in bytes; 0 means 64 KiB.
 	MaxBody int64
-	// Lenient is true for the endpoints of Concord's first release. They ignore unknown query parameters,
-	// and ignore the client certificate unless the request has Content-Type: application/json.
+	// Lenient is true for the endpoints of Concord's first release. They ignore unknown query parameters.
 	Lenient bool
 	// Events is true if the response can be an event stream.
 	Events bool

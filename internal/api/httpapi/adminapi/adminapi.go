@@ -108,9 +108,27 @@ func (a *api) add(ctx context.Context, p *wire.NewMember) (wire.MemberChange, er
 			return wire.MemberChange{}, kv.Errorf(kv.InvalidArgument, "invalid peer address %q: must be HOST:PORT, such as 10.0.0.4:2380", addr)
 		}
 	}
+	if err := a.checkNewName(ctx, p.Name); err != nil {
+		return wire.MemberChange{}, err
+	}
 	// Add the member as a learner. As a voter, it would count as failed until it has started.
 	m, err := a.cluster.AddMember(ctx, kv.Member{Name: p.Name, PeerAddrs: p.PeerAddrs, Learner: true})
 	return wire.MemberChange{Member: wire.FromMember(&m)}, err
+}
+
+// checkNewName rejects the name of an existing member, because commands select members by name.
+func (a *api) checkNewName(ctx context.Context, name string) error {
+	if name == "" {
+		return nil
+	}
+	all, err := a.cluster.Members(ctx)
+	for _, m := range all {
+		if m.Name == name {
+			return kv.WithNextStep(kv.Errorf(kv.Exists, "member %v already has the name %q; nothing was done", m.ID, name),
+				"use another name, or remove that member first")
+		}
+	}
+	return err
 }
 
 func isAddr(addr string) bool {

@@ -50,8 +50,8 @@ func Routes(cfg Config) []httpapi.Route {
 	var all []httpapi.Route
 	for _, r := range []httpapi.Route{
 		{Method: http.MethodGet, Serve: a.get, Params: []string{"rev", "at", "consistency"}},
-		{Method: http.MethodPut, Serve: a.put, Params: []string{"ttl", "lease"}, Body: body},
-		{Method: http.MethodPatch, Serve: a.patch, Params: []string{"ttl", "lease"}, Body: min(body, maxPatch)},
+		{Method: http.MethodPut, Serve: a.put, Params: []string{"ttl", "lease"}, Body: body, BodyFollowsSetting: true},
+		{Method: http.MethodPatch, Serve: a.patch, Params: []string{"ttl", "lease"}, Body: min(body, maxPatch), BodyFollowsSetting: body < maxPatch},
 		{Method: http.MethodDelete, Serve: a.delete},
 	} {
 		r.Path, r.Conditional = singlePath, true
@@ -66,7 +66,7 @@ func Routes(cfg Config) []httpapi.Route {
 		all = append(all, r)
 	}
 	txn := httpapi.BindWriter(&wire.Txn, a.txn)
-	txn.Body = 2 * body // base64 and JSON need more space
+	txn.Body, txn.BodyFollowsSetting = 2*body, true // base64 and JSON need more space
 	return append(all, txn, httpapi.BindRequest(&wire.GetRevision, a.revision), httpapi.Route{
 		Method: http.MethodGet, Path: "/v1/watch", Serve: a.watch, Events: true,
 		Params: []string{"prefix", "key", "where", "changed", "initial", "after", "prev", "keys-only", "interval"},

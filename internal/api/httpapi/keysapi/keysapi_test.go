@@ -192,7 +192,8 @@ func TestTooLarge(t *testing.T) {
 			t.Fatal(err)
 		}
 		text, _ := io.ReadAll(resp.Body)
-		if _ = resp.Body.Close(); resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(string(text), "max-request-bytes") {
+		next := map[string]string{"declared length": "max-request-bytes", "JSON in chunks": "smaller body", "chunks": "smaller patches"}[name]
+		if _ = resp.Body.Close(); resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(string(text), next) {
 			t.Errorf("%s: got %s %s, want 413 and the next step", name, resp.Status, text)
 		}
 	}
