@@ -18,6 +18,9 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
+// Meta describes a backup.
+type Meta = snapshot.Meta
+
 // Source is a running member from which a backup is created.
 type Source interface {
 	// Snapshot returns a snapshot that includes at least all entries that were applied before the
@@ -103,6 +106,15 @@ func Damage(err error, file string) error {
 	return &d
 }
 
+// Reason returns the position and the kind of the corruption that err reports, without a file name. It returns
+// other errors unchanged.
+func Reason(err error) error {
+	if c, ok := errors.AsType[*snapshot.CorruptError](err); ok {
+		return fmt.Errorf("at byte %d of the content, %s", c.Offset, c.Reason)
+	}
+	return err
+}
+
 func setCorruptFile(err error, path string) error {
 	var c *snapshot.CorruptError
 	if errors.As(err, &c) && c.File == "" {
@@ -120,8 +132,9 @@ func fileReader(f vfs.File) (io.Reader, error) {
 }
 
 // Save stores the output of write as a backup at path, which must not exist. The file gets its name
-// only after it is complete, verified and durable. Its mode is 0600.
-func Save(path string, write func(io.Writer) error) (m snapshot.Meta, err error) {
+// only after it is complete, verified and durable. Its mode is 0600. The function verify reads the
+// complete file; for an uncompressed backup, it is [Verify].
+func Save(path string, write func(io.Writer) error, verify func(io.Reader) (Meta, error)) (m Meta, err error) {
 	fsys := vfs.OS()
 	// Use Lstat to check whether the path exists. Open would block on a named pipe. Stat would not
 	// find a dangling symlink, which must not be replaced either.
@@ -147,7 +160,7 @@ func Save(path string, write func(io.Writer) error) (m snapshot.Meta, err error)
 		r, err = fileReader(f)
 	}
 	if err == nil {
-		m, err = snapshot.Verify(r)
+		m, err = verify(r)
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
 		err = fsys.Rename(temp, path)

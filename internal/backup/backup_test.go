@@ -184,7 +184,7 @@ func TestBackupAndRestore(t *testing.T) {
 	m, err := Save(path, func(w io.Writer) error {
 		_, err := Create(t.Context(), w, n)
 		return err
-	})
+	}, Verify)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,14 +196,14 @@ func TestBackupAndRestore(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("got mode %v, %v, want 0600", info.Mode(), err)
 	}
-	if _, err := Save(path, nil); !errors.Is(err, fs.ErrExist) {
+	if _, err := Save(path, nil, Verify); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("Save to an existing file: %v", err)
 	}
 	link := filepath.Join(t.TempDir(), "link")
 	if err := os.Symlink("unmounted/backup", link); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Save(link, func(io.Writer) error { return nil }); !errors.Is(err, fs.ErrExist) {
+	if _, err := Save(link, func(io.Writer) error { return nil }, Verify); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("Save to a symbolic link without a target: %v, want %v", err, fs.ErrExist)
 	}
 	b, err := os.ReadFile(path)

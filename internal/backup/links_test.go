@@ -38,7 +38,7 @@ func TestSaveIgnoresLinks(t *testing.T) {
 			if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(victim, []byte("mine"), 0o644), os.Symlink(c.to, filepath.Join(dir, "shared", c.link))); err != nil {
 				t.Fatal(err)
 			}
-			_, err := Save(path, func(w io.Writer) error { _, err := w.Write(good); return err })
+			_, err := Save(path, func(w io.Writer) error { _, err := w.Write(good); return err }, Verify)
 			if !errors.Is(err, c.want) {
 				t.Errorf("Save = %v, want %v", err, c.want)
 			}
@@ -67,7 +67,7 @@ func TestFileModes(t *testing.T) {
 		dir := t.TempDir()
 		before := unix.Umask(mask)
 		path := filepath.Join(dir, "b")
-		_, err := Save(path, func(w io.Writer) error { _, err := w.Write(good); return err })
+		_, err := Save(path, func(w io.Writer) error { _, err := w.Write(good); return err }, Verify)
 		restoredAt, _ := restoreNew(t, good)
 		unix.Umask(before)
 		if err != nil {

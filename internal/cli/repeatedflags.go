@@ -15,6 +15,7 @@ var selectingFlags = []string{
 	"prefix", "to", "where", "until", "with-lock",
 	"file", "files", "dir", "data-dir", "config", "join-file", "secret-file", "root-token-file", "token-file",
 	"tls-ca", "tls-cert", "tls-key", "tls-client-ca", "peer-tls-ca", "peer-tls-cert", "peer-tls-key",
+	"cluster-id", "s3-ca", "s3-credentials",
 	"etcd-cacert", "etcd-cert", "etcd-key",
 }
 

@@ -35,6 +35,12 @@ var mayImport = map[string]string{
 	"internal/replica":       "internal/align internal/cluster/transport internal/storage",
 	"internal/backup":        "kv internal/replica internal/state/machine internal/storage",
 
+	// Scheduled backups. Only the program links them.
+	"internal/backup/archive":     "internal/textfile",
+	"internal/backup/destination": "internal/storage/vfs internal/textfile",
+	"internal/backup/series":      "kv internal/backup internal/storage/wal",
+	"internal/backup/schedule":    "kv observe internal/align internal/backup internal/storage",
+
 	// A member.
 	"internal/leader": "kv",
 	"internal/member": "kv observe internal/align internal/backup internal/cluster internal/leader internal/member " +

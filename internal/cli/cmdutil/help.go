@@ -14,12 +14,13 @@ const (
 	ClusterFlags   = "Cluster:"
 	AccessFlags    = "TLS and access:"
 	ServiceFlags   = "Service discovery:"
+	BackupFlags    = "Scheduled backups:"
 	LimitFlags     = "Limits:"
 	TelemetryFlags = "Log, metrics and traces:"
 	clientFlags    = "Connection to the cluster:"
 )
 
-var flagGroups = []string{commandFlags, ClusterFlags, AccessFlags, ServiceFlags, LimitFlags, TelemetryFlags, clientFlags}
+var flagGroups = []string{commandFlags, ClusterFlags, AccessFlags, ServiceFlags, BackupFlags, LimitFlags, TelemetryFlags, clientFlags}
 
 const groupKey = "group"
 

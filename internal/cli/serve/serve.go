@@ -46,6 +46,7 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 	setSettingsGroup(cmd.Flags(), cmdutil.ClusterFlags, &settings.Cluster, &settings.Peers, &settings.Timing)
 	setSettingsGroup(cmd.Flags(), cmdutil.AccessFlags, &settings.TLS, &settings.Auth, &settings.Web)
 	setSettingsGroup(cmd.Flags(), cmdutil.ServiceFlags, &settings.Services)
+	setSettingsGroup(cmd.Flags(), cmdutil.BackupFlags, &settings.Backups)
 	setSettingsGroup(cmd.Flags(), cmdutil.LimitFlags, &settings.Requests, &settings.Limits)
 	setSettingsGroup(cmd.Flags(), cmdutil.TelemetryFlags, &settings.Log, &settings.Metrics, &settings.Traces)
 	cmd.Flags().StringVar(&config, "config", os.Getenv("CONCORD_CONFIG"), "settings file (CONCORD_CONFIG)")
@@ -139,7 +140,7 @@ func (p *memberProcess) run(ctx context.Context, s serveSettings) (again bool, e
 	starting.Stop()
 	s.reportClientAddr(p.std, p.log, node.Name(), clients)
 	stopAuth, stopHeap := s.startAuthBootstrap(ctx, node, p.log), s.Limits.AdjustRuntime(node)
-	served, err := serveNode(ctx, node, cfg, append(s.Metrics.exporter(s.Name, p.log), p.systemd.Follow(node))...)
+	served, err := serveNode(ctx, node, cfg, append(s.Metrics.exporter(s.Name, p.log), p.systemd.Follow(node), s.Backups.task(node, p.log))...)
 	stopAuth()
 	stopHeap()
 	return s.Cluster.Name != "" && !served && errors.Is(err, concord.ErrRemoved), err

@@ -31,6 +31,7 @@ type serveSettings struct {
 	Limits     LimitSettings
 	Web        webSettings
 	Services   serviceSettings
+	Backups    backupSettings
 	Auth       authSettings
 	Cluster    clusterSettings
 	Log        logSettings
@@ -88,6 +89,7 @@ func defaultServeSettings() serveSettings {
 		Timing:   timingSettings{Heartbeat: 100 * time.Millisecond, ElectionTimeout: time.Second},
 		Requests: requestSettings{MaxBytes: 64 << 20, MaxKeyBytes: 1024, MaxTxnOps: 10_000},
 		Limits:   LimitSettings{Memory: DefaultMemoryLimit},
+		Backups:  defaultBackupSettings(),
 		Auth:     authSettings{Token: "simple"},
 		Services: serviceSettings{DNSAddr: defaultDNSAddr},
 		Log:      logSettings{Format: "text", Slow: time.Second}, TLS: tlsSettings{MinVersion: "1.3"},
@@ -120,7 +122,7 @@ func (s *serveSettings) check() error {
 		s.dataBase, s.DataDir = base, filepath.Join(base, s.Cluster.Name, s.Name)
 	}
 	s.ClientAddr = cmp.Or(s.ClientAddr, cmdutil.DefaultEndpoint)
-	if err := errors.Join(s.Requests.check(), s.Limits.Check(), s.Web.check(), s.Metrics.check()); err != nil {
+	if err := errors.Join(s.Requests.check(), s.Limits.Check(), s.Web.check(), s.Metrics.check(), s.Backups.check(s.DataDir)); err != nil {
 		return err
 	}
 	if err := s.Auth.check(s.Env); err != nil {

@@ -1,0 +1,165 @@
+package destination
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+)
+
+// attempts is the number of times that a request is sent after throttling, a server error or a timeout.
+const attempts = 4
+
+// bucket stores objects in S3.
+type bucket struct {
+	core         *minio.Core
+	credentials  *credentialSource
+	name, prefix string // prefix is empty or ends with a slash
+}
+
+// openBucket opens BUCKET/PREFIX. Its errors contain no URL, which could contain a password.
+func openBucket(path string, o Options) (*bucket, error) {
+	name, prefix, _ := strings.Cut(path, "/")
+	if strings.Contains(name, ":") || strings.ContainsAny(path, "@?") {
+		return nil, errors.New("an S3 URL contains only bucket and prefix; credentials and the address of the server are separate settings")
+	}
+	if err := s3utils.CheckValidBucketName(name); err != nil {
+		return nil, fmt.Errorf("must be s3://BUCKET/PREFIX: %w", err)
+	}
+	b := &bucket{name: name}
+	for part := range strings.SplitSeq(prefix, "/") {
+		if part == "." || part == ".." {
+			return nil, errors.New("the prefix of an S3 URL must not contain . or .. as a directory")
+		}
+		if part != "" {
+			b.prefix += part + "/"
+		}
+	}
+	endpoint, err := parseEndpoint(cmp.Or(o.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "s3.amazonaws.com"))
+	if err != nil {
+		return nil, err
+	}
+	transport, err := newTransport(cmp.Or(o.CAFile, os.Getenv("AWS_CA_BUNDLE")))
+	if err != nil {
+		return nil, err
+	}
+	region := cmp.Or(o.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"))
+	b.credentials = &credentialSource{file: o.CredentialsFile, region: region, transport: transport}
+	b.core, err = minio.NewCore(endpoint.Host, &minio.Options{
+		Creds: credentials.New(b.credentials), Secure: endpoint.Scheme == "https", Transport: transport, Region: region, MaxRetries: attempts,
+	})
+	return b, err
+}
+
+func parseEndpoint(text string) (*url.URL, error) {
+	if !strings.Contains(text, "://") {
+		text = "https://" + text
+	}
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" || u.User != nil || len(u.Path) > 1 || u.RawQuery != "" {
+		return nil, errors.New("the S3 endpoint must be https://HOST:PORT or http://HOST:PORT, without credentials and without a bucket")
+	}
+	return u, nil
+}
+
+func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }
+
+// maxErrorBytes limits the text of an error, which a server or a proxy can fill with a whole page.
+const maxErrorBytes = 600
+
+// explain converts an error of the S3 client. Some servers repeat the credentials of a request in their response.
+func (b *bucket) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	text := err.Error()
+	if response, ok := errors.AsType[minio.ErrorResponse](err); ok {
+		text = fmt.Sprintf("%s (%s, HTTP status %d)", text, response.Code, response.StatusCode)
+	}
+	text = strings.Join(strings.Fields(b.credentials.redact(text)), " ")
+	return errors.New(strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], ""))
+}
+
+func (b *bucket) List(ctx context.Context, dir, after string) (objects []Object, err error) {
+	o := minio.ListObjectsOptions{Prefix: b.prefix + dir, Recursive: true}
+	if after != "" {
+		o.StartAfter = b.prefix + after
+	}
+	for info := range b.core.ListObjectsIter(ctx, b.name, o) {
+		if info.Err != nil {
+			return nil, b.explain(info.Err)
+		}
+		objects = append(objects, Object{strings.TrimPrefix(info.Key, b.prefix), info.Size})
+	}
+	return objects, ctx.Err() // the iterator ends silently if ctx ends
+}
+
+func (b *bucket) Delete(ctx context.Context, name string) error {
+	err := b.core.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})
+	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
+		return nil
+	}
+	return b.explain(err)
+}
+
+func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	body, info, _, err := b.core.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
+	if err != nil {
+		return nil, b.explain(err)
+	}
+	return &download{ctx: ctx, bucket: b, key: b.prefix + name, body: body, size: info.Size}, nil
+}
+
+// download reads an object, and continues at the same position after a broken connection.
+type download struct {
+	ctx          context.Context
+	bucket       *bucket
+	key          string
+	body         io.ReadCloser
+	offset, size int64
+	failures     int // since the last received byte
+}
+
+func (d *download) Read(p []byte) (int, error) {
+	for {
+		n, err := d.body.Read(p)
+		if d.offset += int64(n); n > 0 || err == nil {
+			d.failures = 0
+			return n, nil // the next read fails too
+		}
+		if err == io.EOF && d.offset >= d.size {
+			return 0, io.EOF
+		}
+		if d.failures++; d.failures < attempts && d.ctx.Err() == nil {
+			err = d.resume()
+		}
+		if err != nil {
+			return 0, d.bucket.explain(fmt.Errorf("the download ended after %d of %d bytes: %w", d.offset, d.size, err))
+		}
+	}
+}
+
+func (d *download) resume() error {
+	var o minio.GetObjectOptions
+	o.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))
+	body, info, _, err := d.bucket.core.GetObject(d.ctx, d.bucket.name, d.key, o)
+	if err != nil {
+		return err
+	}
+	if info.Size != d.size-d.offset {
+		return errors.Join(errors.New("the server cannot continue a download"), body.Close())
+	}
+	_ = d.body.Close() // it has failed
+	d.body = body
+	return nil
+}
+
+func (d *download) Close() error { return d.body.Close() }

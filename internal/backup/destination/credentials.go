@@ -1,0 +1,134 @@
+package destination
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
+)
+
+const (
+	// credentialsAge is the time after which credentials are read again, so that a file can be replaced.
+	credentialsAge = time.Minute
+	// roleTimeout limits a request for the credentials of a role. Outside of a cloud, it gets no response.
+	roleTimeout = 5 * time.Second
+	// maxSecrets is the number of values that redact removes: those of the last two credentials.
+	maxSecrets = 12
+)
+
+// credentialSource finds credentials in the order of the AWS tools: variables, the shared file, and the role
+// of the pod, container or instance. credentials.Chain would hide all errors and send anonymous requests.
+type credentialSource struct {
+	file, region string
+	transport    *http.Transport
+
+	mu      sync.Mutex
+	expires time.Time
+	secrets []string
+}
+
+func (c *credentialSource) IsExpired() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !time.Now().Before(c.expires)
+}
+
+func (c *credentialSource) Retrieve() (credentials.Value, error) {
+	return c.RetrieveWithCredContext(nil)
+}
+
+func (c *credentialSource) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+	v, err := c.find(cc)
+	if err != nil {
+		return v, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.expires = time.Now().Add(credentialsAge); !v.Expiration.IsZero() {
+		c.expires = time.Now().Add(time.Until(v.Expiration) / 2)
+	}
+	for _, secret := range []string{v.SessionToken, v.SecretAccessKey, v.AccessKeyID} {
+		for _, form := range []string{secret, url.QueryEscape(secret)} {
+			// A shorter value is no secret, and its removal would make messages unreadable.
+			if len(form) >= 8 && !slices.Contains(c.secrets, form) {
+				c.secrets = append(c.secrets, form)
+			}
+		}
+	}
+	c.secrets = c.secrets[max(0, len(c.secrets)-maxSecrets):]
+	return v, nil
+}
+
+// redact removes the credentials from a text.
+func (c *credentialSource) redact(text string) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, secret := range c.secrets {
+		text = strings.ReplaceAll(text, secret, "[hidden]")
+	}
+	return text
+}
+
+func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value, error) {
+	if c.file != "" {
+		return fromFile(c.file, cc)
+	}
+	v, _ := new(credentials.EnvAWS).RetrieveWithCredContext(cc) // never returns an error
+	v.AccessKeyID, v.SecretAccessKey = strings.TrimSpace(v.AccessKeyID), strings.TrimSpace(v.SecretAccessKey)
+	v.SessionToken = strings.TrimSpace(v.SessionToken)
+	switch {
+	case v.AccessKeyID != "" && v.SecretAccessKey != "":
+		return v, nil
+	case v.AccessKeyID != "" || v.SecretAccessKey != "":
+		return v, errors.New("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set; set both")
+	}
+	v, err := fromFile("", cc)
+	if err == nil || os.Getenv("AWS_PROFILE") != "" || os.Getenv("AWS_SHARED_CREDENTIALS_FILE") != "" {
+		return v, err
+	}
+	if v, err = c.fromRole(cc); err != nil {
+		return v, fmt.Errorf("no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or specify a credentials file; "+
+			"the machine has no role: %w", err)
+	}
+	return v, nil
+}
+
+// fromFile reads a file of the AWS tools. The empty name means their default files.
+func fromFile(name string, cc *credentials.CredContext) (credentials.Value, error) {
+	v, err := (&credentials.FileAWSCredentials{Filename: name}).RetrieveWithCredContext(cc)
+	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
+		return v, fmt.Errorf("read the credentials for S3: %w", err)
+	}
+	if err != nil || v.AccessKeyID == "" || v.SecretAccessKey == "" { // the error of the parser contains lines of the file
+		return v, fmt.Errorf("%s must be a UTF-8 file with the section [%s] and the settings aws_access_key_id and aws_secret_access_key",
+			cmp.Or(name, os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), "~/.aws/credentials"), cmp.Or(os.Getenv("AWS_PROFILE"), "default"))
+	}
+	return v, nil
+}
+
+func (c *credentialSource) fromRole(cc *credentials.CredContext) (credentials.Value, error) {
+	transport := c.transport.Clone()
+	transport.DisableKeepAlives = true
+	role := credentials.IAM{Client: &http.Client{Transport: transport, Timeout: roleTimeout}, Region: c.region}
+	switch {
+	case os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "":
+		role.Endpoint = os.Getenv("AWS_ENDPOINT_URL_STS")
+	case os.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") != "" || os.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") != "":
+		transport.Proxy = nil
+	case strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"):
+		return credentials.Value{}, errors.New("AWS_EC2_METADATA_DISABLED is set")
+	default:
+		transport.Proxy = nil // a proxy would return the credentials of its own machine
+		role.Endpoint = strings.TrimSuffix(os.Getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), "/")
+	}
+	return role.RetrieveWithCredContext(cc)
+}

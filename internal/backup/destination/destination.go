@@ -1,0 +1,68 @@
+// Package destination stores the objects of scheduled backups in a directory or in an S3 bucket.
+package destination
+
+import (
+	"context"
+	"errors"
+	"io"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+// Store contains named objects. Names are relative, with slashes. All methods are safe for concurrent use,
+// and their errors contain no credentials.
+type Store interface {
+	// Put stores the output of write. The object gets its name only when it is complete and durable.
+	Put(ctx context.Context, name string, write func(io.Writer) error) error
+	// Get opens an object.
+	Get(ctx context.Context, name string) (io.ReadCloser, error)
+	// List returns the objects below the directory dir whose names are greater than after, in any order.
+	// dir is empty or ends with a slash. The list is complete, or there is an error.
+	List(ctx context.Context, dir, after string) ([]Object, error)
+	// Delete removes an object. A missing object is no error.
+	Delete(ctx context.Context, name string) error
+	// String returns the directory or the URL.
+	String() string
+}
+
+// Object is an element of a list.
+type Object struct {
+	Name string
+	Size int64
+}
+
+// PartialSuffix ends the name of a file that is being written, or whose writer has crashed.
+const PartialSuffix = ".partial"
+
+// Options configures a store. Empty fields for S3 have the values of the usual AWS_ variables.
+type Options struct {
+	// Endpoint is the URL of an S3 server.
+	Endpoint string
+	Region   string
+	// CAFile contains additional certificate authorities.
+	CAFile string
+	// CredentialsFile has the format of ~/.aws/credentials. If it is set, no other credentials are used.
+	CredentialsFile string
+	// CheckSpace is called while files are written to a directory. An error ends the write. It can be nil.
+	CheckSpace func(dir string) error
+}
+
+// IsURL reports whether location starts with a scheme. A single letter is a drive of Windows.
+func IsURL(location string) bool {
+	found, _ := regexp.MatchString(`^([A-Za-z][A-Za-z0-9+.-]+://|[sS]3:)`, location)
+	return found
+}
+
+// Open returns the store for a directory or for s3://BUCKET/PREFIX. It does not contact the store.
+func Open(location string, o Options) (Store, error) {
+	if !IsURL(location) {
+		dir, err := filepath.Abs(location)
+		return &directory{root: dir, checkSpace: o.CheckSpace}, err
+	}
+	scheme, path, _ := strings.Cut(location, "://")
+	if !strings.EqualFold(scheme, "s3") {
+		return nil, errors.New("must be a directory or s3://BUCKET/PREFIX; the address of another server than AWS is a separate setting")
+	}
+	return openBucket(path, o)
+}

@@ -1,0 +1,122 @@
+package destination
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// directory stores each object in a file that only the owner can read.
+type directory struct {
+	root       string
+	checkSpace func(dir string) error
+}
+
+func (d *directory) String() string { return d.root }
+
+func (d *directory) path(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
+
+func (d *directory) Put(ctx context.Context, name string, write func(io.Writer) error) error {
+	file := d.path(name)
+	if err := vfs.OS().MkdirAll(filepath.Dir(file)); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(file+PartialSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if err = write(&fileWriter{ctx: ctx, dir: d, file: f}); err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = os.Rename(f.Name(), file)
+	}
+	if err != nil {
+		_ = os.Remove(f.Name()) // otherwise the retention removes it
+		return err
+	}
+	return vfs.OS().SyncDir(filepath.Dir(file))
+}
+
+// syncBytes is the size after which a file is synced and the free space is checked. One large sync at the
+// end would delay the syncs of a Raft log on the same disk.
+const syncBytes = 4 << 20
+
+type fileWriter struct {
+	ctx      context.Context
+	dir      *directory
+	file     *os.File
+	unsynced int
+}
+
+func (w *fileWriter) Write(b []byte) (int, error) {
+	if err := w.ctx.Err(); err != nil {
+		return 0, err
+	}
+	if w.unsynced == 0 && w.dir.checkSpace != nil {
+		if err := w.dir.checkSpace(w.dir.root); err != nil {
+			return 0, err
+		}
+	}
+	n, err := w.file.Write(b)
+	if w.unsynced += n; err == nil && w.unsynced >= syncBytes {
+		w.unsynced, err = 0, w.file.Sync()
+	}
+	return n, err
+}
+
+func (d *directory) Get(_ context.Context, name string) (io.ReadCloser, error) {
+	return os.Open(d.path(name))
+}
+
+// maxDepth is the number of slashes in the name of a backup. List ignores deeper files, so that a wrong
+// directory, such as /, does not start a long search.
+const maxDepth = 2
+
+func (d *directory) List(ctx context.Context, dir, after string) (objects []Object, err error) {
+	entries, err := os.ReadDir(d.path(dir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		name := path.Join(dir, e.Name())
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if e.Type().IsRegular() && name <= after || name == "lost+found" {
+			continue
+		}
+		info, err := os.Stat(d.path(name))
+		switch {
+		case errors.Is(err, fs.ErrNotExist): // deleted meanwhile
+		case err != nil:
+			return nil, err
+		case info.Mode().IsRegular():
+			objects = append(objects, Object{name, info.Size()})
+		case info.IsDir() && strings.Count(name, "/") < maxDepth && !strings.HasPrefix(e.Name(), "."):
+			below, err := d.List(ctx, name+"/", after)
+			if err != nil {
+				return nil, err
+			}
+			objects = append(objects, below...)
+		}
+	}
+	return objects, nil
+}
+
+func (d *directory) Delete(_ context.Context, name string) error {
+	if err := os.Remove(d.path(name)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

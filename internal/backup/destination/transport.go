@@ -1,0 +1,67 @@
+package destination
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/concord-kv/concord/internal/textfile"
+)
+
+// stallTimeout is the time without any transferred byte after which a request fails. A request has no
+// other time limit, so a slow connection can transfer large objects. Tests change it.
+var stallTimeout = 15 * time.Second
+
+func newTransport(caFile string) (*http.Transport, error) {
+	stall := stallTimeout
+	t := &http.Transport{
+		Proxy: http.ProxyFromEnvironment,
+		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := (&net.Dialer{Timeout: stall}).DialContext(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return stallConn{conn, stall}, nil
+		},
+		TLSClientConfig:     &tls.Config{MinVersion: tls.VersionTLS12},
+		MaxIdleConnsPerHost: 16, IdleConnTimeout: stall * 9 / 10, DisableCompression: true,
+	}
+	if caFile == "" {
+		return t, nil
+	}
+	pem, err := os.ReadFile(caFile)
+	if err != nil {
+		return nil, fmt.Errorf("read the certificate authority for S3: %w", err)
+	}
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		roots = x509.NewCertPool()
+	}
+	if !roots.AppendCertsFromPEM([]byte(textfile.Decode(pem))) {
+		return nil, fmt.Errorf("%s contains no certificate in PEM format", caFile)
+	}
+	t.TLSClientConfig.RootCAs = roots
+	return t, nil
+}
+
+// stallConn extends both deadlines at each call, because the HTTP client already waits for the response
+// while it sends the request.
+type stallConn struct {
+	net.Conn
+	timeout time.Duration
+}
+
+func (c stallConn) Read(p []byte) (int, error) {
+	_ = c.SetDeadline(time.Now().Add(c.timeout)) // Read reports a closed connection
+	return c.Conn.Read(p)
+}
+
+func (c stallConn) Write(p []byte) (int, error) {
+	_ = c.SetDeadline(time.Now().Add(c.timeout)) // Write reports a closed connection
+	return c.Conn.Write(p)
+}

@@ -1,0 +1,109 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/observe"
+)
+
+// fullState describes the attempts to create a full backup.
+type fullState struct {
+	running bool
+	// failed is the backup of the last attempt if it failed. The next attempt uses the same snapshot, so that
+	// a broken destination does not cause a new snapshot every time.
+	failed series.Object
+	pause  time.Duration
+	next   time.Time // no attempt starts earlier
+}
+
+func (t *term) fullDue() bool {
+	if t.full.running || time.Now().Before(t.full.next) {
+		return false
+	}
+	return !t.linked || t.verified.Last < t.needed || time.Since(t.verified.To).Abs() >= t.Interval ||
+		t.logBytes > max(t.verified.Size, minLogBytes)
+}
+
+func (t *term) startFull(ctx context.Context) {
+	o, logBytes := t.full.failed, t.logBytes
+	if o.Last < t.needed || time.Since(o.To).Abs() > t.snapshotAge() {
+		o = series.Object{}
+	}
+	t.full.running = true
+	t.group.Go(func() {
+		began := time.Now()
+		o, err := t.createFull(ctx, o)
+		if ctx.Err() == nil {
+			t.member.BackupEnded(observe.Backup{Bytes: o.Size, Duration: time.Since(began), Err: err})
+		}
+		t.results <- func() {
+			if err != nil {
+				pause := min(max(2*t.full.pause, t.firstPause()), t.maxPause())
+				t.full = fullState{failed: o, pause: pause, next: time.Now().Add(pause)}
+			} else {
+				t.full, t.verified, t.logBytes, t.nextCheck = fullState{}, o, t.logBytes-logBytes, time.Time{}
+				if t.report.stats.Verified = o.To; o.Last >= t.uploaded.Last {
+					t.report.stats.Uploaded = o.To
+				}
+				t.Logger.Info("stored and verified a full backup", "destination", t.Store.String(), "object", o.Name(), "bytes", o.Size)
+			}
+			t.result(ctx, fullBackup, err)
+		}
+	})
+}
+
+// createFull stores the backup o and its checksum file. It takes a new snapshot if o is the zero value. After an
+// error, the result is the backup for the next attempt.
+func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
+	if !o.Full {
+		if o, err = t.takeSnapshot(ctx); err != nil {
+			return series.Object{}, fmt.Errorf("take a snapshot: %w", err)
+		}
+	}
+	started := o
+	t.results <- func() {
+		if !t.linked && started.Last >= t.needed { // the uploads continue while the backup is stored
+			t.uploaded, t.linked, t.nextUpload = started, true, time.Time{}
+		}
+	}
+	var sum []byte
+	o.Size, sum, err = t.put(ctx, o.Name(), func(w io.Writer) error { return t.member.SendTo(o.Last, w) })
+	if _, damaged := errors.AsType[*snapshot.CorruptError](err); damaged || errors.Is(err, snapshot.ErrNotFound) {
+		return series.Object{}, err
+	}
+	if err != nil {
+		return o, err
+	}
+	err = t.Store.Put(ctx, o.Name()+series.ChecksumSuffix, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, "%x  %s\n", sum, path.Base(o.Name())) // the format of sha256sum
+		return err
+	})
+	if err != nil {
+		return o, fmt.Errorf("store the checksum of %s: %w", o.Name(), err)
+	}
+	return o, nil
+}
+
+func (t *term) takeSnapshot(ctx context.Context) (o series.Object, err error) {
+	began := time.Now()
+	meta, err := t.member.Snapshot(ctx)
+	if err != nil {
+		return o, err
+	}
+	after, err := t.mark(ctx)
+	if err != nil {
+		return o, err
+	}
+	at := t.marks.timeOf(meta.Index, began, after)
+	return series.Object{
+		Cluster: t.cluster, Full: true, Last: meta.Index, Term: t.number, From: at, To: at,
+		Sum: t.entrySum(meta.Index), Encrypted: len(t.Recipients) > 0,
+	}, nil
+}

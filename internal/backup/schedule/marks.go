@@ -1,0 +1,91 @@
+package schedule
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/series"
+)
+
+// markList contains the recent states of a member with their times, in the order of their indexes. Followers
+// record them too, so that a new leader knows the times of the entries that its predecessor could not upload.
+type markList struct {
+	mu    sync.Mutex
+	marks []series.Mark
+}
+
+// record adds the current state, and returns it.
+func (l *markList) record(ctx context.Context, member Member) (m series.Mark, err error) {
+	if m.Index, m.Hash, err = member.StateHash(ctx); err != nil {
+		return m, err
+	}
+	m.Time = time.UnixMilli(time.Now().UnixMilli() + 1) // later than all writes of the state
+	return l.add(m), nil
+}
+
+// maxClockStep is the largest backward step of the clock that the times of marks do not follow.
+const maxClockStep = time.Minute
+
+// add adds m unless a concurrent call has added a later state, and returns the last mark.
+func (l *markList) add(m series.Mark) series.Mark {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if n := len(l.marks); n > 0 {
+		last := l.marks[n-1]
+		if m.Index < last.Index {
+			return last
+		}
+		// A full backup can have the millisecond before a mark.
+		if next := last.Time.Add(2 * time.Millisecond); m.Time.Before(next) && next.Sub(m.Time) < maxClockStep {
+			m.Time = next
+		}
+		if n > 1 && m.Index == last.Index && m.Index == l.marks[n-2].Index {
+			l.marks = l.marks[:n-1] // of an idle time, only the start and the end matter
+		}
+	}
+	if len(l.marks) == series.MaxMarks { // remove every second mark of the older half
+		const half = series.MaxMarks / 2
+		for i := range half / 2 {
+			l.marks[i] = l.marks[2*i]
+		}
+		l.marks = slices.Delete(l.marks, half/2, half)
+	}
+	l.marks = append(l.marks, m)
+	return m
+}
+
+// lastIndex returns the index of the last mark, or 0.
+func (l *markList) lastIndex() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.marks) == 0 {
+		return 0
+	}
+	return l.marks[len(l.marks)-1].Index
+}
+
+// between returns the marks after the index after and before the index of last, followed by those of last.
+func (l *markList) between(after uint64, last series.Mark) []series.Mark {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var marks []series.Mark
+	for _, m := range l.marks {
+		earlier := m.Index < last.Index || m.Index == last.Index && m.Time.Before(last.Time)
+		if m.Index > after && earlier && len(marks) < series.MaxMarks-1 {
+			marks = append(marks, m)
+		}
+	}
+	return append(marks, last)
+}
+
+// timeOf returns the time for a snapshot at index that was requested at began. The mark last is newer than
+// the snapshot. The snapshot has no write after the result, and all later states have later times.
+func (l *markList) timeOf(index uint64, began time.Time, last series.Mark) time.Time {
+	marks := l.between(index, last)
+	if first := marks[0]; first.Index > index && !first.Time.Before(began.Round(0)) {
+		return first.Time.Add(-time.Millisecond)
+	}
+	return last.Time
+}

@@ -1,0 +1,69 @@
+package schedule
+
+import (
+	"cmp"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// task is a part of the work that fails and recovers separately.
+type task int
+
+const (
+	uploading task = iota
+	fullBackup
+	deleting
+	tasks
+)
+
+// logInterval is the time after which a lasting failure is logged again.
+const logInterval = 10 * time.Minute
+
+// report passes the results to the log and to the status. Only one goroutine uses it.
+type report struct {
+	member   Member
+	log      *slog.Logger
+	stats    kv.BackupStats
+	failures [tasks]string
+	logged   [tasks]time.Time
+}
+
+func newReport(member Member, cfg *Config) *report {
+	r := &report{member: member, log: cfg.Logger.With("destination", cfg.Store.String())}
+	r.stats = kv.BackupStats{Destination: cfg.Store.String(), Interval: cfg.Interval}
+	r.publish()
+	return r
+}
+
+func (r *report) publish() {
+	r.stats.Failure = cmp.Or(r.failures[:]...)
+	r.member.SetStats(r.stats)
+}
+
+func (r *report) fails(t task) bool { return r.failures[t] != "" }
+
+// result records the result of an attempt.
+func (r *report) result(t task, err error) {
+	defer r.publish()
+	name := [tasks]string{"upload", "full backup", "retention"}[t]
+	if err == nil {
+		if r.fails(t) {
+			r.log.Info("scheduled backups work again", "task", name)
+		}
+		r.failures[t] = ""
+		return
+	}
+	if !r.fails(t) || time.Since(r.logged[t]) >= logInterval {
+		r.log.Error("scheduled backups fail; trying again", "task", name, "error", err)
+		r.logged[t] = time.Now()
+	}
+	r.failures[t] = strings.ReplaceAll(err.Error(), "\n", "; ")
+}
+
+func (r *report) endTerm() {
+	r.failures = [tasks]string{}
+	r.publish()
+}

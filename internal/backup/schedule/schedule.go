@@ -1,0 +1,153 @@
+// Package schedule creates the scheduled backups of a cluster. The leader stores full backups, uploads the log
+// entries between them, and deletes expired objects.
+//
+// The package only reads the snapshots and the log that the member has anyway. It has no queue and retains no
+// files, so a slow destination cannot delay the member. If the log no longer has the next entry, a new full
+// backup starts a new period.
+package schedule
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/align"
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/observe"
+)
+
+// Member is a running member. All methods are safe for concurrent use.
+type Member interface {
+	backup.Source
+	// Leads returns the cluster ID, and the term if the member is the leader, otherwise 0.
+	Leads() (cluster, term uint64)
+	// Indexes returns the index of the last applied entry and of the newest snapshot. It does not wait.
+	Indexes() (applied, newestSnapshot uint64)
+	// StateHash returns the index and the hash of a state that contains all acknowledged writes. It fails
+	// without a quorum, and if the data of the member differs from that of the cluster.
+	StateHash(ctx context.Context) (index, hash uint64, err error)
+	// Entries returns log entries; see [wal.Log.Entries].
+	Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error)
+	// BackupEnded reports a full backup to the observers of the member.
+	BackupEnded(observe.Backup)
+	// SetStats sets the values for the status and the metrics.
+	SetStats(kv.BackupStats)
+}
+
+// Config configures the backups. It should be equal on all members.
+type Config struct {
+	Store      destination.Store
+	Recipients archive.Recipients
+	// Interval is the time between two full backups.
+	Interval time.Duration
+	// Retention is nil if nothing is ever deleted.
+	Retention *series.Retention
+	Logger    *slog.Logger
+	// UploadInterval is the time between two uploads of log entries; 0 means 10s. Tests set it. All other
+	// waits are proportional to it.
+	UploadInterval time.Duration
+}
+
+func (c *Config) tick() time.Duration         { return c.UploadInterval / 10 }
+func (c *Config) firstPause() time.Duration   { return c.UploadInterval / 2 }
+func (c *Config) maxPause() time.Duration     { return c.UploadInterval * 6 }
+func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }
+func (c *Config) snapshotAge() time.Duration  { return c.UploadInterval * 60 }
+func (c *Config) inspectAfter() time.Duration { return c.UploadInterval * 360 }
+
+const (
+	// quorumTimeout limits the wait for the current state.
+	quorumTimeout = 5 * time.Second
+	// lastUploadTimeout limits the upload of the remaining entries when the member stops.
+	lastUploadTimeout = 3 * time.Second
+	// stopTimeout limits the wait for the end. Calls to a directory on a dead file server never return.
+	stopTimeout = lastUploadTimeout + 3*time.Second
+)
+
+type scheduler struct {
+	Config
+	member Member
+	marks  markList
+	report *report
+}
+
+// Run creates backups whenever member is the leader, until ctx ends. It reports all errors to the log and
+// to the member, and tries again.
+func Run(ctx context.Context, member Member, cfg Config) {
+	cfg.UploadInterval = cmp.Or(cfg.UploadInterval, 10*time.Second)
+	s := &scheduler{Config: cfg, member: member, report: newReport(member, &cfg)}
+	var group sync.WaitGroup
+	group.Go(func() { s.recordMarks(ctx) })
+	group.Go(func() {
+		for ok := true; ok; ok = s.wait(ctx) {
+			if cluster, term := member.Leads(); term != 0 {
+				s.lead(ctx, kv.ClusterID(cluster), term)
+			}
+		}
+	})
+	done := make(chan struct{})
+	go func() {
+		group.Wait()
+		close(done)
+	}()
+	<-ctx.Done()
+	select {
+	case <-done:
+	case <-time.After(stopTimeout):
+		cfg.Logger.Warn("the destination of backups does not respond; stopping without it", "destination", cfg.Store.String())
+	}
+}
+
+// wait waits for the next tick. It returns false if ctx has ended.
+func (s *scheduler) wait(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+	case <-align.After(s.tick()):
+	}
+	return ctx.Err() == nil
+}
+
+func (s *scheduler) recordMarks(ctx context.Context) {
+	for s.wait(ctx) {
+		if applied, _ := s.member.Indexes(); applied != s.marks.lastIndex() {
+			_, _ = s.mark(ctx) // without a quorum, there are no new writes
+		}
+	}
+}
+
+func (s *scheduler) mark(ctx context.Context) (series.Mark, error) {
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	return s.marks.record(ctx, s.member)
+}
+
+// lead creates the backups of one term.
+func (s *scheduler) lead(ctx context.Context, cluster kv.ClusterID, number uint64) {
+	t := &term{scheduler: s, cluster: cluster, number: number, results: make(chan func(), maxResults)}
+	leading, cancel := context.WithCancel(ctx)
+	t.group.Go(func() {
+		for s.wait(leading) && t.leads() {
+		}
+		cancel()
+	})
+	for ok := true; ok; ok = s.wait(leading) {
+		t.step(leading)
+	}
+	t.group.Wait()
+	t.receive()
+	if t.leads() && t.linked && !s.report.fails(uploading) {
+		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastUploadTimeout)
+		defer cancel()
+		if err := t.uploadLog(last); err != nil {
+			s.Logger.Warn("cannot upload the last log entries before the member stops", "error", err)
+		}
+	}
+	s.report.endTerm()
+}

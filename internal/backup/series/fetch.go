@@ -1,0 +1,111 @@
+package series
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"sync"
+
+	"github.com/concord-kv/concord/internal/backup/archive"
+)
+
+// ErrUnreadable means that the destination did not return an object. The object can be intact.
+var ErrUnreadable = errors.New("cannot read")
+
+// opener opens the stored bytes of an object.
+type opener func() (io.ReadCloser, error)
+
+func (r *Reader) opener(ctx context.Context, o Object) opener {
+	return func() (io.ReadCloser, error) { return r.Store.Get(ctx, o.Name()) }
+}
+
+// read passes the content of o to the function use. Its error names the object.
+func (r *Reader) read(o Object, open opener, use func(content io.Reader) error) error {
+	body, err := open()
+	if err != nil {
+		return fmt.Errorf("%w %v/%s: %w", ErrUnreadable, r.Store, o.Name(), err)
+	}
+	defer body.Close()
+	source := &recordingReader{in: body, progress: r.Progress}
+	content, err := archive.Open(source, r.Keys)
+	if err == nil {
+		err = use(content)
+	}
+	switch {
+	case err == nil:
+		return nil
+	case source.err != nil:
+		return fmt.Errorf("%w %v/%s: %w", ErrUnreadable, r.Store, o.Name(), source.err)
+	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity), errors.Is(err, errVersion):
+		return fmt.Errorf("%v/%s: %w", r.Store, o.Name(), err)
+	}
+	return fmt.Errorf("%v/%s is damaged: %w", r.Store, o.Name(), err)
+}
+
+// recordingReader retains the error of the destination, which a decoder would report as damage.
+type recordingReader struct {
+	in       io.Reader
+	progress io.Writer
+	err      error
+}
+
+func (r *recordingReader) Read(p []byte) (int, error) {
+	n, err := r.in.Read(p)
+	if err != nil && err != io.EOF {
+		r.err = err
+	}
+	if r.progress != nil {
+		_, _ = r.progress.Write(p[:n]) // only a display
+	}
+	return n, err
+}
+
+// Most uploads are small, so the latency of the destination would determine the duration of a restore.
+// Up to prefetchObjects objects of at most prefetchBytes are therefore downloaded at the same time.
+const (
+	prefetchObjects = 16
+	prefetchBytes   = 1 << 20
+)
+
+// prefetch returns the objects in order, each with a function that opens it.
+func (r *Reader) prefetch(ctx context.Context, objects []Object) iter.Seq2[Object, opener] {
+	return func(yield func(Object, opener) bool) {
+		var group sync.WaitGroup
+		defer group.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var started []chan opener
+		for i, o := range objects {
+			for next := i + len(started); next < len(objects) && len(started) < prefetchObjects; next++ {
+				done := make(chan opener, 1)
+				started = append(started, done)
+				group.Go(func() { done <- r.download(ctx, objects[next]) })
+			}
+			if !yield(o, <-started[0]) {
+				return
+			}
+			started = started[1:]
+		}
+	}
+}
+
+// download reads a small object into memory. After an error, the returned function tries again.
+func (r *Reader) download(ctx context.Context, o Object) opener {
+	open := r.opener(ctx, o)
+	if o.Size > prefetchBytes {
+		return open
+	}
+	body, err := open()
+	if err != nil {
+		return open
+	}
+	defer body.Close()
+	data, err := io.ReadAll(io.LimitReader(body, prefetchBytes+1))
+	if err != nil || len(data) > prefetchBytes {
+		return open
+	}
+	return func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil }
+}

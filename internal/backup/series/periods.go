@@ -1,0 +1,104 @@
+package series
+
+import (
+	"slices"
+	"sort"
+	"time"
+)
+
+// chain finds the uploads that continue a state.
+type chain struct {
+	logs []Object
+	// minFirst[i] is the lowest First in logs[i:]. It does not decrease, so a binary search finds the last
+	// upload that starts at or before an index.
+	minFirst []uint64
+}
+
+func (s *Series) chain() chain {
+	c := chain{s.Logs, make([]uint64, len(s.Logs))}
+	for i, o := range slices.Backward(s.Logs) {
+		if c.minFirst[i] = o.First; i+1 < len(s.Logs) {
+			c.minFirst[i] = min(o.First, c.minFirst[i+1])
+		}
+	}
+	return c
+}
+
+// next returns the upload that continues the state at the end of from, and that reaches furthest.
+func (c chain) next(from Object) (Object, bool) {
+	i := sort.Search(len(c.logs), func(i int) bool { return c.minFirst[i] > from.Last+1 }) - 1
+	if i < 0 || compare(c.logs[i], from) <= 0 {
+		return Object{}, false
+	}
+	return c.logs[i], true
+}
+
+// follow returns the uploads that continue from without a gap, until one reaches the index last.
+func (c chain) follow(from Object, last uint64) (logs []Object) {
+	for ok := true; from.Last < last; logs = append(logs, from) {
+		if from, ok = c.next(from); !ok {
+			break
+		}
+	}
+	return logs
+}
+
+// noLimit is greater than all log indexes.
+const noLimit = 1 << 63
+
+// End returns the last object that continues base without a gap, which can be base itself. It also returns
+// the size of the uploads after base.
+func (s *Series) End(base Object) (end Object, size int64) {
+	end = base
+	for _, end = range s.chain().follow(base, noLimit) {
+		size += end.Size
+	}
+	return end, size
+}
+
+// Period is a time in which every moment can be restored. Without uploads, it is a single moment.
+type Period struct {
+	From, To  time.Time
+	Fulls     int   // the number of full backups
+	Size      int64 // of all objects
+	Encrypted bool  // at least one object is encrypted
+
+	end Object
+}
+
+// Periods returns the periods in the order of the log. It also returns the uploads that follow a gap, and
+// therefore belong to no period. It uses only the names of the objects.
+func (s *Series) Periods() (periods []Period, afterGap []Object) {
+	c := s.chain()
+	var starts []uint64
+	for _, full := range s.Fulls {
+		if len(periods) == 0 || full.Last > periods[len(periods)-1].end.Last {
+			periods, starts = append(periods, Period{From: full.From}), append(starts, full.Last)
+		}
+		p := &periods[len(periods)-1]
+		if compare(full, p.end) > 0 {
+			p.end = full
+			for _, o := range c.follow(full, noLimit) {
+				p.end = o
+			}
+		}
+		p.To = p.end.To
+		p.Fulls++
+		p.add(full)
+	}
+	for _, o := range s.Logs {
+		i := sort.Search(len(starts), func(i int) bool { return starts[i] > o.Last }) - 1
+		switch {
+		case i >= 0 && o.Last <= periods[i].end.Last:
+			periods[i].add(o)
+		case i >= 0 || len(periods) == 0: // uploads before the first period only wait for their deletion
+			afterGap = append(afterGap, o)
+		}
+	}
+	return periods, afterGap
+}
+
+func (p *Period) add(o Object) {
+	p.Size += o.Size
+	p.Encrypted = p.Encrypted || o.Encrypted
+}

@@ -1,0 +1,264 @@
+package series
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/destination"
+)
+
+// Reader rebuilds states from a series that is not empty.
+type Reader struct {
+	Store  destination.Store
+	Series *Series
+	Keys   archive.Identities
+	// Progress receives the stored bytes that are read. It can be nil.
+	Progress io.Writer
+}
+
+// Rebuilt is a state of the past. The caller must close it.
+type Rebuilt struct {
+	*backup.State
+	Time time.Time
+	// Skipped contains the errors of newer full backups, which an older one and its uploads have replaced.
+	Skipped []error
+}
+
+// LimitError means that a state cannot be restored.
+type LimitError struct {
+	Cause error
+	// Last is the last time before the cause that can be restored. It is zero if there is none.
+	Last time.Time
+}
+
+func (e *LimitError) Unwrap() error { return e.Cause }
+
+func (e *LimitError) Error() string {
+	if e.Last.IsZero() {
+		return e.Cause.Error() + "; no earlier time can be restored"
+	}
+	return fmt.Sprintf("%v; the last time that can be restored is %s", e.Cause, e.Time())
+}
+
+// Time returns Last exactly, in the local time zone.
+func (e *LimitError) Time() string { return e.Last.Local().Format("2006-01-02T15:04:05.000Z07:00") }
+
+// tolerance lets a time that is rounded up to a second select the end of a period.
+const tolerance = time.Second
+
+// Rebuild returns the last state at or before the time at, or the newest state if at is zero. It compares
+// the state hash at each mark.
+func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
+	target, ok := r.Series.target(at)
+	if !ok {
+		return nil, &LimitError{Cause: errors.New("all backups are newer than this time")}
+	}
+	stop, failure := r.findStop(ctx, target, at)
+	if errors.Is(failure, ErrUnreadable) {
+		return nil, failure
+	}
+	var skipped []error
+	for _, base := range slices.Backward(r.Series.Fulls) {
+		if base.Last > stop.Index || base.Last >= target.First && !at.IsZero() && base.To.After(at) {
+			continue
+		}
+		b, err := r.load(ctx, base)
+		if errors.Is(err, ErrUnreadable) || errors.Is(err, archive.ErrNoIdentity) {
+			return nil, err
+		}
+		if err != nil {
+			skipped = append(skipped, err)
+			continue
+		}
+		if err = r.advance(ctx, b, base, stop); err == nil && failure == nil {
+			b.Skipped, b.Time = skipped, stop.Time
+			return b, nil
+		}
+		b.Close()
+		if errors.Is(err, ErrUnreadable) {
+			return nil, err
+		}
+		return nil, &LimitError{firstError(append(skipped, err, failure)), b.Time}
+	}
+	cause := firstError(append(skipped, errors.New("there is no full backup before the uploaded log entries")))
+	if errors.Is(cause, archive.ErrWrongIdentity) {
+		return nil, cause
+	}
+	return nil, &LimitError{Cause: cause}
+}
+
+func firstError(errs []error) error {
+	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
+}
+
+// target returns the object with the state whose time is nearest to at, but not later. Objects from a leader
+// with a wrong clock therefore hide no others.
+func (s *Series) target(at time.Time) (target Object, ok bool) {
+	if at.IsZero() {
+		return s.Newest(), true
+	}
+	var best time.Time
+	for _, o := range slices.Concat(s.Logs, s.Fulls) {
+		reaches := o.To
+		if reaches.After(at) {
+			reaches = at
+		}
+		if !o.From.After(at) && !reaches.Before(best) {
+			target, best, ok = o, reaches, true
+		}
+	}
+	return target, ok
+}
+
+// findStop returns the mark in target at which the replay ends. The hash of a full backup is 0. If the state
+// at the time at is unknown, findStop returns the reason, and the index up to which the replay can be tried.
+func (r *Reader) findStop(ctx context.Context, target Object, at time.Time) (stop Mark, err error) {
+	stop = Mark{Index: target.Last, Time: target.To}
+	if !target.Full {
+		err = r.read(target, r.opener(ctx, target), func(content io.Reader) error {
+			log, err := newLogReader(content, target)
+			if err != nil {
+				return err
+			}
+			for _, m := range log.marks {
+				if at.IsZero() || !m.Time.After(at) {
+					stop = m
+				}
+			}
+			return nil
+		})
+	}
+	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
+		return stop, err
+	}
+	if logs := r.Series.chain().follow(target, target.Last+1); len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
+		return stop, r.gap(target.Last)
+	}
+	return stop, nil
+}
+
+func (r *Reader) gap(index uint64) error {
+	return fmt.Errorf("the backups in %v have a gap: the log entries after index %d are missing", r.Store, index)
+}
+
+func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
+	b := &Rebuilt{Time: base.To}
+	return b, r.read(base, r.opener(ctx, base), func(content io.Reader) (err error) {
+		if b.State, err = backup.Load(content); err != nil {
+			return backup.Reason(err)
+		}
+		if b.From.Cluster != uint64(base.Cluster) || b.From.Index != base.Last {
+			b.Close()
+			return errors.New("its content belongs to another name")
+		}
+		return nil
+	})
+}
+
+// advance applies the uploads after base up to the mark stop. b.Time is then the time of the last mark whose
+// hash was equal, also after an error.
+func (r *Reader) advance(ctx context.Context, b *Rebuilt, base Object, stop Mark) error {
+	if err := r.replay(ctx, b, r.Series.chain().follow(base, stop.Index), stop.Index); err != nil {
+		return err
+	}
+	if index, _ := b.Hash(); index < stop.Index {
+		return r.gap(index)
+	}
+	if stop.Hash == 0 {
+		return nil
+	}
+	return b.compare(stop)
+}
+
+func (r *Reader) replay(ctx context.Context, b *Rebuilt, logs []Object, last uint64) error {
+	for o, open := range r.prefetch(ctx, logs) {
+		if err := r.read(o, open, func(content io.Reader) error { return b.applyLog(content, o, last) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyLog applies the entries of an upload up to the index last. It skips those that b already contains.
+func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
+	log, err := newLogReader(content, o)
+	if err != nil {
+		return err
+	}
+	applied, _ := b.Hash()
+	for _, m := range log.marks {
+		for log.next <= min(m.Index, last) {
+			e, err := log.entry()
+			if err == nil && e.Index > applied {
+				err = b.Apply(e)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		if m.Index > last {
+			return nil
+		}
+		if m.Index >= applied {
+			if err := b.compare(m); err != nil {
+				return err
+			}
+			b.Time = m.Time
+		}
+	}
+	if last < noLimit { // a restore needs only the entries, and must succeed for the time in a LimitError
+		return nil
+	}
+	return log.end()
+}
+
+func (b *Rebuilt) compare(m Mark) error {
+	if index, hash := b.Hash(); index != m.Index || hash != m.Hash {
+		return fmt.Errorf("the rebuilt state has the hash %x at index %d, but the cluster had the hash %x at index %d",
+			hash, index, m.Hash, m.Index)
+	}
+	return nil
+}
+
+// Verify rebuilds the states of all periods, and returns the newest state. It returns an error for each
+// damaged full backup, for the first damaged upload after each full backup, and for a gap before the
+// newest object.
+func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
+	if len(r.Series.Fulls) == 0 {
+		return r.Rebuild(ctx, time.Time{})
+	}
+	c, newest := r.Series.chain(), r.Series.Newest()
+	var errs []error
+	var last time.Time
+	for i, base := range r.Series.Fulls {
+		until := uint64(noLimit)
+		if i+1 < len(r.Series.Fulls) {
+			until = r.Series.Fulls[i+1].Last
+		}
+		b, err := r.load(ctx, base)
+		if err == nil {
+			err = r.replay(ctx, b, c.follow(base, until), noLimit)
+			if index, _ := b.Hash(); err == nil && until == noLimit && index < newest.Last {
+				err = r.gap(index)
+			}
+			if err == nil && until == noLimit && errs == nil {
+				return b, nil
+			}
+			last = b.Time
+			b.Close()
+		}
+		if errors.Is(err, ErrUnreadable) || errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity) {
+			return nil, err
+		}
+		if err != nil {
+			errs = append(errs, &LimitError{err, last})
+		}
+	}
+	return nil, errors.Join(errs...)
+}

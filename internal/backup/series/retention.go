@@ -1,0 +1,77 @@
+package series
+
+import (
+	"slices"
+	"time"
+)
+
+// Retention selects the objects that a cluster keeps.
+type Retention struct {
+	// All is the time for which all objects are kept, so that every moment can be restored.
+	All time.Duration
+	// Daily, Weekly and Monthly are the numbers of days, ISO weeks and months whose last verified backup is
+	// kept. They count only those with a backup, in UTC.
+	Daily, Weekly, Monthly int
+}
+
+// Expired returns the names of the objects that r does not keep, in an order that is safe if the deletion is
+// interrupted. interval is the time between two full backups, and term is the term of the leader.
+//
+// The result does not depend on the current time. Therefore, nothing expires while backups fail.
+func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (names []string) {
+	for _, l := range s.leftovers {
+		if l.term < term {
+			names = append(names, l.name)
+		}
+	}
+	verified := slices.DeleteFunc(slices.Clone(s.Fulls), func(o Object) bool { return !o.Verified })
+	if len(verified) == 0 {
+		return names
+	}
+	slices.Reverse(verified)
+	base, kept := oldestBase(verified, r.All, interval), r.calendar(verified)
+	for _, o := range s.Fulls {
+		if compare(o, base) >= 0 || kept[o.Name()] {
+			continue
+		}
+		if o.Verified {
+			names = append(names, o.Name()+ChecksumSuffix)
+		}
+		names = append(names, o.Name())
+	}
+	// The newest upload is deleted first, so that the remaining ones do not follow a gap.
+	for _, o := range slices.Backward(s.Logs) {
+		if compare(o, base) < 0 {
+			names = append(names, o.Name())
+		}
+	}
+	return names
+}
+
+// oldestBase returns the backup that starts the period of the length all. The newest backup is the first in
+// verified. The time between two backups counts as at most two intervals, so that an outage or a jump of
+// the clock does not end the period.
+func oldestBase(verified []Object, all, interval time.Duration) Object {
+	i := 0
+	for ; all > 0 && i+1 < len(verified); i++ {
+		all -= min(max(verified[i].To.Sub(verified[i+1].To), 0), 2*interval)
+	}
+	return verified[i]
+}
+
+// calendar returns the names of the daily, weekly and monthly backups. The newest backup is the first in verified.
+func (r Retention) calendar(verified []Object) map[string]bool {
+	kept := map[string]bool{}
+	keep := func(count int, unit func(t time.Time) (year, number int)) {
+		seen := map[[2]int]bool{}
+		for _, o := range verified {
+			if year, number := unit(o.To.UTC()); len(seen) < count && !seen[[2]int{year, number}] {
+				seen[[2]int{year, number}], kept[o.Name()] = true, true
+			}
+		}
+	}
+	keep(r.Daily, func(t time.Time) (int, int) { return t.Year(), t.YearDay() })
+	keep(r.Weekly, time.Time.ISOWeek)
+	keep(r.Monthly, func(t time.Time) (int, int) { return t.Year(), int(t.Month()) })
+	return kept
+}

@@ -1,0 +1,90 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+func newBackupListCommand(std cmdutil.Streams) *cobra.Command {
+	printer := cmdutil.NewPrinter(std)
+	var opts sourceOptions
+	cmd := &cobra.Command{
+		Use: "ls DESTINATION", Aliases: []string{"list"}, Short: "List the periods that scheduled backups can restore",
+		Long: "List the periods that can be restored from a destination, which is the value of\n" +
+			"'concord serve --backup-to'. Each time from FROM to TO is a valid value of --at.\n\n" +
+			"The command reads only the names of the objects. 'concord backup verify' reads their content.",
+		Example: "  concord backup ls backups", Args: cobra.ExactArgs(1),
+	}
+	opts.addStoreFlags(cmd.Flags())
+	printer.AddOutputFlag(cmd, cmdutil.TableFormats...)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		defer childprocess.ExitOnSignal(nil)()
+		return runBackupList(context.WithoutCancel(cmd.Context()), printer, &opts, args[0])
+	}
+	return cmd
+}
+
+type listedPeriod struct {
+	Cluster   string    `json:"cluster"`
+	From      time.Time `json:"from"`
+	To        time.Time `json:"to"`
+	Fulls     int       `json:"full_backups"`
+	Bytes     int64     `json:"bytes"`
+	Encrypted bool      `json:"encrypted"`
+}
+
+func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *sourceOptions, location string) error {
+	if _, err := os.Stat(location); err != nil && !destination.IsURL(location) {
+		return fmt.Errorf("list backups: %w", err)
+	}
+	if !isDestination(location) {
+		return cmdutil.Usage(fmt.Errorf("%s is not a directory", location), "'concord backup verify' describes a single backup.")
+	}
+	_, all, err := opts.list(ctx, location)
+	if err != nil {
+		return err
+	}
+	listed := []listedPeriod{}
+	var rows [][]string
+	for _, s := range all {
+		periods, _ := s.Periods()
+		for _, p := range periods {
+			listed = append(listed, listedPeriod{s.Cluster.String(), p.From, p.To, p.Fulls, p.Size, p.Encrypted})
+			rows = append(rows, []string{
+				s.Cluster.String(), formatTime(p.From), formatTime(p.To), strconv.Itoa(p.Fulls), cmdutil.FormatBytes(p.Size),
+				map[bool]string{true: "yes", false: "no"}[p.Encrypted],
+			})
+		}
+		warnAboutGaps(printer.Err, s)
+	}
+	switch printer.Format {
+	case "json":
+		return cmdutil.PrintJSON(printer.Out, listed)
+	case "jsonl":
+		return cmdutil.PrintJSONLines(printer.Out, listed)
+	case "value":
+		for _, p := range listed {
+			fmt.Fprintln(printer.Out, p.Cluster, p.From.Format(time.RFC3339Nano), p.To.Format(time.RFC3339Nano))
+		}
+		return nil
+	}
+	return cmdutil.PrintTable(printer.Out, []string{"CLUSTER", "FROM", "TO", "FULL BACKUPS", "SIZE", "ENCRYPTED"}, rows)
+}
+
+func warnAboutGaps(stderr io.Writer, s *series.Series) {
+	if _, lost := s.Periods(); len(lost) > 0 {
+		fmt.Fprintf(stderr, "warning: cluster %v has uploads that follow a gap and cannot be restored: %d between %s and %s\n",
+			s.Cluster, len(lost), formatTime(lost[0].From), formatTime(lost[len(lost)-1].To))
+	}
+}

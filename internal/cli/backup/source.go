@@ -1,0 +1,248 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/pasttime"
+	"github.com/concord-kv/concord/kv"
+)
+
+// sourceOptions contains the flags of the commands that read a file or a destination.
+type sourceOptions struct {
+	s3         destination.Options
+	cluster    string
+	identities []string
+	at         string
+	atSet      bool
+}
+
+// addStoreFlags adds the flags for a destination. Their variables are those of 'concord serve'.
+func (o *sourceOptions) addStoreFlags(flags *pflag.FlagSet) {
+	flags.StringVar(&o.cluster, "cluster-id", "", "cluster whose backups are used, if the destination contains several clusters")
+	flags.StringVar(&o.s3.Endpoint, "s3-endpoint", "", "URL of the S3 server (CONCORD_BACKUP_S3_ENDPOINT or AWS_ENDPOINT_URL; default: AWS)")
+	flags.StringVar(&o.s3.Region, "s3-region", "", "region of the bucket (CONCORD_BACKUP_S3_REGION or AWS_REGION)")
+	flags.StringVar(&o.s3.CAFile, "s3-ca", "", "certificate authority of the S3 server (CONCORD_BACKUP_S3_CA or AWS_CA_BUNDLE)")
+	flags.StringVar(&o.s3.CredentialsFile, "s3-credentials", "",
+		"file in the format of ~/.aws/credentials (CONCORD_BACKUP_S3_CREDENTIALS; default: the credentials of the AWS tools)")
+}
+
+func (o *sourceOptions) addStateFlags(flags *pflag.FlagSet) {
+	o.addStoreFlags(flags)
+	flags.StringArrayVar(&o.identities, "identity", nil,
+		"file of age-keygen with the private key for encrypted backups, or - for standard input; can be repeated (CONCORD_BACKUP_IDENTITY)")
+	flags.StringVar(&o.at, "at", "", "use the state of a destination at this time, such as 14:05, 'yesterday 17:00' or 90m (default: the newest)")
+}
+
+// moment returns the value of --at, or the zero time without the flag.
+func (o *sourceOptions) moment() (time.Time, error) {
+	if !o.atSet {
+		return time.Time{}, nil
+	}
+	m, err := pasttime.Parse(o.at, time.Now(), time.Local)
+	if err == nil && m.Time.Unix() <= 0 {
+		err = errors.New("must be after 1970")
+	}
+	if err != nil {
+		return m.Time, cmdutil.Usagef("invalid value %q for --at: %w", o.at, err)
+	}
+	return m.Time, nil
+}
+
+func (o *sourceOptions) readKeys(std cmdutil.Streams, location string) (all archive.Identities, err error) {
+	files := o.identities
+	if file := os.Getenv("CONCORD_BACKUP_IDENTITY"); len(files) == 0 && file != "" {
+		files = []string{file}
+	}
+	for _, file := range files {
+		switch {
+		case strings.Contains(strings.ToUpper(file), "AGE-SECRET-KEY-"):
+			return nil, cmdutil.Usagef("--identity and CONCORD_BACKUP_IDENTITY take the name of a file, not the key itself")
+		case file == "-" && location == "-":
+			return nil, cmdutil.Usagef("the backup and the key cannot both be read from standard input")
+		}
+		in, _, closeFile, err := openFile(std, file)
+		if err != nil {
+			return nil, fmt.Errorf("--identity: %w", err)
+		}
+		keys, err := archive.ReadIdentities(in)
+		if err = errors.Join(err, closeFile()); err != nil {
+			return nil, cmdutil.Usagef("--identity %s: %w", file, err)
+		}
+		all = append(all, keys...)
+	}
+	return all, nil
+}
+
+// openFile opens a file, or standard input for -. The size is 0 if it is unknown.
+func openFile(std cmdutil.Streams, file string) (in io.Reader, size int64, closeFile func() error, err error) {
+	if file == "-" {
+		if cmdutil.IsTerminal(std.In) {
+			return nil, 0, nil, cmdutil.Usagef("- means standard input, which is a terminal; use a pipe or <FILE")
+		}
+		return std.In, 0, func() error { return nil }, nil
+	}
+	if info, err := os.Stat(file); err == nil {
+		size = info.Size()
+	}
+	in, closeFile, err = cmdutil.OpenInput(file)
+	return in, size, closeFile, err
+}
+
+func isDestination(location string) bool {
+	info, err := os.Stat(location)
+	return destination.IsURL(location) || location != "-" && err == nil && info.IsDir()
+}
+
+// file is an open backup file in any format.
+type file struct {
+	name  string
+	in    io.Reader
+	keys  archive.Identities
+	count *cmdutil.Progress
+	close func() error
+}
+
+func (o *sourceOptions) openBackup(std cmdutil.Streams, task, name string) (*file, error) {
+	if o.atSet || o.cluster != "" {
+		if _, err := os.Stat(name); err != nil && name != "-" {
+			return nil, fmt.Errorf("%s: %w", task, err)
+		}
+		return nil, cmdutil.Usagef("--at and --cluster-id need the destination of scheduled backups, but %s is a single backup", name)
+	}
+	keys, err := o.readKeys(std, name)
+	if err != nil {
+		return nil, err
+	}
+	in, size, closeFile, err := openFile(std, name)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", task, err)
+	}
+	if name == "-" {
+		name = "standard input"
+	}
+	return &file{name, in, keys, cmdutil.NewProgress(std.Err, task, "bytes", size), closeFile}, nil
+}
+
+// read passes the content of the file to the function use, and explains its error.
+func (f *file) read(use func(content io.Reader) error) error {
+	content, err := archive.Open(io.TeeReader(f.in, f.count), f.keys)
+	if err == nil {
+		err = use(content)
+	}
+	f.count.End()
+	const hint = "Do not restore this file. Use another backup."
+	_, unreadable := errors.AsType[*fs.PathError](err)
+	switch damage := backup.Damage(err, f.name); {
+	case err == nil, unreadable:
+		return err
+	case damage != nil:
+		return cmdutil.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint) // name of a package
+	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
+		return explain(fmt.Errorf("%s: %w", f.name, err))
+	}
+	return cmdutil.WithHint(fmt.Errorf("%s is damaged or has an unknown format: %w", f.name, err), hint)
+}
+
+// explain adds the next step to an error of a backup.
+func explain(err error) error {
+	limit, limited := errors.AsType[*series.LimitError](err)
+	switch {
+	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
+		return cmdutil.WithHint(err, "Specify the file with the private key in --identity or CONCORD_BACKUP_IDENTITY.")
+	case limited && !limit.Last.IsZero():
+		return cmdutil.WithHint(err, "'concord backup restore' restores that state with --at "+limit.Time())
+	case limited:
+		return cmdutil.WithHint(err, "'concord backup ls' shows the periods in the destination.")
+	}
+	return err
+}
+
+// list returns the backups of all clusters in a destination, or only those of --cluster-id.
+func (o *sourceOptions) list(ctx context.Context, location string) (destination.Store, []*series.Series, error) {
+	store, err := destination.Open(location, destination.Options{
+		Endpoint:        cmp.Or(o.s3.Endpoint, os.Getenv("CONCORD_BACKUP_S3_ENDPOINT")),
+		Region:          cmp.Or(o.s3.Region, os.Getenv("CONCORD_BACKUP_S3_REGION")),
+		CAFile:          cmp.Or(o.s3.CAFile, os.Getenv("CONCORD_BACKUP_S3_CA")),
+		CredentialsFile: cmp.Or(o.s3.CredentialsFile, os.Getenv("CONCORD_BACKUP_S3_CREDENTIALS")),
+	})
+	if err != nil {
+		return nil, nil, cmdutil.Usagef("invalid destination: %w", err)
+	}
+	id, err := strconv.ParseUint(cmp.Or(o.cluster, "0"), 16, 64)
+	if err != nil {
+		return nil, nil, cmdutil.Usagef("invalid value %q for --cluster-id: must be an ID that 'concord backup ls' prints", o.cluster)
+	}
+	all, err := series.ListAll(ctx, store)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(all) == 0 && destination.IsURL(location) {
+		return nil, nil, cmdutil.WithHint(kv.Errorf(kv.NotFound, "%v contains no scheduled backups", store), "Specify the value of --backup-to.")
+	}
+	if len(all) == 0 {
+		return nil, nil, cmdutil.Usage(fmt.Errorf("%s is a directory without scheduled backups", location),
+			"Specify the value of --backup-to, or a file that 'concord backup create' wrote.")
+	}
+	if o.cluster == "" {
+		return store, all, nil
+	}
+	for _, s := range all {
+		if s.Cluster == kv.ClusterID(id) {
+			return store, []*series.Series{s}, nil
+		}
+	}
+	return nil, nil, kv.Errorf(kv.NotFound, "%v has no backups of cluster %s, but of %s", store, o.cluster, describeClusters(all))
+}
+
+func describeClusters(all []*series.Series) string {
+	var texts []string
+	for _, s := range all {
+		texts = append(texts, fmt.Sprintf("%v (until %s)", s.Cluster, formatTime(s.Newest().To)))
+	}
+	return strings.Join(texts, ", ")
+}
+
+// openSeries selects the backups of one cluster, and prints the age of the newest object. The caller must
+// end the progress.
+func (o *sourceOptions) openSeries(
+	ctx context.Context, std cmdutil.Streams, task, location string,
+) (*series.Reader, *cmdutil.Progress, error) {
+	keys, err := o.readKeys(std, location)
+	if err != nil {
+		return nil, nil, err
+	}
+	store, all, err := o.list(ctx, location)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(all) > 1 {
+		return nil, nil, cmdutil.Usage(fmt.Errorf("%v contains the backups of %d clusters: %s", store, len(all), describeClusters(all)),
+			"Select one with --cluster-id. 'concord backup ls' shows their periods.")
+	}
+	newest := all[0].Newest().To
+	fmt.Fprintf(std.Err, "reading the backups of cluster %v in %v; the newest object is %s old (%s)\n",
+		all[0].Cluster, store, kv.FormatDuration(max(0, time.Since(newest)).Round(time.Second)), formatTime(newest))
+	count := cmdutil.NewProgress(std.Err, task, "bytes", 0)
+	return &series.Reader{Store: store, Series: all[0], Keys: keys, Progress: count}, count, nil
+}
+
+// formatTime returns a local time that selects the state at t as the value of --at.
+func formatTime(t time.Time) string {
+	return pasttime.Format(t.Add(time.Second - time.Millisecond).Local())
+}

@@ -1,0 +1,93 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+func newBackupVerifyCommand(std cmdutil.Streams) *cobra.Command {
+	printer := cmdutil.NewPrinter(std)
+	var opts sourceOptions
+	cmd := &cobra.Command{
+		Use: "verify FILE|DESTINATION", Aliases: []string{"status"}, Short: "Verify a backup, or the scheduled backups of a cluster",
+		Long: "Verify the checksums of a backup file. If FILE is -, the backup is read from standard input.\n\n" +
+			"DESTINATION is the value of 'concord serve --backup-to'. The command loads each full backup,\n" +
+			"applies the uploaded log entries, and compares the state hashes with those of the cluster.\n" +
+			"It needs as much memory as a member. With --at, it rebuilds only the state at that time.",
+		Example: "  concord backup verify monday.backup\n  concord backup verify backups", Args: cobra.ExactArgs(1),
+	}
+	opts.addStateFlags(cmd.Flags())
+	printer.AddOutputFlag(cmd, cmdutil.ResultFormats...)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		defer childprocess.ExitOnSignal(nil)()
+		if opts.atSet = cmd.Flags().Changed("at"); isDestination(args[0]) {
+			return verifyDestination(context.WithoutCancel(cmd.Context()), printer, &opts, args[0])
+		}
+		return verifyFile(printer, &opts, args[0])
+	}
+	return cmd
+}
+
+func verifyFile(printer *cmdutil.Printer, opts *sourceOptions, name string) error {
+	f, err := opts.openBackup(printer.Streams, "verify", name)
+	if err != nil {
+		return err
+	}
+	defer f.close()
+	var meta backup.Meta
+	err = f.read(func(content io.Reader) (err error) {
+		meta, err = backup.Verify(content)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	cluster := kv.ClusterID(meta.Cluster)
+	return printer.PrintValue(map[string]any{
+		"file": name, "cluster": cluster.String(), "index": meta.Index, "term": meta.Term, "state_bytes": meta.Size,
+	}, fmt.Sprintf("%s is valid: cluster %v at log index %d, %d bytes of state", f.name, cluster, meta.Index, meta.Size))
+}
+
+func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *sourceOptions, location string) error {
+	at, err := opts.moment()
+	if err != nil {
+		return err
+	}
+	r, count, err := opts.openSeries(ctx, printer.Streams, "verify", location)
+	if err != nil {
+		return err
+	}
+	var b *series.Rebuilt
+	if at.IsZero() {
+		b, err = r.Verify(ctx)
+	} else {
+		b, err = r.Rebuild(ctx, at)
+	}
+	count.End()
+	if err != nil {
+		return explain(err)
+	}
+	defer b.Close()
+	if len(b.Skipped) > 0 {
+		return cmdutil.WithHint(b.Skipped[0], "An older full backup can still restore the state of "+formatTime(b.Time)+".")
+	}
+	warnAboutGaps(printer.Err, r.Series)
+	index, hash := b.Hash()
+	s := b.Status()
+	return printer.PrintValue(map[string]any{
+		"destination": r.Store.String(), "cluster": r.Series.Cluster.String(), "time": b.Time.UTC().Format(time.RFC3339Nano),
+		"revision": s.Revision, "keys": s.Keys, "index": index, "hash": strconv.FormatUint(hash, 16),
+	}, fmt.Sprintf("%v is valid: cluster %v at %s has %d keys at revision %d, and the state hash is equal",
+		r.Store, r.Series.Cluster, formatTime(b.Time), s.Keys, s.Revision))
+}
