@@ -235,6 +235,10 @@ func Listen(addr string, advertise ...string) ClusterOption {
 // free port, on the addresses of [Listen].
 func Gossip(addr string) ClusterOption { return func(c *clusterConfig) { c.Gossip = addr } }
 
+// JoinOnly prevents a member without data from forming a cluster. It waits until it finds the existing
+// cluster, so that members that have lost their disks never start an empty one.
+func JoinOnly() ClusterOption { return func(c *clusterConfig) { c.JoinOnly = true } }
+
 // NoMulticast disables discovery by multicast.
 func NoMulticast() ClusterOption { return func(c *clusterConfig) { c.NoMulticast = true } }
 

@@ -85,7 +85,7 @@ func (n *Node) newBootstrapper(
 	set.History = n.cfg.History && n.cfg.level() >= machine.HistoryLevel
 	if g := &n.cfg.Cluster; g.Name != "" {
 		set.ClusterName, set.Expect, set.Addrs = g.Name, g.Size, g.Advertise
-		set.Search = g.ListenFirst
+		set.Search, set.JoinOnly = g.ListenFirst, g.JoinOnly
 	} else {
 		set.Peers = map[string][]string{n.cfg.Name: nil}
 		for name, addr := range n.cfg.Peers {

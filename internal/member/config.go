@@ -84,6 +84,7 @@ type ClusterConfig struct {
 	SeedDNS     []string
 	SeedFile    string
 	NoMulticast bool
+	JoinOnly    bool
 	ListenFirst time.Duration
 }
 

@@ -149,6 +149,8 @@ func (n *Node) logStart(id memberfile.File) {
 	slices.Sort(others)
 	message, size := "member starts", n.cfg.Cluster.Size
 	switch {
+	case id.ClusterID == 0 && n.cfg.Cluster.JoinOnly:
+		message = "member starts; it searches for its cluster, and never forms a new one"
 	case id.ClusterID == 0 && size > 1:
 		message = fmt.Sprintf("member starts; it searches for its cluster, or for %d other members to form one", size-1)
 	case id.ClusterID == 0 && size == 1:

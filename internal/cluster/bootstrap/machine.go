@@ -31,6 +31,8 @@ type Settings struct {
 	Keep bool
 	// History is true if this process wants a new cluster to record its history; see [Proposal.History].
 	History bool
+	// JoinOnly is true if this process neither makes nor accepts proposals. It waits for an existing cluster.
+	JoinOnly bool
 	Timeouts
 }
 
@@ -203,6 +205,9 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 	return &Machine{settings: set, names: slices.Sorted(maps.Keys(set.Peers)), random: random, rec: rec, peers: map[string]*peer{}}, nil
 }
 
+// anyCluster is the value of [Status].Joins while a process with [Settings].JoinOnly has found no cluster.
+const anyCluster = 1<<64 - 1
+
 // Status returns the message to send as a query or a response.
 func (m *Machine) Status() *Status {
 	s := &Status{
@@ -213,6 +218,8 @@ func (m *Machine) Status() *Status {
 	var exists *ClusterExistsError
 	if errors.As(m.lastErr, &exists) {
 		s.Joins = exists.Cluster
+	} else if m.rec.Phase == Free && m.settings.JoinOnly {
+		s.Joins = anyCluster
 	} else if m.rec.Phase == Free && !m.nameConflict() {
 		s.Available = 1 + len(m.candidates())
 	}
@@ -268,7 +275,7 @@ func (m *Machine) advance(out *Output) bool {
 	}
 	switch m.rec.Phase {
 	case Free:
-		return m.promise() || m.propose()
+		return !m.settings.JoinOnly && (m.promise() || m.propose())
 	case Promised:
 		return m.resolvePromise()
 	case Proposed:

@@ -140,7 +140,10 @@ func (b *Bootstrapper) logProblems() {
 // waitingReason describes what is missing to form the cluster. mu must be held.
 func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	reason := "waiting for the other members"
-	if found := max(1, b.machine.Status().Available); b.cfg.Peers == nil && found < b.cfg.Expect {
+	if b.cfg.JoinOnly {
+		reason = "waiting for a member of the existing cluster, because this member has no data and never forms a cluster (join-only); " +
+			"if all members have lost their data, restore a backup"
+	} else if found := max(1, b.machine.Status().Available); b.cfg.Peers == nil && found < b.cfg.Expect {
 		reason = fmt.Sprintf("waiting for more members: found %d of the %d that form the cluster", found, b.cfg.Expect)
 		if found == 1 {
 			reason += "; start the others with the same cluster name and secret; " +
