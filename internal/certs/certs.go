@@ -4,14 +4,15 @@
 package certs
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -26,6 +27,11 @@ type Files struct {
 	// connects to other servers.
 	Cert, Key             string
 	ClientCert, ClientKey string
+	// Authority replaces Cert and Key of a server. It is a directory with ca.pem and ca.key, with which the
+	// server signs and renews its own certificate. Hosts returns the names and addresses for that
+	// certificate in a new slice.
+	Authority string
+	Hosts     func() []string
 	// CA is a file with the trusted certificate authorities; default: those of the system.
 	CA string
 	// CRL is a file with revocation lists of any number of authorities, as PEM or DER.
@@ -58,6 +64,7 @@ var defaultSuites = []uint16{
 // credentials contains the content of all certificate files. It is replaced as a whole.
 type credentials struct {
 	cert, clientCert *tls.Certificate
+	issuer           *issuer        // replaces cert; nil without Files.Authority
 	roots            *x509.CertPool // nil means the system's authorities
 	revoked          map[revokedKey]bool
 }
@@ -92,7 +99,7 @@ func Open(files Files, log *slog.Logger) (*Source, error) {
 		return nil, errors.New("certificate and key must be set together; specify both files, or neither")
 	}
 	s := &Source{files: files, log: log, versions: files.versions()}
-	good, err := files.load()
+	good, err := files.load(log)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +108,11 @@ func Open(files Files, log *slog.Logger) (*Source, error) {
 }
 
 func (f *Files) paths() []string {
-	return []string{f.Cert, f.Key, f.ClientCert, f.ClientKey, f.CA, f.CRL}
+	all := []string{f.Cert, f.Key, f.ClientCert, f.ClientKey, f.CA, f.CRL}
+	if f.Authority != "" {
+		all = append(all, filepath.Join(f.Authority, authorityCert), filepath.Join(f.Authority, authorityKey))
+	}
+	return all
 }
 
 func (f *Files) versions() map[string]fileVersion {
@@ -138,7 +149,7 @@ func (s *Source) reload() *credentials {
 	if equalVersions(versions, s.versions) {
 		return s.current
 	}
-	loaded, err := s.files.load()
+	loaded, err := s.files.load(s.log)
 	if err != nil {
 		// Invalid files are read again only after they have changed. After a read error, for
 		// example because too many files are open, the next handshake tries again.
@@ -153,14 +164,19 @@ func (s *Source) reload() *credentials {
 	}
 	s.versions, s.lastError = versions, ""
 	s.current = loaded
-	s.log.Info("certificates reloaded", "cert", s.files.Cert, "ca", s.files.CA)
+	s.log.Info("certificates reloaded", "cert", cmp.Or(s.files.Cert, s.files.Authority), "ca", s.files.CA)
 	return loaded
 }
 
 // load reads and checks all certificate files.
-func (f *Files) load() (*credentials, error) {
+func (f *Files) load(log *slog.Logger) (*credentials, error) {
 	l := new(credentials)
 	var err error
+	if f.Authority != "" {
+		if l.issuer, err = f.loadIssuer(log); err != nil {
+			return nil, err
+		}
+	}
 	if l.cert, err = loadPair(f.Cert, f.Key); err != nil {
 		return nil, err
 	}
@@ -175,6 +191,13 @@ func (f *Files) load() (*credentials, error) {
 	}
 	l.revoked, err = loadRevoked(f.CRL)
 	return l, err
+}
+
+func (l *credentials) serverCertificate() (*tls.Certificate, error) {
+	if l.issuer != nil {
+		return l.issuer.certificate(time.Now())
+	}
+	return l.cert, nil
 }
 
 func loadPair(cert, key string) (*tls.Certificate, error) {
@@ -207,24 +230,13 @@ func Authorities(path string) (*x509.CertPool, error) {
 	if path == "" {
 		return nil, nil
 	}
-	data, err := readPEM(path)
+	all, err := readCertificates(path)
 	if err != nil {
 		return nil, fmt.Errorf("load certificate authorities: %w", err)
 	}
-	pool, n := x509.NewCertPool(), 0
-	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "CERTIFICATE" {
-			continue // for example a private key or a revocation list
-		}
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, fmt.Errorf("load certificate authorities from %s: %w", path, err)
-		}
+	pool := x509.NewCertPool()
+	for _, cert := range all {
 		pool.AddCert(cert)
-		n++
-	}
-	if n == 0 {
-		return nil, fmt.Errorf("load certificate authorities: %s contains no certificate", path)
 	}
 	return pool, nil
 }
@@ -245,26 +257,30 @@ var errNoCertificate = errors.New("TLS requires a certificate and its key: speci
 // Server returns the TLS configuration of a server, which follows changes of the files. protocols
 // are the ALPN protocols.
 func (s *Source) Server(protocols ...string) (*tls.Config, error) {
-	if s.files.Cert == "" {
+	if s.files.Cert == "" && s.files.Authority == "" {
 		return nil, errNoCertificate
 	}
 	cfg := s.files.base()
 	cfg.NextProtos = protocols
 	// Handshakes use GetConfigForClient. GetCertificate provides the certificate to the metrics.
-	cfg.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.reload().cert, nil }
+	cfg.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.reload().serverCertificate() }
 	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		return s.handshakeConfig(hello, protocols), nil
+		return s.handshakeConfig(hello, protocols)
 	}
 	return cfg, nil
 }
 
-func (s *Source) handshakeConfig(hello *tls.ClientHelloInfo, protocols []string) *tls.Config {
+func (s *Source) handshakeConfig(hello *tls.ClientHelloInfo, protocols []string) (*tls.Config, error) {
 	current := s.reload()
+	cert, err := current.serverCertificate()
+	if err != nil {
+		return nil, err
+	}
 	cfg := s.files.base()
 	cfg.NextProtos = protocols
-	cfg.Certificates = []tls.Certificate{*current.cert}
+	cfg.Certificates = []tls.Certificate{*cert}
 	if !s.files.RequireClient {
-		return cfg
+		return cfg, nil
 	}
 	cfg.ClientAuth, cfg.ClientCAs = tls.RequireAndVerifyClientCert, current.roots
 	// With a session ticket, a client could connect again after its certificate was revoked.
@@ -274,7 +290,7 @@ func (s *Source) handshakeConfig(hello *tls.ClientHelloInfo, protocols []string)
 	cfg.VerifyConnection = func(state tls.ConnectionState) error {
 		return s.files.verifyClient(ctx, current, state, remote)
 	}
-	return cfg
+	return cfg, nil
 }
 
 // Client returns a TLS configuration for outbound connections with the current certificates. It

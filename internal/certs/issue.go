@@ -17,6 +17,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -55,6 +56,14 @@ type Authority struct {
 // NewAuthority creates a certificate authority with the files ca.pem and ca.key in dir. It creates
 // dir if needed. If a file exists, it is not changed, and the error wraps [fs.ErrExist].
 func NewAuthority(dir, name string, life time.Duration) (*Authority, error) {
+	a, err := newAuthority(name, life)
+	if err != nil {
+		return nil, err
+	}
+	return a, writeNewPair(filepath.Join(dir, authorityCert), filepath.Join(dir, authorityKey), a.der, a.key)
+}
+
+func newAuthority(name string, life time.Duration) (*Authority, error) {
 	key, err := newKey()
 	if err != nil {
 		return nil, err
@@ -73,8 +82,7 @@ func NewAuthority(dir, name string, life time.Duration) (*Authority, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a certificate authority: %w", err)
 	}
-	a := &Authority{cert: cert, der: der, key: key}
-	return a, writeNewPair(filepath.Join(dir, authorityCert), filepath.Join(dir, authorityKey), der, key)
+	return &Authority{cert: cert, der: der, key: key}, nil
 }
 
 // OpenAuthority loads the authority from the files ca.pem and ca.key in dir.
@@ -122,8 +130,9 @@ func (a *Authority) Issue(cert, key string, c Certificate) error {
 }
 
 // Renew atomically replaces the certificate file cert by a new certificate with the same key, names
-// and uses. A lifetime of 0 means [CertificateLifetime]. Renew returns the new expiration time.
-func (a *Authority) Renew(cert, key string, life time.Duration) (time.Time, error) {
+// and uses, and with the hosts in more. A lifetime of 0 means [CertificateLifetime]. Renew returns the new
+// expiration time.
+func (a *Authority) Renew(cert, key string, life time.Duration, more ...string) (time.Time, error) {
 	if err := CheckSecretFile(key); err != nil {
 		return time.Time{}, err
 	}
@@ -138,6 +147,11 @@ func (a *Authority) Renew(cert, key string, life time.Duration) (time.Time, erro
 	c := Certificate{Name: old.Leaf.Subject.CommonName, Hosts: old.Leaf.DNSNames, Lifetime: life}
 	for _, ip := range old.Leaf.IPAddresses {
 		c.Hosts = append(c.Hosts, ip.String())
+	}
+	for _, host := range more {
+		if !slices.Contains(c.Hosts, host) {
+			c.Hosts = append(c.Hosts, host)
+		}
 	}
 	for _, use := range old.Leaf.ExtKeyUsage {
 		c.Server = c.Server || use == x509.ExtKeyUsageServerAuth
@@ -282,6 +296,29 @@ func CreateFile(path string, data []byte, mode fs.FileMode) (err error) {
 		return err
 	}
 	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// ReplaceFile replaces or creates a file atomically, also if the power fails. The mode and the owner of an
+// existing file do not change. Only the owner can read a new file.
+func ReplaceFile(path string, data []byte) (err error) {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*.tmp")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	if old, statErr := os.Stat(path); err == nil && statErr == nil {
+		err = errors.Join(f.Chmod(old.Mode().Perm()), vfs.CopyOwner(f.Name(), old))
+	}
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return vfs.OS().SyncDir(filepath.Dir(path))
 }
 
 // ExposedError reports that other users can read or change a secret file.

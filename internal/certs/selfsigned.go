@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"math/big"
@@ -14,8 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
 // SelfSigned returns the paths of a self-signed certificate and its key in dir. It creates them for
@@ -72,22 +69,6 @@ func SelfSigned(dir string, hosts []string, validity time.Duration) (cert, key s
 	return cert, key, err
 }
 
-// writePEM replaces a PEM file atomically, also if the power fails. The mode and the owner of an
-// existing file do not change.
-func writePEM(path, kind string, data []byte) error {
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target
-	}
-	f, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	err = pem.Encode(f, &pem.Block{Type: kind, Bytes: data})
-	if old, statErr := os.Stat(path); err == nil && statErr == nil {
-		err = errors.Join(f.Chmod(old.Mode().Perm()), vfs.CopyOwner(f.Name(), old))
-	}
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(path+".tmp", path)
+func writePEM(path, kind string, der []byte) error {
+	return ReplaceFile(path, []byte(encodePEM(kind, der)))
 }
