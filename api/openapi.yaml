@@ -760,6 +760,32 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Samples'}}
         default: {$ref: '#/components/responses/Error'}
+  /v1/cluster/identity:
+    get:
+      summary: Get the name, the ID and the certificate authority of the cluster.
+      description: The member needs no quorum.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Identity'}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/cluster/join:
+    post:
+      summary: Exchange a join token for the keys of the cluster.
+      description: |-
+        The command concord join calls this route, after it has verified the certificate of the
+        member. A successful request consumes one use of the token.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/JoinRequest'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/JoinResponse'}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/keys/{key}:
     description: |
       One key. The key is the rest of the path, percent-decoded: it can contain slashes, //
@@ -1963,3 +1989,32 @@ components:
         log_bytes: {type: integer, description: The size of the Raft log on disk.}
         snapshot_bytes: {type: integer, description: The size of the last snapshot that the member has created.}
         free_bytes: {type: integer, description: The free space of the disk; -1 if unknown.}
+    Identity:
+      type: object
+      required: [cluster_id, name, unix_time]
+      properties:
+        cluster_id: {type: string}
+        name: {type: string, description: The name of the cluster; may be empty.}
+        unix_time: {type: integer, description: 'The wall clock of the member, in seconds since 1970.'}
+        authorities: {type: string, description: 'The certificates of the authorities as PEM, if the member signs its own certificate.'}
+        pin: {type: string, description: 'The SHA-256 of the public key of the authority that signs, in hexadecimal.'}
+        authority_expires: {type: integer, description: 'The end of the validity of that authority, in seconds since 1970.'}
+        no_join: {type: string, description: The reason why the member accepts no join tokens.}
+    JoinRequest:
+      type: object
+      required: [token, name, unix_time, root_token_sha256]
+      properties:
+        token: {type: string}
+        name: {type: string, description: The name of the new member.}
+        unix_time: {type: integer, description: 'The wall clock of the machine, in seconds since 1970.'}
+        root_token_sha256: {type: string, description: 'The SHA-256 of a new access token, which gets the role root.'}
+    JoinResponse:
+      type: object
+      required: [name, secrets, authorities, authority_key, members, settings]
+      properties:
+        name: {type: string, description: The name of the cluster.}
+        secrets: {type: string, description: 'The cluster secrets, one per line.'}
+        authorities: {type: string}
+        authority_key: {type: string}
+        members: {type: array, items: {$ref: '#/components/schemas/Member'}}
+        settings: {type: object, additionalProperties: {type: string}, description: Settings of concord serve that must be equal on all members.}

@@ -55,6 +55,8 @@ type Config struct {
 	Clients ClientLimits
 	// Auth configures authentication.
 	Auth AuthConfig
+	// JoinKeys returns the current keys for machines that join with a token; nil means that none can join.
+	JoinKeys func() (JoinKeys, error)
 	// HTTP configures the HTTP pages and the JSON gateway.
 	HTTP HTTPConfig
 	// KeepAlive configures the pings on gRPC connections.

@@ -203,6 +203,8 @@ var pageRows = map[string]page{
 	"GET /v1/openapi.yaml": {need: nothing, open: true},
 
 	"GET /v1/cluster/status":       {need: anyUser},
+	"GET /v1/cluster/identity":     {need: anyUser},
+	"POST /v1/cluster/join":        {need: nothing, body: invalidBody},
 	"GET /v1/cluster/members":      {need: anyUser},
 	"GET /v1/cluster/autopilot":    {need: anyUser},
 	"PUT /v1/cluster/autopilot":    {need: cluster, body: invalidBody},

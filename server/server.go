@@ -130,7 +130,8 @@ func (s *Server) newHTTPServer() *http.Server {
 	cfg := s.cfg.HTTP
 	s.router = router.New(s.gate, s.limits, s.metrics)
 	s.samples = samples.New(samples.Source{Status: s.member.Cluster.Status, Member: s.member.Caps.Stats, Server: s.serverStats})
-	s.router.AddAPI(s.member.Store, append(adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger), adminapi.SamplesRoute(s.samples.Recent))...)
+	more := append(adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger), adminapi.SamplesRoute(s.samples.Recent))
+	s.router.AddAPI(s.member.Store, append(more, s.joinRoutes()...)...)
 	pages.AddIndex(s.router, cfg.Console)
 	pages.AddHealth(s.router, s.ready)
 	if !cfg.NoMetrics {

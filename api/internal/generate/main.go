@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/authapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/historyapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/joinapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/leasesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
@@ -57,6 +58,7 @@ func routes() []httpapi.Route {
 		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil), keysapi.Routes(keysapi.Config{}),
 		locksapi.Routes(context.Background(), nil), servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, kv.Limits{}),
 		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil)},
+		joinapi.Routes(joinapi.Config{}),
 	)
 }
 

@@ -1,0 +1,207 @@
+// Package joinapi implements the routes with which machines recognize and join a cluster.
+package joinapi
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// maxClockDifference is far below the hour by which a certificate is valid before its creation.
+	maxClockDifference = 10 * time.Minute
+	// quorumTimeout is the time for which a request waits for a leader.
+	quorumTimeout = 3 * time.Second
+	maxNameBytes  = 100
+)
+
+// Keys is what a member shares with new members. Package server documents the fields.
+type Keys struct {
+	Cluster                            string
+	Secrets, Authorities, AuthorityKey string
+	Settings                           map[string]string
+	Refusal                            string
+}
+
+// Config configures the routes.
+type Config struct {
+	Cluster      kv.Cluster
+	Capabilities kv.Capabilities
+	// Keys returns the current keys.
+	Keys   func() (Keys, error)
+	Logger *slog.Logger
+}
+
+// Routes returns the routes.
+func Routes(c Config) []httpapi.Route {
+	return []httpapi.Route{httpapi.Bind(&wire.GetIdentity, c.identity), httpapi.BindRequest(&wire.Join, c.join)}
+}
+
+func (c *Config) identity(context.Context, *wire.None) (wire.Identity, error) {
+	keys, err := c.Keys()
+	if err != nil {
+		return wire.Identity{}, c.keysError(err)
+	}
+	out := wire.Identity{Cluster: c.Cluster.Status().Cluster.String(), Name: keys.Cluster, Time: time.Now().Unix(), NoJoin: keys.Refusal}
+	if keys.Authorities == "" {
+		return out, nil
+	}
+	authority, err := certs.Keys{Authorities: keys.Authorities, Key: keys.AuthorityKey}.Authority()
+	if err != nil {
+		return wire.Identity{}, c.keysError(err)
+	}
+	pin := authority.Pin()
+	out.Authorities, out.Pin, out.AuthorityExpires = keys.Authorities, hex.EncodeToString(pin[:]), authority.Expires().Unix()
+	return out, nil
+}
+
+func (c *Config) keysError(err error) error {
+	c.Logger.Error("cannot read the keys of the cluster", "error", err)
+	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the member cannot read its keys; nothing was done"), "read the log of the member")
+}
+
+// join makes all checks before it consumes a use of the token, so that a mistake can be corrected.
+func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.JoinResponse, err error) {
+	ctx := kv.WithoutCaller(r.Context())
+	token, rootToken, err := c.checkRequest(body)
+	if err != nil {
+		return out, err
+	}
+	unused, err := c.unusedEntries(ctx, &token)
+	if err != nil {
+		return out, err
+	}
+	keys, err := c.Keys()
+	if err != nil {
+		return out, c.keysError(err)
+	}
+	if keys.Refusal != "" {
+		return out, kv.Errorf(kv.FailedPrecondition, "the member accepts no join tokens: %s", keys.Refusal)
+	}
+	members, err := c.checkName(ctx, body.Name)
+	if err != nil {
+		return out, err
+	}
+	if err := c.consume(ctx, unused); err != nil {
+		return out, err
+	}
+	if err := c.addRootToken(ctx, rootToken, body.Name); err != nil {
+		return out, fmt.Errorf("register the root token of %s: %v: %w", body.Name, err, kv.ErrUnavailable) // a use is consumed
+	}
+	c.Logger.Info("sent the keys of the cluster to a machine with a join token", "name", body.Name, "address", r.RemoteAddr)
+	return wire.JoinResponse{
+		Name: keys.Cluster, Secrets: keys.Secrets, Authorities: keys.Authorities, AuthorityKey: keys.AuthorityKey,
+		Members: members, Settings: keys.Settings,
+	}, nil
+}
+
+const newToken = "run 'concord cluster invite' on a member for a new token"
+
+// checkRequest makes the checks that need no other member.
+func (c *Config) checkRequest(r *wire.JoinRequest) (token invitation.Token, rootToken kv.TokenID, err error) {
+	if c.Capabilities.AccessTokens == nil || c.Capabilities.ClusterAdmin == nil {
+		return token, rootToken, kv.ErrUnsupported
+	}
+	if token, err = invitation.ParseToken(r.Token); err != nil {
+		return token, rootToken, err
+	}
+	if rootToken, err = wire.ToTokenID(r.RootToken); err != nil {
+		return token, rootToken, err
+	}
+	// Cluster time stops while the cluster is down, so the expiry of the entries is not sufficient.
+	now, other := time.Now(), time.Unix(r.Time, 0)
+	switch {
+	case r.Name == "" || len(r.Name) > maxNameBytes || strings.ContainsFunc(r.Name, unicode.IsControl):
+		err = kv.Errorf(kv.InvalidArgument, "invalid member name: must be 1 to %d bytes of printable text", maxNameBytes)
+	case token.Cluster != c.Cluster.Status().Cluster:
+		err = kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+			"the join token belongs to another cluster ID; the cluster was restored or created again"), newToken)
+	case now.Sub(other).Abs() > maxClockDifference:
+		err = kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "a clock is wrong: the new machine has %s, and the member has %s",
+			formatTime(other), formatTime(now)), "correct the clock, for example with 'timedatectl set-ntp true', and repeat the command")
+	case now.After(token.Expires):
+		err = kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token expired at %s", formatTime(token.Expires)), newToken)
+	}
+	return token, rootToken, err
+}
+
+func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " MST") }
+
+var errUsedUp = kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token is used up or was revoked"), newToken)
+
+// unusedEntries returns the entries of the token that exist and have the role root. Without that role,
+// a caller with the role concord:auth could invite itself.
+func (c *Config) unusedEntries(ctx context.Context, token *invitation.Token) (unused []kv.TokenID, err error) {
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	for _, id := range token.Entries() {
+		d, err := c.Capabilities.AccessTokens.Can(ctx, kv.AccessQuery{Token: id, Access: kv.ReadAccess, Key: []byte{0}})
+		if err != nil {
+			return nil, errNoMajority
+		}
+		if d.Because == kv.ReasonRoot {
+			unused = append(unused, id)
+		}
+	}
+	if len(unused) == 0 {
+		return nil, errUsedUp
+	}
+	return unused, nil
+}
+
+// errNoMajority does not wrap [kv.ErrUnavailable], which would mean that a use may be consumed.
+var errNoMajority = kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member cannot reach a majority of the voters"),
+	"start the missing members, which 'concord cluster status' names, and repeat the command")
+
+// checkName rejects the name of a running member, and returns the members. A machine can take the name of a
+// member that is down, to replace it.
+func (c *Config) checkName(ctx context.Context, name string) (members []wire.Member, err error) {
+	o, err := c.Capabilities.ClusterAdmin.Overview(ctx)
+	if err != nil {
+		return nil, errNoMajority
+	}
+	if slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return m.Name == name && m.Up() }) {
+		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "a running member already has the name %s", name),
+			"repeat the command with --name and another name")
+	}
+	for i := range o.Members {
+		members = append(members, wire.FromMember(&o.Members[i].Member))
+	}
+	return members, nil
+}
+
+// consume revokes one entry. Of several requests that revoke the same entry, only one succeeds.
+func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
+	for _, id := range unused {
+		_, err := c.Capabilities.AccessTokens.RevokeAccessToken(ctx, id)
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, kv.ErrTokenNotFound) {
+			return fmt.Errorf("consume the join token: %v: %w", err, kv.ErrUnavailable)
+		}
+	}
+	return errUsedUp
+}
+
+func (c *Config) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
+	token := kv.NewAccessToken{ID: id, Name: "machine-" + member, Roles: []string{kv.RootName}}
+	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)
+	if errors.Is(err, kv.ErrTokenExists) { // an earlier machine had this name
+		token.Name += "-" + id.String()
+		_, _, err = c.Capabilities.AccessTokens.CreateToken(ctx, token)
+	}
+	return err
+}

@@ -1,0 +1,33 @@
+package server
+
+import (
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/joinapi"
+)
+
+// JoinKeys is what a member sends to a machine that runs 'concord join' with a valid join token.
+type JoinKeys struct {
+	// Cluster is the name of the cluster.
+	Cluster string
+	// Secrets contains the cluster secrets, one per line. Authorities contains the certificates of the
+	// authorities, and AuthorityKey the private key of one of them, both as PEM. Every authenticated
+	// client can read Cluster and Authorities.
+	Secrets, Authorities, AuthorityKey string
+	// Settings contains settings of 'concord serve' that must be equal on all members, by name.
+	Settings map[string]string
+	// Refusal, if not empty, is the reason why the member accepts no join tokens.
+	Refusal string
+}
+
+func (s *Server) joinRoutes() []httpapi.Route {
+	return joinapi.Routes(joinapi.Config{
+		Cluster: s.member.Cluster, Capabilities: s.member.Caps, Logger: s.cfg.Logger,
+		Keys: func() (joinapi.Keys, error) {
+			if s.cfg.JoinKeys == nil {
+				return joinapi.Keys{Refusal: "it was not started with 'concord serve' and tls-authority"}, nil
+			}
+			keys, err := s.cfg.JoinKeys()
+			return joinapi.Keys(keys), err
+		},
+	})
+}
