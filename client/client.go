@@ -61,6 +61,9 @@ type Config struct {
 	// Author is the name that the history shows, as unverified, for the changes of this client; for example
 	// "deploy@build-1". [kv.WithAuthor] sets a name and a message for the calls with one context.
 	Author string
+	// ClusterID, if not 0, is verified on each new connection before the connection carries a call. An
+	// endpoint of another cluster counts as unreachable. A restore from a backup changes the cluster ID.
+	ClusterID kv.ClusterID
 	// NoRequestIDs disables request IDs. The client then never retries a write that may
 	// have reached a server.
 	NoRequestIDs bool

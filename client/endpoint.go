@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"net/http"
 	"strconv"
 	"strings"
 	"sync"
@@ -71,6 +72,11 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		return nil, err
 	}
 	e := &endpoint{address: address, session: session, author: authorHeaders(cfg.Author), http: newHTTPEndpoint(address, cfg)}
+	check := clusterCheck{endpoint: e, want: cfg.ClusterID}
+	if check.want != 0 {
+		security = checkedTransport{security}
+		check.checkHTTP(e.http.client.Transport.(*http.Transport), cfg.Timeout)
+	}
 	e.dial = func() (*connection, error) {
 		opts := []grpc.DialOption{
 			grpc.WithTransportCredentials(security),
@@ -88,6 +94,9 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 			// These pings detect that the connection of a watch is lost. For other calls, the
 			// method watchStalls detects a lost connection earlier.
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
+		}
+		if check.want != 0 {
+			opts = append(opts, grpc.WithPerRPCCredentials(check))
 		}
 		if session != nil {
 			opts = append(opts, grpc.WithPerRPCCredentials(session))

@@ -197,6 +197,8 @@ func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byt
 		text, err = io.ReadAll(io.LimitReader(resp.Body, maxHTTPResponse(path)))
 	}
 	switch {
+	case kv.CodeOf(err) == kv.Unauthenticated: // from the check of the cluster ID
+		return nil, false, dialReason(err)
 	case err != nil && connected.Load():
 		return nil, true, &kv.Error{Code: kv.Unavailable, Message: e.address + ": " + dialReason(err).Error(), Err: errNoAnswer}
 	case err != nil:

@@ -1,0 +1,120 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// clusterCheck implements [Config.ClusterID] for one endpoint. gRPC reconnects without notice, but it calls
+// the credentials of a call after it has chosen the connection and before it sends anything. The check
+// therefore has the form of such credentials.
+type clusterCheck struct {
+	endpoint *endpoint
+	want     kv.ClusterID
+}
+
+// checkedConn is the state of the check for one connection.
+type checkedConn struct {
+	credentials.AuthInfo
+	verified atomic.Bool
+}
+
+// checkedTransport adds a checkedConn to each connection.
+type checkedTransport struct {
+	credentials.TransportCredentials
+}
+
+func (t checkedTransport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
+	return conn, &checkedConn{AuthInfo: info}, err
+}
+
+func (t checkedTransport) Clone() credentials.TransportCredentials { return t }
+
+func (clusterCheck) RequireTransportSecurity() bool { return false }
+
+// checkingKey marks the context of the calls that the check makes itself.
+type checkingKey struct{}
+
+// GetRequestMetadata returns an error unless the connection of a call leads to the expected cluster.
+func (c clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+	call, _ := credentials.RequestInfoFromContext(ctx)
+	conn, ok := call.AuthInfo.(*checkedConn)
+	switch {
+	case ok && conn.verified.Load(), ctx.Value(checkingKey{}) != nil,
+		call.Method == pb.Auth_Authenticate_FullMethodName, // the check can need a login
+		call.Method == healthpb.Health_Check_FullMethodName:
+		return nil, nil
+	}
+	if err := c.verify(ctx); err != nil {
+		return nil, err
+	}
+	if !ok || !conn.verified.Load() {
+		return nil, status.Error(codes.Unavailable, "the connection was replaced during the check of the cluster ID")
+	}
+	return nil, nil
+}
+
+// verify requests the cluster ID, and marks the connection that has responded. It returns a gRPC status.
+func (c clusterCheck) verify(ctx context.Context) error {
+	ctx = context.WithValue(ctx, checkingKey{}, true)
+	var from peer.Peer
+	var response interface{ GetHeader() *pb.ResponseHeader }
+	conn := c.endpoint.conn.Load()
+	response, err := pb.NewMaintenanceClient(conn).Status(ctx, new(pb.StatusRequest), grpc.Peer(&from))
+	if err != nil && errors.Is(fromStatus(err), kv.ErrUserEmpty) { // this method needs no login, but a quorum
+		response, err = pb.NewAuthClient(conn).AuthStatus(ctx, new(pb.AuthStatusRequest), grpc.Peer(&from))
+	}
+	switch {
+	case err != nil && errors.Is(fromStatus(err), kv.ErrAuthOldRevision): // gRPC permits only some codes here (gRFC A54)
+		return rpctypes.ErrGRPCInvalidAuthToken
+	case err != nil:
+		return err
+	}
+	if got := kv.ClusterID(response.GetHeader().GetClusterId()); got != c.want {
+		return status.Errorf(codes.Unavailable, "the member belongs to another cluster: its cluster ID is %v, not %v", got, c.want)
+	}
+	if checked, ok := from.AuthInfo.(*checkedConn); ok {
+		checked.verified.Store(true)
+	}
+	return nil
+}
+
+// checkHTTP makes a transport verify the cluster ID after it has opened a connection. If another process takes
+// the address before the check, the opened connection is closed and receives no request.
+func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
+	checked := func(dial dialFunc) dialFunc {
+		return func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			ctx, cancel := context.WithTimeout(ctx, timeout) // the transport removes the deadline of the request
+			defer cancel()
+			if err := c.verify(ctx); err != nil {
+				_ = conn.Close() // it is unused
+				if status.Code(err) == codes.Unauthenticated {
+					return nil, fromStatus(err)
+				}
+				return nil, errors.New(status.Convert(err).Message())
+			}
+			return conn, nil
+		}
+	}
+	t.DialContext, t.DialTLSContext = checked(t.DialContext), checked(t.DialTLSContext)
+}

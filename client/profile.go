@@ -1,0 +1,30 @@
+package client
+
+import (
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// LoadProfile returns the configuration in a profile that 'concord login' has saved. name is the name or the
+// path of the profile. An empty name selects the profile in the variable CONCORD_PROFILE, or else the only
+// profile of the user. [New] never loads a profile by itself.
+//
+// A profile contains no password: if the result has a User, set its Password. ClusterID is 0, so that the
+// program also works after the cluster was restored from a backup with its keys.
+func LoadProfile(name string) (cfg Config, err error) {
+	if name == "" {
+		if name, err = profile.Default(); err != nil {
+			return cfg, err
+		}
+	}
+	if name == "" {
+		return cfg, kv.WithNextStep(kv.Errorf(kv.NotFound, "client: this user has no profile"), "create one with 'concord login'")
+	}
+	p, err := profile.Load(name)
+	if err != nil {
+		return cfg, err
+	}
+	cfg = Config{Endpoints: p.Endpoints, Token: p.Token, User: p.User}
+	cfg.LoadTLS, err = p.TLS()
+	return cfg, err
+}
