@@ -95,5 +95,6 @@ func Run(ctx context.Context, args []string, std cmdutil.Streams) int {
 		args = keys.ResolveLevelFlag(args)
 	}
 	root.SetArgs(args)
-	return cmdutil.Report(std.Err, root.ExecuteContext(ctx))
+	cmd, err := root.ExecuteContextC(ctx)
+	return cmdutil.Report(std.Err, cmdutil.NameProfile(cmd, err))
 }

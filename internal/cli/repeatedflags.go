@@ -16,7 +16,7 @@ var selectingFlags = []string{
 	"file", "files", "dir", "data-dir", "config", "join-file", "secret-file", "root-token-file", "token-file",
 	"tls-ca", "tls-cert", "tls-key", "tls-client-ca", "peer-tls-ca", "peer-tls-cert", "peer-tls-key",
 	"cluster-id", "s3-ca", "s3-credentials",
-	"etcd-cacert", "etcd-cert", "etcd-key",
+	"etcd-cacert", "etcd-cert", "etcd-key", "profile", "restore",
 }
 
 // rejectRepeatedFlags makes cmd and its subcommands accept only one value for each selecting flag.

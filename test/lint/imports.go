@@ -87,7 +87,8 @@ var mayImport = map[string]string{
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
 	"internal/api/httpapi": "kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
 		"history internal/pasttime internal/spelling internal/textfile",
-	"client": "kv internal/api/extension internal/api/wire internal/filter internal/follow internal/pager internal/retry",
+	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
+	"client":                       "kv internal/profile internal/api/extension internal/api/wire internal/filter internal/follow internal/pager internal/retry",
 
 	// The server.
 	"internal/console":          "internal/api/httpapi",
@@ -98,9 +99,13 @@ var mayImport = map[string]string{
 	"server": "kv internal/api internal/server internal/telemetry/metrics",
 
 	// Programs. Commands use the HTTP API only through package client.
-	"internal/certs": "internal/storage/vfs internal/textfile",
+	"internal/invitation": "kv",
+	"internal/profile":    "kv internal/certs internal/textfile",
+	"internal/setup":      "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile internal/textfile",
+	"internal/certs":      "internal/storage/vfs internal/textfile",
 	"internal/cli": ". kv client coord history service server internal/pasttime " +
 		"internal/align internal/api/dnsapi internal/api/wire internal/backup " +
+		"internal/cluster/discovery internal/invitation internal/profile internal/setup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
 		"internal/render internal/spelling internal/telemetry/tracing internal/textfile",

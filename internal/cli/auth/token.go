@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,6 +34,7 @@ type tokenOptions struct {
 	prefixes, keys []string
 	allow          string
 	ttl            cmdutil.TTL
+	login          bool
 }
 
 func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
@@ -45,7 +48,7 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 			"concord:cluster, concord:auth, concord:backup and concord:telemetry permit parts of\n" +
 			"the administration, but no access to keys.",
 		Example: "  concord token create --name web --prefix app/ --allow read --ttl 720h > web.token\n" +
-			"  concord token create --role concord:backup",
+			"  concord token create --role concord:backup\n  concord token create --name alice --role root --login",
 		Args: cobra.NoArgs,
 	}
 	flags := cmd.Flags()
@@ -54,6 +57,7 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringArrayVar(&opts.prefixes, "prefix", nil, "permit access to all keys that start with this prefix, see --allow; can be repeated")
 	flags.StringArrayVar(&opts.keys, "key", nil, "permit access to this key, see --allow; can be repeated")
 	flags.StringVar(&opts.allow, "allow", "", "access to the keys of --prefix and --key: read, write or all")
+	flags.BoolVar(&opts.login, "login", false, "print a code for 'concord login', which also contains the addresses and identity of the cluster")
 	env.AddYesFlag(flags)
 	flags.Var(&opts.ttl, "ttl", "time until the token expires, for example 30m or 720h; 0 means never")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error { return runTokenCreate(ctx, env, &opts) })
@@ -120,6 +124,11 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 		return fmt.Errorf("generate a secret: %w", err)
 	}
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+		if opts.login { // first, so that an error leaves no token behind
+			if secret, err = loginCode(ctx, c, secret); err != nil {
+				return err
+			}
+		}
 		t, h, err := c.CreateToken(ctx, request)
 		if err != nil {
 			return err
@@ -132,9 +141,23 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 			lifetime = "valid for " + t.Expires.Sub(h.Time).String()
 		}
 		fmt.Fprintf(env.Err, "token %s: %s; %s\n", tokenLabel(t.ID.String(), t.Name), rightsText(t.Roles, t.Permissions), lifetime)
+		if opts.login {
+			fmt.Fprintln(env.Err, "Run 'concord login' on your machine, and paste this code:")
+		}
 		_, err = fmt.Fprintln(env.Out, secret)
 		return err
 	})
+}
+
+// loginCode returns the login code that contains an access token.
+func loginCode(ctx context.Context, c *client.Client, token string) (string, error) {
+	id, err := cmdutil.Identity(ctx, c)
+	if err != nil {
+		return "", err
+	}
+	code := invitation.Login{Token: token}
+	code.Target, _, err = cmdutil.Target(ctx, c, &id)
+	return code.Encode(), err
 }
 
 func tokenLabel(id, name string) string {
@@ -204,13 +227,20 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "revoke TOKEN|ID|NAME", Short: "Revoke an access token on all members",
 		Long: "Revoke an access token, which is specified by its name, its ID or its secret. The secret\n" +
 			"is not sent, only its hash. Use - to read the argument from standard input, where other\n" +
-			"users of this machine cannot see it.\n\n" +
+			"users of this machine cannot see it. A login code or a join token is also accepted.\n\n" +
 			"All members then reject requests with the token and end its watches.",
 		Example: "  concord token revoke web\n  concord token revoke - < leaked.token",
 		Args:    cobra.ExactArgs(1),
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		token, _, err := tokenArgument(std, args[0])
+		text, err := readArgument(std, args[0])
+		if err != nil {
+			return err
+		}
+		if strings.HasPrefix(text, invitation.JoinPrefix) {
+			return revokeJoinToken(ctx, env, text)
+		}
+		token, _, err := parseTokenArgument(text)
 		if err != nil {
 			return err
 		}
@@ -225,14 +255,53 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
+// revokeJoinToken revokes the remaining uses of a join token.
+func revokeJoinToken(ctx context.Context, env *cmdutil.Env, text string) error {
+	token, err := invitation.ParseToken(text)
+	if err != nil {
+		return err
+	}
+	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+		revoked := 0
+		for _, id := range token.Entries() {
+			if _, err := c.RevokeAccessToken(ctx, id); err == nil {
+				revoked++
+			} else if !errors.Is(err, kv.ErrTokenNotFound) {
+				return err
+			}
+		}
+		if revoked == 0 {
+			return fmt.Errorf("the join token has no remaining use: %w", kv.ErrTokenNotFound)
+		}
+		return env.PrintValue(map[string]int{"revoked_uses": revoked},
+			fmt.Sprintf("join token revoked; it had %d of %d uses left", revoked, token.Uses))
+	})
+}
+
+func readArgument(std cmdutil.Streams, arg string) (string, error) {
+	if arg == "-" {
+		return cmdutil.ReadFirstLine(std.In, "standard input is empty")
+	}
+	return arg, nil
+}
+
 // tokenArgument returns the name or ID of the token that arg specifies. If arg is -, it
 // reads standard input instead. For a secret, it returns the hash of the secret, and
 // isSecret is true.
 func tokenArgument(std cmdutil.Streams, arg string) (name string, isSecret bool, err error) {
-	if arg == "-" {
-		if arg, err = cmdutil.ReadFirstLine(std.In, "standard input is empty"); err != nil {
-			return "", false, err
+	if arg, err = readArgument(std, arg); err != nil {
+		return "", false, err
+	}
+	return parseTokenArgument(arg)
+}
+
+func parseTokenArgument(arg string) (name string, isSecret bool, err error) {
+	if strings.HasPrefix(arg, invitation.LoginPrefix) {
+		code, err := invitation.ParseLogin(arg)
+		if err != nil {
+			return "", true, err
 		}
+		arg = code.Token
 	}
 	switch {
 	case strings.HasPrefix(arg, kv.TokenPrefix):

@@ -5,13 +5,26 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/concord-kv/concord/internal/profile"
 )
 
 // ConnectionVariables returns the environment variables that give a child process the connection flags
-// of this command. They contain no secret: --token and --user NAME:PASSWORD are not passed on.
+// of this command. They contain no secret: --token and --user NAME:PASSWORD are not passed on. If the
+// command uses a profile, the child receives only that profile.
 func (env *Env) ConnectionVariables() (variables []string) {
 	set := func(name, value string) { variables = append(variables, name+"="+value) }
-	if env.Endpoints != cmp.Or(os.Getenv("CONCORD_ENDPOINTS"), DefaultEndpoint) {
+	if p, _ := env.Profile(); p != nil {
+		for _, name := range connectionVariables {
+			if os.Getenv(name) != "" {
+				set(name, "")
+			}
+		}
+		set(profile.Variable, p.Path)
+		return variables
+	}
+	// Without any variable, the child would use a profile.
+	if env.Endpoints != cmp.Or(os.Getenv("CONCORD_ENDPOINTS"), DefaultEndpoint) || env.changed(connectionFlags...) && ConnectionVariable() == "" {
 		set("CONCORD_ENDPOINTS", env.Endpoints)
 	}
 	for _, f := range env.clientTLS.flags() {

@@ -22,6 +22,9 @@ var errNotConfirmed = errors.New("not confirmed; nothing was done")
 
 // Confirm prints text and, on a terminal, prompts the user for confirmation.
 func (env *Env) Confirm(ctx context.Context, text string) error {
+	if p := env.profile.loaded; p != nil {
+		text = "profile " + p.Name + ": " + text
+	}
 	fmt.Fprintln(env.Err, text)
 	if !env.Interactive() {
 		return nil

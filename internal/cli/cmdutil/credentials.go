@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -30,34 +31,43 @@ func (env *Env) addCredentialFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&env.credentials.tokenFile, "token-file", "", "file with the token, which only its owner can read (CONCORD_TOKEN_FILE)")
 }
 
-// setCredentials sets the user or token in cfg, from the flags or else from the first
-// of these variables that is set: CONCORD_TOKEN, CONCORD_TOKEN_FILE, CONCORD_USER.
-func (env *Env) setCredentials(cfg *client.Config) (err error) {
-	user, token, file := env.credentials.user, env.credentials.token, env.credentials.tokenFile
+// credentialVariables returns the first of these variables that is set: CONCORD_TOKEN, CONCORD_TOKEN_FILE, CONCORD_USER.
+func credentialVariables() credentials {
+	if token := os.Getenv("CONCORD_TOKEN"); token != "" {
+		return credentials{token: token}
+	}
+	if file := os.Getenv("CONCORD_TOKEN_FILE"); file != "" {
+		return credentials{tokenFile: file}
+	}
+	return credentials{user: os.Getenv("CONCORD_USER")}
+}
+
+// resolve returns a user, as NAME or NAME:PASSWORD, or a token, or neither.
+func (c credentials) resolve() (user, token string, err error) {
 	switch {
-	case user != "" && token != "":
-		return Usagef("--user and --token cannot be combined")
-	case file != "" && (user != "" || token != ""):
-		return Usagef("--token-file cannot be combined with --user or --token")
-	case user == "" && token == "" && file == "":
-		token, file, user = os.Getenv("CONCORD_TOKEN"), os.Getenv("CONCORD_TOKEN_FILE"), os.Getenv("CONCORD_USER")
+	case c.user != "" && c.token != "":
+		return "", "", Usagef("--user and --token cannot be combined")
+	case c.tokenFile != "" && (c.user != "" || c.token != ""):
+		return "", "", Usagef("--token-file cannot be combined with --user or --token")
+	case c.tokenFile != "":
+		c.token, err = readTokenFile(c.tokenFile)
 	}
-	if token == "" && file != "" {
-		if token, err = readTokenFile(file); err != nil {
-			return err
-		}
+	if strings.HasPrefix(c.token, kv.TokenPrefix) {
+		_, err = ParseAccessToken(c.token)
 	}
-	if token != "" {
-		cfg.Token = token
-		if strings.HasPrefix(token, kv.TokenPrefix) {
-			_, err = ParseAccessToken(token)
-		}
-		return err
+	return c.user, c.token, err
+}
+
+// setCredentials sets the user or token in cfg, from the flags or else from the variables.
+func (env *Env) setCredentials(cfg *client.Config) error {
+	given := env.credentials
+	if given == (credentials{}) {
+		given = credentialVariables()
 	}
-	if user == "" {
-		return nil
+	user, token, err := given.resolve()
+	if cfg.Token = token; err == nil && user != "" {
+		cfg.User, cfg.Password, err = env.ReadPassword(user, "CONCORD_PASSWORD", "")
 	}
-	cfg.User, cfg.Password, err = env.ReadPassword(user, "CONCORD_PASSWORD", "")
 	return err
 }
 
@@ -116,7 +126,12 @@ func ReadFirstLine(r io.Reader, empty string) (string, error) {
 // the user to copy it again, because the usual cause is an incomplete copy.
 func ParseAccessToken(secret string) (kv.TokenID, error) {
 	id, err := kv.ParseSecretToken(secret)
-	if err != nil {
+	switch {
+	case err != nil && strings.HasPrefix(secret, invitation.JoinPrefix):
+		err = WithHint(err, "This is a join token, which only 'concord join' accepts.")
+	case err != nil && strings.HasPrefix(secret, invitation.LoginPrefix):
+		err = WithHint(err, "This is a login code. Run 'concord login', and paste it at the prompt.")
+	case err != nil:
 		err = WithHint(err, fmt.Sprintf("Copy the token again. It consists of %s and %d letters and digits.",
 			kv.TokenPrefix, kv.SecretLength-len(kv.TokenPrefix)))
 	}

@@ -28,6 +28,8 @@ type Env struct {
 
 	command     *cobra.Command // nil if the client must use only Endpoints
 	timeoutFlag *pflag.Flag
+	flags       *pflag.FlagSet // the connection flags; nil without AddConnectionFlags
+	profile     profileChoice
 	credentials credentials
 	clientTLS   clientTLS
 	yes         bool     // see AddYesFlag
@@ -56,24 +58,63 @@ func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 		"client addresses of members, separated by commas and tried in this order (CONCORD_ENDPOINTS)")
 	f.DurationVar(&env.Timeout, "timeout", 5*time.Second,
 		"time limit of a request, including retries; 0 means no limit. Without this flag, the limit is 1s if no member accepts a connection")
+	f.StringVar(&env.profile.flag, "profile", "",
+		"name or path of a profile of 'concord login' (CONCORD_PROFILE); default: the only profile, if no connection flag or variable is set")
 	env.addCredentialFlags(f)
 	env.clientTLS.addFlags(f)
 	f.VisitAll(func(f *pflag.Flag) { SetFlagGroup(clientFlags, f) })
 	cmd.Flags().AddFlagSet(f)
+	env.flags, cmd.PreRun = f, env.selectProfile
+	_ = cmd.RegisterFlagCompletionFunc("profile", completeProfile) // fails only for unknown flags
 	env.command, env.timeoutFlag = cmd, f.Lookup("timeout")
 	if words := strings.Fields(cmd.Use); len(words) > 1 && (words[1] == "KEY" || words[1] == "[PREFIX]") {
 		cmd.ValidArgsFunction = env.completeKey
 	}
 }
 
-// Connect returns a client for the endpoints in the flag --endpoints. The caller must close it.
+// Connect returns a client for the profile or the connection flags. The caller must close it.
 func (env *Env) Connect() (*client.Client, error) {
-	var endpoints []string
-	for _, endpoint := range strings.Split(env.Endpoints, ",") {
+	cfg, err := env.config()
+	if err != nil {
+		return nil, err
+	}
+	return client.New(cfg)
+}
+
+func (env *Env) config() (cfg client.Config, err error) {
+	p, err := env.Profile()
+	if err != nil {
+		return cfg, err
+	}
+	if p != nil {
+		p, password, err := env.OverrideProfile(*p)
+		if err != nil {
+			return cfg, err
+		}
+		p.Endpoints = splitEndpoints(env.Endpoints) // see ForEndpoint
+		return env.ProfileConfig(p, password)
+	}
+	if cfg, err = env.baseConfig(splitEndpoints(env.Endpoints)); err != nil {
+		return cfg, err
+	}
+	if err := env.setCredentials(&cfg); err != nil {
+		return cfg, err
+	}
+	err = env.clientTLS.apply(&cfg)
+	return cfg, err
+}
+
+func splitEndpoints(list string) (endpoints []string) {
+	for endpoint := range strings.SplitSeq(list, ",") {
 		endpoints = append(endpoints, strings.Trim(endpoint, " "))
 	}
+	return endpoints
+}
+
+// baseConfig returns a configuration without TLS and credentials.
+func (env *Env) baseConfig(endpoints []string) (client.Config, error) {
 	if env.Timeout < 0 {
-		return nil, Usagef("invalid value %v for --timeout: must be positive, or 0 for no limit", env.Timeout)
+		return client.Config{}, Usagef("invalid value %v for --timeout: must be positive, or 0 for no limit", env.Timeout)
 	}
 	timeout := env.Timeout
 	if timeout == 0 {
@@ -83,13 +124,7 @@ func (env *Env) Connect() (*client.Client, error) {
 	if env.timeoutFlag != nil && !env.timeoutFlag.Changed {
 		cfg.ConnectTimeout = time.Second
 	}
-	if err := env.setCredentials(&cfg); err != nil {
-		return nil, err
-	}
-	if err := env.clientTLS.apply(&cfg); err != nil {
-		return nil, err
-	}
-	return client.New(cfg)
+	return cfg, nil
 }
 
 // WithClient connects, calls f, and closes the client.

@@ -29,7 +29,8 @@ var hints = []struct {
 const (
 	// otherServerHint is the hint if the server does not use gRPC, or if it closes the connection
 	// because the client does not use TLS.
-	otherServerHint = "The server at this address is not a client port of Concord or etcd, or it requires TLS. Check --endpoints."
+	otherServerHint = "The server at this address is not a client port of Concord or etcd, or it requires TLS. Check --endpoints. " +
+		"For a cluster of 'concord init --start', run 'concord login', or use sudo on a member."
 	plainServerHint = "The server at this address does not use TLS. Write http:// or no scheme in --endpoints, " +
 		"and omit the flags that start with --tls."
 	tlsServerHint = "The server at this address requires TLS. Specify the authority of its certificate with --tls-ca."

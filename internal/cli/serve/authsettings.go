@@ -35,7 +35,7 @@ func (s *serveSettings) logSecurityWarnings(log *slog.Logger) {
 	host, _, _ := net.SplitHostPort(s.ClientAddr) // the address was checked
 	open := !isLoopback(host)
 	switch {
-	case s.Insecure && open && s.TLS.Cert == "":
+	case s.Insecure && open && !s.TLS.enabled():
 		log.Warn("INSECURE: clients connect without TLS because of --insecure; others in the network can read and change requests, "+
 			"including passwords and tokens", "address", s.ClientAddr)
 	case !s.prod() && open && s.TLS.ClientCA == "":

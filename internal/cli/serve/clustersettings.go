@@ -27,6 +27,7 @@ type clusterSettings struct {
 	Advertise   []string `set:"peer-advertise" usage:"addresses at which other members connect to this member (default: the addresses of this machine)"`
 	GossipAddr  string   `set:"gossip-addr" usage:"TCP and UDP address for gossip (default port 7946, or any free port)"`
 	NoMulticast bool     `set:"no-multicast" usage:"discover members only with --join, --join-dns and --join-file"`
+	JoinOnly    bool     `set:"join-only" usage:"never form a cluster; without data, wait until a member of the existing cluster responds"`
 
 	WaitAfterRemoval bool `set:"wait-after-removal" usage:"do not exit when this member is removed from the cluster; use this flag if the process is restarted automatically, because a restarted member joins again"`
 
@@ -43,12 +44,15 @@ func (c *clusterSettings) check(s *serveSettings) error {
 		for flag, isSet := range map[string]bool{
 			"--bootstrap-expect": c.Expect != 0, "--join": len(c.Join) > 0, "--join-dns": len(c.JoinDNS) > 0, "--join-file": c.JoinFile != "",
 			"--gossip-addr": c.GossipAddr != "", "--peer-advertise": len(c.Advertise) > 0, "--no-multicast": c.NoMulticast,
-			"--wait-after-removal": c.WaitAfterRemoval,
+			"--wait-after-removal": c.WaitAfterRemoval, "--join-only": c.JoinOnly,
 		} {
 			if isSet {
 				return cmdutil.Usagef("%s requires --cluster", flag)
 			}
 		}
+	}
+	if c.JoinOnly && c.Expect != 0 {
+		return cmdutil.Usagef("--join-only and --bootstrap-expect cannot be combined: such a member never forms a cluster")
 	}
 	if c.Name != "" && len(s.Peers.All) > 0 {
 		return cmdutil.Usagef("--cluster and --peers cannot be combined: members are either discovered or listed")
@@ -127,6 +131,9 @@ func (c *clusterSettings) options(s *serveSettings) []concord.Option {
 	}
 	if c.NoMulticast {
 		clusterOpts = append(clusterOpts, concord.NoMulticast())
+	}
+	if c.JoinOnly {
+		clusterOpts = append(clusterOpts, concord.JoinOnly())
 	}
 	if c.listener != nil {
 		opts = append(opts, concord.PeerListener(c.listener))

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -203,7 +204,10 @@ func (c *devCluster) printReady(out io.Writer, started time.Time, dns string) {
 		stop = "stop the cluster. Its data remains in " + c.dir
 	}
 	endpointFlag := ""
-	if endpoints[0] != cmdutil.DefaultEndpoint {
+	if name, err := profile.Default(); err != nil || name != "" {
+		endpointFlag = " --endpoints " + endpoints[0]
+		fmt.Fprintf(out, "Warning: commands without --endpoints use a profile (%s), not this cluster.\n\n", cmp.Or(name, strings.Join(profile.Names(), ", ")))
+	} else if endpoints[0] != cmdutil.DefaultEndpoint {
 		endpointFlag = " --endpoints " + endpoints[0]
 	}
 	console := "off"

@@ -23,9 +23,9 @@ func (s *serveSettings) findMember(log *slog.Logger) error {
 	if !s.Cluster.findMember {
 		return nil
 	}
-	host, err := os.Hostname()
-	if host, _, _ = strings.Cut(host, "."); err != nil || host == "" {
-		return cmdutil.Usagef("unknown host name: specify the name of the member with --name")
+	host, err := hostName()
+	if err != nil {
+		return err
 	}
 	members, err := backup.FindMembers(s.DataDir, s.Cluster.Name)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// initOptions contains the flags. The fields hosts and lifetime affect the created certificates.
+// initOptions contains the flags without --start. The fields hosts and lifetime affect the created certificates.
 // All other flags affect only the commands that 'concord init' prints.
 type initOptions struct {
 	hosts                         []string
@@ -42,9 +42,14 @@ const (
 func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 	var opts initOptions
 	cmd := &cobra.Command{
-		Use: "init [DIR]", Short: "Create secrets and certificates for a production cluster", Args: cobra.MaximumNArgs(1),
-		Long: "Create the files that a cluster with --env prod requires, in the new directory DIR (default\n" +
-			"./concord-prod):\n\n" +
+		Use: "init [DIR]", Short: "Start a production cluster, or create its secrets and certificates", Args: cobra.MaximumNArgs(1),
+		Long: "With --start, start the first member of a cluster with TLS and authentication, and print the\n" +
+			"'concord join' command for the other machines. The command creates /etc/concord/keys, edits\n" +
+			"/etc/concord/concord.yaml, saves a profile for root, and starts the service. With DIR, all\n" +
+			"files are in that directory, and the member runs in the foreground. The same command starts\n" +
+			"it again.\n\n" +
+			"Without --start, create the files that a cluster with --env prod requires, in the new\n" +
+			"directory DIR (default ./concord-prod):\n\n" +
 			"  secret                  cluster secret\n" +
 			"  root.token              access token with all permissions\n" +
 			"  ca.pem, ca.key          certificate authority\n" +
@@ -52,7 +57,8 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 			"  admin.pem, admin.key    client certificate for the operator\n\n" +
 			"Then the command prints the next commands to run. It does not start a member, and it does\n" +
 			"not overwrite files.",
-		Example: "  concord init --host n1.example.com --host n2.example.com --host n3.example.com\n" +
+		Example: "  sudo concord init --start --cluster prod\n  sudo concord init --start --restore monday.backup\n" +
+			"  concord init --host n1.example.com --host n2.example.com --host n3.example.com\n" +
 			"  concord init /etc/concord --bootstrap-expect 1",
 	}
 	f := cmd.Flags()
@@ -64,12 +70,22 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 	f.StringVar(&opts.clientAddr, "client-addr", "0.0.0.0:2379", "address on which the members listen for clients")
 	f.StringVar(&opts.peerAddr, "peer-addr", "", "address on which the members listen for other members (default :2380)")
 	f.StringVar(&opts.dataDir, "data-dir", "", "data directory of the members (default: see 'concord serve')")
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		dir := "concord-prod"
-		if len(args) > 0 {
-			dir = args[0]
+	start := f.Bool("start", false, "start the first member of the cluster")
+	restore := f.String("restore", "", "with --start: backup with the data of the cluster; keys that are in the directory keys are used again")
+	f.String("name", "", "with --start: name of this member (default: the host name)")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case *start:
+			if err := cmp.Or(cmdutil.CheckFlagsNotEmpty(f, "restore", "name", "cluster", "data-dir"), cmdutil.CheckNotEmpty("DIR", args)); err != nil {
+				return err
+			}
+			return runInitStart(cmd.Context(), std, f, strings.Join(args, ""), *restore)
+		case f.Changed("restore") || f.Changed("name"):
+			return cmdutil.Usagef("--restore and --name require --start")
+		case len(args) > 0:
+			return runInit(std, &opts, args[0])
 		}
-		return runInit(std, &opts, dir)
+		return runInit(std, &opts, "concord-prod")
 	}
 	return cmd
 }

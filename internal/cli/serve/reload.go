@@ -34,7 +34,7 @@ func (s *serveSettings) reload(level *slog.LevelVar) error {
 		err = fmt.Errorf("invalid value %q for log-level: must be debug, info, warn or error", text)
 	}
 	quiet := slog.New(slog.DiscardHandler)
-	_, clients := s.TLS.server(quiet)
+	_, clients := s.TLS.server(quiet, s.certificateHosts())
 	_, peers := s.TLS.peers(quiet)
 	files := clusterSettings{SecretFile: s.Cluster.SecretFile}
 	return errors.Join(err, clients, peers, files.readSecret(s.Env))

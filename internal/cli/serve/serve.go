@@ -71,7 +71,7 @@ func runServe(ctx context.Context, std cmdutil.Streams, s serveSettings) error {
 	if err != nil {
 		return err
 	}
-	secure, err := s.TLS.server(log)
+	secure, err := s.TLS.server(log, s.certificateHosts())
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (p *memberProcess) run(ctx context.Context, s serveSettings) (again bool, e
 	}
 	clients := cfg.Listeners[0].Addr()
 	if len(s.Advertise) == 0 {
-		s.Advertise = []string{clients.String()}
+		s.Advertise = s.defaultAdvertise(ctx, clients, p.secure, p.log)
 	}
 	node, starting, err := p.systemd.Open(ctx, s.DataDir, cfg, append(opts, concord.ClientAddrs(s.Advertise...)))
 	if node == nil {
@@ -139,6 +139,9 @@ func (p *memberProcess) run(ctx context.Context, s serveSettings) (again bool, e
 	WaitUntilReady(ctx, node)
 	starting.Stop()
 	s.reportClientAddr(p.std, p.log, node.Name(), clients)
+	if s.onServing != nil {
+		s.onServing()
+	}
 	stopAuth, stopHeap := s.startAuthBootstrap(ctx, node, p.log), s.Limits.AdjustRuntime(node)
 	served, err := serveNode(ctx, node, cfg, append(s.Metrics.exporter(s.Name, p.log), p.systemd.Follow(node), s.Backups.task(node, p.log))...)
 	stopAuth()
@@ -154,7 +157,7 @@ func (s *serveSettings) serverConfig(p *memberProcess) (cfg server.Config, err e
 	}
 	cfg = server.Config{
 		Listeners: []net.Listener{s.clients}, TLS: p.secure, Logger: p.log, LogLevel: p.level, Limits: s.limits(),
-		Auth: server.AuthConfig{Token: s.Auth.Token, Required: s.prod()},
+		Auth: server.AuthConfig{Token: s.Auth.Token, Required: s.prod()}, JoinKeys: s.joinKeys,
 	}
 	s.Limits.Apply(&cfg)
 	s.Traces.Apply(&cfg)

@@ -23,7 +23,7 @@ type serveSettings struct {
 	Name       string   `set:"name" usage:"name of this member (default n1, or with --cluster the host name)"`
 	DataDir    string   `set:"data-dir" usage:"data directory, which only this member can use (default ./data/dev/NAME, or with --env prod /var/lib/concord/NAME)"`
 	ClientAddr string   `set:"client-addr" usage:"address on which the member listens for clients (default 127.0.0.1:2379)"`
-	Advertise  []string `set:"client-advertise" usage:"addresses at which clients connect to this member, as HOST:PORT (default: the address of --client-addr, or the addresses of this machine)"`
+	Advertise  []string `set:"client-advertise" usage:"addresses at which clients connect to this member, as HOST:PORT (default: the address of --client-addr, or the addresses of this machine; if --tls-cert does not contain them, its name for this machine)"`
 	Insecure   bool     `set:"insecure" usage:"permit connections without TLS on addresses other than loopback; others in the network can then read all data, including tokens"`
 	Peers      peerSettings
 	Timing     timingSettings
@@ -39,8 +39,9 @@ type serveSettings struct {
 	Traces     TraceSettings
 	TLS        tlsSettings
 
-	clients  net.Listener // for clients; set by findPorts
-	dataBase string       // contains the default data directories; empty if --data-dir is set
+	clients   net.Listener // for clients; set by findPorts
+	onServing func()       // called when the member starts to serve clients; can be nil
+	dataBase  string       // contains the default data directories; empty if --data-dir is set
 }
 
 type peerSettings struct {
@@ -183,7 +184,7 @@ func (s *serveSettings) checkAddr(flag, addr string) error {
 	if _, perr := strconv.ParseUint(port, 10, 16); err != nil || perr != nil {
 		return cmdutil.Usagef("invalid value %q for %s: must be HOST:PORT, for example 127.0.0.1:2379", addr, flag)
 	}
-	encrypted := s.TLS.Cert != ""
+	encrypted := s.TLS.enabled()
 	if flag == "--peer-addr" {
 		encrypted = s.TLS.PeerCert != "" || s.Cluster.Secret != ""
 	}

@@ -26,8 +26,8 @@ func NewTLSCommand(std cmdutil.Streams) *cobra.Command {
 		"Create a certificate authority (ca.pem, ca.key), and certificates that it signs (NAME.pem,\n"+
 			"NAME.key), in one directory. The keys are ECDSA P-256. Only their owner can read the key\n"+
 			"files, and existing files are not overwritten.\n\n"+
-			"With ca.key it is possible to create a certificate for any user. Do not store it on the\n"+
-			"hosts of members.",
+			"With ca.key it is possible to create a certificate for any user. If members have\n"+
+			"--tls-client-ca, do not store it on their hosts.",
 		newTLSCACommand(std), newTLSServerCommand(std), newTLSClientCommand(std))
 	group.Example = "  concord tls ca\n  concord tls server n1 --host n1.example.com --host 10.0.0.1\n  concord tls client alice\n" +
 		"  concord tls client alice --renew"
@@ -73,11 +73,12 @@ func newTLSServerCommand(std cmdutil.Streams) *cobra.Command {
 			"Without --host it is valid for NAME.\n\n" +
 			"With --renew, an existing certificate is replaced by one with a new validity. Running\n" +
 			"members load it automatically.",
-		Example: "  concord tls server n1 --host n1.example.com --host 10.0.0.1\n  concord tls server n1 --renew",
+		Example: "  concord tls server n1 --host n1.example.com --host 10.0.0.1\n  concord tls server n1 --renew\n" +
+			"  concord tls server server --renew --dir prod --host n4.example.com   # files of 'concord init prod'",
 	}
 	opts.addFlags(cmd, certs.CertificateLifetime)
 	cmd.Flags().StringSliceVar(&opts.hosts, "host", nil, "host name or IP address of the member; can be repeated")
-	cmd.Flags().BoolVar(&opts.renew, "renew", false, "renew the existing certificate, with the same host names and key")
+	cmd.Flags().BoolVar(&opts.renew, "renew", false, "renew the existing certificate, with the same key; --host adds names")
 	cmd.Flags().BoolVar(&opts.peer, "peer", false, "create a certificate that can also be used for --peer-tls-cert")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		hosts := opts.hosts
@@ -114,8 +115,8 @@ func issueCertificate(std cmdutil.Streams, o *certificateOptions, c certs.Certif
 	if o.lifetime <= 0 {
 		return cmdutil.Usagef("invalid value %v for --ttl: must be positive", o.lifetime)
 	}
-	if o.renew && (len(o.hosts) > 0 || o.peer) {
-		return cmdutil.Usagef("--renew cannot be combined with --host or --peer: the new certificate has the same names and purpose")
+	if o.renew && o.peer {
+		return cmdutil.Usagef("--renew cannot be combined with --peer: the new certificate has the same purpose")
 	}
 	authority, err := certs.OpenAuthority(o.dir)
 	if err != nil {
@@ -130,7 +131,7 @@ func issueCertificate(std cmdutil.Streams, o *certificateOptions, c certs.Certif
 		_, err := fmt.Fprintf(std.Out, "%s\n%s\n", cert, key)
 		return err
 	}
-	until, err := authority.Renew(cert, key, o.lifetime)
+	until, err := authority.Renew(cert, key, o.lifetime, o.hosts...)
 	if err != nil {
 		return err
 	}

@@ -42,6 +42,9 @@ type tlsSettings struct {
 	PeerKey  string `set:"peer-tls-key" usage:"private key of --peer-tls-cert"`
 	PeerCA   string `set:"peer-tls-ca" usage:"CA certificates for the certificates of members"`
 
+	Authority string   `set:"tls-authority" usage:"directory with ca.pem and ca.key; the member signs and renews its own certificate for clients, instead of --tls-cert"`
+	Hosts     []string `set:"tls-hosts" usage:"additional host names and IP addresses for the certificate of --tls-authority"`
+
 	MinVersion string `set:"tls-min-version" usage:"minimum TLS version of clients: 1.3, or 1.2, which permits only cipher suites with forward secrecy"`
 }
 
@@ -55,23 +58,37 @@ func (s *tlsSettings) check(hasPeers bool) error {
 		return cmdutil.Usagef("invalid value %q for --tls-min-version: must be 1.3 or 1.2", s.MinVersion)
 	case (s.Cert == "") != (s.Key == ""):
 		return cmdutil.Usagef("--tls-cert and --tls-key must be specified together")
-	case s.ClientCA != "" && s.Cert == "":
+	case s.Authority != "" && s.Cert != "":
+		return cmdutil.Usagef("--tls-authority and --tls-cert cannot be combined")
+	case len(s.Hosts) > 0 && s.Authority == "":
+		return cmdutil.Usagef("--tls-hosts requires --tls-authority")
+	case s.ClientCA != "" && !s.enabled():
 		return cmdutil.Usagef("--tls-client-ca requires --tls-cert and --tls-key")
 	case (s.PeerCert == "") != (s.PeerKey == "") || (s.PeerCert == "") != (s.PeerCA == ""):
 		return cmdutil.Usagef("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be specified together")
 	case s.PeerCert != "" && !hasPeers:
 		return cmdutil.Usagef("--peer-tls-cert requires --peers or --cluster")
 	}
+	for _, host := range s.Hosts {
+		if err := certs.CheckHost(host); err != nil {
+			return cmdutil.Usagef("--tls-hosts: %w", err)
+		}
+	}
 	return nil
 }
 
-// server returns the TLS configuration for the client port, or nil if TLS is not configured.
-func (s *tlsSettings) server(log *slog.Logger) (*tls.Config, error) {
-	if s.Cert == "" {
+// enabled reports whether clients use TLS.
+func (s *tlsSettings) enabled() bool { return s.Cert != "" || s.Authority != "" }
+
+// server returns the TLS configuration for the client port, or nil if TLS is not configured. hosts
+// lists the names for a certificate of --tls-authority.
+func (s *tlsSettings) server(log *slog.Logger, hosts func() []string) (*tls.Config, error) {
+	if !s.enabled() {
 		return nil, nil
 	}
 	source, err := certs.Open(certs.Files{
 		Cert: s.Cert, Key: s.Key, CA: s.ClientCA, RequireClient: s.ClientCA != "", MinVersion: minVersions[s.MinVersion],
+		Authority: s.Authority, Hosts: hosts,
 	}, log)
 	if err != nil {
 		return nil, err

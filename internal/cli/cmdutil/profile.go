@@ -1,0 +1,217 @@
+package cmdutil
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// These flags and variables describe a connection. A command that has one of them uses a profile only if it is named.
+var (
+	credentialFlags     = []string{"user", "token", "token-file"}
+	securityFlags       = append([]string{"tls-ca", "tls-cert", "tls-key", "tls-server-name"}, credentialFlags...)
+	connectionFlags     = append([]string{"endpoints"}, securityFlags...)
+	connectionVariables = []string{
+		"CONCORD_ENDPOINTS", "CONCORD_USER", "CONCORD_TOKEN", "CONCORD_TOKEN_FILE",
+		"CONCORD_CLIENT_TLS_CA", "CONCORD_CLIENT_TLS_CERT", "CONCORD_CLIENT_TLS_KEY", "CONCORD_CLIENT_TLS_SERVER_NAME",
+	}
+)
+
+// ClientVariables returns the environment variables of the commands that connect to a cluster.
+func ClientVariables() []string {
+	return append([]string{"CONCORD_PASSWORD", profile.Variable, profile.DirVariable}, connectionVariables...)
+}
+
+// profileChoice is the value of --profile, and the result of [Env.Profile].
+type profileChoice struct {
+	flag     string
+	selected bool
+	loaded   *profile.Profile
+	err      error
+}
+
+// profileAnnotation is the annotation of a command with the name of the profile that it uses.
+const profileAnnotation = "profile"
+
+func (env *Env) changed(flags ...string) bool {
+	return env.flags != nil && slices.ContainsFunc(flags, env.flags.Changed)
+}
+
+// HasSecurityFlags reports whether the command line contains a flag for TLS or credentials.
+func (env *Env) HasSecurityFlags() bool { return env.changed(securityFlags...) }
+
+// HasEndpointsFlag reports whether the command line contains --endpoints.
+func (env *Env) HasEndpointsFlag() bool { return env.changed("endpoints") }
+
+// ConnectionVariable returns the name of a connection variable that is set, or "". An empty variable counts: a
+// script that has failed to compute its endpoints must not reach the cluster of a profile.
+func ConnectionVariable() string {
+	for _, name := range connectionVariables {
+		if _, set := os.LookupEnv(name); set {
+			return name
+		}
+	}
+	return ""
+}
+
+// Profile returns the profile that the command uses, or nil. The first call replaces [Env.Endpoints] with
+// those of the profile, unless the flag is set.
+func (env *Env) Profile() (*profile.Profile, error) {
+	c := &env.profile
+	if c.selected || env.flags == nil {
+		return c.loaded, c.err
+	}
+	var name string
+	c.selected = true
+	if name, c.err = env.profileName(); c.err != nil || name == "" {
+		return nil, c.err
+	}
+	if c.loaded, c.err = profile.Load(name); c.err == nil && !env.HasEndpointsFlag() {
+		env.Endpoints = strings.Join(c.loaded.Endpoints, ",")
+	}
+	return c.loaded, c.err
+}
+
+func (env *Env) profileName() (string, error) {
+	switch {
+	case env.changed("profile") && env.profile.flag == "":
+		return "", Usagef("invalid value for --profile: it is empty")
+	case env.profile.flag != "":
+		return env.profile.flag, nil
+	case os.Getenv(profile.Variable) != "":
+		for _, name := range connectionVariables {
+			if os.Getenv(name) != "" {
+				return "", Usage(fmt.Errorf("both %s and %s are set; nothing was done", profile.Variable, name),
+					"Unset one of the variables, or specify --profile, which ignores both.")
+			}
+		}
+	case env.changed(connectionFlags...) || ConnectionVariable() != "":
+		return "", nil
+	}
+	return profile.Default()
+}
+
+// selectProfile runs before cmd. An error in the selection is reported when the command connects.
+func (env *Env) selectProfile(cmd *cobra.Command, _ []string) {
+	if p, _ := env.Profile(); p != nil {
+		if cmd.Annotations == nil {
+			cmd.Annotations = map[string]string{}
+		}
+		cmd.Annotations[profileAnnotation] = p.Name
+	}
+}
+
+func completeProfile(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	return profile.Names(), cobra.ShellCompDirectiveDefault
+}
+
+// OverrideProfile returns a copy of p in which the flags of the command line have replaced fields. password is
+// that in --user NAME:PASSWORD, or nil.
+func (env *Env) OverrideProfile(p profile.Profile) (_ *profile.Profile, password *string, err error) {
+	if env.HasEndpointsFlag() {
+		p.Endpoints = splitEndpoints(env.Endpoints)
+	}
+	if env.changed("tls-ca") {
+		if p.Authorities, err = readAuthorities(env.clientTLS.ca); err != nil {
+			return nil, nil, err
+		}
+	}
+	if env.changed("tls-cert") {
+		p.Cert = absolute(env.clientTLS.cert)
+	}
+	if env.changed("tls-key") {
+		p.Key = absolute(env.clientTLS.key)
+	}
+	if env.changed("tls-server-name") {
+		p.ServerName = env.clientTLS.serverName
+	}
+	if env.changed(credentialFlags...) {
+		if p.User, p.Token, err = env.credentials.resolve(); err != nil {
+			return nil, nil, err
+		}
+		if name, text, ok := strings.Cut(p.User, ":"); ok {
+			p.User, password = name, &text
+		}
+	}
+	return &p, password, nil
+}
+
+// ProfileOfFlags returns a profile with the connection flags and variables, without a cluster.
+func (env *Env) ProfileOfFlags() (p *profile.Profile, password *string, err error) {
+	t := env.clientTLS
+	base := profile.Profile{Endpoints: splitEndpoints(env.Endpoints), ServerName: t.serverName, Cert: absolute(t.cert), Key: absolute(t.key)}
+	if base.Authorities, err = readAuthorities(t.ca); err != nil {
+		return nil, nil, err
+	}
+	if !env.changed(credentialFlags...) {
+		if base.User, base.Token, err = credentialVariables().resolve(); err != nil {
+			return nil, nil, err
+		}
+		if name, text, ok := strings.Cut(base.User, ":"); ok {
+			base.User, password = name, &text
+		}
+		return &base, password, nil
+	}
+	return env.OverrideProfile(base)
+}
+
+func readAuthorities(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	return certs.ReadCertificates(path)
+}
+
+// ProfileConfig returns the configuration of a client for p. If p has a user and password is nil, the password
+// is read from CONCORD_PASSWORD or the terminal.
+func (env *Env) ProfileConfig(p *profile.Profile, password *string) (cfg client.Config, err error) {
+	if cfg, err = env.baseConfig(p.Endpoints); err != nil {
+		return cfg, err
+	}
+	cfg.ClusterID, cfg.Token, cfg.User = p.ID(), p.Token, p.User
+	if password != nil {
+		cfg.Password = *password
+	} else if p.User != "" {
+		if _, cfg.Password, err = env.ReadPassword(p.User, "CONCORD_PASSWORD", ""); err != nil {
+			return cfg, err
+		}
+	}
+	cfg.LoadTLS, err = p.TLS()
+	return cfg, err
+}
+
+// NameProfile adds the name of the profile that cmd has used to err. It replaces hints that refer to flags.
+func NameProfile(cmd *cobra.Command, err error) error {
+	if err == nil || cmd == nil || cmd.Annotations[profileAnnotation] == "" || IsUsage(err) {
+		return err
+	}
+	name := cmd.Annotations[profileAnnotation]
+	named, flag := fmt.Errorf("profile %s: %w", name, err), "--profile "+ShellQuote(name)
+	switch text := err.Error(); {
+	case errors.Is(err, kv.ErrInvalidAuthToken):
+		return WithHint(named, "The token was revoked or has expired. Run 'concord login' with a new code of 'concord token create --login'.")
+	case kv.CodeOf(err) != kv.Unavailable:
+		return named
+	case strings.Contains(text, "belongs to another cluster"):
+		return WithHint(named, "If the cluster was restored from a backup, run 'concord login --refresh "+flag+"'.")
+	case strings.Contains(text, "signed by unknown authority"):
+		return WithHint(named, "Another cluster has this address, or the authority was replaced. Run 'concord login' with a new code, "+
+			"or 'concord login --refresh "+flag+" --tls-ca FILE' with the new ca.pem.")
+	case strings.Contains(text, "certificate has expired"):
+		return WithHint(named, "Check the clocks of this machine and of the members. If they are correct, the certificate "+
+			"or its authority has expired, and must be replaced.")
+	case strings.Contains(text, "connection refused"), strings.Contains(text, "no connection before the timeout"):
+		return WithHint(named, "Check that the members are running. If their addresses have changed, run "+
+			"'concord login --refresh "+flag+" --endpoints ADDRESS'.")
+	}
+	return named
+}

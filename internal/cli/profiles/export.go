@@ -1,0 +1,103 @@
+package profiles
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/kv"
+)
+
+func newExportCommand(std cmdutil.Streams) *cobra.Command {
+	return &cobra.Command{
+		Use: "export PROGRAM [NAME]", Short: "Print a profile for etcdctl or curl", Args: cobra.RangeArgs(1, 2),
+		ValidArgs: []string{"etcdctl", "curl"},
+		Long: "Print a profile for the PROGRAM etcdctl, as shell commands, or for curl, as input of\n" +
+			"'curl -K -'. The output contains the token. The authorities are written to a file beside\n" +
+			"the profile. These programs do not verify the cluster ID.",
+		Example: "  eval \"$(concord profile export etcdctl)\"\n" +
+			"  concord profile export curl | curl -K - https://" + certs.MemberName + "/v1/keys/greeting",
+		RunE: func(_ *cobra.Command, args []string) error {
+			format := map[string]func(*profile.Profile, string) (string, error){"etcdctl": etcdctlVariables, "curl": curlConfig}[args[0]]
+			if format == nil {
+				return cmdutil.Usagef("invalid argument PROGRAM %q: must be etcdctl or curl", args[0])
+			}
+			p, err := load(strings.Join(args[1:], ""))
+			if err != nil {
+				return err
+			}
+			var authorities string
+			if p.Authorities != "" {
+				authorities = authorityFile(p.Path)
+				if err := certs.ReplaceFile(authorities, []byte(p.Authorities)); err != nil {
+					return err
+				}
+			}
+			text, err := format(p, authorities)
+			if err == nil {
+				_, err = io.WriteString(std.Out, text)
+			}
+			return err
+		},
+	}
+}
+
+// authorityFile returns the file to which the authorities of the profile at path are exported.
+func authorityFile(path string) string { return strings.TrimSuffix(path, ".json") + ".ca.pem" }
+
+// etcdctlVariables also unsets variables, so that none of another profile remains.
+func etcdctlVariables(p *profile.Profile, authorities string) (string, error) {
+	secure, err := p.TLS()
+	endpoints := make([]string, len(p.Endpoints))
+	for i, addr := range p.Endpoints {
+		if endpoints[i] = addr; secure != nil && !strings.Contains(addr, "://") {
+			endpoints[i] = "https://" + addr
+		}
+	}
+	user, password := p.User, ""
+	if p.Token != "" {
+		user, password = "token", p.Token // members accept a token as the password of any name
+	}
+	var b strings.Builder
+	for _, v := range [][2]string{
+		{"ENDPOINTS", strings.Join(endpoints, ",")}, {"CACERT", authorities}, {"CERT", p.Cert}, {"KEY", p.Key}, {"USER", user}, {"PASSWORD", password},
+	} {
+		if v[1] == "" {
+			fmt.Fprintf(&b, "unset ETCDCTL_%s\n", v[0])
+		} else {
+			fmt.Fprintf(&b, "export ETCDCTL_%s=%s\n", v[0], cmdutil.ShellQuote(v[1]))
+		}
+	}
+	return b.String(), err
+}
+
+// curlEscapes are those of a quoted parameter; see --config in curl(1).
+var curlEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\t", `\t`, "\n", `\n`, "\r", `\r`, "\v", `\v`)
+
+func curlConfig(p *profile.Profile, authorities string) (string, error) {
+	if p.User != "" {
+		return "", kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the profile %s has a user, but curl needs a token", p.Name),
+			"create one with 'concord token create', and save it with 'concord login --token-file'")
+	}
+	var header, connect string
+	if p.Token != "" {
+		header = "Authorization: Bearer " + p.Token
+	}
+	addr := strings.TrimSuffix(strings.TrimPrefix(p.Endpoints[0], "https://"), "/")
+	if _, _, err := net.SplitHostPort(addr); err == nil && p.ServerName != "" {
+		connect = p.ServerName + "::" + addr // a URL with the server name leads to the first endpoint
+	}
+	var b strings.Builder
+	for _, v := range [][2]string{{"cacert", authorities}, {"cert", p.Cert}, {"key", p.Key}, {"header", header}, {"connect-to", connect}} {
+		if v[1] != "" {
+			fmt.Fprintf(&b, "%s = \"%s\"\n", v[0], curlEscapes.Replace(v[1]))
+		}
+	}
+	return b.String(), nil
+}

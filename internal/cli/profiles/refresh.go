@@ -1,0 +1,109 @@
+package profiles
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// probeTimeout is the time in which an address that no member advertises must respond to remain in a profile.
+const probeTimeout = 3 * time.Second
+
+// runRefresh updates a profile with the data of its cluster.
+func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) error {
+	old, err := load(name)
+	if err != nil {
+		return err
+	}
+	p, password, err := env.OverrideProfile(*old)
+	if err != nil {
+		return err
+	}
+	cfg, err := env.ProfileConfig(p, password)
+	if err != nil {
+		return err
+	}
+	// The old cluster is preferred, because a restored copy can have one of its addresses.
+	advertised, err := update(ctx, cfg, p)
+	if err != nil && strings.Contains(err.Error(), "belongs to another cluster") {
+		cfg.ClusterID = 0
+		advertised, err = update(ctx, cfg, p)
+	}
+	if err != nil {
+		return fmt.Errorf("profile %s: %w", p.Name, err)
+	}
+	if p.ID() != old.ID() {
+		text := fmt.Sprintf("the cluster of the profile %s has the ID %v instead of %v, so it was restored or created again",
+			p.Name, p.ID(), old.ID())
+		if !yes && !env.Interactive() {
+			return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%s; nothing was saved", text), "to accept the new cluster, add --yes")
+		}
+		if err := env.Confirm(ctx, text); err != nil {
+			return err
+		}
+	}
+	// An address that no member advertises, such as a public address, remains while it works.
+	cfg.ClusterID = p.ID()
+	p.Endpoints = slices.DeleteFunc(slices.Clone(p.Endpoints), func(addr string) bool {
+		return !slices.Contains(advertised, addr) && !responds(ctx, cfg, addr)
+	})
+	for _, addr := range advertised {
+		if !slices.Contains(p.Endpoints, addr) {
+			p.Endpoints = append(p.Endpoints, addr)
+		}
+	}
+	if err := ctx.Err(); err != nil || len(p.Endpoints) == 0 {
+		return kv.Errorf(kv.Unavailable, "no address of the profile %s has responded; nothing was saved", p.Name)
+	}
+	if err := p.Save(); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(env.Out, "Updated profile %s: %s\n", p.Name, strings.Join(p.Endpoints, ", "))
+	return err
+}
+
+// update sets the description of the cluster in p, and returns the client addresses of its members.
+func update(ctx context.Context, cfg client.Config, p *profile.Profile) (advertised []string, err error) {
+	c, err := client.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	if err := describe(ctx, c, p); err != nil {
+		return nil, err
+	}
+	status, err := c.ClusterStatus(ctx)
+	if err == nil && status.Cluster != p.ClusterID {
+		err = kv.Errorf(kv.FailedPrecondition, "the endpoints belong to different clusters; specify one with --endpoints")
+	}
+	scheme := ""
+	if cfg.LoadTLS == nil && strings.HasPrefix(p.Endpoints[0], "https://") { // with the system's authorities
+		scheme = "https://"
+	}
+	for _, m := range status.Members {
+		for _, addr := range m.ClientAddrs {
+			if !strings.Contains(addr, "://") {
+				advertised = append(advertised, scheme+addr)
+			}
+		}
+	}
+	return advertised, err
+}
+
+func responds(ctx context.Context, cfg client.Config, addr string) bool {
+	cfg.Endpoints, cfg.Timeout = []string{addr}, probeTimeout
+	c, err := client.New(cfg)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	_, err = c.ClusterStatus(ctx)
+	return err == nil
+}

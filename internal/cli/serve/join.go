@@ -1,0 +1,131 @@
+package serve
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/kv"
+)
+
+// NewJoinCommand returns the command 'concord join'.
+func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "join TOKEN", Short: "Make this machine a member of a cluster", Args: cobra.ExactArgs(1),
+		Long: "Make this machine a member of the cluster that has created TOKEN, with 'concord init --start'\n" +
+			"or 'concord cluster invite'. Use - to read the token from standard input.\n\n" +
+			"The command verifies the cluster, receives its keys, edits /etc/concord/concord.yaml, saves\n" +
+			"a profile for root, and starts the service. With --dir, all files are in that directory,\n" +
+			"and the member runs in the foreground.\n\n" +
+			"The command can be repeated, also after the token has expired. It then starts the member.",
+		Example: "  sudo concord join " + invitation.JoinPrefix + "…\n  concord join --dir member - < token",
+	}
+	f := cmd.Flags()
+	dir := f.String("dir", "", "directory for settings, keys, data and profile; the member then runs in the foreground")
+	f.String("name", "", "name of this member (default: the host name)")
+	f.StringSlice("host", nil, "additional host name or IP address for the certificate of this member; can be repeated")
+	f.String("client-addr", defaultClientAddr, "address on which the member listens for clients")
+	f.String("peer-addr", defaultPeerAddr, "address on which the member listens for other members")
+	f.String("data-dir", "", "data directory (default: below /var/lib/concord, or in --dir)")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if err := cmdutil.CheckFlagsNotEmpty(f, "dir", "name", "data-dir"); err != nil {
+			return err
+		}
+		text := args[0]
+		if text == "-" {
+			if text, err = std.ReadSecret("Join token"); err != nil {
+				return err
+			}
+		}
+		token, err := invitation.ParseToken(strings.TrimSpace(text))
+		if err != nil {
+			return err
+		}
+		m, err := newMachine(std, f, *dir, "concord join --dir DIR TOKEN")
+		if err != nil {
+			return err
+		}
+		return m.join(cmd.Context(), &token)
+	}
+	return cmd
+}
+
+func (m *machine) join(ctx context.Context, token *invitation.Token) error {
+	state, err := m.LoadState()
+	switch {
+	case err != nil:
+	case state == nil:
+		state, err = m.receiveKeys(ctx, token)
+	case state.ClusterID != token.Cluster.String():
+		err = kv.WithNextStep(kv.Errorf(kv.Exists, "this machine belongs to another cluster, %s with the ID %s; nothing was changed",
+			state.Cluster, state.ClusterID), fmt.Sprintf("if that member is not needed any more, stop it, and move away its data, %s, %s and %s",
+			m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster)))
+	case state.Pending == nil:
+		err = m.checkSameFlags()
+	}
+	if err != nil {
+		return err
+	}
+	return m.start(ctx, state, func(_ context.Context, member *started) error {
+		text := fmt.Sprintf("%s joined %s", member.self.Name, state.Cluster)
+		switch health := member.status.Health; {
+		case !member.self.Learner:
+			text += ": " + health.Summary + "."
+		case health.Voters == 1 && len(member.status.Members) == 2:
+			text += ". It gets a vote when a third member joins."
+		default:
+			text += " as a learner: " + health.Summary + ". 'concord cluster autopilot' shows when it gets a vote."
+		}
+		_, err := fmt.Fprintln(m.std.Out, text)
+		return err
+	})
+}
+
+// receiveKeys exchanges the token for the keys, and saves them in the state.
+func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*setup.State, error) {
+	if hasKeys, err := m.HasKeys(); err != nil {
+		return nil, err
+	} else if hasKeys {
+		return nil, setup.Occupied(m.KeysDir() + " contains the keys of a cluster")
+	}
+	p, err := m.plan(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer p.close()
+	rootToken := kv.NewSecretToken()
+	r, err := setup.Join(ctx, token, p.Name, rootToken)
+	if err != nil {
+		return nil, err
+	}
+	var others []kv.Member
+	for i := range r.Members {
+		others = append(others, wire.ToMember(&r.Members[i]))
+	}
+	p.Cluster.Name = r.Name
+	keys := setup.Keys{Secrets: r.Secrets, Authorities: r.Authorities, AuthorityKey: r.AuthorityKey}
+	state := &setup.State{Cluster: r.Name, ClusterID: token.Cluster.String(), Pending: m.pending(p, keys, rootToken, others)}
+	for _, name := range sharedSettings {
+		if value := r.Settings[name]; value != "" {
+			state.Pending.Settings = state.Pending.Settings.Set(name, value)
+		}
+	}
+	if err = keys.Check(); err == nil {
+		err = profile.CheckName(r.Name) // it becomes a part of paths
+	}
+	if err == nil {
+		err = m.SaveState(state)
+	}
+	if err != nil {
+		return nil, cmdutil.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
+			"One use of the token is consumed. Remove the cause, and run 'concord cluster invite' on a member for a new token.")
+	}
+	return state, nil
+}

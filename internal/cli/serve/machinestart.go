@@ -1,0 +1,150 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// startTimeout is the time for which a command waits until the service is ready.
+	startTimeout = time.Minute
+	// voteTimeout is the time for which a command waits for a promotion that the autopilot will make.
+	voteTimeout  = 20 * time.Second
+	pollInterval = 100 * time.Millisecond
+)
+
+// started is a member that serves requests.
+type started struct {
+	settings *serveSettings
+	client   *client.Client // with the profile of the machine
+	status   client.ClusterStatus
+	self     client.MemberStatus
+}
+
+// start writes the remaining files, starts the member, and calls report when it is ready. For a directory,
+// start runs the member until ctx ends.
+func (m *machine) start(ctx context.Context, state *setup.State, report func(context.Context, *started) error) error {
+	if state.Pending != nil {
+		if err := m.Finish(state); err != nil {
+			return cmdutil.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
+		}
+	}
+	s, err := m.settings(false)
+	if err != nil {
+		return err
+	}
+	if m.Service {
+		if err := setup.StartService(ctx); err != nil {
+			return err
+		}
+		return m.await(ctx, state, &s, report)
+	}
+	if err := os.Chdir(m.Dir); err != nil {
+		return err
+	}
+	daemon.TuneRuntime()
+	std, flush := daemon.MemberOutput()
+	defer flush()
+	ctx, cancel := context.WithCancel(ctx)
+	var background sync.WaitGroup
+	defer background.Wait()
+	defer cancel()
+	background.Go(func() { daemon.ReleaseIdleMemory(ctx) })
+	serving := make(chan struct{})
+	s.onServing = sync.OnceFunc(func() { close(serving) })
+	background.Go(func() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-serving: // earlier, another process could respond at the address
+		}
+		if err := m.await(ctx, state, &s, report); err == nil {
+			fmt.Fprintf(m.std.Out, "The member runs until you press Ctrl-C. For commands in another terminal, run: export %s=%s\n",
+				profile.Variable, cmdutil.ShellQuote(m.ProfileFile(state.Cluster)))
+		} else if ctx.Err() == nil {
+			cmdutil.Report(std.Err, err) // the member continues to wait
+		}
+	})
+	return runServe(ctx, std, s)
+}
+
+// await waits until the member is ready, and calls report.
+func (m *machine) await(ctx context.Context, state *setup.State, s *serveSettings, report func(context.Context, *started) error) error {
+	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
+	if err != nil {
+		return fmt.Errorf("the member was started, but its state is unknown: %w", err)
+	}
+	cfg.Endpoints, cfg.Timeout = []string{localEndpoint(s.ClientAddr)}, 3*time.Second
+	c, err := client.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	member := &started{settings: s, client: c}
+	for deadline := time.Now().Add(startTimeout); ; {
+		if err = member.update(ctx); err == nil {
+			break
+		}
+		if !retry.Sleep(ctx, pollInterval) {
+			return cmdutil.WithHint(ctx.Err(), "The service continues to start. 'systemctl status concord' shows its state.")
+		}
+		if m.Service {
+			if err := setup.ServiceFailure(ctx); err != nil {
+				return err
+			}
+		}
+		if time.Now().After(deadline) {
+			return kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member was started, but is not ready after %v: %v", startTimeout, err),
+				"open "+portsText(s)+" in both directions, and check that a majority of the members runs; the member keeps trying")
+		}
+	}
+	for deadline := time.Now().Add(voteTimeout); member.getsVote(ctx) && time.Now().Before(deadline) && retry.Sleep(ctx, pollInterval); {
+		_ = member.update(ctx) // after an error, the earlier status is reported
+	}
+	return report(ctx, member)
+}
+
+// update requests the status. It returns an error unless the member has a leader.
+func (m *started) update(ctx context.Context) error {
+	status, err := m.client.ClusterStatus(ctx)
+	if err != nil {
+		return err
+	}
+	at := slices.IndexFunc(status.Members, func(o client.MemberStatus) bool { return o.ID == status.Asked })
+	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 {
+		return errors.New(status.Health.Summary)
+	}
+	m.status, m.self = status, status.Members[at]
+	return nil
+}
+
+// getsVote reports whether the member is a learner that the autopilot promotes without further members.
+func (m *started) getsVote(ctx context.Context) bool {
+	if !m.self.Learner {
+		return false
+	}
+	pilot, err := m.client.Autopilot(ctx)
+	learners, replaces := 0, false
+	for _, o := range m.status.Members {
+		if o.Learner && o.Answered {
+			learners++
+		}
+		sharesAddr := slices.ContainsFunc(o.PeerAddrs, func(addr string) bool { return slices.Contains(m.self.PeerAddrs, addr) })
+		replaces = replaces || !o.Learner && o.Name == m.self.Name && sharesAddr
+	}
+	voters := m.status.Health.Voters
+	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
+}

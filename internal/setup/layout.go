@@ -1,0 +1,164 @@
+// Package setup writes the files with which 'concord init --start' and 'concord join' make a machine a member,
+// and starts its service.
+//
+// The first file is the [State], which contains everything that the other files need. A command that is
+// interrupted later can therefore be repeated. The last step removes the secrets from the state.
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The paths and names of the packages.
+const (
+	serviceDir     = "/etc/concord"
+	serviceDataDir = "/var/lib/concord"
+	serviceUser    = "concord"
+)
+
+// Layout describes where the files of a member are.
+type Layout struct {
+	// Dir contains the settings, the state and the directory of the keys. It is absolute.
+	Dir string
+	// Service is true if systemd runs the member. Otherwise Dir also contains the data and the profile.
+	Service bool
+
+	uid, gid int // of the service
+}
+
+// InDirectory returns the layout of a member that runs in the foreground.
+func InDirectory(dir string) (Layout, error) {
+	dir, err := filepath.Abs(dir)
+	return Layout{Dir: dir}, err
+}
+
+// OfService returns the layout of the packages, or the reason why this process cannot set up their service.
+func OfService() (l Layout, err error) {
+	if _, err := os.Stat("/run/systemd/system"); err != nil { // see sd_booted(3)
+		return l, errors.New("this machine does not run systemd")
+	}
+	if os.Geteuid() != 0 {
+		return l, errors.New("only root can set up the service")
+	}
+	u, err := user.Lookup(serviceUser)
+	if err != nil {
+		return l, errors.New("the package of Concord is not installed")
+	}
+	l = Layout{Dir: serviceDir, Service: true}
+	if l.uid, err = strconv.Atoi(u.Uid); err == nil {
+		l.gid, err = strconv.Atoi(u.Gid)
+	}
+	return l, err
+}
+
+// SettingsFile returns the path of the settings of the member.
+func (l Layout) SettingsFile() string { return filepath.Join(l.Dir, "concord.yaml") }
+
+// StateFile returns the path of the [State].
+func (l Layout) StateFile() string { return filepath.Join(l.Dir, "setup.json") }
+
+// KeysDir returns the directory with the secret and the authority.
+func (l Layout) KeysDir() string { return filepath.Join(l.Dir, keysDir) }
+
+// ProfileFile returns the path of the machine's profile.
+func (l Layout) ProfileFile(cluster string) string {
+	if l.Service {
+		return filepath.Join(l.Dir, filepath.Base(profile.SystemDir), cluster+".json")
+	}
+	return filepath.Join(l.Dir, profile.FileInDir)
+}
+
+// Resolve returns the absolute form of a path in the settings. The member of a directory runs in that directory.
+func (l Layout) Resolve(path string) string {
+	if filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(l.Dir, path)
+}
+
+// KeySettings returns the settings that name the keys. They are relative for a directory, so that it can move.
+func (l Layout) KeySettings() Settings {
+	dir := keysDir
+	if l.Service {
+		dir = l.KeysDir()
+	}
+	return Settings{{"secret-file", []string{filepath.Join(dir, secretFile)}}, {"tls-authority", []string{dir}}}
+}
+
+// DataDir returns the data directory of a member. setting is the value of data-dir, or empty.
+func (l Layout) DataDir(setting, cluster, member string) string {
+	if setting == "" {
+		return filepath.Join(serviceDataDir, cluster, member)
+	}
+	return l.Resolve(setting)
+}
+
+// CheckNoData returns an error if the member would find the data of a cluster. setting is as for [Layout.DataDir].
+func (l Layout) CheckNoData(setting string) error {
+	dirs := []string{l.Resolve(setting)}
+	if setting == "" {
+		direct, _ := filepath.Glob(filepath.Join(serviceDataDir, "*")) // the patterns are valid
+		nested, _ := filepath.Glob(filepath.Join(serviceDataDir, "*", "*"))
+		dirs = append(append(direct, nested...), serviceDataDir)
+	}
+	for _, dir := range dirs {
+		if info, err := os.Stat(dir); setting == "" && (err != nil || !info.IsDir()) {
+			continue
+		}
+		if started, err := backup.Started(dir); err != nil {
+			return err
+		} else if started {
+			return Occupied(dir + " contains the data of a member")
+		}
+	}
+	return nil
+}
+
+// Occupied returns the error for files of another cluster.
+func Occupied(what string) error {
+	return kv.WithNextStep(kv.Errorf(kv.Exists, "%s; nothing was changed", what),
+		"if these files are not needed any more, stop their member and move them away; otherwise use another directory or machine")
+}
+
+// MakeDir creates a directory with its parents. The service owns those that did not exist.
+func (l Layout) MakeDir(dir string) error {
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := l.MakeDir(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	return l.GiveToService(dir)
+}
+
+// GiveToService makes the service the owner of a directory and its content. It follows no links in dir.
+func (l Layout) GiveToService(dir string) error {
+	if !l.Service {
+		return nil
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	err = fs.WalkDir(root.FS(), ".", func(name string, _ fs.DirEntry, err error) error {
+		return errors.Join(err, root.Lchown(name, l.uid, l.gid))
+	})
+	if err != nil {
+		return fmt.Errorf("give %s to the user %s: %w", dir, serviceUser, err)
+	}
+	return nil
+}

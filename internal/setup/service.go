@@ -1,0 +1,54 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+const unit = "concord.service"
+
+func systemctl(ctx context.Context, args ...string) (string, error) {
+	out, err := exec.CommandContext(ctx, "systemctl", append(args, unit)...).CombinedOutput()
+	text := strings.TrimSpace(string(out))
+	if err != nil {
+		return "", fmt.Errorf("systemctl %s: %w: %s", args[0], err, text)
+	}
+	return text, nil
+}
+
+// CheckService returns an error if systemd cannot start the service.
+func CheckService(ctx context.Context) error {
+	state, err := systemctl(ctx, "show", "--value", "--property=LoadState")
+	if err == nil && state != "loaded" {
+		return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the unit %s has the state %s; nothing was changed", unit, state),
+			"install the package of Concord, or run 'systemctl unmask concord'")
+	}
+	return err
+}
+
+// StartService enables the service, and starts it unless it runs. It does not wait for the member.
+func StartService(ctx context.Context) error {
+	if _, err := systemctl(ctx, "enable"); err != nil {
+		return err
+	}
+	verb := "start"
+	if ServiceFailure(ctx) != nil {
+		verb = "restart" // without the pause after a failure
+	}
+	_, err := systemctl(ctx, verb, "--no-block")
+	return err
+}
+
+// ServiceFailure returns an error if the process of the service has failed.
+func ServiceFailure(ctx context.Context) error {
+	state, _ := systemctl(ctx, "show", "--value", "--property=SubState") // an unknown state is no failure
+	if state != "failed" && state != "auto-restart" {
+		return nil
+	}
+	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "the service concord has failed"),
+		"'journalctl -u concord' shows the reason; remove it, and repeat the command")
+}

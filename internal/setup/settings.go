@@ -1,0 +1,139 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Setting is a change of the settings file. Without values, the setting is removed.
+type Setting struct {
+	Name   string   `json:"name"`
+	Values []string `json:"values"`
+}
+
+// Settings is a list of changes, in the order in which new settings are written.
+type Settings []Setting
+
+// Set returns the list with another change.
+func (s Settings) Set(name string, values ...string) Settings {
+	return append(s, Setting{name, values})
+}
+
+const newSettingsFile = `# Settings of the member. 'concord serve --help' describes all settings. Paths are relative to this directory.
+# After a change, stop the member and repeat the command that has started it.
+`
+
+func (l Layout) writeSettings(changes Settings) error {
+	text, err := l.editedSettings(changes)
+	if err != nil {
+		return err
+	}
+	_, statErr := os.Stat(l.SettingsFile())
+	if err := certs.ReplaceFile(l.SettingsFile(), []byte(text)); err != nil || statErr == nil {
+		return err
+	}
+	return os.Chmod(l.SettingsFile(), 0o644) // the service must read it
+}
+
+func (l Layout) editedSettings(changes Settings) (string, error) {
+	data, err := os.ReadFile(l.SettingsFile())
+	if errors.Is(err, fs.ErrNotExist) {
+		data = []byte(newSettingsFile)
+	} else if err != nil {
+		return "", err
+	}
+	text, err := editSettings(textfile.Decode(data), changes)
+	if err != nil {
+		return "", kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "cannot edit %s: %w", l.SettingsFile(), err),
+			"write one setting per line, as in 'log-level: info', without anchors, and repeat the command")
+	}
+	return text, nil
+}
+
+// editSettings applies changes to the text of a settings file. All other lines remain as they are.
+func editSettings(text string, changes Settings) (string, error) {
+	text = strings.ReplaceAll(text, "\r\n", "\n")
+	starts, err := settingLines(text)
+	if err != nil {
+		return "", err
+	}
+	var out strings.Builder
+	changes, skip := slices.Clone(changes), false
+	for i, line := range strings.Split(strings.TrimSuffix(text, "\n"), "\n") {
+		if name, ok := starts[i+1]; ok {
+			at := slices.IndexFunc(changes, func(s Setting) bool { return s.Name == name })
+			if skip = at >= 0; skip {
+				out.WriteString(changes[at].line())
+				changes = slices.Delete(changes, at, at+1)
+			}
+		}
+		if content := strings.TrimSpace(line); !skip || content == "" || content[0] == '#' {
+			out.WriteString(line + "\n")
+		}
+	}
+	separator := "\n"
+	for _, s := range changes {
+		if len(s.Values) > 0 {
+			out.WriteString(separator + s.line())
+			separator = ""
+		}
+	}
+	return out.String(), nil
+}
+
+// settingLines maps the numbers of the lines in which a setting starts to its name. It returns an error if
+// the replacement of a line, or an appended line, could change other settings.
+func settingLines(text string) (map[int]string, error) {
+	const probe = "appended setting"
+	var doc yaml.Node
+	if err := yaml.Unmarshal([]byte(text+"\n"+probe+": 1\n"), &doc); err != nil {
+		return nil, err
+	}
+	if strings.ContainsAny(text, "\r\u0085\u2028\u2029") { // YAML counts them as line ends
+		return nil, errors.New("the file contains unusual line ends")
+	}
+	if len(doc.Content) != 1 || doc.Content[0].Kind != yaml.MappingNode {
+		return nil, errors.New("the file is not a list of settings")
+	}
+	starts, last, entries := map[int]string{}, "", doc.Content[0].Content
+	for i := 0; i+1 < len(entries); i += 2 {
+		if entries[i+1].Anchor != "" || entries[i].Column != 1 {
+			return nil, fmt.Errorf("line %d has an anchor or is indented", entries[i].Line)
+		}
+		last = entries[i].Value
+		starts[entries[i].Line] = last
+	}
+	if last != probe {
+		return nil, errors.New("the file ends with a document marker")
+	}
+	return starts, nil
+}
+
+// line returns the setting as a line of YAML, or "" if it is removed.
+func (s *Setting) line() string {
+	if len(s.Values) == 0 {
+		return ""
+	}
+	items := make([]string, len(s.Values))
+	for i, v := range s.Values {
+		plain := v != "" && !strings.EqualFold(v, "null") && !strings.ContainsAny(v[:1], ":-") && !strings.HasSuffix(v, ":") &&
+			strings.Trim(v, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._:-") == ""
+		if items[i] = v; !plain {
+			items[i] = fmt.Sprintf("%q", v) // the escapes of Go are also those of YAML
+		}
+	}
+	if len(items) == 1 {
+		return s.Name + ": " + items[0] + "\n"
+	}
+	return s.Name + ": [" + strings.Join(items, ", ") + "]\n"
+}

@@ -1,0 +1,198 @@
+package setup
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	stateVersion = 1
+
+	keysDir       = "keys"
+	secretFile    = "secret"
+	authorityFile = "ca.pem"
+	keyFile       = "ca.key"
+)
+
+// State records for which cluster a machine was set up.
+type State struct {
+	Version int    `json:"version"`
+	Cluster string `json:"cluster"`
+	// ClusterID is empty until the first member has created its data.
+	ClusterID string `json:"cluster_id,omitempty"`
+	// First is true on the machine on which the cluster was created, and Backup is the file of --restore.
+	First  bool   `json:"first,omitempty"`
+	Backup string `json:"backup,omitempty"`
+	// Pending is nil when all files are written.
+	Pending *Pending `json:"pending,omitempty"`
+}
+
+// Pending contains the content of the files of a member.
+type Pending struct {
+	Keys     Keys     `json:"keys"`
+	Settings Settings `json:"settings"`
+	// Member is the name of the member, and DataDir its setting data-dir.
+	Member  string `json:"member"`
+	DataDir string `json:"data_dir"`
+	// Token and Endpoints are those of the profile.
+	Token     string   `json:"token"`
+	Endpoints []string `json:"endpoints"`
+}
+
+// Keys is the content of the directory of the keys.
+type Keys struct {
+	Secrets      string `json:"secrets"`
+	Authorities  string `json:"authorities"`
+	AuthorityKey string `json:"authority_key"`
+}
+
+// Check returns an error if a member cannot use the keys.
+func (k *Keys) Check() error {
+	if len(textfile.Lines([]byte(k.Secrets))) == 0 {
+		return errors.New("the cluster secret is empty")
+	}
+	_, err := certs.Keys{Authorities: k.Authorities, Key: k.AuthorityKey}.Authority()
+	return err
+}
+
+// LoadState returns the state, or nil if the machine was not set up.
+func (l Layout) LoadState() (*State, error) {
+	data, err := os.ReadFile(l.StateFile())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	s := new(State)
+	if err := json.Unmarshal([]byte(textfile.Decode(data)), s); err != nil || s.Version != stateVersion {
+		return nil, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%s is damaged, or a newer version has written it", l.StateFile()),
+			"start the member with 'concord serve --config "+l.SettingsFile()+"' or its service, which do not need this file")
+	}
+	return s, nil
+}
+
+// SaveState replaces the state atomically.
+func (l Layout) SaveState(s *State) error {
+	s.Version = stateVersion
+	data, err := json.MarshalIndent(s, "", "  ")
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(l.Dir, 0o700); err != nil {
+		return err
+	}
+	_ = os.Chmod(l.StateFile(), 0o600) // ReplaceFile keeps the mode; the file may not exist
+	return certs.ReplaceFile(l.StateFile(), append(data, '\n'))
+}
+
+// HasKeys reports whether the directory of the keys contains a file.
+func (l Layout) HasKeys() (bool, error) {
+	entries, err := os.ReadDir(l.KeysDir())
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return len(entries) > 0, err
+}
+
+// ReadKeys returns keys that the operator has saved and put back.
+func (l Layout) ReadKeys() (Keys, error) {
+	authority, err := certs.ReadKeys(l.KeysDir())
+	secrets, secretErr := os.ReadFile(filepath.Join(l.KeysDir(), secretFile))
+	keys := Keys{strings.Join(textfile.Lines(secrets), "\n"), authority.Authorities, authority.Key}
+	if err = errors.Join(err, secretErr); err == nil {
+		err = keys.Check()
+	}
+	if err != nil {
+		return keys, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "cannot use the keys in %s: %w", l.KeysDir(), err),
+			"put back the files secret, ca.pem and ca.key, or empty the directory to create new keys")
+	}
+	return keys, nil
+}
+
+// CheckWritable returns an error if the command could not write the files. It leaves nothing behind.
+func (l Layout) CheckWritable(dataSetting string) error {
+	for _, dir := range []string{l.Dir, l.KeysDir(), l.DataDir(dataSetting, "", "")} {
+		for filepath.Dir(dir) != dir {
+			if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+				break
+			}
+			dir = filepath.Dir(dir)
+		}
+		f, err := os.CreateTemp(dir, ".concord-check-*")
+		if err == nil {
+			_, err = f.Write(make([]byte, 16<<10)) // more than all files, to detect a full disk
+			err = errors.Join(err, f.Close(), os.Remove(f.Name()))
+		}
+		if cause := (*fs.PathError)(nil); errors.As(err, &cause) {
+			return fmt.Errorf("cannot write to %s: %w", dir, cause.Err)
+		}
+	}
+	_, err := l.editedSettings(nil)
+	return err
+}
+
+// Finish writes the keys, the settings and the profile of a pending state, and then removes them from the state.
+func (l Layout) Finish(s *State) error {
+	p := s.Pending
+	if err := l.writeKeys(&p.Keys); err != nil {
+		return err
+	}
+	if err := l.writeSettings(p.Settings); err != nil {
+		return err
+	}
+	if err := l.MakeDir(l.DataDir(p.DataDir, s.Cluster, p.Member)); err != nil {
+		return err
+	}
+	own := profile.Profile{
+		Path: l.ProfileFile(s.Cluster), Cluster: s.Cluster, ClusterID: s.ClusterID, Endpoints: p.Endpoints,
+		Authorities: p.Keys.Authorities, ServerName: certs.MemberName, Token: p.Token,
+	}
+	if err := l.keepOtherProfile(s); err != nil {
+		return err
+	}
+	if err := own.Save(); err != nil {
+		return err
+	}
+	s.Pending = nil
+	return l.SaveState(s)
+}
+
+func (l Layout) writeKeys(k *Keys) error {
+	if err := l.MakeDir(l.KeysDir()); err != nil {
+		return err
+	}
+	for name, text := range map[string]string{secretFile: k.Secrets + "\n", authorityFile: k.Authorities, keyFile: k.AuthorityKey} {
+		path := filepath.Join(l.KeysDir(), name)
+		if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
+			return fmt.Errorf("%s is not a regular file; replace it with a copy of its content, and repeat the command", path)
+		}
+		_ = os.Chmod(path, 0o600) // ReplaceFile keeps the mode; the file may not exist
+		if err := certs.ReplaceFile(path, []byte(text)); err != nil {
+			return err
+		}
+	}
+	return l.GiveToService(l.KeysDir())
+}
+
+// keepOtherProfile renames a profile that has the name of the cluster but belongs to another cluster. It may
+// contain the only copy of a token.
+func (l Layout) keepOtherProfile(s *State) error {
+	old, err := profile.Load(l.ProfileFile(s.Cluster))
+	if errors.Is(err, fs.ErrNotExist) || err == nil && old.ClusterID == s.ClusterID {
+		return nil
+	}
+	path := l.ProfileFile(s.Cluster)
+	return os.Rename(path, fmt.Sprintf("%s.replaced-%d", path, time.Now().Unix()))
+}
