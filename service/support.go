@@ -9,7 +9,7 @@ import (
 )
 
 // extendedLevel is the feature level of the programs that support disabled instances and the features of [Instance.extension].
-const extendedLevel = 1
+const extendedLevel = 2
 
 // extension names a feature of a valid instance that the first release does not support. It returns "" if there is none.
 func (in Instance) extension() string {
