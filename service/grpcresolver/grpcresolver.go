@@ -6,12 +6,8 @@
 // healthy instances (round robin, or see [UseWeights]), and follows each change of the service. While the cluster
 // has no quorum, the client uses the instances that one member knows.
 //
-// The resolver selects the load balancing policy with a service config, and gRPC then ignores
-// grpc.WithDefaultServiceConfig. To use your own service config, for example with a retry policy, also pass
-// grpc.WithDisableServiceConfig, and name the policy:
-//
-//	grpc.WithDisableServiceConfig(),
-//	grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}], "methodConfig": [...]}`)
+// A service config in grpc.WithDefaultServiceConfig applies, for example a retry policy. If it names a load
+// balancing policy, that policy replaces round robin.
 package grpcresolver
 
 import (
@@ -60,7 +56,7 @@ func (b builder) Build(t resolver.Target, cc resolver.ClientConn, opts resolver.
 		policy, w.weighted = weightedPolicy, true
 	}
 	if !opts.DisableServiceConfig {
-		w.state.ServiceConfig = cc.ParseServiceConfig(`{"loadBalancingConfig":[{"` + policy + `":{}}]}`)
+		w.state.ServiceConfig = cc.ParseServiceConfig(serviceConfig(cc, policy))
 	}
 	go w.run(ctx)
 	return w, nil

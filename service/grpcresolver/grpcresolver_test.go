@@ -115,6 +115,12 @@ func TestWithoutMembers(t *testing.T) {
 }
 
 func TestOwnServiceConfig(t *testing.T) {
+	testRetryPolicy(t, "")
+	testRetryPolicy(t, `"loadBalancingPolicy": "pick_first",`)
+	testRetryPolicy(t, `"loadBalancingConfig": [{"round_robin": {}}],`, grpc.WithDisableServiceConfig())
+}
+
+func testRetryPolicy(t *testing.T, balancing string, opts ...grpc.DialOption) {
 	s := concordtest.Start(t, 1).Node(0)
 	var calls atomic.Int64
 	startServer(t, s, "v1", grpc.UnaryInterceptor(func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
@@ -123,11 +129,10 @@ func TestOwnServiceConfig(t *testing.T) {
 		}
 		return h(ctx, r)
 	}))
-	c := dial(t, s, "concord:///web", grpc.WithDisableServiceConfig(), grpc.WithDefaultServiceConfig(`{
-		"loadBalancingConfig": [{"round_robin": {}}],
+	c := dial(t, s, "concord:///web", append(opts, grpc.WithDefaultServiceConfig(`{`+balancing+`
 		"methodConfig": [{"name": [{}], "retryPolicy": {
 			"maxAttempts": 2, "initialBackoff": "0.01s", "maxBackoff": "0.01s", "backoffMultiplier": 1, "retryableStatusCodes": ["UNAVAILABLE"]
-		}}]}`))
+		}}]}`))...)
 	if _, err := c.Check(t.Context(), &healthpb.HealthCheckRequest{}, grpc.WaitForReady(true)); err != nil || calls.Load() != 2 {
 		t.Errorf("got %v after %d attempts, want a success after 2", err, calls.Load())
 	}

@@ -1,0 +1,43 @@
+package grpcresolver
+
+import (
+	"encoding/json"
+	"reflect"
+	"strings"
+
+	"google.golang.org/grpc/resolver"
+)
+
+// serviceConfig returns the client's default service config, with the given load balancing policy unless it names one.
+// gRPC ignores the default if a resolver has a service config, and without one it sends all calls to one instance.
+func serviceConfig(cc resolver.ClientConn, policy string) string {
+	var config map[string]json.RawMessage
+	if json.Unmarshal([]byte(defaultServiceConfig(cc)), &config) != nil || config == nil {
+		config = map[string]json.RawMessage{}
+	}
+	hasPolicy := false
+	for name := range config { // the order has no effect
+		hasPolicy = hasPolicy || strings.EqualFold(name, "loadBalancingConfig") || strings.EqualFold(name, "loadBalancingPolicy")
+	}
+	if !hasPolicy {
+		config["loadBalancingConfig"] = json.RawMessage(`[{"` + policy + `":{}}]`)
+	}
+	text, _ := json.Marshal(config) // never fails for valid JSON
+	return string(text)
+}
+
+// defaultServiceConfig returns the argument of grpc.WithDefaultServiceConfig. gRPC has no API for this, so the function reads
+// unexported fields. It returns "" if the option is not set, or if a version of gRPC has other fields.
+func defaultServiceConfig(cc resolver.ClientConn) string {
+	v := reflect.ValueOf(cc)
+	for _, field := range []string{"cc", "dopts", "defaultServiceConfigRawJSON"} {
+		if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
+			return ""
+		}
+		v = v.FieldByName(field)
+	}
+	if v = reflect.Indirect(v); v.Kind() != reflect.String {
+		return ""
+	}
+	return v.String()
+}
