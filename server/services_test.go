@@ -14,7 +14,8 @@ import (
 // serviceRequest sends a request to the first member. header contains pairs of a name and a value.
 func serviceRequest(f *rightsCluster, token, line, body string, header ...string) *http.Response {
 	method, target, _ := strings.Cut(line, " ")
-	r, err := http.NewRequestWithContext(f.t.Context(), method, f.members[0].base+"/v1/services"+target, strings.NewReader(body))
+	target = strings.Replace("/v1/services"+target, "/services/..", "", 1)
+	r, err := http.NewRequestWithContext(f.t.Context(), method, f.members[0].base+target, strings.NewReader(body))
 	f.must(nil, err)
 	r.Header.Set("Authorization", "Bearer "+token)
 	for i := 0; i < len(header); i += 2 {
@@ -65,6 +66,16 @@ func TestServicePermissions(t *testing.T) {
 		{all, "PUT /web/a", `{"service":"db"}`, 400, "another instance"},
 		{all, "PUT /web/a", `{"address":"10.0.0.5","port":80,"check":{"script":"true"}}`, 400, "unknown field"},
 		{all, "PUT /web/a", `{"address":"10.0.0.5","port":80,"check":{"url":"http://[fe80::1]/"}}`, 400, "link-local"},
+		{web, "GET /web/b?all&format=text", "", 200, "[::1]:1 1\n"},
+		{web, "GET /web/b", "", 200, `"instances":[]`},
+		{web, "PUT /web/pg/1", plain, 200, `"id":"pg/1"`},
+		{web, "PUT /../service-maintenance/web/pg%2F1?reason=new+disk", "", 200, `"disabled":true`},
+		{web, "GET /web/pg/1?all", "", 200, `"state":"down","reason":"disabled: new disk","disabled":true`},
+		{web, "PUT /../service-maintenance/web/pg/1", `{"reason":"x"}`, 400, "?reason="},
+		{web, "PUT /../service-maintenance/web/nosuch", "", 404, "not registered"},
+		{web, "PUT /../service-maintenance/db/a", "", 403, ""},
+		{web, "DELETE /../service-maintenance/web/pg/1", "", 200, `"disabled":false`},
+		{web, "DELETE /web/pg/1", "", 200, `"deregistered":true`},
 		{web, "DELETE /web/b", "", 200, `"deregistered":true`},
 		{web, "DELETE /web/b", "", 404, "not registered"},
 		{web, "DELETE /web", "", 400, "no instance ID"},

@@ -119,6 +119,7 @@ func TestHealthy(t *testing.T) {
 func FuzzValues(f *testing.F) {
 	f.Add("web/a", []byte(`{"address":"db.example.","port":80,"tags":["a"],"meta":{"a":"b"},"weight":2}`))
 	f.Add("web/a/health", []byte(`{"url":"grpc://[::1]:80/name","interval":1.5,"timeout":"1s","up_after":1}`))
+	f.Add("web/a%2Fb", []byte(`{"url":"https://a/","method":"head","headers":{"host":"a","X":" b\t"},"server_name":"A.","all_tags":["a b"]}`))
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
 		_, ref := layout.Parse(Prefix + key)
 		if in, err := parseInstance(ref, value); err == nil && len(in.Value()) <= MaxValue {

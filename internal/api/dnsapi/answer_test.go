@@ -376,3 +376,17 @@ func BenchmarkRespond(b *testing.B) {
 		}
 	}
 }
+
+func TestDatacenter(t *testing.T) {
+	s := newServer(Config{Datacenter: "EU-west"}, newTestSource())
+	for name, want := range map[string]int{"eu-west.concord": dns.RcodeSuccess, "concord": dns.RcodeSuccess, "dc1.concord": dns.RcodeNameError} {
+		if got := ask(t, s, parseQuestion("A web.service."+name), overUDP).Rcode; got != want {
+			t.Errorf("web.service.%s: got the response code %d, want %d", name, got, want)
+		}
+	}
+	for _, name := range []string{"a.b", "Service", "_tcp", "a b"} {
+		if (Config{Datacenter: name}).Check() == nil {
+			t.Errorf("the datacenter %q is accepted, want an error", name)
+		}
+	}
+}

@@ -57,7 +57,7 @@ func (p prober) run(ctx context.Context, c service.Check) error {
 		return ErrLocal
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("no response within %v", c.Timeout)
-	case c.Headers != "" && strings.Contains(err.Error(), "malformed"):
+	case c.Headers != "" && strings.Contains(err.Error(), "transport connection broken") && strings.Contains(err.Error(), `"`):
 		return errors.New("the response is not valid HTTP") // the error quotes the response, which can repeat secret headers
 	case len(err.Error()) > maxReason:
 		return errors.New(strings.ToValidUTF8(err.Error()[:maxReason], "") + "…")
