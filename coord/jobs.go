@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	random "math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -26,20 +27,23 @@ type Queue struct {
 	opts  options
 }
 
-// NewQueue returns the queue with the given name. The options [TTL] and [Logger] have an effect. The TTL determines
-// how long a job of a crashed worker waits until another worker receives it.
+// NewQueue returns the queue with the given name. The options [TTL], [RetryDelay], [MaxAttempts] and [Logger] have an
+// effect on the workers of this Queue. The TTL determines how long a job of a crashed worker waits until another worker receives it.
 func NewQueue(s kv.Store, name string, opts ...Option) *Queue {
 	return &Queue{store: s, name: name, opts: newOptions(opts)}
 }
 
 // A job is stored in the key NAME/jobs/ENTRY. To claim the job, a worker creates the key
 // NAME/claims/ENTRY with a lease. ENTRY has the form TIME-ID-DELIVERIES. TIME is the time at which
-// the job was added or returned, ID is the job ID, and DELIVERIES is the number of earlier
-// deliveries. Idle workers wait for the lock NAME/waiting.
+// the job was added or its delay ends, ID is the job ID, and DELIVERIES is the number of earlier
+// deliveries. Idle workers wait for the lock NAME/waiting. A dead letter has the keys NAME/dead/ENTRY
+// and NAME/dead/ENTRY/reason.
 const (
-	jobKeys    = "/jobs/"
-	claimKeys  = "/claims/"
-	waiterLock = "/waiting"
+	jobKeys      = "/jobs/"
+	claimKeys    = "/claims/"
+	waiterLock   = "/waiting"
+	deadKeys     = "/dead/"
+	reasonSuffix = "/reason"
 )
 
 // Job is a job that this process must execute. Call [Job.Done] or [Job.Return] at its end.
@@ -62,15 +66,25 @@ func (q *Queue) Add(ctx context.Context, data []byte) (id string, err error) {
 		return "", err
 	}
 	id = rand.Text()
-	_, err = kv.Put(ctx, q.store, q.name+jobKeys+newEntry(id, 0), data)
+	_, err = kv.Put(ctx, q.store, q.name+jobKeys+newEntry(time.Now(), id, 0), data)
 	return id, err
 }
 
-func newEntry(id string, deliveries int64) string {
-	return fmt.Sprintf("%016x-%s-%d", time.Now().UnixNano(), id, deliveries)
+func newEntry(at time.Time, id string, deliveries int64) string {
+	return fmt.Sprintf("%016x-%s-%d", at.UnixNano(), strings.ReplaceAll(id, "-", "_"), deliveries)
 }
 
-// Len returns the number of jobs in the queue, including the jobs that are in progress.
+// parseEntry is the inverse of newEntry. Another program can have created an entry of any form.
+func parseEntry(entry string) (id string, deliveries int64) {
+	parts := strings.Split(entry, "-")
+	if len(parts) != 3 {
+		return entry, 0
+	}
+	deliveries, _ = strconv.ParseInt(parts[2], 10, 64)
+	return parts[1], deliveries
+}
+
+// Len returns the number of jobs in the queue, including running and delayed jobs, but no dead letters.
 func (q *Queue) Len(ctx context.Context) (int64, error) {
 	prefix := []byte(q.name + jobKeys)
 	res, err := q.store.Range(ctx, kv.Range{Key: prefix, End: kv.Prefix(prefix), CountOnly: true})
@@ -79,11 +93,12 @@ func (q *Queue) Len(ctx context.Context) (int64, error) {
 
 // Work calls the function do for one job after another, until ctx ends. If the function returns
 // nil, the job is deleted. Otherwise the error is logged, and the job moves to the end of the
-// queue. The context that the function receives ends when ctx ends. It also ends before another
+// queue; see [RetryDelay] and [MaxAttempts]. A failure after the end of ctx does not count towards
+// MaxAttempts. The context that the function receives ends when ctx ends. It also ends before another
 // worker can receive the job.
 //
-// Work returns the error of ctx, or an error after which a retry cannot succeed. A worker must write
-// a key to receive a job. While the store is full, Work therefore logs the error and tries again.
+// Work returns the error of ctx, or an error after which a retry cannot succeed. Work continues at
+// the memory limit of the members. While a disk is full, it logs the error and tries again.
 func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) error {
 	pause := retry.Backoff{First: retryPause}
 	for {
@@ -110,7 +125,7 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 	work, cancel := joined(context.WithValue(ctx, lockInContext{}, j.lock), j.lock.ctx)
 	defer cancel()
 	if err := do(work, j); err != nil {
-		return errors.Join(err, j.Return(ctx))
+		return j.fail(ctx, err)
 	}
 	return j.Done(ctx)
 }
@@ -148,35 +163,30 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 	return j, err
 }
 
-const claimPage = 64
+// The pages of a search for a job grow, because many jobs can be delayed.
+const claimPage, maxClaimPage = 64, 4096
 
 // claim claims an available job. If no job is available, it returns nil and the revision after
 // which the caller must watch for new jobs.
 func (q *Queue) claim(ctx context.Context) (j *Job, at kv.Revision, err error) {
 	jobs, claims := []byte(q.name+jobKeys), []byte(q.name+claimKeys)
-	r := kv.Range{Key: jobs, End: kv.Prefix(jobs), Limit: claimPage, KeysOnly: true, NoCount: true}
+	from, limit := "", int64(claimPage)
+	page := func(prefix []byte) kv.Op {
+		r := kv.Range{Key: slices.Concat(prefix, []byte(from)), End: kv.Prefix(prefix), Limit: limit, KeysOnly: true, NoCount: true}
+		return kv.Op{Kind: kv.OpRange, Range: &r}
+	}
 	for {
-		res, err := q.store.Txn(ctx, kv.Txn{Success: []kv.Op{
-			{Kind: kv.OpRange, Range: &r},
-			{Kind: kv.OpRange, Range: &kv.Range{Key: claims, End: kv.Prefix(claims), KeysOnly: true, NoCount: true}},
-		}})
+		res, err := q.store.Txn(ctx, kv.Txn{Success: []kv.Op{page(jobs), page(claims)}})
 		if err != nil {
 			return nil, 0, err
 		}
 		if at == 0 {
 			at = res.Revision
 		}
-		found, claimed := res.Ops[0].Range, map[string]bool{}
-		for _, k := range res.Ops[1].Range.KVs {
-			claimed[string(k.Key[len(claims):])] = true
-		}
+		free, next := unclaimed(res.Ops[0].Range, res.Ops[1].Range, len(jobs), len(claims))
 		conflicts := 0
-		for i := 0; i < len(found.KVs); i++ {
-			entry := string(found.KVs[i].Key[len(jobs):])
-			if claimed[entry] {
-				continue
-			}
-			if j, err := q.tryClaim(ctx, entry); j != nil || err != nil {
+		for i := 0; i < len(free); i++ {
+			if j, err := q.tryClaim(ctx, free[i]); j != nil || err != nil {
 				return j, 0, err
 			}
 			conflicts++ // skip some jobs, so that the workers do not all try the same one
@@ -184,16 +194,40 @@ func (q *Queue) claim(ctx context.Context) (j *Job, at kv.Revision, err error) {
 		}
 		switch {
 		case conflicts > 0: // read again from the start, because jobs were skipped
-			r.Key, at = jobs, 0
-		case !found.More:
+			from, limit, at = "", claimPage, 0
+		case next == "":
 			return nil, at, nil
 		default:
-			r.Key = append(found.KVs[len(found.KVs)-1].Key, 0)
+			from, limit = next, min(2*limit, maxClaimPage)
 		}
 	}
 }
 
-// tryClaim claims a job. It returns nil if another worker has claimed or finished the job.
+// unclaimed returns the entries in a page of jobs that have no claim, and the start of the next page, or "" at the end of the
+// queue. The page of claims starts at the same entry. The numbers are the lengths of the prefixes of the keys.
+func unclaimed(jobs, claims *kv.RangeResult, jobPrefix, claimPrefix int) (free []string, next string) {
+	claimed, lastClaim := map[string]bool{}, ""
+	for _, k := range claims.KVs {
+		lastClaim = string(k.Key[claimPrefix:])
+		claimed[lastClaim] = true
+	}
+	for _, k := range jobs.KVs {
+		entry := string(k.Key[jobPrefix:])
+		if claims.More && entry > lastClaim { // the page of claims ends earlier if a client has deleted claimed jobs
+			return free, entry
+		}
+		if !claimed[entry] {
+			free = append(free, entry)
+		}
+		if jobs.More {
+			next = entry + "\x00"
+		}
+	}
+	return free, next
+}
+
+// tryClaim claims a job. It returns nil if another worker has claimed or finished the job, or if the
+// job has no attempt left.
 func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	o := q.opts
 	o.lease = nil
@@ -206,6 +240,9 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	if err != nil || l.place.created == 0 {
 		_ = l.Release(ctx) // if this fails, the lease expires
 		return nil, err
+	}
+	if o.retries.isLast(j.Attempt - 1) {
+		return nil, j.moveToDead(ctx, j.Attempt-1, "the worker of the last attempt has crashed or lost its connection")
 	}
 	l.startGuard()
 	return j, nil
@@ -245,11 +282,8 @@ func (j *Job) claim(ctx context.Context) error {
 	if len(found) == 0 {
 		return errDeleted
 	}
-	j.ID, j.Data, j.Attempt = j.entry, found[0].Value, found[0].Version-1
-	if parts := strings.Split(j.entry, "-"); len(parts) == 3 {
-		deliveries, _ := strconv.ParseInt(parts[2], 10, 64) // 0 if another program has created the key
-		j.ID, j.Attempt = parts[1], j.Attempt+deliveries
-	}
+	id, earlier := parseEntry(j.entry)
+	j.ID, j.Data, j.Attempt = id, found[0].Value, earlier+found[0].Version-1
 	return nil
 }
 
@@ -282,20 +316,18 @@ func (j *Job) Lock() *Lock { return j.lock }
 // Done deletes the job. It returns [ErrLost] if another worker may have received the job.
 func (j *Job) Done(ctx context.Context) error { return j.end(ctx) }
 
-// Return puts the job at the end of the queue, so that a worker receives it again. The error is
-// [ErrLost] if another worker may already have received the job.
-func (j *Job) Return(ctx context.Context) error {
-	entry := newEntry(strings.ReplaceAll(j.ID, "-", "_"), j.Attempt)
-	return j.end(ctx, kv.Op{Kind: kv.OpPut, Key: []byte(j.queue.name + jobKeys + entry), Value: j.Data})
-}
-
-// end deletes the job's key and its claim key, in one transaction with the given operations.
+// end calls replace and releases the lock of the job.
 func (j *Job) end(ctx context.Context, more ...kv.Op) error {
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
+	return errors.Join(j.replace(ctx, more), j.lock.Release(ctx))
+}
+
+// replace deletes the job's key and its claim key, in one transaction with the given operations.
+func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	t := kv.Txn{
 		Compare: []kv.Compare{j.lock.Held()},
-		Success: append(more, kv.Op{Kind: kv.OpDelete, Key: j.key()}, kv.Op{Kind: kv.OpDelete, Key: j.lock.place.key}),
+		Success: append(slices.Clip(more), kv.Op{Kind: kv.OpDelete, Key: j.key()}, kv.Op{Kind: kv.OpDelete, Key: j.lock.place.key}),
 		Failure: []kv.Op{{Kind: kv.OpRange, Range: &kv.Range{Key: j.key(), KeysOnly: true}}},
 	}
 	repeated := false
@@ -315,7 +347,7 @@ func (j *Job) end(ctx context.Context, more ...kv.Op) error {
 	if err == nil {
 		j.lock.deleted = true
 	}
-	return errors.Join(err, j.lock.Release(ctx))
+	return err
 }
 
 // checkEnded finds out who has deleted the job. It returns nil for an earlier attempt of this worker, whose response

@@ -7,7 +7,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Option is an option of [Do], [Lead], [Register], [Acquire] and [NewElection].
+// Option is an option of [Do], [Lead], [Register], [Acquire], [NewElection] and [NewQueue].
 type Option func(*options)
 
 type options struct {
@@ -17,10 +17,12 @@ type options struct {
 	lease *Lease
 	info  any
 	log   *slog.Logger
+
+	retries retryPolicy
 }
 
 func newOptions(opts []Option) options {
-	o := options{slots: 1, log: slog.Default()}
+	o := options{slots: 1, log: slog.Default(), retries: retryPolicy{first: defaultFirstDelay, maxDelay: defaultMaxDelay}}
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -36,7 +38,7 @@ func (o *options) check(name string) error {
 	case o.ttl < 0:
 		return kv.Errorf(kv.InvalidArgument, "invalid TTL %v: must be positive; 0 means %v", o.ttl, DefaultTTL)
 	}
-	return nil
+	return o.retries.check()
 }
 
 // Shared requests a shared lock. Several clients can hold a shared lock at the same time, but

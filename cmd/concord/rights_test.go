@@ -69,10 +69,10 @@ func commandCases(etcd, consul string) []commandCase {
 		{anyAccessToken, []string{"token ls"}},
 		{canRead, []string{
 			"get in/key", "get in/ --prefix --consistency eventual", "ls in/", "dump --prefix in/", "run --prefix in/ -- true", "template testdata/rights.tmpl --dry-run", "du in/", "watch in/ --prefix --rev 2 --limit 1", "find in/ --prefix version>0", "wait in/key", "lease ls", "lease ttl 1b59 --keys",
-			"lock ls in/", "lock break in/nothing", "elect --watch in/held --limit 1",
+			"queue ls in/q", "lock ls in/", "lock break in/nothing", "queue retry in/q --all", "elect --watch in/held --limit 1",
 		}},
-		{canWrite, []string{"put in/new x", "del in/nothing", "lease keep-alive --once 1b59"}},
-		{canReadWrite, []string{"put in/key x --if-rev 1", "lock in/held --try", "edit in/edited", "import consul --prefix in/ " + consul, "import etcd --prefix in/ --endpoint " + etcd}},
+		{canWrite, []string{"put in/new x", "queue add in/q x", "del in/nothing", "lease keep-alive --once 1b59"}},
+		{canReadWrite, []string{"put in/key x --if-rev 1", "lock in/held --try", "queue work in/empty --until-empty -- true", "edit in/edited", "import consul --prefix in/ " + consul, "import etcd --prefix in/ --endpoint " + etcd}},
 		{otherKeys, []string{"get out/key", "put out/new x"}},
 		{clusterAdmin, []string{
 			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster add nowhere", "cluster promote nosuch",

@@ -39,6 +39,7 @@ type programCommand struct {
 var programCommands = map[string]programCommand{
 	"lock":        {source: "locks/holder.go", args: "lock NAME --ttl 1h -- sh job", locks: true, reloads: true},
 	"elect":       {source: "locks/holder.go", args: "elect NAME --ttl 1h -- sh job", locks: true, reloads: true},
+	"queue work":  {source: "locks/holder.go", args: "queue work NAME --ttl 1h -- sh job", locks: true},
 	"run":         {source: "config/run.go", args: "run --prefix NAME/ --random-delay 0 -- sh job", reloads: true},
 	"service run": {source: "services/run.go", args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 -- sh job", reloads: true},
 	"watch":       {source: "keys/watchexec.go", args: "watch NAME/key --rev 1 --exec $VISUAL", endCode: new(0)},
@@ -50,6 +51,7 @@ var programCommands = map[string]programCommand{
 // named pipe in.env.
 var inputCommands = map[string]string{
 	"put key -":                           "keys/put.go",
+	"queue add q":                         "locks/queue.go",
 	"txn":                                 "keys/txn.go",
 	"txn in.env":                          "keys/txn.go",
 	"load -":                              "config/load.go",
@@ -217,6 +219,10 @@ func (c *invocation) startJob() {
 	c.t.Helper()
 	c.check(os.WriteFile(filepath.Join(c.cmd.Dir, "job"), []byte(jobScript), 0o600))
 	c.put("1")
+	if slices.Contains(c.cmd.Args, "queue") {
+		_, err := kv.Put(c.t.Context(), c.server.node, c.name+"/jobs/1", "")
+		c.check(err)
+	}
 	c.start()
 	c.awaitJob(1)
 }

@@ -65,7 +65,7 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 		{"Keys and leases:", constructors{
 			keys.NewGetCommand, keys.NewPutCommand, keys.NewDelCommand, keys.NewListCommand, keys.NewDiskUsageCommand,
 			keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand, keys.NewLeaseCommand,
-			locks.NewLockCommand, locks.NewElectCommand,
+			locks.NewLockCommand, locks.NewElectCommand, locks.NewQueueCommand,
 		}},
 		{"Configuration:", constructors{
 			config.NewApplyCommand, config.NewDumpCommand, config.NewLoadCommand, config.NewEditCommand, config.NewRunCommand,

@@ -21,10 +21,11 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	if err := n.conflictError(); err != nil {
 		return kv.LeaseResult{}, err
 	}
-	if err := n.memory.Admit(ctx, leaseBytes); err != nil {
+	random := g.ID == 0
+	// The worker of a queue needs a lease to free memory; see [Node.jobMemory]. Unlike most clients, it chooses the ID.
+	if err := n.memory.Admit(ctx, leaseBytes); err != nil && (random || !errors.Is(err, kv.ErrNoMemory) || !n.memory.Borrow(leaseBytes)) {
 		return kv.LeaseResult{}, err
 	}
-	random := g.ID == 0
 	for {
 		if random {
 			g.ID = kv.LeaseID(max(1, randomID()>>1))

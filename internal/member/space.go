@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -27,7 +28,13 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	if size > machine.DirectBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
 		return nil
 	}
-	return n.memory.Admit(ctx, size)
+	err := n.memory.Admit(ctx, size)
+	if errors.Is(err, kv.ErrNoMemory) {
+		if needed, ok := n.jobMemory(t, size); ok && n.memory.Borrow(needed) {
+			return nil
+		}
+	}
+	return err
 }
 
 // hasPut reports whether a branch of t puts a key.

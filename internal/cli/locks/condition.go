@@ -66,7 +66,7 @@ func (c *Condition) Store(s kv.Store) (kv.Store, error) {
 				cmdutil.Printable([]byte(c.name)), lockVariable),
 			"Start the script with 'concord lock "+cmdutil.ShellQuote(c.name)+" -- SCRIPT'.",
 		)
-	case name != c.name || lease == "":
+	case name != c.name && name != c.name+"/claims" || lease == "": // the second form is a job of the queue c.name
 		return nil, cmdutil.Usage(
 			fmt.Errorf("this process does not hold the lock %s; it holds the lock %s; nothing was written",
 				cmdutil.Printable([]byte(c.name)), cmdutil.Printable([]byte(name))),

@@ -55,18 +55,22 @@ type holder struct {
 // run runs the program, and releases the lock after the whole process group of the program has ended.
 // It returns an error that wraps [coord.ErrLost] if the lock was lost.
 func (h *holder) run(ctx context.Context, program []string) error {
-	status, err := childprocess.Run(h.lock.Context(), h.command(program[0], program[1:]...), childprocess.Options{
-		Deadline: h.killTime, WholeGroup: true, Interrupted: ctx, Reloads: true,
-		OnRemaining: func() {
-			fmt.Fprintf(h.env.Err,
-				"%s: %s has ended, but processes that it started are still running; the lock is held until they end\n", h.what, program[0])
-		},
-	})
-	h.awaitLoss()
+	status, err := h.runCommand(h.command(program[0], program[1:]...), childprocess.Options{Interrupted: ctx, Reloads: true})
 	if lost := h.end(ctx); lost != nil {
 		return lost
 	}
 	return cmdutil.ProgramResult(ctx, h.env.Streams, program[0], status, err)
+}
+
+// runCommand runs cmd until its whole process group has ended, but not beyond the end of the lock.
+func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess.Status, error) {
+	program := cmd.Args[0]
+	o.Deadline, o.WholeGroup, o.OnRemaining = h.killTime, true, func() {
+		fmt.Fprintf(h.env.Err,
+			"%s: %s has ended, but processes that it started are still running; the lock is held until they end\n", h.what, program)
+	}
+	defer h.awaitLoss()
+	return childprocess.Run(h.lock.Context(), cmd, o)
 }
 
 // awaitLoss waits for the end of the lock's context if the lease has passed its deadline. After a

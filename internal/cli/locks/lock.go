@@ -1,4 +1,4 @@
-// Package locks contains the commands for locks and elections.
+// Package locks contains the commands for locks, elections and queues.
 package locks
 
 import (
@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,6 +28,10 @@ that it started. These processes end before another client can acquire the lock.
 command forwards signals to the program, and releases the lock when the program has ended.
 Only a normal exit of the program leaves its daemons running.
 
+With --once-per 24h, the program runs on only one of the machines whose cron starts the
+command. The others print the reason and exit with 0. A run that fails also counts for its
+period. The key NAME.once-per stores the last run; delete it to permit another run.
+
 Without PROGRAM, the command prints the key of the lock and holds the lock until it is
 interrupted.
 
@@ -44,9 +49,9 @@ Additional exit codes:
 
 // lockOptions contains the flags of 'concord lock'.
 type lockOptions struct {
-	slots       cmdutil.NonNegative
-	shared, try bool
-	wait        time.Duration
+	slots         cmdutil.NonNegative
+	shared, try   bool
+	wait, oncePer time.Duration
 	programOptions
 }
 
@@ -56,7 +61,7 @@ func NewLockCommand(std cmdutil.Streams) *cobra.Command {
 	var opts lockOptions
 	cmd := &cobra.Command{
 		Use: "lock NAME [-- PROGRAM [ARG]...]", Short: "Run a program while holding a lock", Long: lockHelp,
-		Example: "  concord lock deploy -- ./deploy.sh\n  concord lock backup --try -- ./backup.sh\n" +
+		Example: "  concord lock deploy -- ./deploy.sh\n  concord lock backup --once-per 24h -- ./backup.sh\n" +
 			"  concord lock download --slots 3 -- curl -O https://example.com/file\n  concord lock ls",
 		Args: func(cmd *cobra.Command, args []string) error { _, _, err := cmdutil.ProgramArgs(cmd, args); return err },
 	}
@@ -65,11 +70,12 @@ func NewLockCommand(std cmdutil.Streams) *cobra.Command {
 	flags.BoolVar(&opts.shared, "shared", false, "share the lock with other clients that use --shared")
 	flags.BoolVar(&opts.try, "try", false, "do not wait if another client holds the lock; the exit code is then 4")
 	flags.DurationVar(&opts.wait, "wait", 0, "maximum time to wait for the lock (default: no limit); after this time, the exit code is 4")
+	flags.DurationVar(&opts.oncePer, "once-per", 0, "skip the program if a client has already started it in this period, such as 24h")
 	opts.add(flags, "lock")
 	env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		name, program, err := cmdutil.ProgramArgs(cmd, args)
 		if err == nil {
-			err = opts.check(cmd)
+			err = opts.check(cmd, program)
 		}
 		if err != nil {
 			return err
@@ -80,7 +86,7 @@ func NewLockCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-func (o *lockOptions) check(cmd *cobra.Command) error {
+func (o *lockOptions) check(cmd *cobra.Command, program []string) error {
 	flags := cmd.Flags()
 	switch {
 	case flags.Changed("slots") && o.slots == 0:
@@ -91,6 +97,12 @@ func (o *lockOptions) check(cmd *cobra.Command) error {
 		return cmdutil.Usagef("--try and --wait cannot be combined")
 	case flags.Changed("wait") && o.wait <= 0:
 		return cmdutil.Usagef("invalid value %v for --wait: must be positive; --try does not wait", o.wait)
+	case flags.Changed("once-per") && o.oncePer < time.Second:
+		return cmdutil.Usagef("invalid value %v for --once-per: must be at least 1s", o.oncePer)
+	case o.oncePer > 0 && (o.shared || flags.Changed("slots")):
+		return cmdutil.Usagef("--once-per cannot be combined with --shared or --slots")
+	case o.oncePer > 0 && len(program) == 0:
+		return cmdutil.Usage(errors.New("--once-per needs a program; nothing was done"), "Write -- and the program after the flags.")
 	}
 	return o.programOptions.check()
 }
@@ -118,16 +130,43 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 		if err := checkConnection(ctx, c, name); err != nil {
 			return err
 		}
-		l, err := acquireLock(ctx, env.Streams, c, opts, name, program)
-		if err != nil {
-			return fmt.Errorf("lock %s: %w", cmdutil.Printable([]byte(name)), err)
+		h := &holder{env: env, what: "lock " + cmdutil.Printable([]byte(name)), options: &opts.programOptions}
+		acquire := func() (err error) {
+			if h.lock, err = acquireLock(ctx, env.Streams, c, opts, name, program); err != nil {
+				return fmt.Errorf("%s: %w", h.what, err)
+			}
+			return nil
 		}
-		h := &holder{env: env, what: "lock " + cmdutil.Printable([]byte(name)), lock: l, options: &opts.programOptions}
-		if len(program) == 0 {
+		if opts.oncePer > 0 {
+			return h.runIfDue(ctx, c, newSchedule(name, opts.oncePer), acquire, program)
+		}
+		if err := acquire(); err != nil {
+			return err
+		}
+		if l := h.lock; len(program) == 0 {
 			return h.untilInterrupted(ctx, lockResult{name, l.Key(), int64(l.Token()), l.Lease().ID().String()}, l.Key())
 		}
 		return h.run(ctx, program)
 	})
+}
+
+// runIfDue runs the program unless it has run in the current period. The function acquire sets h.lock.
+func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquire func() error, program []string) error {
+	if _, due, err := plan.isDue(ctx, s, h.env.Err, h.what); !due { // does not wait for the machine that runs the program
+		return err
+	}
+	if err := acquire(); err != nil {
+		return err
+	}
+	last, due, err := plan.isDue(ctx, s, h.env.Err, h.what)
+	// A machine that cannot start the program leaves the period to the other machines. h.run reports the error.
+	if _, missing := exec.LookPath(program[0]); due && (missing == nil || errors.Is(missing, exec.ErrDot)) {
+		err = plan.record(ctx, coord.Fenced(s, h.lock), last)
+	}
+	if !due || err != nil {
+		return errors.Join(err, h.end(ctx))
+	}
+	return h.run(ctx, program)
 }
 
 type lockResult struct {

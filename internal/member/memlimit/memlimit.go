@@ -79,6 +79,7 @@ type Monitor struct {
 	// during that garbage collection.
 	collecting chan struct{}
 	allowance  int64
+	borrowed   int64 // the bytes that Borrow has admitted since the last measurement
 	full       bool
 	rejected   bool // a write of a common size did not fit since the last measurement
 	collected  time.Time
@@ -124,7 +125,7 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 		} else if resume {
 			m.full = false
 		}
-		m.rejected, changed = false, m.full != was
+		m.rejected, m.borrowed, changed = false, 0, m.full != was
 	}
 	m.updateFree(now)
 	return m.full, changed
@@ -286,6 +287,18 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 		}
 	}
 	return nil, nil // the state can have changed since free was read
+}
+
+// Borrow reports whether a write that [Monitor.Admit] has rejected fits into the first half of the reserved memory. It is for
+// writes without which clients cannot delete their data.
+func (m *Monitor) Borrow(size int64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.limit > 0 && m.used+m.borrowed+size >= m.limit-m.limit/reserveShare/2 {
+		return false
+	}
+	m.borrowed += size
+	return true
 }
 
 func outOfMemory(format string, args ...any) error {

@@ -1,0 +1,134 @@
+package coord
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// retryPolicy contains the options for failed jobs.
+type retryPolicy struct {
+	hasDelay        bool // RetryDelay is set
+	first, maxDelay time.Duration
+	maxAttempts     int64 // 0 means no limit
+}
+
+// The delays of [Queue.Work] without the option [RetryDelay].
+const defaultFirstDelay, defaultMaxDelay = 100 * time.Millisecond, time.Minute
+
+// RetryDelay makes a failed job wait before a worker receives it again. The delay is first after the first attempt, and
+// doubles with each further attempt up to limit. Other jobs do not wait. If first is 0, there is no delay.
+//
+// Without this option, the delays of [Queue.Work] grow from 100 ms to one minute, and [Job.Return] has no delay. A server of
+// etcd does not support delays.
+func RetryDelay(first, limit time.Duration) Option {
+	return func(o *options) { o.retries.hasDelay, o.retries.first, o.retries.maxDelay = true, first, limit }
+}
+
+// MaxAttempts moves a job to the dead letters of its queue after n attempts have failed. The crash of a worker counts as
+// a failed attempt. A dead letter keeps its data until [Queue.Retry] is called. The default 0 means no limit.
+func MaxAttempts(n int) Option { return func(o *options) { o.retries.maxAttempts = int64(n) } }
+
+func (p *retryPolicy) check() error {
+	switch {
+	case p.first < 0 || p.maxDelay < p.first || p.maxDelay > kv.MaxTTL:
+		return kv.Errorf(kv.InvalidArgument, "invalid retry delay of %v up to %v: must not be negative, and not exceed its limit or %v",
+			p.first, p.maxDelay, kv.MaxTTL)
+	case p.maxAttempts < 0:
+		return kv.Errorf(kv.InvalidArgument, "invalid number of attempts %d: must be positive; 0 means no limit", p.maxAttempts)
+	}
+	return nil
+}
+
+// delay returns the time that a job waits after the given attempt has failed.
+func (p *retryPolicy) delay(attempt int64) time.Duration {
+	d := p.first
+	for ; attempt > 1 && d > 0 && d < p.maxDelay; attempt-- {
+		d += min(d, p.maxDelay-d)
+	}
+	return d
+}
+
+// isLast reports whether a job must not be delivered again after the given attempt.
+func (p *retryPolicy) isLast(attempt int64) bool {
+	return p.maxAttempts > 0 && attempt >= p.maxAttempts
+}
+
+// Return puts the job at the end of the queue, so that a worker receives it again. The options [RetryDelay] and
+// [MaxAttempts] apply. The error is [ErrLost] if another worker may already have received the job.
+func (j *Job) Return(ctx context.Context) error {
+	const reason = "a worker has returned the job"
+	switch p := &j.queue.opts.retries; {
+	case p.isLast(j.Attempt):
+		return j.moveToDead(ctx, j.Attempt, reason)
+	case p.hasDelay:
+		return j.requeue(ctx, j.Attempt, p.delay(j.Attempt), reason)
+	}
+	return j.requeue(ctx, j.Attempt, 0, "")
+}
+
+// fail ends a job for which the function of [Queue.Work] has returned the error cause. It returns an error if the worker
+// should pause.
+func (j *Job) fail(ctx context.Context, cause error) error {
+	p := &j.queue.opts.retries
+	switch {
+	case ctx.Err() != nil && p.maxAttempts > 0: // the worker stops, so the attempt does not count
+		return errors.Join(cause, j.requeue(ctx, j.Attempt-1, 0, ""))
+	case ctx.Err() != nil, p.first == 0 && !p.isLast(j.Attempt):
+		return errors.Join(cause, j.requeue(ctx, j.Attempt, 0, ""))
+	case p.isLast(j.Attempt):
+		if err := j.moveToDead(ctx, j.Attempt, cause.Error()); err != nil {
+			return errors.Join(cause, err)
+		}
+		return nil
+	}
+	delay := p.delay(j.Attempt)
+	if err := j.requeue(ctx, j.Attempt, delay, cause.Error()); err != nil {
+		return errors.Join(cause, err)
+	}
+	j.queue.opts.log.WarnContext(ctx, "a job has failed, and is delivered again after a delay",
+		"queue", j.queue.name, "job", j.ID, "attempt", j.Attempt, "delay", delay, "err", cause)
+	return nil
+}
+
+// requeue replaces the job with a new entry. During the delay, the entry has a claim with a TTL instead of a lease. The delay
+// therefore depends on no worker's clock, and workers of the first release also wait.
+func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, reason string) error {
+	name, entry := j.queue.name, newEntry(time.Now().Add(delay), j.ID, attempts)
+	if entry == j.entry { // the clock is coarse
+		entry = newEntry(time.Now().Add(delay+1), j.ID, attempts)
+	}
+	ops := []kv.Op{{Kind: kv.OpPut, Key: []byte(name + jobKeys + entry), Value: j.Data}}
+	if delay == 0 {
+		return j.end(ctx, ops...)
+	}
+	claim := kv.Op{Kind: kv.OpPut, Key: []byte(name + claimKeys + entry), Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
+	ctx, cancel := forCleanup(ctx)
+	defer cancel()
+	err := j.replace(ctx, append(ops, claim))
+	if errors.Is(err, kv.ErrUnsupported) { // etcd has no keys with a TTL; the error makes the worker pause instead
+		err = errors.Join(err, j.replace(ctx, ops))
+	}
+	return errors.Join(err, j.lock.Release(ctx))
+}
+
+func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string) error {
+	key := j.queue.name + deadKeys + newEntry(time.Now(), j.ID, attempts)
+	err := j.end(ctx, kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: j.Data},
+		kv.Op{Kind: kv.OpPut, Key: []byte(key + reasonSuffix), Value: shortReason(reason)})
+	if err == nil {
+		j.queue.opts.log.ErrorContext(ctx, "the last attempt of a job has failed; the job is now a dead letter",
+			"queue", j.queue.name, "job", j.ID, "attempts", attempts, "err", reason)
+	}
+	return err
+}
+
+// maxReason limits the bytes of an error that are stored with a job.
+const maxReason = 500
+
+func shortReason(reason string) []byte {
+	return []byte(strings.ToValidUTF8(reason[:min(len(reason), maxReason)], ""))
+}

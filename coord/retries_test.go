@@ -1,0 +1,126 @@
+package coord
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/kv"
+)
+
+func quietQueue(t *testing.T, s kv.Store, jobs string, opts ...Option) *Queue {
+	q := NewQueue(s, "q", append(opts, Logger(slog.New(slog.DiscardHandler)))...)
+	for data := range strings.FieldsSeq(jobs) {
+		_, err := q.Add(t.Context(), []byte(data))
+		wantError(t, "Add", err, nil)
+		time.Sleep(time.Millisecond)
+	}
+	return q
+}
+
+func wantJobs(t *testing.T, q *Queue, want string) (jobs []JobInfo) {
+	t.Helper()
+	var got []string
+	for j, err := range q.Jobs(t.Context()) {
+		wantError(t, "Jobs", err, nil)
+		jobs, got = append(jobs, j), append(got, strings.TrimSpace(fmt.Sprintf("%s %s %d %s", j.Data, j.State, j.Attempts, j.Reason)))
+	}
+	if strings.Join(got, "; ") != want {
+		t.Fatalf("got the jobs %q, want %q", strings.Join(got, "; "), want)
+	}
+	return jobs
+}
+
+// workFor lets the job "bad" fail, and returns the seconds at which each job was delivered.
+func workFor(t *testing.T, q *Queue, d time.Duration) map[string][]int {
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	start, seconds := time.Now(), map[string][]int{}
+	err := q.Work(ctx, func(_ context.Context, j *Job) error {
+		seconds[string(j.Data)] = append(seconds[string(j.Data)], int(time.Since(start).Round(10*time.Second).Seconds()))
+		if string(j.Data) == "bad" {
+			return errors.New("broken")
+		}
+		return nil
+	})
+	wantError(t, "Work", err, context.DeadlineExceeded)
+	return seconds
+}
+
+func TestRetriesEndInDeadLetter(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		q := quietQueue(t, c.Node(0), "bad good", RetryDelay(10*time.Second, 30*time.Second), MaxAttempts(5))
+		if got := workFor(t, q, 3*time.Minute); !slices.Equal(got["bad"], []int{0, 10, 30, 60, 90}) || !slices.Equal(got["good"], []int{0}) {
+			t.Errorf("got deliveries at the seconds %v, want bad at 0, 10, 30, 60 and 90, and good at 0", got)
+		}
+		dead := wantJobs(t, q, "bad dead 5 broken")[0]
+		wantError(t, "Retry", q.Retry(t.Context(), dead), nil)
+		wantError(t, "second Retry", q.Retry(t.Context(), dead), ErrNotFailed)
+		if j := wantJobs(t, q, "bad waiting 0")[0]; j.ID != dead.ID {
+			t.Errorf("got the ID %s after Retry, want %s", j.ID, dead.ID)
+		}
+		workFor(t, q, time.Second)
+		delayed := wantJobs(t, q, "bad delayed 1 broken")[0]
+		wantError(t, "Retry", q.Retry(t.Context(), delayed), nil)
+		j, err := q.Next(t.Context())
+		wantError(t, "Next", err, nil)
+		wantError(t, "Retry of a running job", q.Retry(t.Context(), delayed), ErrNotFailed)
+		wantJobs(t, q, "bad running 2")
+		wantError(t, "Done", j.Done(t.Context()), nil)
+	})
+}
+
+func TestDefaultRetriesLoseNoJob(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		q := quietQueue(t, c.Node(0), "bad")
+		if got := len(workFor(t, q, 3*time.Second)["bad"]); got < 2 || got > 5 {
+			t.Errorf("got %d deliveries in three seconds, want 2 to 5", got)
+		}
+		workFor(t, q, 10*time.Minute)
+		if n, err := q.Len(t.Context()); n != 1 || err != nil {
+			t.Errorf("got %d jobs (%v), want 1", n, err)
+		}
+	})
+}
+
+func TestCrashesCountAsAttemptsButStopsDoNot(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		q := quietQueue(t, c.Node(0), "bad", MaxAttempts(2))
+		for range 3 {
+			ctx, stop := context.WithCancel(t.Context())
+			wantError(t, "Work", q.Work(ctx, func(ctx context.Context, _ *Job) error { stop(); return context.Canceled }), context.Canceled)
+		}
+		wantJobs(t, q, "bad waiting 0")
+		for range 2 {
+			j, err := q.Next(t.Context())
+			wantError(t, "Next", err, nil)
+			mustRelease(t, j.Lock())
+		}
+		if got := workFor(t, q, time.Second); len(got) > 0 {
+			t.Errorf("got the deliveries %v after two crashes, want none", got)
+		}
+		wantJobs(t, q, "bad dead 2 the worker of the last attempt has crashed or lost its connection")
+	})
+}
+
+func TestJobBehindManyClaims(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s := c.Node(0)
+		for i := range 3 * claimPage { // the first claims have no job
+			_, err := kv.Put(t.Context(), s, fmt.Sprintf("q/claims/0%03d", i), "", kv.WithTTL(time.Hour))
+			if err == nil && i > claimPage {
+				_, err = kv.Put(t.Context(), s, fmt.Sprintf("q/jobs/0%03d", i), "delayed")
+			}
+			wantError(t, "Put", err, nil)
+		}
+		if got := workFor(t, quietQueue(t, s, "good"), time.Second); len(got) != 1 || len(got["good"]) != 1 {
+			t.Errorf("got the deliveries %v, want only good", got)
+		}
+	})
+}

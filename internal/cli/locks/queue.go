@@ -1,0 +1,208 @@
+package locks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// NewQueueCommand returns the command 'concord queue'.
+func NewQueueCommand(std cmdutil.Streams) *cobra.Command {
+	return cmdutil.NewGroup("queue", "Distribute jobs to workers",
+		"Add jobs to a queue, and run a program for each job. One worker at a time receives a job. If the\n"+
+			"worker fails, a worker receives the job again. Go programs use the same queues with coord.NewQueue.",
+		newQueueAddCommand(std), newQueueWorkCommand(std), newQueueListCommand(std), newQueueRetryCommand(std))
+}
+
+func withQueue(ctx context.Context, env *cmdutil.Env, name string, f func(context.Context, *coord.Queue) error) error {
+	if name == "" {
+		return cmdutil.Usage(errors.New("the argument NAME is empty; nothing was done"), "Check that the variable in the command is set.")
+	}
+	if err := cmdutil.CheckKey("name", name); err != nil {
+		return err
+	}
+	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return f(ctx, coord.NewQueue(s, name)) })
+}
+
+func newQueueAddCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "add NAME [DATA]", Short: "Add a job to a queue",
+		Long:    "Add a job to the queue NAME, and print its ID. If DATA is missing or -, the data of the job is the standard input.",
+		Example: "  concord queue add mails ann@example.com\n  concord queue add thumbnails < photo.jpg",
+		Args:    cobra.RangeArgs(1, 2),
+	}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		data, err := jobData(std, args[1:])
+		if err != nil {
+			return err
+		}
+		return withQueue(ctx, env, args[0], func(ctx context.Context, q *coord.Queue) error {
+			id, err := q.Add(ctx, data)
+			if err != nil {
+				return err
+			}
+			return env.PrintValue(map[string]string{"queue": args[0], "id": id}, id)
+		})
+	})
+}
+
+func jobData(std cmdutil.Streams, args []string) ([]byte, error) {
+	if len(args) == 1 && args[0] != "-" {
+		return []byte(args[0]), nil
+	}
+	if cmdutil.IsTerminal(std.In) {
+		fmt.Fprintln(std.Err, "Enter the data of the job. Ctrl-D at the start of a line ends the input.")
+	}
+	data, err := io.ReadAll(std.In)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("read the job from standard input: %w", err)
+	case len(data) == 0 && len(args) == 0: // for example, an unset variable in a script
+		return nil, cmdutil.Usage(errors.New("missing argument DATA, and standard input is empty; nothing was added"),
+			"To add a job without data, specify '' or -.")
+	}
+	return data, nil
+}
+
+// jobResult is the JSON output for a job.
+type jobResult struct {
+	ID          string         `json:"id"`
+	State       coord.JobState `json:"state"`
+	Attempts    int64          `json:"attempts"`
+	DelayMillis int64          `json:"delay_ms,omitempty"`
+	Reason      string         `json:"reason,omitempty"`
+	Data        *string        `json:"data,omitempty"`
+	DataBase64  string         `json:"data_base64,omitempty"`
+}
+
+func newQueueListCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "ls NAME", Short: "List the jobs and the dead letters of a queue", Aliases: []string{"list"},
+		Long: "List the jobs of the queue NAME in the order of their delivery, and then its dead letters. The states are:\n" +
+			"  waiting  the next free worker receives the job\n" +
+			"  running  a worker has the job\n" +
+			"  delayed  an attempt has failed, and the job waits for the next one\n" +
+			"  dead     the last attempt has failed; 'concord queue retry' puts the job back\n\n" +
+			"The table shows the start of the data. JSON contains all data.",
+		Example: "  concord queue ls mails\n  concord queue ls mails --dead -o jsonl", Args: cobra.ExactArgs(1),
+	}
+	dead := cmd.Flags().Bool("dead", false, "list only the dead letters")
+	return env.Command(cmd, []string{"table", "json", "jsonl"}, func(ctx context.Context, args []string) error {
+		return withQueue(ctx, env, args[0], func(ctx context.Context, q *coord.Queue) error {
+			return printJobs(ctx, &env.Printer, q, *dead)
+		})
+	})
+}
+
+func printJobs(ctx context.Context, printer *cmdutil.Printer, q *coord.Queue, onlyDead bool) error {
+	var rows [][]string
+	results := []jobResult{}
+	for j, err := range q.Jobs(ctx) {
+		switch {
+		case err != nil:
+			return err
+		case onlyDead && j.State != coord.JobDead:
+		case printer.Format == "table":
+			rows = append(rows, jobRow(&j))
+		default:
+			r := jobResult{ID: j.ID, State: j.State, Attempts: j.Attempts, DelayMillis: j.Delay.Milliseconds(), Reason: j.Reason}
+			r.Data, r.DataBase64 = cmdutil.JSONText(j.Data)
+			results = append(results, r)
+		}
+	}
+	switch printer.Format {
+	case "json":
+		return cmdutil.PrintJSON(printer.Out, map[string]any{"jobs": results})
+	case "jsonl":
+		return cmdutil.PrintJSONLines(printer.Out, results)
+	}
+	return cmdutil.PrintTable(printer.Out, []string{"ID", "STATE", "ATTEMPTS", "RETRY IN", "DATA", "REASON"}, rows)
+}
+
+// shownData is the number of bytes of a job that a table shows.
+const shownData = 40
+
+func jobRow(j *coord.JobInfo) []string {
+	delay, data := "-", cmdutil.Printable(j.Data[:min(len(j.Data), shownData)])
+	if j.State == coord.JobDelayed {
+		delay = j.Delay.Round(time.Second).String()
+	}
+	if len(j.Data) > shownData {
+		data += "…"
+	}
+	return []string{
+		cmdutil.Printable([]byte(j.ID)), string(j.State), strconv.FormatInt(j.Attempts, 10), delay, cmdutil.OrDash(data),
+		cmdutil.OrDash(cmdutil.ReplaceUnprintable(j.Reason)),
+	}
+}
+
+func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "retry NAME [ID]...", Short: "Put dead letters back into their queue",
+		Long: "Put dead letters back into the queue NAME, and print their number. Their attempts are counted from the start.\n" +
+			"For the ID of a delayed job, the command ends the delay.",
+		Example: "  concord queue retry mails --all\n  concord queue retry mails 4NZ7RUOGDTTJKQ2XSWMB5AHC3E", Args: cobra.MinimumNArgs(1),
+	}
+	all := cmd.Flags().Bool("all", false, "retry all dead letters")
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if *all == (len(args) > 1) {
+			return cmdutil.Usage(errors.New("specify either IDs or --all; nothing was done"),
+				"'concord queue ls "+cmdutil.ShellQuote(args[0])+" --dead' lists the IDs.")
+		}
+		return withQueue(ctx, env, args[0], func(ctx context.Context, q *coord.Queue) error {
+			jobs, err := failedJobs(ctx, q, args[1:])
+			if err != nil {
+				return err
+			}
+			retried := 0
+			for _, j := range jobs {
+				if err := q.Retry(ctx, j); err == nil {
+					retried++
+				} else if !errors.Is(err, coord.ErrNotFailed) { // otherwise the job is already back in the queue
+					return fmt.Errorf("retry the job %s, after %d of %d jobs: %w", cmdutil.Printable([]byte(j.ID)), retried, len(jobs), err)
+				}
+			}
+			return env.PrintValue(map[string]any{"queue": args[0], "retried": retried}, strconv.Itoa(retried))
+		})
+	})
+}
+
+// failedJobs returns the delayed and dead jobs with the given IDs, or without IDs all dead jobs.
+func failedJobs(ctx context.Context, q *coord.Queue, ids []string) (jobs []coord.JobInfo, _ error) {
+	found := map[string]bool{}
+	for _, id := range ids {
+		found[id] = false
+	}
+	for j, err := range q.Jobs(ctx) {
+		_, named := found[j.ID]
+		switch {
+		case err != nil:
+			return nil, err
+		case named && j.State != coord.JobDead && j.State != coord.JobDelayed:
+			return nil, fmt.Errorf("the job %s is %s; nothing was done: %w", cmdutil.Printable([]byte(j.ID)), j.State, coord.ErrNotFailed)
+		case named:
+			found[j.ID], jobs = true, append(jobs, j)
+		case len(ids) == 0 && j.State == coord.JobDead:
+			jobs = append(jobs, j)
+		}
+	}
+	if missing := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return found[id] }); len(missing) > 0 {
+		err := kv.Errorf(kv.NotFound, "the queue has no job %s; nothing was done", cmdutil.ReplaceUnprintable(strings.Join(missing, ", ")))
+		return nil, cmdutil.WithHint(err, "'concord queue ls' lists the IDs.")
+	}
+	return jobs, nil
+}

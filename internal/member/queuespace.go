@@ -1,0 +1,34 @@
+package member
+
+import (
+	"bytes"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// jobOverhead is the size that a claim or a move of a job may have in addition to the job: its keys and the reason of a failure.
+const jobOverhead = 4 << 10
+
+// jobMemory reports whether t claims or moves an existing job of a coord.Queue, and returns the memory that t needs until the
+// next compaction. A full member accepts such transactions, because a worker cannot delete a job without them.
+func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
+	if len(t.Compare) == 0 || !bytes.Contains(t.Compare[0].Key, []byte("/claims/")) || hasPut(&kv.Txn{Success: t.Failure}) {
+		return 0, false
+	}
+	for i := range t.Success {
+		op := &t.Success[i]
+		moves := op.Kind == kv.OpDelete && op.End == nil
+		if !moves && !op.IgnoreValue || !bytes.Contains(op.Key, []byte("/jobs/")) {
+			continue
+		}
+		view := n.machine.View()
+		res, err := view.Range(&kv.Range{Key: op.Key})
+		view.Close()
+		if err != nil || len(res.KVs) == 0 {
+			return 0, false
+		}
+		job := int64(len(res.KVs[0].Value))
+		return job + jobOverhead, size <= jobOverhead || moves && size <= job+jobOverhead
+	}
+	return 0, false
+}
