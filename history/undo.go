@@ -92,6 +92,8 @@ type Plan struct {
 	Skipped []Skipped
 	// Gaps contains the gaps that can hide keys. Only gaps of [kv.SeriesBusy] do not prevent the undo.
 	Gaps []kv.HistoryGap
+	// Recorded is false if the history is disabled. The state to restore is then in memory.
+	Recorded bool
 	// Progress, if set, is called after each transaction with the number of keys written so far.
 	Progress func(keys int)
 
@@ -129,7 +131,10 @@ func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
 		}
 	}
 	r.Limits = r.Limits.WithDefaults()
-	empty := Plan{Request: r, store: s, exclude: status.Exclude, memory: budget{reserve: r.Reserve}, leases: map[kv.LeaseID]bool{}}
+	empty := Plan{
+		Request: r, Recorded: status.Enabled,
+		store: s, exclude: status.Exclude, memory: budget{reserve: r.Reserve}, leases: map[kv.LeaseID]bool{},
+	}
 	switch {
 	case r.To != 0:
 		return empty.forRange(ctx)

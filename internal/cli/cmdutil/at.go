@@ -4,75 +4,128 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/history"
+	"github.com/concord-kv/concord/internal/filter"
+	"github.com/concord-kv/concord/internal/pasttime"
 	"github.com/concord-kv/concord/kv"
 )
 
-// Errors for the value of --at. Each completes the message "invalid value X for --at: ".
-var (
-	errPastTime = errors.New("must be a duration before now, for example 90s, or a time, " +
-		"for example '2026-01-31 12:00' or 2026-01-31T12:00:00Z")
-	errFutureTime = errors.New("must be in the past")
-)
+// PastTime is a flag value: a moment in the past. It is zero without the flag.
+type PastTime struct{ time.Time }
 
-// timeLayouts are the formats of a time in --at. A time without a zone is a local time.
-var timeLayouts = []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04"}
+// TimeFormats describes a [PastTime] in the help of a flag.
+const TimeFormats = "a duration before now, such as 90s or 1d, or a time, such as 14:05, 'yesterday 17:00' or '2026-01-31 12:00'"
 
-// pastTime is the value of --at. It is zero without the flag.
-type pastTime struct{ time.Time }
-
-func (p *pastTime) Set(text string) error {
-	var ago TTL
-	if ago.Set(text) == nil {
-		p.Time = time.Now().Add(-time.Duration(ago))
-		return nil
-	}
-	for _, layout := range timeLayouts {
-		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
-			if t.After(time.Now()) {
-				return errFutureTime
-			}
-			p.Time = t
-			return nil
-		}
-	}
-	return errPastTime
+func (p *PastTime) Set(text string) error {
+	m, err := pasttime.Parse(text, time.Now(), time.Local)
+	p.Time = m.Time
+	return err
 }
 
-func (p pastTime) String() string {
+func (p PastTime) String() string {
 	if p.IsZero() {
 		return ""
 	}
-	return p.Format(time.RFC3339)
+	return LocalTime(p.Time)
 }
 
-func (p pastTime) Type() string { return "time" }
+func (p PastTime) Type() string { return "time" }
+
+// LocalTime returns t in the local time zone, with the name of the zone.
+func LocalTime(t time.Time) string { return pasttime.Format(t.Local()) }
+
+// Revision returns the revision at the time p. Without the history, the revision can be a few seconds older.
+func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, error) {
+	rev, err := c.RevisionAtTime(ctx, p.Time)
+	if errors.Is(err, kv.ErrHistoryDisabled) || errors.Is(err, kv.ErrHistoryGap) || kv.CodeOf(err) == kv.Unsupported {
+		rev, err = c.RevisionAgo(ctx, max(0, time.Since(p.Time)))
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read the state at %v: %w", p, err)
+	}
+	return rev, nil
+}
 
 // AddStateFlags adds the flags --rev and --at, which select the state that a command reads. The command must
 // connect with [Env.WithState].
 func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *NonNegative) {
 	flags.Var(rev, "rev", "read at this revision; 0 means the latest revision")
-	flags.Var(&env.at, "at", "read the state at this time: a duration before now, such as 90s, or a time, such as '2026-01-31 12:00'. "+
-		"The state can be a few seconds older")
+	flags.Var(&env.at, "at", "read the state at this time: "+TimeFormats)
 }
 
-// WithState is like WithClient. If --at is set, WithState first finds the revision at that time and
-// stores it in *rev.
-func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *client.Client) error) error {
-	if env.at.IsZero() {
-		return env.WithClient(ctx, f)
-	}
-	if *rev != 0 {
+// WithState is like WithClient. If --at is set, WithState first finds the revision at that time and stores it
+// in *rev. If the history lacks keys that f has read, WithState returns an error after f has printed the others.
+func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *State) error) error {
+	if !env.at.IsZero() && *rev != 0 {
 		return Usagef("--rev and --at cannot be combined")
 	}
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
-		if *rev, err = c.RevisionAgo(ctx, max(0, time.Since(env.at.Time))); err != nil {
-			return fmt.Errorf("read the state at %v: %w", env.at, err)
+		if !env.at.IsZero() {
+			if *rev, err = env.at.Revision(ctx, c); err != nil {
+				return err
+			}
+			fmt.Fprintf(env.Err, "state at %v, revision %d\n", env.at, *rev)
 		}
-		return f(ctx, c)
+		s := &State{history.NewReader(c), c}
+		if err = f(ctx, s); err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+			return err
+		}
+		unknown, gaps := s.Missing()
+		if len(unknown) > 1 {
+			PrintUnknown(env.Err, unknown)
+		}
+		PrintGaps(env.Err, gaps)
+		if incomplete := s.Err(); incomplete != nil {
+			return incomplete
+		}
+		return err
 	})
+}
+
+// State reads keys. For a compacted revision, it uses the history.
+type State struct {
+	*history.Reader
+	client *client.Client
+}
+
+// Children is like [client.Client.Children].
+func (s *State) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
+	if r.Revision != 0 { // the reader must see the gaps
+		return kv.Children(ctx, s, r)
+	}
+	return s.client.Children(ctx, r)
+}
+
+// Find is like [client.Client.Find].
+func (s *State) Find(ctx context.Context, r kv.Range, where string) (client.FindResult, error) {
+	res, err := s.client.Find(ctx, r, where)
+	if !errors.Is(err, kv.ErrCompacted) {
+		return res, err
+	}
+	f, err := filter.Compile(where)
+	if err != nil {
+		return res, err
+	}
+	found, err := filter.Find(ctx, s, r, f)
+	return client.FindResult(found), err
+}
+
+// PrintGaps prints the revisions that the history lacks.
+func PrintGaps(stderr io.Writer, gaps []kv.HistoryGap) {
+	for _, gap := range gaps {
+		fmt.Fprintf(stderr, "note: the history lacks %v\n", gap)
+	}
+}
+
+// PrintUnknown prints the keys whose old state is unknown.
+func PrintUnknown(stderr io.Writer, keys []kv.UnknownKey) {
+	for _, k := range keys {
+		fmt.Fprintf(stderr, "unknown: %s, because %s\n", Printable(k.Key), history.Reason(k.Reason.String()).Explain())
+	}
 }

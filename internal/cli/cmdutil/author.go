@@ -1,0 +1,111 @@
+package cmdutil
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/user"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// authorName returns the name that commands state as the author of their changes.
+func authorName() string {
+	if name := os.Getenv("CONCORD_AUTHOR"); name != "" {
+		return name
+	}
+	name := cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), os.Getenv("USERNAME"))
+	if name == "" {
+		name = fmt.Sprint("uid", os.Getuid())
+		if u, err := user.Current(); err == nil {
+			name = u.Username
+		}
+	}
+	host, _ := os.Hostname() // a name without a host is still useful
+	return strings.TrimSuffix(name+"@"+host, "@")
+}
+
+// CommandLine returns a command for the user that connects like the running command. It contains no secrets.
+func (env *Env) CommandLine(args ...string) string {
+	if env.command != nil {
+		env.command.Flags().Visit(func(f *pflag.Flag) {
+			if !slices.Contains(f.Annotations[groupKey], clientFlags) || f.Name == "timeout" {
+				return
+			}
+			switch value := f.Value.String(); {
+			case f.Name == "token":
+				args = append(args, "--token", "TOKEN")
+			case f.Name == "user":
+				name, _, _ := strings.Cut(value, ":")
+				args = append(args, "--user", name)
+			case f.NoOptDefVal != "":
+				args = append(args, "--"+f.Name+"="+value)
+			default:
+				args = append(args, "--"+f.Name, value)
+			}
+		})
+	}
+	line := "concord"
+	for _, arg := range args {
+		line += " " + quoteArgument(arg)
+	}
+	return line
+}
+
+// quoteArgument is like ShellQuote, but writes unprintable bytes as escapes, which bash and zsh accept.
+func quoteArgument(arg string) string {
+	if ReplaceUnprintable(arg) == arg && strings.ToValidUTF8(arg, "") == arg {
+		return ShellQuote(arg)
+	}
+	var b strings.Builder
+	for _, c := range []byte(arg) {
+		if c < ' ' || c > '~' || c == '\'' || c == '\\' {
+			fmt.Fprintf(&b, `\x%02x`, c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return "$'" + b.String() + "'"
+}
+
+// historyStatus returns the state of the history for a hint. It is the zero value if s has no history or does not respond.
+func historyStatus(ctx context.Context, s kv.KV) kv.HistoryStatus {
+	h, ok := s.(kv.History)
+	if !ok {
+		return kv.HistoryStatus{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	status, err := h.HistoryStatus(ctx)
+	if err != nil {
+		return kv.HistoryStatus{}
+	}
+	return status
+}
+
+// HintUndo prints the command that reverts a revision, if standard error is a terminal and the history is on.
+func (env *Env) HintUndo(ctx context.Context, s kv.KV, rev kv.Revision) {
+	if !IsTerminal(env.Err) {
+		return
+	}
+	if status := historyStatus(ctx, s); status.Enabled {
+		except := ""
+		if len(status.Exclude) > 0 {
+			except = ", except for keys whose values are not recorded"
+		}
+		fmt.Fprintf(env.Err, "To revert this change%s, run: %s\n", except, env.CommandLine("undo", fmt.Sprint(rev)))
+	}
+}
+
+// HintPurge tells the user that a compaction has not removed old values from the disk, if the history is on.
+func (env *Env) HintPurge(ctx context.Context, s kv.KV) {
+	if historyStatus(ctx, s).Enabled {
+		fmt.Fprintln(env.Err, "The journal on disk keeps the old values. To remove those of a key, run 'concord purge KEY'.")
+	}
+}

@@ -1,0 +1,77 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+const auditHelp = `List the changes of keys, users, roles, tokens, members and settings, from new to old,
+without values. With KEY, the command lists only changes of these keys. It needs the role
+root or concord:auth. If no change matches, the exit code is 3.
+
+Reads, failed logins and denied requests are not in the history.`
+
+// auditBlock is the number of rows that are aligned together, and are in memory at once.
+const auditBlock = 10_000
+
+// NewAuditCommand returns the command 'concord audit'.
+func NewAuditCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "audit [KEY]", Short: "List the changes of keys, users, members and settings", Long: auditHelp, Args: cobra.MaximumNArgs(1),
+		Example: "  concord audit --author alice --since 1d\n  concord audit --admin --limit 0 -o jsonl",
+	}
+	list := newRecordList(env, cmd, 1000)
+	admin := cmd.Flags().Bool("admin", false, "omit the changes of keys")
+	return env.Command(cmd, []string{"table", "json", "jsonl"}, func(ctx context.Context, args []string) error {
+		q, err := list.query(args)
+		if err != nil {
+			return err
+		}
+		q.Audit, q.Series = true, q.Series|kv.SeriesAdmin
+		if *admin && len(args) > 0 {
+			return cmdutil.Usagef("KEY and --admin cannot be combined")
+		} else if *admin {
+			q.Series = kv.SeriesAdmin
+		}
+		table, rows := tabwriter.NewWriter(env.Out, 0, 4, 2, ' ', 0), 0
+		list.beforeNotes = table.Flush
+		return list.print(ctx, q, func(r *kv.HistoryRecord, _ bool) (err error) {
+			if rows == 0 {
+				fmt.Fprintln(table, "REVISION\tTIME\tAUTHOR\tSOURCE\tCHANGE\tMESSAGE")
+			}
+			for _, change := range auditChanges(r) {
+				fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\n", r.Revision, cmdutil.LocalTime(r.Time), authorText(&r.Author),
+					sourceText(&r.Author), change, cmdutil.OrDash(noteText(&r.Author)))
+				rows++
+				if rows%auditBlock == 0 {
+					err = cmp.Or(err, table.Flush())
+				}
+			}
+			return err
+		})
+	})
+}
+
+func auditChanges(r *kv.HistoryRecord) (all []string) {
+	if a := r.Admin; a != nil {
+		text := strings.TrimSpace(a.Action + " " + a.Target)
+		if a.Details != "" {
+			text += ": " + a.Details
+		}
+		return []string{cmdutil.ReplaceUnprintable(text)}
+	}
+	for _, c := range r.Changes {
+		all = append(all, "key "+wire.ChangeName(c.Prev, c.New)+" "+cmdutil.Printable(c.Key))
+	}
+	return all
+}

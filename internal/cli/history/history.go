@@ -1,0 +1,231 @@
+// Package history contains the commands that show, revert and remove the recorded changes of a cluster.
+package history
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/history"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+const historyHelp = `List the changes of a key, or of several keys, from new to old: revision, time, author
+and difference. Deleted keys are included. Without KEY, the command lists the changes of all
+keys that you may read, except heartbeats and lock traffic.
+
+A name that the client has only stated is marked as unverified. The command names each
+range of revisions that the history lacks. If no change matches, the exit code is 3.`
+
+// NewHistoryCommand returns the command 'concord history'.
+func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "history [KEY]", Short: "List the changes of keys, with time and author", Long: historyHelp, Args: cobra.MaximumNArgs(1),
+		Example:    "  concord history app/port\n  concord history --prefix app/ --since 'yesterday 17:00'\n  concord history --rev 17 -o json",
+		SuggestFor: []string{"log", "versions"},
+	}
+	list := newRecordList(env, cmd, 20)
+	return env.Command(cmd, []string{"value", "json", "jsonl"}, func(ctx context.Context, args []string) error {
+		q, err := list.query(args)
+		if err != nil {
+			return err
+		}
+		if len(args) > 0 {
+			q.Series |= kv.SeriesBusy
+		}
+		return list.print(ctx, q, func(r *kv.HistoryRecord, continued bool) error { return printRecord(env.Out, r, continued) })
+	})
+}
+
+// recordList contains the flags that select records.
+type recordList struct {
+	env             *cmdutil.Env
+	flags           *pflag.FlagSet
+	keys            cmdutil.RangeFlags
+	since, until    cmdutil.PastTime
+	limit, revision cmdutil.NonNegative
+	author          string
+	all             bool
+	// beforeNotes, if set, completes the output of the records.
+	beforeNotes func() error
+}
+
+func newRecordList(env *cmdutil.Env, cmd *cobra.Command, limit cmdutil.NonNegative) *recordList {
+	l := &recordList{env: env, flags: cmd.Flags(), limit: limit}
+	l.keys.AddFlags(cmd)
+	l.flags.Var(&l.since, "since", "only changes from this time on: "+cmdutil.TimeFormats)
+	l.flags.Var(&l.until, "until", "only changes up to this time")
+	l.flags.Var(&l.revision, "rev", "only the changes of this revision")
+	l.flags.StringVar(&l.author, "author", "", "only changes by this user, token or stated name")
+	l.flags.Var(&l.limit, "limit", "maximum number of revisions; 0 means no limit")
+	l.flags.BoolVar(&l.all, "all", false, "include heartbeats, lock traffic and the keys below "+kv.ReservedPrefix)
+	return l
+}
+
+func (l *recordList) query(args []string) (q kv.HistoryQuery, err error) {
+	q = kv.HistoryQuery{
+		Series: kv.SeriesMain, Since: l.since.Time, Until: l.until.Time, Author: l.author,
+		MinRevision: kv.Revision(l.revision), MaxRevision: kv.Revision(l.revision), Limit: 1000,
+	}
+	if l.limit > 0 && l.limit < 1000 {
+		q.Limit = int(l.limit) + 1 // one more shows whether the limit has ended the list
+	}
+	if l.all || l.revision != 0 {
+		q.Series |= kv.SeriesBusy
+	}
+	switch {
+	case !l.until.IsZero() && l.since.After(l.until.Time):
+		return q, cmdutil.Usagef("--since (%v) is after --until (%v)", l.since, l.until)
+	case len(args) > 0 || l.keys.Prefix || l.keys.FromKey || l.keys.To != "":
+		if q.Key, q.End, err = selectKeys(&l.keys, args); err != nil {
+			return q, err
+		}
+	}
+	return q, cmdutil.CheckFlagsNotEmpty(l.flags, "author")
+}
+
+// selectKeys returns the range that the argument KEY and the flags select.
+func selectKeys(flags *cmdutil.RangeFlags, args []string) (key, end []byte, err error) {
+	if len(args) == 0 {
+		return nil, nil, cmdutil.Usagef("missing argument KEY")
+	}
+	if key, end, err = flags.Range(args); err == nil && len(key) == 0 {
+		err = cmdutil.CheckNotEmpty("KEY", args)
+	}
+	return key, end, err
+}
+
+// print prints the records as JSON, or passes them to text. A large record arrives in several parts.
+func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *kv.HistoryRecord, continued bool) error) error {
+	var all kv.HistoryPage
+	var whole *kv.HistoryRecord // for JSON
+	flush := func() error {
+		if whole == nil {
+			return nil
+		}
+		record := whole
+		whole, record.Partial = nil, false
+		if l.env.Format == "jsonl" {
+			return cmdutil.PrintJSONLine(l.env.Out, wire.FromRecord(record, !q.Audit))
+		}
+		all.Records = append(all.Records, *record)
+		return nil
+	}
+	emit := func(r *kv.HistoryRecord, continued bool) error {
+		switch {
+		case !strings.HasPrefix(l.env.Format, "json"):
+			return text(r, continued)
+		case continued:
+			whole.Changes = append(whole.Changes, r.Changes...)
+			return nil
+		}
+		err := flush()
+		whole = r
+		return err
+	}
+	var found recordCount
+	err := l.env.WithClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
+		if found, err = l.read(ctx, c, q, &all, emit); err != nil {
+			return err
+		}
+		return flush()
+	})
+	if l.beforeNotes != nil {
+		err = cmp.Or(err, l.beforeNotes())
+	}
+	if err == nil && l.env.Format == "json" {
+		err = cmdutil.PrintJSON(l.env.Out, struct {
+			wire.HistoryPage
+			More bool `json:"more"`
+		}{wire.FromHistoryPage(&all, !q.Audit), found.more})
+	}
+	if err != nil {
+		return err
+	}
+	cmdutil.PrintGaps(l.env.Err, all.Gaps)
+	if found.more {
+		fmt.Fprintln(l.env.Err, "older changes exist; increase --limit to print them")
+	}
+	if found.records == 0 {
+		return cmdutil.WithHint(kv.Errorf(kv.NotFound, "the history contains no matching change"),
+			"--prefix selects all keys that start with KEY, and --all includes heartbeats and lock traffic.")
+	}
+	return nil
+}
+
+type recordCount struct {
+	records int64
+	more    bool // the limit has ended the list
+}
+
+// read passes the records up to the limit to emit, and stores the revision and the gaps in all.
+func (l *recordList) read(
+	ctx context.Context, h kv.History, q kv.HistoryQuery, all *kv.HistoryPage, emit func(r *kv.HistoryRecord, continued bool) error,
+) (found recordCount, _ error) {
+	hideReserved := !l.all && !q.Audit && !bytes.HasPrefix(q.Key, []byte(kv.ReservedPrefix))
+	var last kv.Revision // of the last change of keys
+	for page, err := range history.Pages(ctx, h, q) {
+		if err != nil {
+			return found, err
+		}
+		all.Revision, all.Gaps = max(all.Revision, page.Revision), mergeGaps(all.Gaps, page.Gaps)
+		for i := range page.Records {
+			r := &page.Records[i]
+			if hideReserved {
+				r.Changes = slices.DeleteFunc(r.Changes, func(c kv.KeyChange) bool { return bytes.HasPrefix(c.Key, []byte(kv.ReservedPrefix)) })
+			}
+			if r.Admin == nil && len(r.Changes) == 0 {
+				continue
+			}
+			continued := r.Admin == nil && r.Revision == last
+			if !continued && l.limit > 0 && found.records == int64(l.limit) {
+				found.more, all.Gaps = true, slices.DeleteFunc(all.Gaps, func(g kv.HistoryGap) bool { return g.To < r.Revision })
+				return found, nil
+			}
+			if err := emit(r, continued); err != nil {
+				return found, err
+			}
+			if !continued {
+				found.records++
+			}
+			if r.Admin == nil {
+				last = r.Revision
+			}
+		}
+	}
+	return found, nil
+}
+
+func mergeGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
+	for _, g := range more {
+		if !slices.Contains(all, g) {
+			all = append(all, g)
+		}
+	}
+	return all
+}
+
+func printRecord(w io.Writer, r *kv.HistoryRecord, continued bool) error {
+	var b strings.Builder
+	if !continued {
+		b.WriteString(recordHead(r))
+	}
+	for i := range r.Changes {
+		for line := range strings.Lines(changeText(&r.Changes[i])) {
+			b.WriteString("  " + line)
+		}
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}

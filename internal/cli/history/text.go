@@ -1,0 +1,130 @@
+package history
+
+import (
+	"bytes"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/concord-kv/concord/history"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// recordHead returns the lines with the revision, the time and the author of a record.
+func recordHead(r *kv.HistoryRecord) string {
+	text := fmt.Sprintf("revision %d  %s  %s  %s\n", r.Revision, cmdutil.LocalTime(r.Time), authorText(&r.Author), sourceText(&r.Author))
+	if note := noteText(&r.Author); note != "" {
+		text += "  " + note + "\n"
+	}
+	return text
+}
+
+// authorText returns the user and the stated name. The name is quoted, so that it cannot imitate other fields.
+func authorText(a *kv.Author) string {
+	user := cmdutil.ReplaceUnprintable(a.User)
+	switch {
+	case a.Name != "":
+		return strings.TrimPrefix(user+" "+strconv.Quote(a.Name)+" (unverified)", " ")
+	case a.User != "":
+		return user
+	case a.Interface == kv.InterfaceCluster, a.Interface == kv.InterfaceEmbedded:
+		return "(" + a.Interface + ")"
+	}
+	return "(anonymous)"
+}
+
+func sourceText(a *kv.Author) string {
+	text := cmdutil.OrDash(cmdutil.ReplaceUnprintable(a.Interface))
+	if a.Address.IsValid() {
+		text += " from " + a.Address.String()
+	}
+	return text
+}
+
+// noteText returns the purpose and the message of a change as one line, or "".
+func noteText(a *kv.Author) string {
+	var parts []string
+	if a.Reverts != 0 {
+		parts = append(parts, fmt.Sprint("undo of revision ", a.Reverts))
+	}
+	if a.Restores != 0 {
+		parts = append(parts, fmt.Sprint("undo to the state of revision ", a.Restores))
+	}
+	if a.Message != "" {
+		parts = append(parts, strconv.Quote(a.Message))
+	}
+	return strings.Join(parts, ": ")
+}
+
+func changeText(c *kv.KeyChange) string {
+	if c.Omitted == 0 {
+		return differenceText(history.Change{Key: c.Key, Old: c.Prev, New: c.New})
+	}
+	sign, why := "~", "values are not recorded"
+	if c.Prev == nil {
+		sign = "+"
+	} else if c.New == nil {
+		sign = "-"
+	}
+	if c.Omitted == kv.ValuePurged {
+		why = "values were purged"
+	}
+	return fmt.Sprintf("%s %s (%s)\n", sign, cmdutil.Printable(c.Key), why)
+}
+
+// differenceText returns the lines that describe a change of the value and of the lifetime.
+func differenceText(c history.Change) string {
+	if c.Old == nil || c.New == nil {
+		return cmdutil.ValueDiff(string(c.Key), valueOf(c.Old), valueOf(c.New))
+	}
+	head, before, after, text := "~ "+cmdutil.Printable(c.Key), lifetimeText(c.Old), lifetimeText(c.New), ""
+	sameValue := bytes.Equal(c.Old.Value, c.New.Value)
+	if !sameValue {
+		text = cmdutil.ValueDiff(string(c.Key), valueOf(c.Old), valueOf(c.New))
+	}
+	switch {
+	case before != after:
+		return fmt.Sprintf("%s%s (%s -> %s)\n", text, head, before, after)
+	case sameValue && c.Old.Expires != c.New.Expires:
+		return head + " (same value, another TTL)\n"
+	case sameValue:
+		return head + " (same value)\n"
+	}
+	return text
+}
+
+// valueOf returns nil only for a key that does not exist.
+func valueOf(k *kv.KeyValue) []byte {
+	switch {
+	case k == nil:
+		return nil
+	case k.Value == nil:
+		return []byte{}
+	}
+	return k.Value
+}
+
+func lifetimeText(k *kv.KeyValue) string {
+	switch {
+	case k.Lease != 0 && k.Expires != 0:
+		return "TTL and lease " + k.Lease.String()
+	case k.Lease != 0:
+		return "lease " + k.Lease.String()
+	case k.Expires != 0:
+		return "TTL"
+	}
+	return "permanent"
+}
+
+func summaryText(changes []history.Change) string {
+	var created, deleted int
+	for _, c := range changes {
+		if c.Old == nil {
+			created++
+		} else if c.New == nil {
+			deleted++
+		}
+	}
+	return fmt.Sprintf("%d new, %d changed, %d deleted", created, len(changes)-created-deleted, deleted)
+}

@@ -1,0 +1,245 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/history"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+const undoHelp = `Revert changes of keys. There are three forms:
+
+  concord undo                           your last change; repeat it to go further back
+  concord undo REV...                    these revisions; 'concord history' lists them
+  concord undo --prefix P --at TIME      all changes of these keys since TIME, or since --rev
+
+The command displays the differences. On a terminal, it then asks for confirmation. It makes
+all changes at one revision. If another client has changed one of the keys in the meantime,
+the command changes nothing and the exit code is 4. Above 10,000 keys or 64 MiB, it uses
+several transactions and says so; if it is interrupted, it prints the command that resumes it.
+
+Keys whose lease or TTL has ended are skipped and listed. If the history lacks an old value,
+the command changes nothing, unless --partial is set. An undo is an ordinary change: the
+command prints how to revert it. See docs/HISTORY.md for details.`
+
+// shownChanges is the number of changes and of skipped keys that an undo prints without --dry-run.
+const shownChanges = 100
+
+type undoOptions struct {
+	to                          pastState
+	key, prefix                 string
+	all, force, partial, dryRun bool
+}
+
+// NewUndoCommand returns the command 'concord undo'.
+func NewUndoCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var opts undoOptions
+	cmd := &cobra.Command{
+		Use: "undo [REV...]", Short: "Revert a change, or restore an earlier state of keys", Long: undoHelp,
+		Example:    "  concord undo\n  concord undo 17 --message 'deleted by mistake'\n  concord undo --prefix app/ --at 14:05",
+		SuggestFor: []string{"revert", "rollback", "undelete"}, Args: cobra.ArbitraryArgs,
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&opts.prefix, "prefix", "", "change only the keys that start with this text")
+	flags.StringVar(&opts.key, "key", "", "change only this key")
+	flags.BoolVar(&opts.all, "all", false, "with --at or --rev: restore all keys, except those below "+kv.ReservedPrefix)
+	flags.Var(&opts.to.at, "at", "restore the state at this time: "+cmdutil.TimeFormats)
+	flags.Var(&opts.to.revision, "rev", "restore the state at this revision")
+	flags.BoolVar(&opts.force, "force", false, "also revert keys that were changed again after REV")
+	flags.BoolVar(&opts.partial, "partial", false, "skip the keys that cannot be reverted, instead of changing nothing")
+	flags.BoolVar(&opts.dryRun, "dry-run", false, "change nothing and display all differences")
+	env.AddYesFlag(flags)
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		r, err := opts.request(flags, args)
+		if err != nil {
+			return err
+		}
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return runUndo(ctx, env, c, &opts, r) })
+	})
+}
+
+func (o *undoOptions) request(flags *pflag.FlagSet, args []string) (r history.UndoRequest, err error) {
+	r = history.UndoRequest{To: kv.Revision(o.to.revision), Force: o.force, Partial: o.partial}
+	for _, arg := range args {
+		rev, err := strconv.ParseInt(arg, 10, 64)
+		if err != nil || rev < 1 {
+			return r, cmdutil.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number; nothing was done", arg),
+				"'concord history KEY' lists the revisions of a key. 'concord undo --key KEY --at TIME' restores an earlier value.")
+		}
+		r.Revisions = append(r.Revisions, kv.Revision(rev))
+	}
+	if err := cmp.Or(cmdutil.CheckFlagsNotEmpty(flags, "prefix", "key"), o.to.check("at", "rev")); err != nil {
+		return r, err
+	}
+	switch {
+	case o.prefix != "" && o.key != "", o.all && o.prefix+o.key != "":
+		return r, cmdutil.Usagef("--prefix, --key and --all cannot be combined")
+	case o.all:
+		r.Key, r.End = []byte{0}, []byte{0}
+	case o.prefix != "":
+		r.Key, r.End = []byte(o.prefix), kv.Prefix([]byte(o.prefix))
+	case o.key != "":
+		r.Key = []byte(o.key)
+	}
+	switch {
+	case flags.Changed("rev") && o.to.revision == 0:
+		return r, cmdutil.Usagef("invalid value 0 for --rev: the first revision is 1")
+	case o.to.isSet() && len(args) > 0:
+		return r, cmdutil.Usagef("REV cannot be combined with --at and --rev")
+	case o.to.isSet() && r.Key == nil:
+		return r, cmdutil.Usage(errors.New("--at and --rev need --prefix, --key or --all; nothing was done"),
+			"To revert one revision, run 'concord undo REV'.")
+	case !o.to.isSet() && (o.all || r.Key != nil && len(args) == 0):
+		return r, cmdutil.Usage(errors.New("missing flag --at or --rev; nothing was done"),
+			"Select the state to restore, for example with --at 14:05. 'concord history' lists the changes.")
+	}
+	return r, nil
+}
+
+func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOptions, r history.UndoRequest) (err error) {
+	if !o.to.at.IsZero() { // only the history knows the exact revision
+		if r.To, err = c.RevisionAtTime(ctx, o.to.at.Time); err != nil {
+			return fmt.Errorf("read the state at %v: %w", o.to.at, err)
+		}
+	}
+	p, err := history.PlanUndo(ctx, c, r)
+	if err != nil {
+		return err
+	}
+	if err := printPlan(env, o, p); err != nil {
+		return err
+	}
+	var res history.UndoResult
+	switch err = p.Check(); {
+	case errors.Is(err, history.ErrConflict):
+		err = cmdutil.WithHint(err, "Undo the later revisions first. --force overwrites the later changes, and --partial skips these keys.")
+	case err != nil:
+		err = cmdutil.WithHint(err, "--partial reverts the other keys. A backup can contain the missing values.")
+	case len(p.Changes) == 0:
+		fmt.Fprintln(env.Err, "nothing to undo: no key needs to be written")
+	case !o.dryRun:
+		res, err = commit(ctx, env, o, p)
+	}
+	if env.Format == "json" {
+		err = cmp.Or(err, cmdutil.PrintJSON(env.Out, wire.FromUndo(p, &res, math.MaxInt, math.MaxInt64)))
+	}
+	return err
+}
+
+func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
+	if r := &p.Request; r.To != 0 {
+		fmt.Fprintf(env.Err, "restore %s to the state at %s\n", cmdutil.RangeText(r.Key, r.End), o.to.text(r.To))
+	}
+	for i := range p.Records {
+		fmt.Fprint(env.Err, "undo "+recordHead(&p.Records[i]))
+	}
+	shown, w := shownChanges, env.Out
+	if o.dryRun {
+		shown = math.MaxInt
+	}
+	if env.Format == "json" {
+		w = env.Err
+	}
+	if env.Format != "json" || env.Interactive() && !o.dryRun {
+		if err := writeChanges(w, p.Changes[:min(shown, len(p.Changes))]); err != nil {
+			return err
+		}
+		if more := len(p.Changes) - shown; more > 0 {
+			fmt.Fprintf(env.Err, "… %d more changes; --dry-run displays all\n", more)
+		}
+	}
+	for _, s := range p.Skipped[:min(shown, len(p.Skipped))] {
+		fmt.Fprintf(env.Err, "skipped: %s, because %s\n", cmdutil.Printable(s.Key), s.Reason.Explain())
+	}
+	if more := len(p.Skipped) - shown; more > 0 {
+		fmt.Fprintf(env.Err, "… %d more skipped keys; --dry-run displays all\n", more)
+	}
+	cmdutil.PrintGaps(env.Err, p.Gaps)
+	fmt.Fprintf(env.Err, "%s, %d skipped\n", summaryText(p.Changes), len(p.Skipped))
+	if n := p.Transactions(); n > 1 {
+		fmt.Fprintf(env.Err, "note: this undo needs %d transactions, so other clients can see a part of it\n", n)
+	}
+	return nil
+}
+
+func commit(ctx context.Context, env *cmdutil.Env, o *undoOptions, p *history.Plan) (res history.UndoResult, err error) {
+	if env.Interactive() {
+		if err := env.Confirm(ctx, fmt.Sprintf("write %d changes", len(p.Changes))); err != nil {
+			return res, err
+		}
+	}
+	if p.Transactions() > 1 {
+		p.Progress = func(keys int) { fmt.Fprintf(env.Err, "wrote %d of %d keys\n", keys, len(p.Changes)) }
+	}
+	res, err = p.Commit(ctx)
+	if res.Warning != "" {
+		fmt.Fprintln(env.Err, "warning:", res.Warning)
+	}
+	if err == nil {
+		fmt.Fprintf(env.Err, "OK, revision %d\n", res.Revisions[len(res.Revisions)-1])
+	}
+	if len(res.Revisions) > 0 {
+		fmt.Fprintf(env.Err, "To revert this undo, run: %s\n", env.CommandLine(o.revertArgs(p, res.Revisions)...))
+	}
+	switch again := env.CommandLine(o.resumeArgs(&p.Request)...); {
+	case err != nil && (res.Keys > 0 || errors.Is(err, kv.ErrUnavailable) || ctx.Err() != nil):
+		return res, cmdutil.WithHint(err, "To resume the undo, run: "+again)
+	case errors.Is(err, history.ErrConflict):
+		return res, cmdutil.WithHint(err, "To see the new differences, run: "+again)
+	}
+	return res, err
+}
+
+// resumeArgs returns a command for the same undo that does not depend on the time or on the last change.
+func (o *undoOptions) resumeArgs(r *history.UndoRequest) []string {
+	args := append(undoArgs(r.Revisions), o.keyArgs()...)
+	if r.To != 0 {
+		args = append(args, "--rev", fmt.Sprint(r.To))
+	}
+	if o.force {
+		args = append(args, "--force")
+	}
+	if o.partial {
+		args = append(args, "--partial")
+	}
+	return args
+}
+
+func (o *undoOptions) revertArgs(p *history.Plan, written []kv.Revision) []string {
+	if !p.Recorded { // only an undo to a revision in memory is possible
+		return append(append([]string{"undo"}, o.keyArgs()...), "--rev", fmt.Sprint(p.Request.Base))
+	}
+	return undoArgs(written)
+}
+
+func (o *undoOptions) keyArgs() []string {
+	switch {
+	case o.all:
+		return []string{"--all"}
+	case o.prefix != "":
+		return []string{"--prefix", o.prefix}
+	case o.key != "":
+		return []string{"--key", o.key}
+	}
+	return nil
+}
+
+func undoArgs(revisions []kv.Revision) []string {
+	args := []string{"undo"}
+	for _, rev := range revisions {
+		args = append(args, fmt.Sprint(rev))
+	}
+	return args
+}
