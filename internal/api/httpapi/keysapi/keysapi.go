@@ -49,7 +49,7 @@ func Routes(cfg Config) []httpapi.Route {
 	body := cfg.Limits.RequestBytes
 	var all []httpapi.Route
 	for _, r := range []httpapi.Route{
-		{Method: http.MethodGet, Serve: a.get, Params: []string{"rev", "at", "consistency"}},
+		{Method: http.MethodGet, Serve: a.withHistory(a.get), Params: []string{"rev", "at", "consistency"}},
 		{Method: http.MethodPut, Serve: a.put, Params: []string{"ttl", "lease"}, Body: body, BodyFollowsSetting: true},
 		{Method: http.MethodPatch, Serve: a.patch, Params: []string{"ttl", "lease"}, Body: min(body, maxPatch), BodyFollowsSetting: body < maxPatch},
 		{Method: http.MethodDelete, Serve: a.delete},
@@ -59,7 +59,8 @@ func Routes(cfg Config) []httpapi.Route {
 		r.Path, r.Params = allPath, append([]string{"key"}, r.Params...)
 		switch r.Method {
 		case http.MethodGet:
-			r.Serve, r.Params = a.getOrList, append(r.Params, "prefix", "limit", "delimiter", "keys-only", "sizes", "where", "start-after")
+			r.Serve = a.withHistory(a.getOrList)
+			r.Params = append(r.Params, "prefix", "limit", "delimiter", "keys-only", "sizes", "where", "start-after")
 		case http.MethodDelete:
 			r.Serve, r.Params = a.deleteOrClear, append(r.Params, "prefix")
 		}
