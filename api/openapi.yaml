@@ -992,8 +992,8 @@ components:
     ETag: {description: "The revision of the last change of the key, in quotes.", schema: {type: string, pattern: "^\"[0-9]+\"$"}}
   parameters:
     key: {name: key, in: query, schema: {type: string}, description: The key.}
-    rev: {name: rev, in: query, schema: {type: integer, minimum: 0}, description: Read at this revision; 0 means the latest.}
-    at: {name: at, in: query, schema: {type: string}, description: "Read the state at this time: a duration before now, as in 90s, or a time, as in 2026-01-31T12:00:00Z. The state can be a few seconds older."}
+    rev: {name: rev, in: query, schema: {type: integer, minimum: 0}, description: "Read at this revision; 0 means the latest. If it is compacted, the read uses the history, and the header Concord-History-Gap names each range of revisions in which keys with a lease or TTL can be missing."}
+    at: {name: at, in: query, schema: {type: string}, description: "Read the state at this time: a duration before now, as in 90s, or a time, as in 2026-01-31T12:00:00Z. Without the history, the state can be a few seconds older."}
     ttl: {name: ttl, in: query, schema: {type: string}, description: "Delete the key after this time, as in 30s, unless it is written again."}
     lease: {name: lease, in: query, schema: {type: string}, description: Attach the key to the lease with this hexadecimal ID.}
     IfMatch: {name: If-Match, in: header, schema: {type: string}, description: "Continue only if the key has one of these ETags, or * if it exists."}

@@ -103,7 +103,7 @@ var mayImport = map[string]string{
 	"internal/profile":    "kv internal/certs internal/textfile",
 	"internal/setup":      "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile internal/textfile",
 	"internal/certs":      "internal/storage/vfs internal/textfile",
-	"internal/cli": ". kv client coord history service server internal/pasttime " +
+	"internal/cli": ". kv client coord history service server internal/filter internal/pasttime " +
 		"internal/align internal/api/dnsapi internal/api/wire internal/backup " +
 		"internal/cluster/discovery internal/invitation internal/profile internal/setup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/history"
 	"github.com/concord-kv/concord/internal/cli/serve"
 )
 
@@ -19,7 +20,7 @@ func NewClusterCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("cluster", "Show the state of a cluster and change its members", "",
 		newClusterStatusCommand(std), newClusterMembersCommand(std), serve.NewDiscoverCommand(std), newClusterAddCommand(std),
 		newClusterPromoteCommand(std), newClusterRemoveCommand(std), newClusterMoveLeaderCommand(std), newClusterLeaveCommand(std),
-		newClusterAutopilotCommand(std), newClusterReadsCommand(std), newClusterRecoverCommand(std), serve.NewInviteCommand(std))
+		newClusterAutopilotCommand(std), newClusterReadsCommand(std), history.NewSettingsCommand(std), newClusterRecoverCommand(std), serve.NewInviteCommand(std))
 }
 
 func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {

@@ -34,6 +34,7 @@ func NewCompactCommand(std cmdutil.Streams) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer env.HintPurge(ctx, s)
 			return env.PrintValue(map[string]int64{"compact_revision": rev, "revision": int64(h.Revision)},
 				fmt.Sprintf("deleted the revisions before %d from memory", rev))
 		})

@@ -33,7 +33,7 @@ type Env struct {
 	credentials credentials
 	clientTLS   clientTLS
 	yes         bool     // see AddYesFlag
-	at          pastTime // see AddStateFlags
+	at          PastTime // see AddStateFlags
 }
 
 // NewEnv returns the options for a new command. [Env.Command] adds their flags to the command.
@@ -67,7 +67,7 @@ func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 	env.flags, cmd.PreRun = f, env.selectProfile
 	_ = cmd.RegisterFlagCompletionFunc("profile", completeProfile) // fails only for unknown flags
 	env.command, env.timeoutFlag = cmd, f.Lookup("timeout")
-	if words := strings.Fields(cmd.Use); len(words) > 1 && (words[1] == "KEY" || words[1] == "[PREFIX]") {
+	if words := strings.Fields(cmd.Use); len(words) > 1 && (words[1] == "KEY" || words[1] == "[KEY]" || words[1] == "[PREFIX]") {
 		cmd.ValidArgsFunction = env.completeKey
 	}
 }
@@ -120,7 +120,7 @@ func (env *Env) baseConfig(endpoints []string) (client.Config, error) {
 	if timeout == 0 {
 		timeout = math.MaxInt64
 	}
-	cfg := client.Config{Endpoints: endpoints, Timeout: timeout, LearnMembers: IsLongRunning(env.command)}
+	cfg := client.Config{Endpoints: endpoints, Author: authorName(), Timeout: timeout, LearnMembers: IsLongRunning(env.command)}
 	if env.timeoutFlag != nil && !env.timeoutFlag.Changed {
 		cfg.ConnectTimeout = time.Second
 	}

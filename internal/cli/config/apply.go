@@ -237,5 +237,8 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s kv.Store, p *apply.Plan
 		return printChanges(&env.Printer, p, revision)
 	}
 	fmt.Fprintf(env.Err, "OK, revision %d\n", revision)
+	if len(p.Changes) > 0 {
+		env.HintUndo(ctx, s, revision)
+	}
 	return nil
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/kv"
@@ -44,7 +43,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 			return cmdutil.Usagef("DIR and --output cannot be combined")
 		}
 		revision := kv.Revision(rev)
-		return env.WithState(ctx, &revision, func(ctx context.Context, s *client.Client) error {
+		return env.WithState(ctx, &revision, func(ctx context.Context, s *cmdutil.State) error {
 			r := cmdutil.NewPrefixReader(s, []byte(prefix), revision)
 			var err error
 			if len(args) == 0 && env.Format == "jsonl" {

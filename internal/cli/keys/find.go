@@ -71,7 +71,7 @@ func searchedRange(f *cmdutil.RangeFlags, args []string) (key, end []byte, err e
 }
 
 func find(ctx context.Context, env *cmdutil.Env, r kv.Range, where string) error {
-	return env.WithState(ctx, &r.Revision, func(ctx context.Context, c *client.Client) error {
+	return env.WithState(ctx, &r.Revision, func(ctx context.Context, c *cmdutil.State) error {
 		res, err := c.Find(ctx, r, where)
 		if err != nil {
 			return err

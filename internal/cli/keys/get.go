@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -114,7 +113,7 @@ func (o *getOptions) request(key []byte, end []byte) (kv.Range, error) {
 
 // printRange reads the range r and prints its keys. If single is true, a missing key is an error.
 func printRange(ctx context.Context, env *cmdutil.Env, r kv.Range, single bool) error {
-	return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *client.Client) error {
+	return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *cmdutil.State) error {
 		res, err := s.Range(ctx, r)
 		if err != nil {
 			return err

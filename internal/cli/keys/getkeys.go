@@ -6,7 +6,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -31,7 +30,7 @@ func getKeys(ctx context.Context, env *cmdutil.Env, flags *pflag.FlagSet, revisi
 	case env.Format == "raw":
 		return cmdutil.Usagef("--output raw requires a single key")
 	}
-	return env.WithState(ctx, &revision, func(ctx context.Context, s *client.Client) error {
+	return env.WithState(ctx, &revision, func(ctx context.Context, s *cmdutil.State) error {
 		found, err := kv.GetKeys(ctx, s, revision, keys...)
 		if err != nil {
 			return err

@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -64,7 +63,7 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 		case tree && (formatSet || opts.limit > 0):
 			return cmdutil.Usagef("--tree cannot be combined with --output and --limit")
 		case tree:
-			return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *client.Client) error {
+			return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *cmdutil.State) error {
 				return printTree(ctx, std, s, prefix, r.Revision)
 			})
 		case !formatSet:
@@ -105,7 +104,7 @@ func listRange(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte)
 	if !bytes.HasPrefix(reserved, prefix) || len(prefix) == len(reserved) {
 		return printRange(ctx, env, r, false)
 	}
-	return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *client.Client) error {
+	return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *cmdutil.State) error {
 		hidden, err := s.Range(ctx, kv.Range{Key: reserved, End: kv.Prefix(reserved), CountOnly: true, Revision: r.Revision, Level: r.Level})
 		if err != nil {
 			return err
@@ -143,7 +142,7 @@ func listLevel(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte)
 	if r.Limit > 0 {
 		request.Limit = int(min(r.Limit, math.MaxInt-1)) + 1 // the group of the reserved keys can be one of the children
 	}
-	return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *client.Client) error {
+	return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *cmdutil.State) error {
 		request.Revision = r.Revision
 		res, err := s.Children(ctx, request)
 		if err != nil {

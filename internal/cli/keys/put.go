@@ -100,18 +100,22 @@ func runWrite(ctx context.Context, env *cmdutil.Env, lock *locks.Condition, verb
 		if err := confirmDelete(ctx, env, s, t.Success...); err != nil {
 			return err
 		}
-		s, err := lock.Store(s)
+		locked, err := lock.Store(s)
 		if err != nil {
 			return err
 		}
-		res, err := s.Txn(ctx, t)
+		res, err := locked.Txn(ctx, t)
 		if err != nil {
 			return err
 		}
 		if !res.Succeeded {
 			return fmt.Errorf("%s %s: %w", verb, cmdutil.Printable(t.Success[0].Key), cmdutil.ErrConflict)
 		}
-		return print(res)
+		if err := print(res); err != nil || t.Success[0].Kind != kv.OpDelete {
+			return err
+		}
+		env.HintUndo(ctx, s, res.Revision)
+		return nil
 	})
 }
 

@@ -171,7 +171,7 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 // variables that Kubernetes sets for a Service with the name concord; see kubernetes.io, "Service",
 // environment variables.
 var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
-	`BACKUP_IDENTITY|CONFIG|LOCK|FENCE|SERVICE|SERVICE_ID|SERVICE_ADDRESS|ENDPOINTS|USER|PASSWORD|TOKEN|TOKEN_FILE|SECRET|CLIENT_TLS_[A-Z_]+`,
+	`AUTHOR|BACKUP_IDENTITY|CONFIG|LOCK|FENCE|SERVICE|SERVICE_ID|SERVICE_ADDRESS|ENDPOINTS|USER|PASSWORD|TOKEN|TOKEN_FILE|SECRET|CLIENT_TLS_[A-Z_]+`,
 	`PROFILE|PROFILE_DIR`,
 	`([A-Z0-9_]+_)?SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?`,
 	`([A-Z0-9_]+_)?PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?`,
