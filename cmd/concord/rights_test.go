@@ -63,11 +63,12 @@ func commandCases(etcd, consul string) []commandCase {
 	}{
 		{noLogin, []string{"auth status"}},
 		{anyCaller, []string{
-			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "top --once --interval 100ms", "alarm ls",
+			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "cluster history", "top --once --interval 100ms", "alarm ls",
 			"alarm clear", // without an alarm, the command only reads
 		}},
 		{anyAccessToken, []string{"token ls"}},
 		{canRead, []string{
+			"history in/key", "diff in/key --rev 1", "blame in/key", "undo --prefix in/ --rev 1 --dry-run",
 			"get in/key", "get in/ --prefix --consistency eventual", "ls in/", "dump --prefix in/", "run --prefix in/ -- true", "template testdata/rights.tmpl --dry-run", "du in/", "watch in/ --prefix --rev 2 --limit 1", "find in/ --prefix version>0", "wait in/key", "lease ls", "lease ttl 1b59 --keys",
 			"queue ls in/q", "lock ls in/", "lock break in/nothing", "queue retry in/q --all", "elect --watch in/held --limit 1",
 		}},
@@ -75,10 +76,12 @@ func commandCases(etcd, consul string) []commandCase {
 		{canReadWrite, []string{"put in/key x --if-rev 1", "lock in/held --try", "queue work in/empty --until-empty -- true", "edit in/edited", "import consul --prefix in/ " + consul, "import etcd --prefix in/ --endpoint " + etcd}},
 		{otherKeys, []string{"get out/key", "put out/new x"}},
 		{clusterAdmin, []string{
+			"purge in/nothing", "cluster history --max-age 1d",
 			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster add nowhere", "cluster promote nosuch",
 			"cluster remove nosuch", "cluster move-leader nosuch", "cluster leave nosuch", "compact 1",
 		}},
 		{authAdmin, []string{
+			"audit",
 			"auth enable", "user add insider --no-password", "user get root", "user ls", "user del nobody", "user grant nobody none", "user revoke nobody none",
 			"role add inside", "role get root", "role ls", "role del none", "role grant none read k", "role revoke none k",
 			"token create --role nosuch", "token revoke nosuch",

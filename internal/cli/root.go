@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/config"
 	"github.com/concord-kv/concord/internal/cli/etcd"
+	"github.com/concord-kv/concord/internal/cli/history"
 	"github.com/concord-kv/concord/internal/cli/keys"
 	"github.com/concord-kv/concord/internal/cli/locks"
 	"github.com/concord-kv/concord/internal/cli/serve"
@@ -49,6 +50,7 @@ func NewRootCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	addCommands(root, std)
 	rejectUnknownTopics(root)
+	addMessageFlags(root)
 	checkArgs(root)
 	rejectRepeatedFlags(root)
 	addCompletion(root)
@@ -66,6 +68,10 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 			keys.NewGetCommand, keys.NewPutCommand, keys.NewDelCommand, keys.NewListCommand, keys.NewDiskUsageCommand,
 			keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand, keys.NewLeaseCommand,
 			locks.NewLockCommand, locks.NewElectCommand, locks.NewQueueCommand,
+		}},
+		{"History and undo:", constructors{
+			history.NewHistoryCommand, history.NewDiffCommand, history.NewBlameCommand, history.NewUndoCommand,
+			history.NewAuditCommand, history.NewPurgeCommand,
 		}},
 		{"Configuration:", constructors{
 			config.NewApplyCommand, config.NewDumpCommand, config.NewLoadCommand, config.NewEditCommand, config.NewRunCommand,
