@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/history"
 	"github.com/concord-kv/concord/internal/cli/keys"
 	"github.com/concord-kv/concord/internal/cli/locks"
+	"github.com/concord-kv/concord/internal/cli/profiles"
 	"github.com/concord-kv/concord/internal/cli/serve"
 	"github.com/concord-kv/concord/internal/cli/services"
 )
@@ -23,6 +24,7 @@ const rootHelp = `Concord is a strongly consistent key-value store for coordinat
 configuration and service discovery. It supports the etcd v3 API.
 
   concord dev                     run a temporary cluster on this machine
+  concord init --start            start a cluster with TLS and authentication
   concord serve                   run one member of a cluster
   concord put greeting hello      write a key
   concord get greeting            read a key
@@ -79,12 +81,14 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 		}},
 		{"Service discovery:", constructors{services.NewServiceCommand, services.NewDNSCommand}},
 		{"Members and clusters:", constructors{
-			serve.NewServeCommand, serve.NewInitCommand, serve.NewSecretCommand, serve.NewTLSCommand, serve.NewDevCommand,
+			serve.NewInitCommand, serve.NewJoinCommand,
+			serve.NewServeCommand, serve.NewSecretCommand, serve.NewTLSCommand, serve.NewDevCommand,
 			etcd.NewEtcdCommand, cluster.NewClusterCommand, cluster.NewTopCommand, cluster.NewLogLevelCommand,
 			cluster.NewAlarmCommand, cluster.NewCompactCommand, cluster.NewDefragCommand,
 		}},
 		{"Backup and import:", constructors{backup.NewBackupCommand, backup.NewCheckCommand, backup.NewImportCommand}},
 		{"Authentication and permissions:", constructors{
+			profiles.NewLoginCommand, profiles.NewProfileCommand,
 			auth.NewAuthCommand, auth.NewUserCommand, auth.NewRoleCommand, auth.NewTokenCommand, auth.NewCanCommand,
 		}},
 	} {
