@@ -39,6 +39,8 @@ type row struct {
 	// changesState marks a request that changes the result of later requests.
 	// It is only sent by callers that must be rejected.
 	changesState bool
+	// inner is the method of the call in a combined message.
+	inner string
 }
 
 // IDs used by the requests: leases of keys and locks, and an ID that does not exist.
@@ -59,8 +61,9 @@ func rows() (all []row) {
 			}
 			all = append(all, r)
 			if stream, ok := extension.KVStreamMethods[r.method]; ok {
-				r.method = stream
-				all = append(all, r)
+				combined := r
+				r.method, combined.method, combined.inner = stream, extension.CombinedMethod, r.method
+				all = append(all, r, combined)
 			}
 		}
 	}

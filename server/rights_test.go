@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/genproto/googleapis/api/annotations"
+	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
@@ -30,6 +32,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
+	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -298,13 +301,16 @@ func (f *rightsCluster) callWith(p *memberServer, r *row, token string, change f
 	if token != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 	}
-	m := f.method(r.method)
+	m := f.method(cmp.Or(r.inner, r.method))
 	req, resp := dynamicpb.NewMessage(m.Input()), dynamicpb.NewMessage(m.Output())
 	if err := protojson.Unmarshal([]byte(r.body), req); err != nil {
 		return "wrong row: " + err.Error()
 	}
 	change(req)
 	stream, err := p.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, r.method)
+	if err == nil && r.inner != "" {
+		return rejectionIn(status.Convert(callCombined(stream, r.inner, req)).Message())
+	}
 	if err == nil {
 		if err = stream.SendMsg(req); errors.Is(err, io.EOF) {
 			err = nil // rejected already; RecvMsg returns the reason
@@ -321,6 +327,24 @@ func (f *rightsCluster) callWith(p *memberServer, r *row, token string, change f
 		text += resp.Get(reason).String()
 	}
 	return rejectionIn(text)
+}
+
+// callCombined sends one call on a stream for combined calls, and returns its error.
+func callCombined(stream grpc.ClientStream, method string, request proto.Message) error {
+	data, err := proto.Marshal(request)
+	if err != nil {
+		return err
+	}
+	_ = stream.SendMsg(extension.Batch(nil).Append(extension.Item{Kind: extension.CombinedKinds[method], Data: data}).Message())
+	batch, err := extension.ReceiveBatch(stream) // also returns the error of SendMsg
+	for result := range batch.Items() {
+		if result.Kind == extension.KindStatus {
+			var failure spb.Status
+			err = proto.Unmarshal(result.Data, &failure)
+			return cmp.Or(err, status.ErrorProto(&failure))
+		}
+	}
+	return err
 }
 
 // rejectionIn returns the known error text that text contains, or "".

@@ -97,6 +97,7 @@ var endsWithContext = map[string]bool{
 	"/concord.KVStream/Put":              true,
 	"/concord.KVStream/DeleteRange":      true,
 	"/concord.KVStream/Txn":              true,
+	"/concord.KVStream/Combined":         true,
 }
 
 // serveStream runs the handler of a stream, and cancels it if the client stops reading responses.

@@ -11,6 +11,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	reflection "google.golang.org/grpc/reflection/grpc_reflection_v1"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/api/extension"
 )
 
 // leaveResponsesUnread sends small requests on many streams, and does not read the responses.
@@ -25,6 +28,7 @@ func (b *badClients) leaveResponsesUnread(ctx context.Context) error {
 		{"/etcdserverpb.Watch/Watch", progress},
 		{"/etcdserverpb.Watch/Watch", rejected},
 		{"/concord.KVStream/Range", &pb.RangeRequest{Key: []byte("none"), Serializable: true}},
+		{extension.CombinedMethod, combinedReads},
 		{"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", &reflection.ServerReflectionRequest{
 			MessageRequest: &reflection.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "etcdserverpb.KV"},
 		}},
@@ -34,6 +38,16 @@ func (b *badClients) leaveResponsesUnread(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// combinedReads returns the n-th message of a stream, which is full of small reads.
+func combinedReads(n uint64) any {
+	var batch extension.Batch
+	read, _ := proto.Marshal(&pb.RangeRequest{Key: []byte("none"), Serializable: true})
+	for call := n * extension.MaxBatchBytes; batch.HasRoom(len(read)); call++ {
+		batch = batch.Append(extension.Item{Call: call, Kind: extension.KindRange, Data: read})
+	}
+	return batch.Message()
 }
 
 // leaveGatewayResponsesUnread is like leaveResponsesUnread for the streams of the JSON gateway.
@@ -83,8 +97,12 @@ func (b *badClients) flood(ctx context.Context, method string, request any) erro
 	for range b.streams {
 		senders.Go(func() {
 			s, err := c.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
-			for err == nil {
-				err = s.SendMsg(request)
+			for n := uint64(0); err == nil; n++ {
+				if numbered, ok := request.(func(uint64) any); ok {
+					err = s.SendMsg(numbered(n))
+				} else {
+					err = s.SendMsg(request)
+				}
 			}
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"path"
 	"sync"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -31,6 +32,17 @@ type Limits interface {
 	ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error
 	// Go runs f in a goroutine for which the server waits when it stops.
 	Go(f func())
+	// CallMemory returns the memory of the connection of the stream with the context ctx.
+	CallMemory(ctx context.Context) Memory
+}
+
+// Memory counts the memory of a connection towards the memory limit of the member.
+type Memory interface {
+	// ReserveCall counts a call with a request of this size, and returns the counted bytes. If the clients may
+	// not use more memory, it returns 0.
+	ReserveCall(requestBytes int) int64
+	// Add counts bytes, which can be negative.
+	Add(bytes int64)
 }
 
 type kvStreams struct {
@@ -50,8 +62,11 @@ func Add(stopping context.Context, s grpc.ServiceRegistrar, codec encoding.Codec
 func (k *kvStreams) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	k.next.RegisterService(desc, impl)
 	streams := grpc.ServiceDesc{ServiceName: extension.KVStream, HandlerType: desc.HandlerType, Metadata: "kvstream.proto"}
+	handlers := map[extension.ItemKind]grpc.MethodHandler{}
 	for _, m := range desc.Methods {
-		if name, ok := extension.KVStreamMethods["/"+desc.ServiceName+"/"+m.MethodName]; ok {
+		unary := "/" + desc.ServiceName + "/" + m.MethodName
+		if name, ok := extension.KVStreamMethods[unary]; ok {
+			handlers[extension.CombinedKinds[unary]] = m.Handler
 			streams.Streams = append(streams.Streams, grpc.StreamDesc{
 				StreamName: m.MethodName, ClientStreams: true, ServerStreams: true,
 				Handler: func(srv any, stream grpc.ServerStream) error { return k.serve(name, srv, m.Handler, stream) },
@@ -59,6 +74,10 @@ func (k *kvStreams) RegisterService(desc *grpc.ServiceDesc, impl any) {
 		}
 	}
 	if len(streams.Streams) > 0 {
+		streams.Streams = append(streams.Streams, grpc.StreamDesc{
+			StreamName: path.Base(extension.CombinedMethod), ClientStreams: true, ServerStreams: true,
+			Handler: func(srv any, stream grpc.ServerStream) error { return k.serveCombined(srv, handlers, stream) },
+		})
 		k.next.RegisterService(&streams, impl)
 	}
 }
@@ -79,6 +98,15 @@ func (k *kvStreams) serve(name string, srv any, handle grpc.MethodHandler, strea
 	})
 }
 
+// decode decodes a request, and returns the same error as gRPC.
+func (k *kvStreams) decode(data mem.BufferSlice, v any) error {
+	if err := k.codec.Unmarshal(data, v); err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	return nil
+}
+
+// kvStream is a stream that carries one call at a time.
 type kvStream struct {
 	*kvStreams
 	srv                 any
@@ -95,10 +123,7 @@ func (s *kvStream) answerAll() error {
 	var request encodedMessage
 	decode := func(v any) error {
 		defer request.free() // a large request needs no second copy while it waits
-		if err := s.codec.Unmarshal(request.data, v); err != nil {
-			return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
-		}
-		return nil
+		return s.decode(request.data, v)
 	}
 	for {
 		// Receive the request before the handler starts. The latency metrics of the handler must

@@ -1,0 +1,288 @@
+package kvstream
+
+import (
+	"context"
+	"errors"
+	"io"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/internal/api/extension"
+)
+
+// maxTimeout limits the timeout of a call, so that it does not overflow.
+const maxTimeout = 365 * 24 * time.Hour
+
+// combinedStream serves one stream of the method Combined. It starts all calls of a message at once, so that
+// the member writes them to one log entry or reads them with one read index.
+type combinedStream struct {
+	// Set by serveCombined, then read only.
+	*kvStreams
+	srv                 any
+	handlers            map[extension.ItemKind]grpc.MethodHandler
+	requests, responses grpc.ServerStream
+	memory              Memory
+
+	mu sync.Mutex
+	// changed is signaled when calls have been removed, or closed has been set.
+	changed sync.Cond
+	// calls contains each call until its result has been passed to gRPC.
+	calls map[uint64]*combinedCall
+	// finished contains the calls whose result waits to be sent.
+	finished []*combinedCall
+	// sending is true while a goroutine runs sendResults.
+	sending bool
+	// closed is true if no further call may start.
+	closed bool
+}
+
+type combinedCall struct {
+	id     uint64
+	cancel context.CancelFunc
+	// reserved is the counted memory in bytes.
+	reserved int64
+	// kind and result are set when the call has finished. unsent is the rest of result.
+	kind   extension.ItemKind
+	result mem.BufferSlice
+	unsent [][]byte
+}
+
+func (k *kvStreams) serveCombined(srv any, handlers map[extension.ItemKind]grpc.MethodHandler, stream grpc.ServerStream) error {
+	return k.limits.ServeCalls(extension.CombinedMethod, stream, func(requests, responses grpc.ServerStream) error {
+		s := &combinedStream{
+			kvStreams: k, srv: srv, handlers: handlers, requests: requests, responses: responses,
+			memory: k.limits.CallMemory(stream.Context()), calls: map[uint64]*combinedCall{},
+		}
+		s.changed.L = &s.mu
+		ctx := responses.Context()
+		defer context.AfterFunc(ctx, s.close)()
+		defer s.close()
+		done := make(chan error, 1)
+		k.limits.Go(func() { done <- s.receiveAll() })
+		var end error
+		select {
+		case err := <-done:
+			if !errors.Is(err, io.EOF) {
+				return err
+			}
+		case <-ctx.Done():
+		case <-k.stopping.Done():
+			end = rpctypes.ErrGRPCStopped // tells the client that calls without a result were not executed
+		}
+		s.close()
+		if !s.waitForResults() {
+			return status.FromContextError(ctx.Err()).Err()
+		}
+		return end
+	})
+}
+
+func (s *combinedStream) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	s.changed.Broadcast()
+}
+
+// waitForResults waits until all results are sent. It returns false if the stream has ended before.
+func (s *combinedStream) waitForResults() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for len(s.calls) > 0 && s.responses.Context().Err() == nil {
+		s.changed.Wait()
+	}
+	return s.responses.Context().Err() == nil
+}
+
+func (s *combinedStream) receiveAll() error {
+	var message encodedMessage
+	for {
+		if err := s.requests.RecvMsg(&message); err != nil {
+			return err
+		}
+		if size := message.data.Len(); size > extension.MaxBatchBytes {
+			message.free()
+			return status.Errorf(codes.InvalidArgument, "a message with combined calls has %d bytes; the limit is %d",
+				size, extension.MaxBatchBytes)
+		}
+		batch := extension.Batch(message.data.Materialize())
+		message.free()
+		s.memory.Add(int64(len(batch)))
+		err := s.startAll(batch)
+		s.memory.Add(-int64(len(batch)))
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (s *combinedStream) startAll(batch extension.Batch) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for item, err := range batch.Items() {
+		running, handle := s.calls[item.Call], s.handlers[item.Kind]
+		switch {
+		case err != nil:
+			return status.Error(codes.InvalidArgument, err.Error())
+		case item.Kind == extension.KindCancel:
+			if running != nil {
+				running.cancel()
+			}
+		case handle == nil:
+			return status.Errorf(codes.InvalidArgument, "combined call %d has the unknown kind %d", item.Call, item.Kind)
+		case running != nil:
+			return status.Errorf(codes.InvalidArgument, "combined call %d is already in progress", item.Call)
+		default:
+			s.start(item, handle)
+		}
+	}
+	return nil
+}
+
+// start waits until the stream may have another call, and starts it. The caller holds s.mu.
+func (s *combinedStream) start(item extension.Item, handle grpc.MethodHandler) {
+	c := &combinedCall{id: item.Call}
+	for !s.closed && len(s.calls) > 0 { // the memory of the stream itself includes one call
+		if len(s.calls) < extension.MaxCombinedCalls {
+			if c.reserved = s.memory.ReserveCall(len(item.Data)); c.reserved > 0 {
+				break
+			}
+		}
+		s.changed.Wait()
+	}
+	if s.closed {
+		return // nothing is reserved, because closed does not change while the caller holds s.mu
+	}
+	var ctx context.Context
+	if item.TimeoutMs == 0 {
+		ctx, c.cancel = context.WithCancel(s.responses.Context())
+	} else {
+		timeout := time.Duration(min(item.TimeoutMs, uint64(maxTimeout/time.Millisecond))) * time.Millisecond
+		ctx, c.cancel = context.WithTimeout(s.responses.Context(), timeout)
+	}
+	s.calls[c.id] = c
+	request := item.Data
+	s.limits.Go(func() {
+		response, err := handle(s.srv, ctx, func(v any) error {
+			data := mem.BufferSlice{mem.SliceBuffer(request)}
+			request = nil // a call that waits must not retain the whole message
+			return s.decode(data, v)
+		}, nil)
+		c.cancel()
+		s.finish(c, response, err)
+	})
+}
+
+// finish queues the result of a call, and sends the queue unless another goroutine does.
+func (s *combinedStream) finish(c *combinedCall, response any, err error) {
+	c.kind = extension.KindResponse
+	if err == nil {
+		c.result, err = s.codec.Marshal(response)
+	}
+	if err != nil {
+		c.kind = extension.KindStatus
+		c.result = s.encodeStatus(err)
+	}
+	for _, buffer := range c.result {
+		if buffer.Len() > 0 {
+			c.unsent = append(c.unsent, buffer.ReadOnlyData())
+		}
+	}
+	s.mu.Lock()
+	s.finished = append(s.finished, c)
+	first, others := !s.sending, len(s.calls) > len(s.finished)
+	s.sending = true
+	s.mu.Unlock()
+	if !first {
+		return
+	}
+	if others {
+		runtime.Gosched() // calls that are about to finish can share the message
+	}
+	s.sendResults()
+}
+
+// encodeStatus encodes the status that gRPC would send for the error of a handler.
+func (s *combinedStream) encodeStatus(failure error) mem.BufferSlice {
+	st, ok := status.FromError(failure)
+	if !ok {
+		st = status.FromContextError(failure)
+	}
+	p := st.Proto()
+	p.Message = strings.ToValidUTF8(p.Message, "\uFFFD")
+	data, _ := s.codec.Marshal(p) // fails only for invalid UTF-8
+	return data
+}
+
+// sendResults sends messages until no result waits. A large result is sent in parts, between which it waits
+// behind the other results.
+func (s *combinedStream) sendResults() {
+	var batch extension.Batch
+	var waiting, sent []*combinedCall
+	var unfinished *combinedCall
+	for {
+		s.mu.Lock()
+		s.remove(sent)
+		waiting, s.finished = append(waiting, s.finished...), s.finished[:0]
+		if unfinished != nil {
+			waiting = append(waiting, unfinished)
+		}
+		s.sending = len(waiting) > 0
+		s.mu.Unlock()
+		if len(waiting) == 0 {
+			return
+		}
+		batch, sent, unfinished = fill(batch[:0], waiting)
+		if waiting = waiting[len(sent):]; unfinished != nil {
+			waiting = waiting[1:]
+		}
+		_ = s.responses.SendMsg(batch.Message()) // an error ends the stream, and the loop then frees the results
+	}
+}
+
+// fill appends the results of the first calls of waiting to batch. sent are the calls whose results are now
+// complete. If the message ends with a part of the next result, unfinished is its call.
+func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, sent []*combinedCall, unfinished *combinedCall) {
+	for i, c := range waiting {
+		var data []byte
+		if len(c.unsent) > 0 {
+			data = c.unsent[0][:min(len(c.unsent[0]), extension.MaxItemBytes)]
+		}
+		if !batch.HasRoom(len(data)) {
+			return batch, waiting[:i], nil
+		}
+		if len(c.unsent) > 0 {
+			if c.unsent[0] = c.unsent[0][len(data):]; len(c.unsent[0]) == 0 {
+				c.unsent = c.unsent[1:]
+			}
+		}
+		if len(c.unsent) > 0 {
+			return batch.Append(extension.Item{Call: c.id, Kind: extension.KindPart, Data: data}), waiting[:i], c
+		}
+		batch = batch.Append(extension.Item{Call: c.id, Kind: c.kind, Data: data})
+		c.result.Free()
+		c.result = nil
+	}
+	return batch, waiting, nil
+}
+
+// remove releases the calls whose results are sent. The caller holds s.mu.
+func (s *combinedStream) remove(sent []*combinedCall) {
+	var reserved int64
+	for _, c := range sent {
+		delete(s.calls, c.id)
+		reserved += c.reserved
+	}
+	if reserved > 0 {
+		s.memory.Add(-reserved)
+	}
+	s.changed.Broadcast()
+}
