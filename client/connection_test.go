@@ -88,7 +88,7 @@ func TestStreamsReturnTheResultOfEachCall(t *testing.T) {
 	addr, _ := serve(t, s, server.Config{})
 	c := open(t, client.Config{Endpoints: []string{addr}, Timeout: time.Minute})
 	var callers sync.WaitGroup
-	for i := range 100 { // more callers than streams
+	for i := range 100 {
 		callers.Go(func() {
 			key := fmt.Sprint("key", i)
 			for round := 0; round < 10 || s.streamed.Load() < 500; round++ {
@@ -110,6 +110,44 @@ func TestStreamsReturnTheResultOfEachCall(t *testing.T) {
 		})
 	}
 	callers.Wait()
+}
+
+func TestStoreWithCombinedCalls(t *testing.T) {
+	models := map[kv.Store]*kvtest.Model{}
+	kvtest.Run(t, func(t *testing.T) kv.Store {
+		m := kvtest.NewModel(kv.Limits{})
+		addr, _ := serve(t, m, server.Config{})
+		c := open(t, client.Config{Endpoints: []string{addr}})
+		if !client.StartCombining(c) {
+			t.Fatal("the server does not accept combined calls")
+		}
+		models[c] = m
+		return c
+	}, kvtest.Options{Seeds: 2, Advance: func(s kv.Store, d time.Duration) { models[s].Advance(d) }})
+}
+
+func TestLargeRequestsUseSingleCalls(t *testing.T) {
+	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
+	addr, _ := serve(t, s, server.Config{})
+	c := open(t, client.Config{Endpoints: []string{addr}, Timeout: time.Minute})
+	putUntilStreamed(t, c, s)
+	before := s.streamed.Load()
+	if _, err := c.Put(t.Context(), "a", strings.Repeat("x", 8<<10)); err != nil || s.streamed.Load() != before {
+		t.Errorf("%d large puts were combined, error %v; want none", s.streamed.Load()-before, err)
+	}
+}
+
+// A combined write whose connection is lost may have been executed, so only its request ID allows a retry.
+func TestLostCombinedWrite(t *testing.T) {
+	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
+	first, stop := serve(t, s, server.Config{Drain: time.Millisecond})
+	second, _ := serve(t, s, server.Config{})
+	c := open(t, client.Config{Endpoints: []string{first, second}, Timeout: time.Minute, NoRequestIDs: true})
+	cancel, done := blockOnStream(t, c, s)
+	defer cancel()
+	stop()
+	wantErr(t, "the put in progress", <-done, kv.ErrUnavailable)
+	putUntilStreamed(t, c, s)
 }
 
 func TestCancelCallOnStream(t *testing.T) {
