@@ -158,6 +158,10 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 	return n.member.SetSettings(ctx, member.Settings(s))
 }
 
+// History returns the past changes of the cluster with their time and author, and the settings for them.
+// History is disabled by default; see [EnableHistory].
+func (n *Node) History() kv.History { return n.member.History() }
+
 // Subscribe returns a subscription to the member's events with these names, or to all
 // events if there are no names. The subscription ends when ctx ends. [observe.Names]
 // lists the names. An unknown name is an error.

@@ -79,6 +79,11 @@ func AutoCompaction(how Compaction) Option {
 	return func(c *config) { c.Compaction = (*member.Compaction)(&how) }
 }
 
+// EnableHistory makes a new cluster record its history from the start, for 30 days and up to 1 GiB. All members
+// that form the cluster need the option. It has no effect on a cluster that exists; use [Node.History] to
+// enable history there, and to change the limits.
+func EnableHistory() Option { return func(c *config) { c.History = true } }
+
 // Observe registers functions that the member calls for its events. It can be used
 // several times. The functions are called synchronously and must return immediately;
 // see package observe. Use [Node.Subscribe] for functions that need more time.

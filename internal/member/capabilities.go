@@ -10,6 +10,6 @@ func (n *Node) Capabilities() kv.Capabilities {
 		Health: n, Stats: n, ServerStats: n, Observe: n.Listen, ReportLimit: n.TellLimit,
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,
 		CallerPermissions: n.callerPermissions,
-		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel,
+		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel, History: n.History(),
 	}
 }

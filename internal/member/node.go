@@ -39,6 +39,7 @@ type Node struct {
 	snapshots *snapshot.Store
 	machine   *machine.Machine
 	timeline  *timeline
+	journal   *memberJournal
 	replica   *replica.Replica
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name

@@ -114,7 +114,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}
 	loops := append(n.leaderTasks(), n.runReplica, n.sampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
-		n.publishMember, n.followSettings,
+		n.publishMember, n.followSettings, n.writeJournal, n.maintainJournal,
 		n.watchAlarms, n.reportStatus, n.watches.Run)
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
@@ -123,7 +123,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		}
 		n.addPeers(members)
 		peers.serve(n)
-		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved)
+		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.fillJournal)
 	}
 	n.start(loops...)
 	if n.transport != nil && !cfg.ServeConflict {
@@ -246,7 +246,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.cfg.Hooks.WrapMachine != nil {
 		m = n.cfg.Hooks.WrapMachine(m)
 	}
-	n.timeline = newTimeline(m, n.machine, func() uint64 { return n.replica.Term() })
+	n.timeline = newTimeline(n.openJournal(m), n.machine, func() uint64 { return n.replica.Term() })
 	cfg := replica.Config{
 		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{n.wal, n}, Snapshots: snapshotStore{n.snapshots},
 		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()),
@@ -264,6 +264,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.corruptionError(fmt.Errorf("cannot restore the state from disk: %w", err))
 	}
+	n.journal.restored.Store(true)
 	n.events.OnTiming(n.replica.SetTiming)
 	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
 		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+

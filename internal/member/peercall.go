@@ -112,6 +112,7 @@ var peerMethods = []struct {
 		report := n.autopilot.Report()
 		return autopilotResponse{&report}, nil
 	})},
+	{"journal", handler((*Node).serveJournal)},
 	{"memory", handler((*Node).setPeerMemory)},
 	{"hashes", handler(func(n *Node, _ context.Context, r hashesRequest) (hashesResponse, error) {
 		return hashesResponse{n.stateHashes(r.Indexes)}, nil

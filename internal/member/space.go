@@ -108,30 +108,38 @@ func (n *Node) diskUse() int64 {
 	return used
 }
 
-// limitDiskUse removes old snapshots and log entries if the disk is full, or if these files use too
-// much space. A removal is expensive, because it may have to write a new snapshot first. If a
-// removal frees no space, limitDiskUse therefore waits ten times as long as the removal took before
+// limitDiskUse removes old files if the disk is nearly full, or if they use too much space: first the
+// heartbeats in the journal, then old snapshots and log entries, and then the rest of the journal.
+// A removal of snapshots is expensive, because it may have to write a new snapshot first. If it
+// frees no space, limitDiskUse therefore waits ten times as long as the removal took before
 // it tries again.
 func (n *Node) limitDiskUse(ctx context.Context) error {
-	next := align.After(diskPoll)
+	var notBefore time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-next:
+		case <-align.After(diskPoll):
 		}
-		next = align.After(diskPoll)
 		used := n.diskUse()
-		if !n.wal.DiskFull() && used <= n.maxDiskUse() {
+		_, journalTooLarge := n.limitJournal()
+		if (journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse()) && !time.Now().Before(notBefore) {
+			began := time.Now()
+			err := n.replica.FreeDiskSpace(ctx)
+			if err != nil {
+				n.log.Debug("cannot remove old snapshots and log entries", "error", err)
+			}
+			if err != nil || n.diskUse() >= used {
+				notBefore = time.Now().Add(max(time.Second, 10*time.Since(began)))
+			} else if n.wal.DiskFull() {
+				continue // the log needs a moment to notice the free space
+			}
+		}
+		if !journalTooLarge || ctx.Err() != nil {
 			continue
 		}
-		began := time.Now()
-		err := n.replica.FreeDiskSpace(ctx)
-		if err != nil {
-			n.log.Debug("cannot remove old snapshots and log entries", "error", err)
-		}
-		if err != nil || n.diskUse() >= used {
-			next = time.After(max(time.Second, 10*time.Since(began)))
+		if size, tooLarge := n.limitJournal(); tooLarge {
+			n.journal.Shrink(size, kv.SeriesMain|kv.SeriesAdmin)
 		}
 	}
 }
@@ -144,6 +152,9 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		full, changed := n.memory.Measure(time.Now())
 		if changed {
 			n.memoryChanged(full)
+		}
+		if full {
+			n.journal.feed.Shed(maxRetainedForJournal)
 		}
 		if history := n.machine.Status().HistoryBytes; n.memory.MaxHistory(history, history) < history {
 			select {

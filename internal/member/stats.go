@@ -91,8 +91,9 @@ func (n *Node) Figures() kv.Stats {
 		Access: kv.AuthStats{
 			Enabled: access.Enabled(), Users: int64(len(access.Users())), Roles: int64(len(access.Roles())), Checking: n.passwords.Pending(),
 		},
-		Peers:  n.peerStats(),
-		Alarms: n.Alarms(),
+		Peers:   n.peerStats(),
+		Alarms:  n.Alarms(),
+		Journal: n.journal.Stats(),
 	}
 	out.Memory = n.MemoryUsage()
 	if backups := n.backupStats.Load(); backups != nil {

@@ -20,9 +20,15 @@ func CPUTime() time.Duration {
 // DiskFree returns how many bytes this process can write to the file system of dir, or -1 if that is
 // unknown.
 func DiskFree(dir string) int64 {
+	_, free := DiskSpace(dir)
+	return free
+}
+
+// DiskSpace returns the size of the file system of dir and its free space, in bytes, or -1 for both.
+func DiskSpace(dir string) (size, free int64) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
-		return -1
+		return -1, -1
 	}
-	return int64(s.Bavail) * int64(s.Bsize)
+	return int64(s.Blocks) * int64(s.Bsize), int64(s.Bavail) * int64(s.Bsize)
 }

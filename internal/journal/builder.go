@@ -1,0 +1,265 @@
+package journal
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"math"
+	"os"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+)
+
+var errRecordTooLarge = errors.New("a revision is larger than its share of the journal")
+
+// builder appends records to a segment file. After the first error, it writes no more blocks.
+type builder struct {
+	j    *Journal
+	file vfs.File
+	// written describes the blocks in the file. Its extent is not set.
+	written segment
+	// maxSize is the size above which a record fails. hurry disables compression.
+	maxSize int64
+	hurry   bool
+	err     error
+	// firstTime is the cluster time of the first record. unsynced is true if the file has changed since the last sync.
+	firstTime kv.Time
+	unsynced  bool
+
+	// The open block. author is that of its last record.
+	header          header
+	records, values []byte
+	author          []byte
+	compressors     [2]compressor
+	out             []byte
+
+	// The open record, and the number of its changes so far.
+	event          *machine.Event
+	total, changes int
+	headWritten    bool
+}
+
+// newBuilder creates a segment whose first record follows prev.
+func (j *Journal) newBuilder(id uint64, series machine.Series, prev machine.Mark) (*builder, error) {
+	if err := j.fs.MkdirAll(j.dir); err != nil {
+		return nil, err
+	}
+	name := segmentName(series, id, j.lastNumber.Add(1))
+	f, err := j.fs.OpenFile(j.path(name), os.O_RDWR|os.O_CREATE|os.O_EXCL)
+	if err != nil {
+		return nil, err
+	}
+	b := &builder{j: j, file: f, written: segment{id: id, series: series, name: name, index: new(index)}, maxSize: math.MaxInt64}
+	b.startBlock(prev)
+	return b, nil
+}
+
+func (b *builder) startBlock(prev machine.Mark) {
+	b.header = header{extent: extent{prev: prev, last: prev, minWall: math.MaxInt64}, offset: b.written.size}
+	for i := range b.header.low {
+		b.header.low[i] = 0xff
+	}
+	b.records, b.values, b.author, b.headWritten = b.records[:0], b.values[:0], b.author[:0], false
+}
+
+// last returns the mark of the last complete record.
+func (b *builder) last() machine.Mark { return b.header.last }
+
+// full reports whether the next record must start another segment.
+func (b *builder) full(size int64) bool {
+	w := &b.written
+	return w.size >= size || len(w.headers) >= maxBlocks || w.index == nil || w.index.entries >= maxEntries
+}
+
+// addAdmin appends a record of the series Admin.
+func (b *builder) addAdmin(e *machine.Event) {
+	b.begin(e, 0)
+	b.writeHead()
+	b.records = appendBytes(b.records, e.Admin)
+	b.endRecord(nil)
+}
+
+// begin starts a record. The caller must then call addChange total times. e must not change until then.
+func (b *builder) begin(e *machine.Event, total int) {
+	if len(b.written.headers) == 0 && len(b.records) == 0 {
+		b.firstTime = e.Mark.Time
+	}
+	b.event, b.total, b.changes, b.headWritten = e, total, 0, false
+}
+
+func (b *builder) writeHead() {
+	e, h := b.event, &b.header
+	if len(b.records) == 0 {
+		h.before = uint32(b.changes)
+	}
+	h.top, h.minWall, h.maxWall = e.Mark.Revision, min(h.minWall, e.Mark.Wall), max(h.maxWall, e.Mark.Wall)
+	author := e.Author
+	if bytes.Equal(author, b.author) {
+		author = nil
+	} else {
+		b.author = append(b.author[:0], author...)
+	}
+	b.records, b.headWritten = appendHead(b.records, e, author), true
+}
+
+func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omission) {
+	if b.err != nil {
+		return
+	}
+	size := int64(len(prev.Value) + len(now.Value))
+	if omitted != 0 {
+		size = 0
+	}
+	if b.written.size+size > b.maxSize {
+		b.dropRecord()
+		return
+	}
+	if !b.headWritten {
+		b.writeHead()
+		b.records = binary.AppendUvarint(b.records, uint64(b.total))
+	}
+	b.records = appendChange(b.records, b.event.Mark.Revision, key, prev, now, omitted)
+	b.indexKey(key)
+	var large [][]byte
+	switch {
+	case omitted != 0:
+	case size > blockBytes:
+		large = [][]byte{prev.Value, now.Value}
+	default:
+		b.values = append(append(b.values, prev.Value...), now.Value...)
+	}
+	if b.changes++; b.changes == b.total {
+		b.records = append(b.records, 0)
+		b.endRecord(large)
+	} else if large != nil || len(b.records)+len(b.values) >= blockBytes {
+		b.records = append(b.records, 0)
+		b.writeBlock(large)
+	}
+}
+
+// dropRecord ends the segment before the open record, which is too large.
+func (b *builder) dropRecord() {
+	b.closeRecord()
+	b.writeBlock(nil)
+	b.err = errors.Join(b.err, errRecordTooLarge)
+}
+
+// closeRecord ends the list of changes of a record that will remain incomplete. Readers ignore that record.
+func (b *builder) closeRecord() {
+	if b.headWritten && b.changes < b.total {
+		b.records, b.headWritten = append(b.records, 0), false
+	}
+}
+
+func (b *builder) indexKey(key []byte) {
+	h, w, bound := &b.header, &b.written, boundOf(key)
+	if bound.less(&h.low) {
+		h.low = bound
+	}
+	if h.high.less(&bound) {
+		h.high = bound
+	}
+	if w.index != nil && !w.index.add(key, len(w.headers)) {
+		w.index = nil
+	}
+}
+
+func (b *builder) endRecord(large [][]byte) {
+	b.header.last = b.event.Mark
+	if large != nil || len(b.records)+len(b.values) >= blockBytes {
+		b.writeBlock(large)
+	}
+}
+
+// writeBlock writes the open block, if it has records. large contains values that follow b.values.
+func (b *builder) writeBlock(large [][]byte) {
+	if b.err != nil || len(b.records) == 0 {
+		return
+	}
+	h := &b.header
+	var records, values [][]byte
+	records, h.records = b.compressors[0].pack([][]byte{b.records}, b.hurry)
+	values, h.values = b.compressors[1].pack(append([][]byte{b.values}, large...), b.hurry)
+	b.out = append(h.append(b.out[:0], b.written.id), records[0]...)
+	if large == nil {
+		b.out, values = append(b.out, values[0]...), nil
+	}
+	offset := h.offset
+	b.unsynced = true
+	for _, piece := range append([][]byte{b.out}, values...) {
+		if _, b.err = b.file.WriteAt(piece, offset); b.err != nil {
+			return
+		}
+		offset += int64(len(piece))
+	}
+	b.written.headers, b.written.size = append(b.written.headers, *h), offset
+	b.startBlock(h.last)
+}
+
+// sync writes the open block and makes the file durable.
+func (b *builder) sync() {
+	if b.writeBlock(nil); b.unsynced {
+		b.unsynced = false
+		b.err = errors.Join(b.err, b.file.Sync(), b.j.fs.SyncDir(b.j.dir))
+	}
+}
+
+// snapshot describes all complete records, or returns nil if there are none.
+func (b *builder) snapshot(withTail bool) *segment {
+	s := b.written
+	if s.index != nil {
+		s.index = new(*s.index)
+	}
+	if withTail && len(b.records) > 0 {
+		h := b.header
+		h.values.size = uint32(len(b.values))
+		s.headers, s.tail = append(slices.Clone(s.headers), h), &[2][]byte{slices.Clone(b.records), append([]byte{}, b.values...)}
+	}
+	if len(s.headers) == 0 {
+		return nil
+	}
+	s.summarize(s.headers)
+	return &s
+}
+
+// finish seals and closes the file. It returns the segment, which is nil if it has no complete record, and the first
+// error. After an error, the segment can lack the newest records and its footer.
+func (b *builder) finish() (*segment, error) {
+	b.writeBlock(nil)
+	w := &b.written
+	for n := len(w.headers); n > 0 && w.headers[n-1].prev == w.headers[n-1].last; n-- {
+		w.headers, w.size = w.headers[:n-1], w.headers[n-1].offset
+	}
+	s := b.snapshot(false)
+	if s == nil {
+		return nil, errors.Join(b.err, b.file.Close(), b.j.fs.Remove(b.j.path(w.name)))
+	}
+	// The blocks must be durable before the footer, because a sealed segment is not verified at the start.
+	err := errors.Join(b.file.Truncate(w.size), b.file.Sync(), b.j.fs.SyncDir(b.j.dir))
+	if err == nil {
+		err = b.writeFooter(s)
+	}
+	return s, errors.Join(b.err, err, b.file.Close())
+}
+
+func (b *builder) writeFooter(s *segment) error {
+	footer := make([]byte, 0, len(s.headers)*headerSize)
+	for i := range s.headers {
+		footer = s.headers[i].append(footer, s.id)
+	}
+	if s.index != nil {
+		footer = s.index.append(footer)
+	}
+	indexSize, trailer, le := len(footer)-len(s.headers)*headerSize, len(footer), binary.LittleEndian
+	footer = le.AppendUint32(le.AppendUint32(le.AppendUint64(footer, uint64(s.size)), uint32(len(s.headers))), uint32(indexSize))
+	footer = append(le.AppendUint32(footer, checksum(s.id, footer[trailer:])), trailerMagic...)
+	if _, err := b.file.WriteAt(footer, s.size); err != nil {
+		return errors.Join(err, b.file.Truncate(s.size))
+	}
+	s.footer, s.indexSize, s.blocks = s.size, int64(indexSize), len(s.headers)
+	s.size, s.headers, s.index = s.size+int64(len(footer)), nil, nil
+	return nil
+}

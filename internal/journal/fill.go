@@ -1,0 +1,208 @@
+package journal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Peer is the journal of another member. [Journal] implements it.
+type Peer interface {
+	// List returns the segments that contain some of the requested records.
+	List(ctx context.Context, r ListRequest) (Listing, error)
+	// ReadFile returns up to [ChunkBytes] of a listed segment.
+	ReadFile(ctx context.Context, name string, offset int64) ([]byte, error)
+}
+
+// ChunkBytes is the size of the pieces in which segments are copied.
+const ChunkBytes = 512 << 10
+
+// maxListed is the maximum number of files in a [Listing].
+const maxListed = 256
+
+// ListRequest selects the records from After+1 to Last. Members send it as JSON.
+type ListRequest struct {
+	ID     uint64         `json:"id,string"`
+	Series machine.Series `json:"series"`
+	After  uint64         `json:"after"`
+	Last   uint64         `json:"last"`
+}
+
+// Listing is the response to a [ListRequest]. Members send it as JSON.
+type Listing struct {
+	// Files is sorted, newest first.
+	Files []File `json:"files"`
+	// Purged is the number of purges that the files include.
+	Purged uint64 `json:"purged"`
+	// Expired is the number of the newest record that the limits for age and size have removed.
+	Expired uint64 `json:"expired"`
+}
+
+// File is a segment with the records from After+1 to Last.
+type File struct {
+	Name  string `json:"name"`
+	Size  int64  `json:"size"`
+	After uint64 `json:"after"`
+	Last  uint64 `json:"last"`
+}
+
+// List implements [Peer].
+func (j *Journal) List(_ context.Context, r ListRequest) (Listing, error) {
+	j.Flush()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.closed || r.ID != j.progress.ID || r.Series >= machine.SeriesCount {
+		return Listing{}, kv.Errorf(kv.FailedPrecondition, "this member does not have the history %x", r.ID)
+	}
+	l := Listing{Purged: j.progress.Purged, Expired: j.progress.Expired[r.Series].Seq}
+	for _, g := range slices.Backward(j.series[r.Series].all(false)) {
+		if g.prev.Seq < r.Last && r.After < g.last.Seq && len(l.Files) < maxListed {
+			l.Files = append(l.Files, File{Name: g.name, Size: g.size, After: g.prev.Seq, Last: g.last.Seq})
+		}
+	}
+	return l, nil
+}
+
+// ReadFile implements [Peer].
+func (j *Journal) ReadFile(_ context.Context, name string, offset int64) ([]byte, error) {
+	if _, _, _, ok := parseSegmentName(name); !ok || offset < 0 {
+		return nil, kv.Errorf(kv.InvalidArgument, "invalid position %d in the journal file %q", offset, name)
+	}
+	f, err := j.fs.OpenFile(j.path(name), os.O_RDONLY)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data := make([]byte, ChunkBytes)
+	n, err := f.ReadAt(data, offset)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return data[:n], err
+}
+
+// Fill copies missing records from peers, newest first, and reports whether it has copied any. It returns after
+// a few files, so that the caller can apply the limits in between. It must not be called during a replay.
+func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
+	s, err := j.snapshot()
+	if err != nil {
+		return false
+	}
+	for _, series := range [...]machine.Series{machine.Main, machine.Admin, machine.Busy} {
+		for _, g := range slices.Backward(s.gaps) {
+			if g.series == series && !g.expired && ctx.Err() == nil && j.fillGap(ctx, s.History, g, peers) {
+				copied = true
+				break
+			}
+		}
+	}
+	return copied
+}
+
+// fillGap copies the records of one file.
+func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers []Peer) (copied bool) {
+	expired, uncertain := false, false
+	for _, p := range peers {
+		l, err := p.List(ctx, ListRequest{ID: h.ID, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
+		if _, complete := h.PurgesAfter(l.Purged); err != nil || !complete {
+			uncertain = true
+			continue
+		}
+		expired, uncertain = expired || l.Expired >= g.last.Seq, uncertain || len(l.Files) > 0
+		for _, f := range l.Files {
+			if !j.hasRoomFor(f.Size) {
+				return false
+			}
+			n, err := j.copyFile(ctx, p, f, l.Purged, g)
+			if j.copied.Add(n); n > 0 {
+				return true
+			}
+			if err != nil {
+				j.log.Debug("cannot copy a file of the journal from another member", "file", f.Name, "error", err)
+				break
+			}
+		}
+	}
+	if expired && !uncertain {
+		j.markExpired(h.ID, g)
+	}
+	return false
+}
+
+func (j *Journal) hasRoomFor(size int64) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.space.Budget-j.stats.Load().Bytes > 2*size // for the download and the segment
+}
+
+// markExpired records that the other members have removed the records of g, if this member has no older ones.
+func (j *Journal) markExpired(id uint64, g gap) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.closed || id != j.progress.ID || j.progress.Expired[g.series].Seq != g.prev.Seq {
+		return
+	}
+	j.progress.Expired[g.series] = g.last
+	if err := j.saveProgress(); err != nil {
+		j.report("cannot save the state of the journal", err)
+	}
+	j.publishStats()
+}
+
+// copyFile adds the records of the gap g that the file f contains, and returns their number. The file includes
+// the first purged purges.
+func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g gap) (records uint64, err error) {
+	series, id, _, ok := parseSegmentName(f.Name)
+	if !ok || series != g.series {
+		return 0, fmt.Errorf("invalid name %q", f.Name)
+	}
+	const name = "copy" + tempSuffix
+	defer j.remove(name)
+	if err := j.download(ctx, p, f, name); err != nil {
+		return 0, err
+	}
+	j.rewriting.Lock()
+	defer j.rewriting.Unlock()
+	j.mu.Lock()
+	h := j.position.History
+	j.mu.Unlock()
+	purges, complete := h.PurgesAfter(purged)
+	s, err := j.loadSegment(name, id, series)
+	if s == nil || !complete || id != h.ID {
+		return 0, err
+	}
+	parts, err := j.rewrite(s, g.prev.Seq, g.last.Seq, purges)
+	if err != nil || !j.replace(nil, parts) {
+		return 0, err
+	}
+	for _, part := range parts {
+		records += part.last.Seq - part.prev.Seq
+	}
+	return records, nil
+}
+
+func (j *Journal) download(ctx context.Context, p Peer, f File, name string) error {
+	if err := j.fs.MkdirAll(j.dir); err != nil {
+		return err
+	}
+	out, err := j.fs.OpenFile(j.path(name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
+	if err != nil {
+		return err
+	}
+	for offset := int64(0); offset < f.Size && err == nil; {
+		var data []byte
+		if data, err = p.ReadFile(ctx, f.Name, offset); len(data) == 0 {
+			break
+		}
+		data = data[:min(int64(len(data)), f.Size-offset)]
+		_, err = out.WriteAt(data, offset)
+		offset += int64(len(data))
+	}
+	return errors.Join(err, out.Close())
+}

@@ -1,0 +1,66 @@
+package journal
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+)
+
+// The index of a segment finds the blocks that can contain a key. The CRC32C of the key selects a bucket with
+// its lowest 6 bits. An entry consists of its highest 20 bits and the number of the block.
+const (
+	indexBuckets = 64
+	blockBits    = 12
+	// A segment ends at the next record if it has maxBlocks blocks or maxEntries entries. If a single record needs
+	// more than 4,096 blocks or four times these entries, the segment has no index.
+	maxBlocks  = 3500
+	maxEntries = 200_000
+	// directorySize is the size of the end position and the checksum of all buckets.
+	directorySize = 8 * indexBuckets
+)
+
+// index contains the encoded entries of each bucket. It only grows, so a copy is a consistent snapshot.
+type index struct {
+	buckets [indexBuckets][]byte
+	entries int
+}
+
+func hashKey(key []byte) (bucket int, high uint32) {
+	sum := crc32.Checksum(key, castagnoli)
+	return int(sum % indexBuckets), sum >> blockBits << blockBits
+}
+
+// add returns false if the index is full.
+func (x *index) add(key []byte, block int) bool {
+	if block >= 1<<blockBits || x.entries >= 4*maxEntries {
+		return false
+	}
+	i, high := hashKey(key)
+	entry, bucket := high|uint32(block), x.buckets[i]
+	if len(bucket) == 0 || binary.LittleEndian.Uint32(bucket[len(bucket)-4:]) != entry {
+		x.buckets[i] = binary.LittleEndian.AppendUint32(bucket, entry)
+		x.entries++
+	}
+	return true
+}
+
+// append appends the buckets and then their directory.
+func (x *index) append(dst []byte) []byte {
+	directory, end := make([]byte, 0, directorySize), 0
+	for _, bucket := range x.buckets {
+		dst, end = append(dst, bucket...), end+len(bucket)
+		directory = binary.LittleEndian.AppendUint32(directory, uint32(end))
+		directory = binary.LittleEndian.AppendUint32(directory, checksum(uint64(end)+1, bucket))
+	}
+	return append(dst, directory...)
+}
+
+// findBlocks returns the numbers of the blocks whose entries have these high bits.
+func findBlocks(bucket []byte, high uint32) map[int]bool {
+	blocks := map[int]bool{}
+	for ; len(bucket) >= 4; bucket = bucket[4:] {
+		if entry := binary.LittleEndian.Uint32(bucket); entry^high < 1<<blockBits {
+			blocks[int(entry^high)] = true
+		}
+	}
+	return blocks
+}

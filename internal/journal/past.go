@@ -1,0 +1,233 @@
+package journal
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// pastKey is what is known about a key at the revision of a [kv.PastRange].
+type pastKey struct {
+	// state is the previous version in the first known change after the revision, or else the version in memory.
+	state version
+	// changed is the revision of that change, or 0.
+	changed kv.Revision
+	omitted kv.Omission
+	// mayBeBusy is true if the change has created a key of the series Busy.
+	mayBeBusy bool
+	// segment and block contain the value, if changed is not 0.
+	segment *segment
+	block   int
+}
+
+// pastRange collects one page.
+type pastRange struct {
+	*kv.PastRange
+	journal *snapshot // nil if the revision is in memory
+	view    machine.View
+	// base is the revision that is read from memory.
+	base kv.Revision
+	keys map[string]*pastKey
+	// next is the first key that the page cannot contain, or nil.
+	next []byte
+
+	result kv.PastRangeResult
+	memory reservation
+}
+
+// RangeAt implements [kv.History.RangeAt]. It reads the oldest revision of the view, and reverts the changes
+// between the requested revision and that one.
+func (j *Journal) RangeAt(ctx context.Context, view machine.View, r *kv.PastRange) (kv.PastRangeResult, error) {
+	if err := view.AuthorizeRange(r.Key, r.End); err != nil {
+		return kv.PastRangeResult{}, err
+	}
+	request := *r
+	request.Revision = cmp.Or(r.Revision, view.Header().Revision)
+	run := func(s *snapshot) (kv.PastRangeResult, error) {
+		p := &pastRange{
+			PastRange: &request, journal: s, view: view, base: max(request.Revision, view.CompactRevision()),
+			keys: map[string]*pastKey{}, memory: reservation{reserve: r.Reserve},
+		}
+		if err := p.collect(ctx); err != nil {
+			return kv.PastRangeResult{}, err
+		}
+		return p.result, nil
+	}
+	if request.Revision >= view.CompactRevision() {
+		return run(nil)
+	}
+	return read(j, run)
+}
+
+func (p *pastRange) collect(ctx context.Context) error {
+	p.result.Header = p.view.Header()
+	limit := pageLimit(p.Limit)
+	inMemory, err := p.view.Range(&kv.Range{
+		Key: p.Key, End: p.End, Revision: p.base, Limit: int64(limit) + 1, KeysOnly: true, NoCount: true,
+	})
+	if err != nil {
+		return err
+	}
+	for _, k := range inMemory.KVs {
+		p.keys[string(k.Key)] = &pastKey{state: version{KeyValue: k}}
+	}
+	p.prune(limit)
+	if p.journal != nil {
+		p.result.Gaps = p.journal.publicGaps(func(g *kv.HistoryGap) bool {
+			return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
+		})
+		if err := cmp.Or(p.findChanges(ctx, machine.Main, limit), p.findChanges(ctx, machine.Busy, limit)); err != nil {
+			return err
+		}
+	}
+	return p.fillPage(p.prune(limit))
+}
+
+// prune removes all keys except the first limit ones, and returns these in order.
+func (p *pastRange) prune(limit int) []string {
+	keys := slices.Sorted(maps.Keys(p.keys))
+	if len(keys) <= limit {
+		return keys
+	}
+	for _, key := range keys[limit:] {
+		delete(p.keys, key)
+	}
+	p.next = []byte(keys[limit])
+	return keys[:limit]
+}
+
+// findChanges finds the first change of each key after the revision.
+func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limit int) error {
+	f := newFilter(p.Key, p.End)
+	f.minRevision, f.maxRevision = p.Revision+1, p.base
+	s := p.journal.scan(ctx, series, f)
+	defer s.close()
+	note := func(_ *block, block, _ int, c *change) error {
+		rev, k := s.record.Mark.Revision, p.keys[string(c.key)]
+		if k == nil {
+			k = new(pastKey)
+			p.keys[string(c.key)] = k
+		} else if k.changed != 0 && k.changed < rev {
+			return nil
+		}
+		*k = pastKey{c.prev, rev, omission(p.journal.purges, rev, c), machine.MayBeBusy(&c.now.KeyValue), s.reader.segment, block}
+		if k.state.Key = nil; len(p.keys) > 2*limit {
+			p.prune(limit)
+			f.end = p.next
+		}
+		return nil
+	}
+	if p.next != nil {
+		f.end = p.next
+	}
+	for {
+		if err := s.next(); err != nil || s.record == nil {
+			return err
+		}
+		if !f.hasRecord(&s.record.Mark) {
+			continue
+		}
+		if err := s.changes(0, note); err != nil {
+			return err
+		}
+	}
+}
+
+// unknown returns the reason why the state of a key at the revision is unknown, or 0.
+func (p *pastRange) unknown(k *pastKey) kv.Omission {
+	switch {
+	case k.state.Version == 0: // created later, but a gap can hide that it had been deleted before
+		for _, g := range p.result.Gaps {
+			if g.From < k.changed && (g.Series != kv.SeriesBusy || k.mayBeBusy) {
+				return kv.ValueInGap
+			}
+		}
+		return 0
+	case k.state.ModRevision > p.Revision:
+		return kv.ValueInGap
+	case p.KeysOnly:
+		return 0
+	}
+	return k.omitted
+}
+
+// fillPage adds keys to the result until it is full.
+func (p *pastRange) fillPage(keys []string) error {
+	var stored []*pastKey // with a value in the journal
+	for _, name := range keys {
+		k, key := p.keys[name], []byte(name)
+		if p.memory.payload >= kv.HistoryPageBytes {
+			p.next = key
+			break
+		}
+		size := len(key)
+		switch reason := p.unknown(k); {
+		case reason != 0:
+			p.result.Unknown = append(p.result.Unknown, kv.UnknownKey{Key: key, Reason: reason})
+		case k.state.Version == 0:
+			continue
+		case p.KeysOnly:
+			k.state.Key = key
+		case k.changed != 0:
+			k.state.Key, stored, size = key, append(stored, k), size+k.state.size
+		default:
+			found, err := p.view.Range(&kv.Range{Key: key, Revision: p.base})
+			if err != nil {
+				return err
+			}
+			k.state.KeyValue, size = found.KVs[0], size+len(found.KVs[0].Value)
+		}
+		if err := p.memory.add(size); err != nil {
+			return err
+		}
+	}
+	if err := p.loadValues(stored); err != nil {
+		return err
+	}
+	for _, name := range keys {
+		if k := p.keys[name]; (p.next == nil || name < string(p.next)) && k.state.Version != 0 && p.unknown(k) == 0 {
+			p.result.KVs = append(p.result.KVs, k.state.KeyValue)
+		}
+	}
+	p.result.Next = p.next
+	return nil
+}
+
+// loadValues reads the values of keys from the journal. It reads each block once.
+func (p *pastRange) loadValues(keys []*pastKey) (err error) {
+	slices.SortFunc(keys, func(a, b *pastKey) int {
+		return cmp.Or(cmp.Compare(a.segment.name, b.segment.name), cmp.Compare(a.block, b.block))
+	})
+	var r *reader
+	var b block
+	defer func() {
+		if r != nil {
+			r.close()
+		}
+	}()
+	for _, k := range keys {
+		if r == nil || r.segment != k.segment {
+			if r != nil {
+				r.close()
+			}
+			if r, err = p.journal.j.openReader(k.segment); err != nil {
+				return err
+			}
+			if err := r.loadHeaders(); err != nil {
+				return err
+			}
+		}
+		if h := &r.table[k.block]; b.header != h {
+			b.header, b.values = h, nil
+		}
+		if err := r.loadValues(&b); err != nil {
+			return err
+		}
+		k.state.Value = append([]byte{}, b.value(&k.state)...)
+	}
+	return nil
+}

@@ -1,0 +1,183 @@
+package journal
+
+import (
+	"encoding/binary"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The format of the records of a block. Numbers are varints, and strings have a length and bytes. A record
+// that spans several blocks repeats its head in each.
+//
+//	record  = head (admin | total change… 0)
+//	head    = revision wall time author       differences from the previous record; an empty author repeats the last one
+//	change  = bits (1 byte) key [version] [version]                             before and after the revision
+//	version = revision-mod mod-create version lease expires size
+//
+// The values are in the other part of the block, in the same order.
+const (
+	changeOmitted = 3 // a kv.Omission
+	changePrev    = 1 << 2
+	changeNew     = 1 << 3
+	changeMarker  = 1 << 7
+)
+
+// record is a record, or the part of it that one block contains.
+type record struct {
+	machine.Event
+	total int
+	// before is the number of changes in earlier blocks. open is true if later blocks contain more.
+	before  int
+	open    bool
+	changes []change
+}
+
+// change is the change of one key. The Version of prev or now is 0 if the key did not exist.
+type change struct {
+	key       []byte
+	prev, now version
+	omitted   kv.Omission
+}
+
+// version is a key without its name. A decoded version has no Value, but the position of the value in its block.
+type version struct {
+	kv.KeyValue
+	at, size int
+}
+
+func appendHead(dst []byte, e *machine.Event, author []byte) []byte {
+	dst = binary.AppendUvarint(dst, uint64(e.Mark.Revision-e.Prev.Revision))
+	dst = binary.AppendVarint(dst, e.Mark.Wall-e.Prev.Wall)
+	dst = binary.AppendVarint(dst, int64(e.Mark.Time-e.Prev.Time))
+	return appendBytes(dst, author)
+}
+
+func appendBytes(dst, b []byte) []byte {
+	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)
+}
+
+func appendChange(dst []byte, rev kv.Revision, key []byte, prev, now *kv.KeyValue, omitted kv.Omission) []byte {
+	at := len(dst)
+	dst = appendBytes(append(dst, changeMarker|byte(omitted)), key)
+	for i, k := range [...]*kv.KeyValue{prev, now} {
+		if k.Version == 0 {
+			continue
+		}
+		dst[at] |= changePrev << i
+		size := len(k.Value)
+		if omitted != 0 {
+			size = 0
+		}
+		for _, n := range [...]int64{
+			int64(rev - k.ModRevision), int64(k.ModRevision - k.CreateRevision), k.Version, int64(k.Lease), int64(k.Expires), int64(size),
+		} {
+			dst = binary.AppendUvarint(dst, uint64(n))
+		}
+	}
+	return dst
+}
+
+// decoder decodes the records of a block. After the first error, all results are zero.
+type decoder struct {
+	data   []byte
+	failed bool
+	// values is the position of the next value, and limit the size of all values.
+	values, limit int
+}
+
+func (d *decoder) fail() { d.data, d.failed = nil, true }
+
+func (d *decoder) uint() uint64 {
+	if len(d.data) > 0 && d.data[0] < 0x80 {
+		return uint64(d.byte())
+	}
+	n, width := binary.Uvarint(d.data)
+	if width <= 0 {
+		d.fail()
+		return 0
+	}
+	d.data = d.data[width:]
+	return n
+}
+
+func (d *decoder) int() int64 {
+	n := d.uint()
+	return int64(n>>1) ^ -int64(n&1)
+}
+
+func (d *decoder) byte() (b byte) {
+	if len(d.data) == 0 {
+		d.fail()
+		return 0
+	}
+	b, d.data = d.data[0], d.data[1:]
+	return b
+}
+
+func (d *decoder) bytes() (b []byte) {
+	n := d.uint()
+	if n > uint64(len(d.data)) {
+		d.fail()
+		return nil
+	}
+	b, d.data = d.data[:n:n], d.data[n:]
+	return b
+}
+
+func (d *decoder) version(v *version, key []byte, rev kv.Revision) {
+	v.Key, v.ModRevision = key, rev-kv.Revision(d.uint())
+	v.CreateRevision = v.ModRevision - kv.Revision(d.uint())
+	v.Version, v.Lease, v.Expires = int64(d.uint()), kv.LeaseID(d.uint()), kv.Time(d.uint())
+	size := d.uint()
+	if size > uint64(d.limit-d.values) {
+		d.fail()
+		return
+	}
+	v.at, v.size = d.values, int(size)
+	d.values += v.size
+}
+
+// decode decodes the records of the block b.header. They share the memory of data.
+func (b *block) decode(series machine.Series, data []byte) (ok bool) {
+	h := b.header
+	d := decoder{data: data, limit: int(h.values.size)}
+	b.records, b.changes = b.records[:0], b.changes[:0]
+	e := machine.Event{Series: series, Mark: h.prev}
+	for len(d.data) > 0 {
+		e.Prev = e.Mark
+		e.Mark.Seq++
+		e.Mark.Revision += kv.Revision(d.uint())
+		e.Mark.Wall += d.int()
+		e.Mark.Time += kv.Time(d.int())
+		if author := d.bytes(); len(author) > 0 {
+			e.Author = author
+		}
+		r := record{Event: e, open: e.Mark.Seq > h.last.Seq}
+		if len(b.records) == 0 {
+			r.before = int(h.before)
+		}
+		if series == machine.Admin {
+			r.Admin = d.bytes()
+		} else {
+			r.total, r.changes = int(d.uint()), b.decodeChanges(&d, e.Mark.Revision)
+		}
+		b.records = append(b.records, r)
+	}
+	return !d.failed && len(b.records) > 0 && (h.open() && e.Prev == h.last || !h.open() && e.Mark == h.last)
+}
+
+func (b *block) decodeChanges(d *decoder, rev kv.Revision) []change {
+	start := len(b.changes)
+	for bits := d.byte(); bits != 0; bits = d.byte() {
+		b.changes = append(b.changes, change{key: d.bytes(), omitted: kv.Omission(bits & changeOmitted)})
+		c := &b.changes[len(b.changes)-1]
+		if bits&changePrev != 0 {
+			d.version(&c.prev, c.key, rev)
+		}
+		if bits&changeNew != 0 {
+			d.version(&c.now, c.key, rev)
+		}
+	}
+	return b.changes[start:]
+}

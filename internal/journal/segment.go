@@ -1,0 +1,226 @@
+package journal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// A segment file consists of blocks. When it is sealed, it receives a footer:
+//
+//	footer  = header… [bucket… directory] trailer          a copy of all headers, and the index
+//	trailer = start of the footer u64 | blocks u32 | size of the index u32 | checksum u32 | "CJS1"
+const (
+	trailerMagic = "CJS1"
+	trailerSize  = 24
+)
+
+// segment describes a file with the records from prev.Seq+1 to last.Seq. It is immutable.
+type segment struct {
+	extent
+	id     uint64 // of the history
+	series machine.Series
+	name   string
+	size   int64
+
+	// A sealed segment has its headers and its index on disk, starting at footer.
+	footer, indexSize int64
+	blocks            int
+
+	// Other segments have them in memory. index is nil if there is none. If tail is not nil, it contains the
+	// two parts of the last block, which is not written yet.
+	headers []header
+	index   *index
+	tail    *[2][]byte
+}
+
+func (s *segment) sealed() bool { return s.footer > 0 }
+
+// summarize sets the extent of s from the headers of its blocks.
+func (s *segment) summarize(headers []header) {
+	s.extent = headers[0].extent
+	for i := range headers {
+		s.include(&headers[i].extent)
+	}
+}
+
+// damageError reports a segment whose file is invalid or missing.
+type damageError struct {
+	name  string
+	cause error
+}
+
+func (e *damageError) Error() string {
+	return fmt.Sprintf("the journal file %s is damaged: %v", e.name, e.cause)
+}
+
+var errChecksum = errors.New("wrong checksum or format")
+
+// reader reads one segment.
+type reader struct {
+	*segment
+	file vfs.File
+	// table contains the headers, after the first call of loadHeaders.
+	table []header
+}
+
+// block is a decoded block. Its memory is reused for the next one.
+type block struct {
+	header  *header
+	records []record
+	changes []change
+	// buffers contains the stored and the decompressed records, and then the same for the values.
+	buffers [4][]byte
+	values  []byte
+}
+
+func (j *Journal) path(name string) string { return filepath.Join(j.dir, name) }
+
+func (j *Journal) openReader(s *segment) (*reader, error) {
+	f, err := j.fs.OpenFile(j.path(s.name), os.O_RDONLY)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, &damageError{s.name, err}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &reader{segment: s, file: f, table: s.headers}, nil
+}
+
+func (r *reader) close() { _ = r.file.Close() } // nothing was written
+
+// read reads size bytes into the memory of buf.
+func (r *reader) read(buf []byte, offset, size int64) ([]byte, error) {
+	if offset < 0 || size < 0 || offset+size > r.size {
+		return nil, &damageError{r.name, io.ErrUnexpectedEOF}
+	}
+	buf = slices.Grow(buf[:0], int(size))[:size]
+	n, err := r.file.ReadAt(buf, offset)
+	switch {
+	case n == len(buf):
+		return buf, nil
+	case errors.Is(err, io.EOF) || errors.Is(err, syscall.EIO):
+		return nil, &damageError{r.name, err}
+	}
+	return nil, err
+}
+
+func (r *reader) loadHeaders() error {
+	if r.table != nil {
+		return nil
+	}
+	data, err := r.read(nil, r.footer, int64(r.blocks)*headerSize)
+	if err != nil {
+		return err
+	}
+	table, offset := make([]header, r.blocks), int64(0)
+	for i := range table {
+		h, ok := parseHeader(data[i*headerSize:], r.id, offset)
+		if !ok || i > 0 && !h.follows(&table[i-1]) {
+			return &damageError{r.name, errChecksum}
+		}
+		table[i], offset = h, h.end()
+	}
+	r.table = table
+	return nil
+}
+
+// blocksWith returns the numbers of the blocks that can contain key. It returns nil if the segment has no index.
+func (r *reader) blocksWith(key []byte) (map[int]bool, error) {
+	i, high := hashKey(key)
+	if r.index != nil {
+		return findBlocks(r.index.buckets[i], high), nil
+	}
+	if r.indexSize == 0 {
+		return nil, nil
+	}
+	bucket, err := r.readBucket(i)
+	return findBlocks(bucket, high), err
+}
+
+func (r *reader) readBucket(i int) ([]byte, error) {
+	base := r.footer + int64(r.blocks)*headerSize
+	directory, err := r.read(nil, base+r.indexSize-directorySize, directorySize)
+	if err != nil {
+		return nil, err
+	}
+	start, end := int64(0), int64(binary.LittleEndian.Uint32(directory[8*i:]))
+	if i > 0 {
+		start = int64(binary.LittleEndian.Uint32(directory[8*i-8:]))
+	}
+	bucket, err := r.read(nil, base+start, end-start)
+	if err == nil && checksum(uint64(end)+1, bucket) != binary.LittleEndian.Uint32(directory[8*i+4:]) {
+		return nil, &damageError{r.name, errChecksum}
+	}
+	return bucket, err
+}
+
+// readPart returns the records (which is 0) or the values (1) of a block.
+func (r *reader) readPart(b *block, which int) (data []byte, err error) {
+	h := b.header
+	if r.tail != nil && h == &r.table[len(r.table)-1] {
+		return r.tail[which], nil
+	}
+	p, offset, buffers := h.records, h.offset+headerSize, b.buffers[2*which:]
+	if which == 1 {
+		p, offset = h.values, offset+int64(h.records.stored)
+	}
+	if buffers[0], err = r.read(buffers[0], offset, int64(p.stored)); err != nil {
+		return nil, err
+	}
+	if crc32.Checksum(buffers[0], castagnoli) != p.sum {
+		return nil, &damageError{r.name, errChecksum}
+	}
+	if p.stored == p.size {
+		return buffers[0], nil
+	}
+	if buffers[1], err = inflate(buffers[1], buffers[0], int(p.size)); err != nil {
+		return nil, &damageError{r.name, err}
+	}
+	return buffers[1], nil
+}
+
+// readBlock decodes the records of block i into b.
+func (r *reader) readBlock(b *block, i int) error {
+	b.header, b.values = &r.table[i], nil
+	data, err := r.readPart(b, 0)
+	if err == nil && !b.decode(r.series, data) {
+		return &damageError{r.name, errChecksum}
+	}
+	return err
+}
+
+// loadValues sets b.values.
+func (r *reader) loadValues(b *block) (err error) {
+	if b.values == nil {
+		b.values, err = r.readPart(b, 1)
+	}
+	return err
+}
+
+func (b *block) value(v *version) []byte { return b.values[v.at : v.at+v.size] }
+
+// verifyPart compares the checksum of a part in small steps. It returns the buffer for the next call.
+func (r *reader) verifyPart(buf []byte, offset int64, p part) (_ []byte, err error) {
+	sum := uint32(0)
+	for end := offset + int64(p.stored); offset < end; offset += int64(len(buf)) {
+		if buf, err = r.read(buf, offset, min(end-offset, 4*blockBytes)); err != nil {
+			return nil, err
+		}
+		sum = crc32.Update(sum, castagnoli, buf)
+	}
+	if sum != p.sum {
+		return nil, &damageError{r.name, errChecksum}
+	}
+	return buf, nil
+}

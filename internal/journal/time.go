@@ -1,0 +1,67 @@
+package journal
+
+import (
+	"context"
+	"time"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// RevisionAtTime implements [kv.History.RevisionAtTime], without permissions.
+func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, error) {
+	return read(j, func(s *snapshot) (kv.Revision, error) {
+		f, found := newFilter(nil, nil), kv.Revision(0)
+		if f.maxWall = t.UnixMilli(); f.maxWall >= s.History.Started {
+			found = s.History.Start
+		}
+		for _, g := range s.gaps { // the last record of a gap has a known time
+			if g.series != machine.Admin && g.last.Wall <= f.maxWall {
+				found = max(found, g.last.Revision)
+			}
+		}
+		for _, series := range [...]machine.Series{machine.Main, machine.Busy} {
+			f.minRevision = found
+			m, err := s.newest(ctx, series, f)
+			if err != nil {
+				return 0, err
+			}
+			found = max(found, m.Revision)
+		}
+		if found == 0 {
+			return 0, kv.Errorf(kv.OutOfRange, "%w: it starts at %s, with revision %d",
+				kv.ErrHistoryGap, wallTime(s.History.Started).Format("2006-01-02 15:04:05 MST"), s.History.Start)
+		}
+		for _, g := range s.gaps {
+			if g.series == machine.Main && g.records() > 1 && g.prev.Revision <= found && found < g.last.Revision {
+				return 0, kv.Errorf(kv.OutOfRange, "%w: %v", kv.ErrHistoryGap, g.public())
+			}
+		}
+		return found, nil
+	})
+}
+
+// newest returns the mark of the newest record that f selects, or the zero value.
+func (s *snapshot) newest(ctx context.Context, series machine.Series, f *filter) (machine.Mark, error) {
+	scan := s.scan(ctx, series, f)
+	defer scan.close()
+	for {
+		if err := scan.next(); err != nil || scan.record == nil {
+			return machine.Mark{}, err
+		}
+		if f.hasRecord(&scan.record.Mark) {
+			return scan.record.Mark, nil
+		}
+	}
+}
+
+// Status returns the fields Oldest, Gaps and Journal of the status.
+func (j *Journal) Status() (kv.HistoryStatus, error) {
+	return read(j, func(s *snapshot) (status kv.HistoryStatus, err error) {
+		if list := s.segments[machine.Main]; len(list) > 0 {
+			status.Oldest = wallTime(list[0].minWall)
+		}
+		status.Gaps, status.Journal = s.publicGaps(func(*kv.HistoryGap) bool { return true }), j.Stats()
+		return status, nil
+	})
+}
