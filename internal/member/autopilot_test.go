@@ -204,13 +204,19 @@ func TestAutopilotSettings(t *testing.T) {
 	}
 }
 
-// TestRollingUpgrade upgrades three members, one after the other. The cluster level rises after the last upgrade,
-// and an older program can then neither start nor join.
+// TestRollingUpgrade upgrades three members, one after the other. The cluster level rises when history is
+// enabled, and an older program can then neither start nor join.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 3, fastElections(), withLevel(1))
 	c.openAll()
+	enable := kv.HistoryChange{Enabled: new(true)}
 	for i := range c.nodes {
+		if i == len(c.nodes)-1 {
+			if err := c.nodes[0].History().ChangeHistory(t.Context(), enable); !errors.Is(err, kv.ErrUnsupported) || !strings.Contains(err.Error(), `"n3"`) {
+				t.Errorf("enable history before the last upgrade: %v, want an error that names n3", err)
+			}
+		}
 		c.waitLevel(1)
 		c.close(i)
 		c.open(i, withLevel(2))
@@ -222,6 +228,10 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			return fmt.Errorf("members %+v, want level 2 and version %s for %s", c.nodes[0].machine.Members(), Version, c.name(i))
 		})
+	}
+	c.waitLevel(1)
+	if err := c.nodes[0].History().ChangeHistory(t.Context(), enable); err != nil {
+		t.Fatal(err)
 	}
 	c.waitLevel(2)
 	unknown := func(dst []byte) []byte { return append(dst, 250, 0) }

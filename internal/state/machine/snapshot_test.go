@@ -214,7 +214,7 @@ func TestInvalidSnapshots(t *testing.T) {
 	valid, hash := snapshotOf(t, m.Machine), m.hash()
 
 	newer := bytes.Clone(valid)
-	newer[len(snapshotMagic)]++
+	newer[len(snapshotMagic)] = snapshotVersion + 1
 	wantError(t, "restore a newer format version", m.Restore(bytes.NewReader(newer)), kv.ErrUnsupported)
 	for n := range valid {
 		if err := m.Restore(bytes.NewReader(valid[:n])); err == nil {

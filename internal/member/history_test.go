@@ -1,0 +1,223 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+func withHistory() Option { return func(c *Config) { c.History = true } }
+
+func succeeds[T any](t *testing.T) func(T, error) T {
+	return func(v T, err error) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
+
+func historyOf(ctx context.Context, t *testing.T, n *Node, q kv.HistoryQuery) kv.HistoryPage {
+	t.Helper()
+	return succeeds[kv.HistoryPage](t)(n.History().Records(ctx, q))
+}
+
+func TestHistorySurvivesRestartAndReplacement(t *testing.T) {
+	t.Parallel()
+	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
+	c := newTestCluster(t, 3, fastElections(), withHistory(), SnapshotEvery(16<<10))
+	c.openAll()
+	author := kv.Author{Interface: kv.InterfaceHTTP, Address: netip.MustParseAddr("192.0.2.1"), Name: "alice@laptop", Message: "why"}
+	began := time.Now().Truncate(time.Millisecond)
+	first := ok(c.nodes[1].Put(kv.WithAuthor(ctx, author), "app/a", "secret"))
+	for i := range 30 {
+		ok(c.nodes[i%3].Put(ctx, "app/a", strings.Repeat("x", 2000+i)))
+	}
+	last := ok(c.nodes[0].Put(ctx, "app/a", "last"))
+	succeeds[kv.Header](t)(c.nodes[0].Compact(ctx, last.Revision))
+	want := historyOf(ctx, t, c.nodes[0], kv.HistoryQuery{Key: []byte("app/a")})
+	if r := want.Records[31]; r.Author != author || r.Time.Before(began) || r.Time.After(time.Now()) || len(want.Gaps) > 0 {
+		t.Fatalf("first record %+v and gaps %v, want the author %+v", r, want.Gaps, author)
+	}
+	if got := want.Records[0].Author; got != (kv.Author{Interface: kv.InterfaceEmbedded}) {
+		t.Errorf("author of an embedded put: %+v", got)
+	}
+
+	c.close(1)
+	c.open(1)
+	c.close(2)
+	if err := os.RemoveAll(c.dirs[2]); err != nil {
+		t.Fatal(err)
+	}
+	c.open(2, Rejoin())
+	c.waitFor(func() error {
+		for i, n := range c.nodes {
+			got, err := n.History().Records(ctx, kv.HistoryQuery{Key: []byte("app/a")})
+			if err != nil || len(got.Gaps) > 0 || !reflect.DeepEqual(got.Records, want.Records) {
+				return fmt.Errorf("%s has %d records, the gaps %v and the error %v", c.name(i), len(got.Records), got.Gaps, err)
+			}
+		}
+		return nil
+	})
+	c.waitVoters(0, 1, 2)
+	old := kv.PastRange{Key: []byte("app/a"), Revision: first.Revision}
+	if got, err := c.nodes[2].History().RangeAt(ctx, old); err != nil || len(got.KVs) != 1 || string(got.KVs[0].Value) != "secret" {
+		t.Errorf("compacted revision on the new member: %+v, %v", got, err)
+	}
+	if _, err := c.nodes[2].Range(ctx, kv.Range{Key: old.Key, Revision: old.Revision}); !errors.Is(err, kv.ErrCompacted) {
+		t.Errorf("ordinary read of a compacted revision: %v", err)
+	}
+	audit := historyOf(ctx, t, c.nodes[2], kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Author: "cluster"})
+	if !slices.ContainsFunc(audit.Records, func(r kv.HistoryRecord) bool { return r.Admin.Action == "member remove" && r.Admin.Target == "n3" }) {
+		t.Errorf("the audit lacks the removal of n3: %+v", audit.Records)
+	}
+
+	c.close(2)
+	var purged kv.PurgeResult
+	c.waitFor(func() (err error) { // until the two members have a leader
+		short, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		if purged, err = c.nodes[0].History().Purge(short, old.Key, nil); err == nil && (len(purged.Pending) != 1 || purged.Pending[0].Name != "n3") {
+			return fmt.Errorf("pending members %+v, want n3", purged.Pending)
+		}
+		return err
+	})
+	c.open(2)
+	if got, err := c.nodes[2].History().RangeAt(ctx, old); err != nil || len(got.Unknown) != 1 || got.Unknown[0].Reason != kv.ValuePurged {
+		t.Errorf("purged value on the member that was absent: %+v, %v", got, err)
+	}
+}
+
+func TestHistoryPermissions(t *testing.T) {
+	t.Parallel()
+	ctx, ok := t.Context(), succeeds[kv.Header](t)
+	n := open(t, t.TempDir(), withHistory())
+	h := n.History()
+	ok(n.AddUser(ctx, kv.NewUser{Name: "root", NoPassword: true}))
+	ok(n.GrantRole(ctx, "root", "root"))
+	ok(n.AddUser(ctx, kv.NewUser{Name: "bob", NoPassword: true}))
+	ok(n.AddRole(ctx, "app"))
+	ok(n.GrantPermission(ctx, "app", kv.Permission{Access: kv.ReadWriteAccess, Key: []byte("app/"), End: []byte("app0")}))
+	ok(n.GrantRole(ctx, "bob", "app"))
+	ok(n.EnableAuth(ctx))
+	as := func(user string) context.Context {
+		author := kv.Author{User: "forged", Address: netip.MustParseAddr("::1"), Message: strings.Repeat("ä", kv.MaxAuthorMessage)}
+		return kv.WithAuthor(kv.WithCaller(ctx, kv.Caller{User: user, AuthRevision: n.Auth().Revision}), author)
+	}
+	put := func(key string) kv.Op { return kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: []byte("v")} }
+	succeeds[kv.TxnResult](t)(n.Txn(as("bob"), kv.Txn{Success: []kv.Op{put("app/a")}}))
+	succeeds[kv.TxnResult](t)(n.Txn(as("root"), kv.Txn{Success: []kv.Op{put("app/a"), put("hidden")}}))
+	succeeds[kv.TxnResult](t)(n.Txn(as("root"), kv.Txn{Success: []kv.Op{put("hidden")}}))
+
+	got := historyOf(as("bob"), t, n, kv.HistoryQuery{}).Records
+	if len(got) != 2 || len(got[0].Changes) != 1 || got[0].Total != 2 || got[0].Author.User != "root" || got[0].Author.Address.IsValid() ||
+		got[0].Author.Message != strings.Repeat("ä", kv.MaxAuthorMessage/2) {
+		t.Errorf("records for bob: %+v", got)
+	}
+	if own := historyOf(as("bob"), t, n, kv.HistoryQuery{Own: true}).Records; len(own) != 1 || own[0].Revision != 2 {
+		t.Errorf("own records of bob: %+v", own)
+	}
+	if got := historyOf(as("bob"), t, n, kv.HistoryQuery{Author: "::1"}).Records; len(got) > 0 {
+		t.Errorf("bob can search for addresses: %+v", got)
+	}
+	var audit []string
+	for _, r := range historyOf(as("root"), t, n, kv.HistoryQuery{Audit: true, Limit: 6}).Records {
+		if r.Admin != nil {
+			audit = append(audit, fmt.Sprint(r.Admin.Action, ";", r.Admin.Target, ";", r.Admin.Details))
+		} else {
+			audit = append(audit, fmt.Sprintf("%s %s %v %q", r.Changes[0].Key, r.Author.User, r.Author.Address, r.Changes[0].New.Value))
+		}
+	}
+	want := []string{`hidden root ::1 ""`, `app/a root ::1 ""`, `app/a bob ::1 ""`, "auth enable;;", `user grant;bob;role "app"`, `role grant;app;readwrite prefix "app/"`}
+	if !slices.Equal(audit, want) {
+		t.Errorf("audit %q, want %q", audit, want)
+	}
+
+	failure := func(_ any, err error) error { return err }
+	for user, want := range map[string]error{"bob": kv.ErrPermissionDenied, "": kv.ErrUserEmpty} {
+		for name, err := range map[string]error{
+			"key":      failure(h.Records(as(user), kv.HistoryQuery{Key: []byte("hidden")})),
+			"range":    failure(h.Records(as(user), kv.HistoryQuery{Key: []byte("app/"), End: []byte("z")})),
+			"audit":    failure(h.Records(as(user), kv.HistoryQuery{Audit: true})),
+			"old keys": failure(h.RangeAt(as(user), kv.PastRange{Key: []byte("hidden"), Revision: 3})),
+			"purge":    failure(h.Purge(as(user), []byte("app/a"), nil)),
+			"settings": h.ChangeHistory(as(user), kv.HistoryChange{Enabled: new(false)}),
+		} {
+			if !errors.Is(err, want) {
+				t.Errorf("%s as %q: %v, want %v", name, user, err, want)
+			}
+		}
+	}
+	for name, err := range map[string]error{
+		"all keys": failure(h.Records(as(""), kv.HistoryQuery{})),
+		"time":     failure(h.RevisionAtTime(as(""), time.Now())),
+		"status":   failure(h.HistoryStatus(as(""))),
+	} {
+		if !errors.Is(err, kv.ErrUserEmpty) {
+			t.Errorf("%s without a user: %v", name, err)
+		}
+	}
+}
+
+func TestHistoryIsOffUntilEnabled(t *testing.T) {
+	t.Parallel()
+	ctx, dir := t.Context(), t.TempDir()
+	if err := open(t, dir).Close(); err != nil {
+		t.Fatal(err)
+	}
+	n := open(t, dir, withHistory()) // the cluster exists already
+	h := n.History()
+	_, recordsErr := h.Records(ctx, kv.HistoryQuery{})
+	_, purgeErr := h.Purge(ctx, []byte("a"), nil)
+	for _, err := range []error{recordsErr, purgeErr, h.ChangeHistory(ctx, kv.HistoryChange{MaxAge: new(time.Hour)})} {
+		if !errors.Is(err, kv.ErrHistoryDisabled) {
+			t.Errorf("got %v, want %v", err, kv.ErrHistoryDisabled)
+		}
+	}
+	err := h.ChangeHistory(ctx, kv.HistoryChange{Enabled: new(true), MaxBytes: new(int64(1))})
+	if level := n.Status().ClusterLevel; kv.CodeOf(err) != kv.InvalidArgument || level != 1 {
+		t.Errorf("invalid settings: error %v and cluster level %d", err, level)
+	}
+	if err := h.ChangeHistory(ctx, kv.HistoryChange{Enabled: new(true), AddExclude: []string{"b", "a", "b"}}); err != nil {
+		t.Fatal(err)
+	}
+	status := succeeds[kv.HistoryStatus](t)(h.HistoryStatus(ctx))
+	want := kv.HistorySettings{Enabled: true, MaxAge: kv.DefaultHistoryAge, MaxBytes: kv.DefaultHistoryBytes, Exclude: []string{"a", "b"}}
+	if !reflect.DeepEqual(status.HistorySettings, want) || status.Started.IsZero() || n.Status().ClusterLevel != 2 {
+		t.Errorf("status %+v, want %+v at level 2", status, want)
+	}
+	succeeds[kv.PutResult](t)(n.Put(ctx, "temporary", "", kv.WithTTL(time.Millisecond)))
+	for batch, err := range n.Watch(ctx, kv.WatchRequest{Key: []byte("temporary"), Start: 2, NoPut: true}) {
+		if err != nil || len(batch.Events) > 0 {
+			break
+		}
+	}
+	if r := historyOf(ctx, t, n, kv.HistoryQuery{}).Records[0]; r.Author.Interface != kv.InterfaceCluster || r.Changes[0].New != nil {
+		t.Errorf("record of the expiry: %+v", r)
+	}
+}
+
+func TestNewClusterNeedsAllMembersForHistory(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 2, fastElections(), withHistory(), func(c *Config) {
+		if c.Name == "n2" {
+			c.Hooks.Level = 1
+		}
+	})
+	c.openAll()
+	for _, n := range c.nodes {
+		if n.machine.History().Enabled || n.machine.ClusterLevel() != 1 {
+			t.Errorf("%s has history or level %d, although a member has level 1", n.Name(), n.machine.ClusterLevel())
+		}
+	}
+}
