@@ -1,0 +1,165 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Operation is a kind of request that can be measured.
+type Operation struct {
+	Name, Help string
+	// prepare returns the call, and a function that releases what it needs. end can be nil, and is also valid with an error.
+	prepare func(ctx context.Context, d *Data, clients int) (call Call, end func() error, err error)
+}
+
+// Operations returns all operations.
+func Operations() []Operation {
+	return []Operation{
+		{"put", "overwrite a key", onKeys((*Data).put)},
+		{"get", "read a key at the level strong (linearizable)", onKeys(getAt(kv.Strong))},
+		{"get-leader", "read a key at the level leader", onKeys(getAt(kv.Leader))},
+		{"get-eventual", "read a key at the level eventual", onKeys(getAt(kv.Eventual))},
+		{"txn", "compare the version of a key, and overwrite the key", onKeys((*Data).txn)},
+		{"range", fmt.Sprintf("read %d consecutive keys", RangeKeys), onKeys((*Data).list)},
+		{"watch", "overwrite a key, and wait until all watches have the event", prepareWatches},
+		{"renew", "renew a lease", prepareLeases},
+	}
+}
+
+// RangeKeys is the number of keys that the operation range reads, if that many exist.
+const RangeKeys = 100
+
+// setupWorkers is the number of concurrent calls that create or remove data.
+const setupWorkers = 64
+
+// Data describes the keys of a benchmark in one store.
+type Data struct {
+	// Stores contains connections to the same cluster. The clients are distributed over them.
+	Stores []kv.Store
+	// Prefix is the beginning of all keys. Nothing else may use it.
+	Prefix string
+	Keys   int
+	Value  []byte
+	// Watches is the number of watches of the operation watch.
+	Watches int
+
+	filled bool
+}
+
+// Key returns the key with the number n.
+func (d *Data) Key(n int) []byte { return fmt.Appendf(nil, "%s%08d", d.Prefix, n) }
+
+func (d *Data) store(client int) kv.Store { return d.Stores[client%len(d.Stores)] }
+
+// With prepares an operation for a number of clients, and passes its call to run.
+func (d *Data) With(ctx context.Context, op Operation, clients int, run func(Call) (*Result, error)) (r *Result, err error) {
+	call, end, err := op.prepare(ctx, d, clients)
+	if end != nil {
+		defer func() { err = errors.Join(err, end()) }()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return run(call)
+}
+
+// Delete deletes all keys below the prefix.
+func (d *Data) Delete(ctx context.Context) error {
+	_, err := kv.DeleteRange(ctx, d.Stores[0], kv.Op{Kind: kv.OpDelete, Key: []byte(d.Prefix), End: kv.Prefix([]byte(d.Prefix))})
+	return err
+}
+
+// fill writes all keys once, and waits until the members of all connections have them.
+func (d *Data) fill(ctx context.Context) error {
+	if d.filled {
+		return nil
+	}
+	err := ForEach(ctx, d.Keys, setupWorkers, func(n int) error { return d.put(context.WithoutCancel(ctx), d.store(n), n) })
+	if err != nil {
+		return err
+	}
+	err = ForEach(ctx, len(d.Stores), setupWorkers, func(i int) error { return getAt(kv.Strong)(d, ctx, d.Stores[i], 0) })
+	d.filled = err == nil
+	return err
+}
+
+// keyCall makes a request for the key with the number n.
+type keyCall func(d *Data, ctx context.Context, s kv.Store, n int) error
+
+func onKeys(call keyCall) func(context.Context, *Data, int) (Call, func() error, error) {
+	return func(ctx context.Context, d *Data, _ int) (Call, func() error, error) {
+		return func(ctx context.Context, client int, _ int64) error {
+			return call(d, ctx, d.store(client), rand.IntN(d.Keys))
+		}, nil, d.fill(ctx)
+	}
+}
+
+func (d *Data) put(ctx context.Context, s kv.Store, n int) error {
+	_, err := kv.Put(ctx, s, d.Key(n), d.Value)
+	return err
+}
+
+func getAt(level kv.ReadLevel) keyCall {
+	return func(d *Data, ctx context.Context, s kv.Store, n int) error {
+		return d.read(ctx, s, kv.Range{Key: d.Key(n), Level: level}, 1)
+	}
+}
+
+func (d *Data) list(ctx context.Context, s kv.Store, n int) error {
+	keys := min(RangeKeys, d.Keys)
+	first := min(n, d.Keys-keys)
+	return d.read(ctx, s, kv.Range{Key: d.Key(first), End: d.Key(first + keys)}, keys)
+}
+
+// errChanged means that a response does not have the data that the benchmark has written.
+var errChanged = errors.New("another client has changed or deleted the keys of the benchmark")
+
+func (d *Data) read(ctx context.Context, s kv.Store, r kv.Range, keys int) error {
+	res, err := s.Range(ctx, r)
+	if err == nil && (len(res.KVs) != keys || !bytes.Equal(res.KVs[0].Value, d.Value)) {
+		return errChanged
+	}
+	return err
+}
+
+func (d *Data) txn(ctx context.Context, s kv.Store, n int) error {
+	key := d.Key(n)
+	res, err := s.Txn(ctx, kv.Txn{
+		Compare: []kv.Compare{{Key: key, Target: kv.CompareVersion, Relation: kv.Greater}},
+		Success: []kv.Op{{Kind: kv.OpPut, Key: key, Value: d.Value}},
+	})
+	if err == nil && !res.Succeeded {
+		return errChanged
+	}
+	return err
+}
+
+// leaseTTL is long enough that no lease expires while its client waits at a low rate.
+const leaseTTL = 24 * time.Hour
+
+func prepareLeases(ctx context.Context, d *Data, clients int) (Call, func() error, error) {
+	leases, uncanceled := make([]kv.LeaseID, clients), context.WithoutCancel(ctx)
+	err := ForEach(ctx, clients, setupWorkers, func(i int) error {
+		lease, err := d.store(i).Grant(uncanceled, kv.Grant{TTL: leaseTTL})
+		leases[i] = lease.ID
+		return err
+	})
+	renew := func(ctx context.Context, client int, _ int64) error {
+		_, err := d.store(client).KeepAlive(ctx, leases[client])
+		return err
+	}
+	return renew, func() error {
+		return ForEach(uncanceled, clients, setupWorkers, func(i int) (err error) {
+			if leases[i] != 0 {
+				_, err = d.store(i).Revoke(uncanceled, leases[i])
+			}
+			return err
+		})
+	}, err
+}
