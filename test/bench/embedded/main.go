@@ -22,6 +22,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/concord-kv/concord/internal/bench"
 )
 
 // store is a store under test.
@@ -138,7 +140,7 @@ func measure(name, dir string, l load) (float64, error) {
 	if err := w.verify(ctx); err != nil {
 		return 0, err
 	}
-	p50, p99 := w.percentile(0.50), w.percentile(0.99)
+	p50, p99 := w.latency.Quantile(0.50), w.latency.Quantile(0.99)
 	rate := float64(ops) / elapsed.Seconds()
 	fmt.Printf("%-10s %10.0f ops/s  p50 %-10v p99 %-10v  %6.2f µs CPU/op  %5.1f allocs/op\n",
 		name, rate, p50.Round(time.Microsecond), p99.Round(time.Microsecond), float64(cpuPerOp.Nanoseconds())/1e3, allocs)
@@ -147,34 +149,8 @@ func measure(name, dir string, l load) (float64, error) {
 
 // fill writes every key once, so that all measured writes are overwrites.
 func fill(ctx context.Context, s store, l load) error {
-	var next atomic.Int64
-	var group sync.WaitGroup
-	errs := make(chan error, l.writers)
-	for range max(l.writers, 64) {
-		group.Go(func() {
-			value := make([]byte, l.value)
-			for {
-				n := next.Add(1) - 1
-				if n >= int64(l.keys) {
-					return
-				}
-				if err := s.Put(ctx, keyOf(n), value); err != nil {
-					select {
-					case errs <- err:
-					default:
-					}
-					return
-				}
-			}
-		})
-	}
-	group.Wait()
-	select {
-	case err := <-errs:
-		return err
-	default:
-		return nil
-	}
+	value := make([]byte, l.value)
+	return bench.ForEach(ctx, l.keys, max(l.writers, 64), func(n int) error { return s.Put(ctx, keyOf(int64(n)), value) })
 }
 
 func keyOf(n int64) []byte { return fmt.Appendf(nil, "key/%012d", n) }
@@ -185,6 +161,8 @@ type writers struct {
 	store store
 	load  load
 	mine  []writer
+	// latency contains every 16th put.
+	latency bench.Histogram
 }
 
 type writer struct {
@@ -193,7 +171,6 @@ type writer struct {
 	// keys.
 	lastWritten []uint64
 	keys        [][]byte
-	latencies   []time.Duration
 }
 
 // checkedInserts is the number of inserted keys that each writer reads back.
@@ -251,7 +228,7 @@ func (w *writers) write(ctx context.Context, i int, stop *atomic.Bool) (n int64,
 			return n, err
 		}
 		if n%16 == 0 {
-			me.latencies = append(me.latencies, time.Since(start))
+			w.latency.Record(time.Since(start))
 		}
 		if slot >= 0 {
 			me.lastWritten[slot] = uint64(n) + 1
@@ -294,18 +271,6 @@ func (w *writers) verify(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-func (w *writers) percentile(p float64) time.Duration {
-	var all []time.Duration
-	for i := range w.mine {
-		all = append(all, w.mine[i].latencies...)
-	}
-	if len(all) == 0 {
-		return 0
-	}
-	slices.Sort(all)
-	return all[int(p*float64(len(all)-1))]
 }
 
 func mallocs() uint64 {

@@ -23,6 +23,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/bench"
 	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
 )
@@ -39,6 +41,9 @@ type servers struct {
 	tls       *tls.Config
 	conns     []*clientv3.Client
 	login     login
+	// own and ownClients are set by the first measurement with Concord's Go client.
+	own        *bench.Data
+	ownClients []*client.Client
 	// The function telemetry stops the collection of the members' traces and metrics. It is nil if
 	// the benchmark does not collect them.
 	telemetry func()
@@ -222,6 +227,9 @@ func waitForPut(ctx context.Context, client *clientv3.Client) error {
 func (c *servers) stop() {
 	for _, conn := range c.conns {
 		_ = conn.Close() // errors no longer matter after the measurement
+	}
+	for _, own := range c.ownClients {
+		_ = own.Close()
 	}
 	if c.telemetry != nil {
 		c.telemetry()

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/bench"
 )
 
 // fanout describes a load in which many watchers receive every change of one key.
@@ -79,13 +81,9 @@ func (f fanout) measure(ctx context.Context, c *servers, receivers []*eventCount
 	start := time.Now()
 	var all sync.WaitGroup
 	errs := make(chan error, len(receivers)+f.puts)
-	took := make([][]time.Duration, len(receivers))
-	for i, r := range receivers {
-		all.Go(func() {
-			var err error
-			took[i], err = r.receive(f.puts * watchesPerStream)
-			errs <- err
-		})
+	m := measurement{Result: new(bench.Result)}
+	for _, r := range receivers {
+		all.Go(func() { errs <- r.receive(f.puts*watchesPerStream, &m.Latency) })
 	}
 	for i := range f.puts {
 		all.Go(func() {
@@ -108,12 +106,9 @@ func (f fanout) measure(ctx context.Context, c *servers, receivers []*eventCount
 		}
 	}
 	all.Wait()
-	m := measurement{elapsed: time.Since(start)}
+	m.Elapsed = time.Since(start)
 	after, err := c.cpu()
 	m.cpu = after - before
-	for _, t := range took {
-		m.took = append(m.took, t...)
-	}
 	return m, err
 }
 
@@ -150,14 +145,14 @@ func openCounter(ctx context.Context, c *servers, n int) (*eventCounter, error) 
 	return &eventCounter{stream, map[int64]int64{}}, nil
 }
 
-// receive waits for n events and returns the latency of each event. It returns an error if an event is missing
+// receive waits for n events and records the latency of each event. It returns an error if an event is missing
 // or arrives twice.
-func (e *eventCounter) receive(n int) (took []time.Duration, err error) {
-	took = make([]time.Duration, 0, n)
-	for data := []byte(nil); len(took) < n; {
+func (e *eventCounter) receive(n int, latency *bench.Histogram) error {
+	for data := []byte(nil); n > 0; {
 		if err := e.stream.RecvMsg(&data); err != nil {
-			return nil, err
+			return err
 		}
+		var err error
 		now, watch := time.Now().UnixNano(), int64(0)
 		eachField(data, func(num protowire.Number, value []byte, number uint64) {
 			switch num {
@@ -169,14 +164,15 @@ func (e *eventCounter) receive(n int) (took []time.Duration, err error) {
 					err = fmt.Errorf("watch %d received revision %d after %d", watch, revision, last)
 				}
 				e.revisions[watch] = revision
-				took = append(took, time.Duration(now-put))
+				latency.Record(time.Duration(now - put))
+				n--
 			}
 		})
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return took, nil
+	return nil
 }
 
 // parseEvent returns the revision of an encoded watch event and the start time of its put.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,27 +10,41 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/bench"
 )
 
 // measurement contains the results of a load.
 type measurement struct {
-	took    []time.Duration // latency of each operation
-	elapsed time.Duration
-	cpu     time.Duration // CPU time of all servers
+	*bench.Result
+	cpu time.Duration // CPU time of all servers
 }
 
-// add adds the results of a later measurement.
+// add adds the results of a later measurement. more can be empty.
 func (m *measurement) add(more measurement) {
-	m.took = append(m.took, more.took...)
-	m.elapsed += more.elapsed
-	m.cpu += more.cpu
+	if m.Result == nil {
+		*m = more
+	} else if more.Result != nil {
+		m.Add(more.Result)
+		m.cpu += more.cpu
+	}
+}
+
+// timed calls run, and adds the CPU time of the servers to its result.
+func (c *servers) timed(run func() (*bench.Result, error)) (measurement, error) {
+	before, err := c.cpu()
+	if err != nil {
+		return measurement{}, err
+	}
+	r, err := run()
+	after, cpuErr := c.cpu()
+	return measurement{r, after - before}, errors.Join(err, cpuErr)
 }
 
 // result is the result of one round.
@@ -40,12 +55,8 @@ type result struct {
 }
 
 func (m *measurement) result() result {
-	slices.Sort(m.took)
-	n := len(m.took)
 	return result{
-		rate: float64(n) / m.elapsed.Seconds(),
-		cpu:  m.cpu.Seconds() * 1e6 / float64(n),
-		p50:  m.took[n/2], p99: m.took[n*99/100],
+		rate: m.Rate(), cpu: m.cpu.Seconds() * 1e6 / float64(m.Latency.Count()), p50: m.Latency.Quantile(0.5), p99: m.Latency.Quantile(0.99),
 	}
 }
 
@@ -159,6 +170,9 @@ func (s *settings) measure(ctx context.Context, c *servers, op string, l load, d
 	if measure, ok := lockOperations[op]; ok {
 		return measure(ctx, c, l, duration)
 	}
+	if hasSuffix(c.name, withOwnClient) {
+		return s.measureOwnClient(ctx, c, op, l, duration)
+	}
 	do, ok := operations[op]
 	if !ok {
 		return measurement{}, fmt.Errorf("unknown operation %q; use %s or stream", op, strings.Join(opNames(), ", "))
@@ -176,37 +190,43 @@ func (s *settings) measure(ctx context.Context, c *servers, op string, l load, d
 	if l.conns == 1 && len(c.conns) >= len(c.endpoints) { // the same role in all stores: a follower needs more messages
 		conns = c.conns[max(c.leader(ctx), 0):][:1]
 	}
-	before, err := c.cpu()
-	if err != nil {
-		return measurement{}, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, duration+time.Minute)
-	defer cancel()
-	all := make([][]time.Duration, l.callers)
-	start := time.Now()
-	deadline := start.Add(duration)
-	err = runAll(l.callers, func(i int) error {
-		random := rand.New(rand.NewPCG(uint64(i), 1))
-		for {
-			began := time.Now()
-			if began.After(deadline) {
-				return nil
-			}
-			if err := do(ctx, conns[i%l.conns], s.keyOf(random.IntN(s.keys)), value); err != nil {
-				return err
-			}
-			all[i] = append(all[i], time.Since(began))
-		}
+	return c.timed(func() (*bench.Result, error) {
+		return bench.Load{Clients: l.callers, Duration: duration}.Run(ctx, func(ctx context.Context, i int, _ int64) error {
+			return do(ctx, conns[i%l.conns], s.keyOf(rand.IntN(s.keys)), value)
+		})
 	})
-	elapsed := time.Since(start)
-	if err != nil {
-		return measurement{}, err
+}
+
+// measureOwnClient measures an operation of 'concord bench' with Concord's Go client. The callers share one client
+// per member, or the client of the leader if the load has one connection.
+func (s *settings) measureOwnClient(ctx context.Context, c *servers, op string, l load, duration time.Duration) (m measurement, err error) {
+	i := slices.IndexFunc(bench.Operations(), func(o bench.Operation) bool { return o.Name == op })
+	if i < 0 {
+		return m, fmt.Errorf("'concord bench' has no operation %q", op)
 	}
-	after, err := c.cpu()
-	if err != nil {
-		return measurement{}, err
+	if c.own == nil {
+		c.own = &bench.Data{Prefix: "own/", Keys: s.keys, Value: bytes.Repeat([]byte("v"), s.value), Watches: 1}
+		for _, endpoint := range c.endpoints {
+			own, err := client.New(client.Config{Endpoints: []string{endpoint}, TLS: c.tls, Timeout: time.Minute})
+			if err != nil {
+				return m, err
+			}
+			c.ownClients = append(c.ownClients, own)
+		}
 	}
-	return measurement{slices.Concat(all...), elapsed, after - before}, nil
+	c.own.Stores = nil
+	for member, own := range c.ownClients {
+		if l.conns > 1 || member == max(c.leader(ctx), 0) {
+			c.own.Stores = append(c.own.Stores, own)
+		}
+	}
+	_, err = c.own.With(ctx, bench.Operations()[i], l.callers, func(call bench.Call) (*bench.Result, error) {
+		m, err = c.timed(func() (*bench.Result, error) {
+			return bench.Load{Clients: l.callers, Duration: duration}.Run(ctx, call)
+		})
+		return m.Result, err
+	})
+	return m, err
 }
 
 // fill writes the keys that do not exist yet.
@@ -218,17 +238,9 @@ func (s *settings) fill(ctx context.Context, c *servers, keys int) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	value := strings.Repeat("v", s.value)
-	var next atomic.Int64
-	err = runAll(200, func(i int) error {
-		for {
-			n := int(next.Add(1) - 1)
-			if n >= keys-1 {
-				return nil
-			}
-			if _, err := c.conns[i%len(c.conns)].Put(ctx, s.keyOf(n), value); err != nil {
-				return err
-			}
-		}
+	err = forEach(keys-1, func(n int) error {
+		_, err := c.conns[n%len(c.conns)].Put(ctx, s.keyOf(n), value)
+		return err
 	})
 	if err != nil {
 		return err
@@ -237,15 +249,12 @@ func (s *settings) fill(ctx context.Context, c *servers, keys int) error {
 	return err
 }
 
-// runAll calls the function do in n goroutines and joins the errors.
-func runAll(n int, do func(i int) error) error {
-	errs := make([]error, n)
-	var group sync.WaitGroup
-	for i := range n {
-		group.Go(func() { errs[i] = do(i) })
-	}
-	group.Wait()
-	return errors.Join(errs...)
+// runAll calls do in n goroutines.
+func runAll(n int, do func(i int) error) error { return bench.ForEach(context.Background(), n, n, do) }
+
+// forEach calls do for the numbers from 0 to n-1, in 200 goroutines.
+func forEach(n int, do func(i int) error) error {
+	return bench.ForEach(context.Background(), n, 200, do)
 }
 
 // measureRangeStream reads all keys with one RangeStream request. It prints the duration, and the

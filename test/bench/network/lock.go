@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/bench"
 )
 
 // lockFunc acquires a lock and returns the function that releases it.
@@ -107,19 +107,10 @@ func lockPairs(ctx context.Context, c *servers, l load, duration time.Duration) 
 	if err := runAll(l.callers, pair); err != nil {
 		return measurement{}, errors.Join(err, lockers.close())
 	}
-	all := make([][]time.Duration, l.callers)
-	return c.timed(&all, func() error {
-		deadline := time.Now().Add(duration)
-		return runAll(l.callers, func(i int) error {
-			for began := time.Now(); began.Before(deadline); began = time.Now() {
-				if err := pair(i); err != nil {
-					return err
-				}
-				all[i] = append(all[i], time.Since(began))
-			}
-			return nil
-		})
-	}, lockers.close)
+	m, err := c.timed(func() (*bench.Result, error) {
+		return bench.Load{Clients: l.callers, Duration: duration}.Run(ctx, func(_ context.Context, i int, _ int64) error { return pair(i) })
+	})
+	return m, errors.Join(err, lockers.close())
 }
 
 // lockQueue lets many callers wait for one lock that is held, and then releases this lock. Each
@@ -136,14 +127,14 @@ func lockQueue(ctx context.Context, c *servers, l load, _ time.Duration) (measur
 		return measurement{}, errors.Join(err, lockers.close())
 	}
 	var start time.Time
-	all := make([][]time.Duration, l.callers)
+	r := new(bench.Result)
 	var waiting sync.WaitGroup
 	errs := make(chan error, l.callers)
 	for i := range l.callers {
 		waiting.Go(func() {
 			unlock, err := lockers.all[i](ctx, name)
 			if err == nil {
-				all[i] = []time.Duration{time.Since(start)}
+				r.Latency.Record(time.Since(start))
 				err = unlock(ctx)
 			}
 			errs <- err
@@ -156,30 +147,15 @@ func lockQueue(ctx context.Context, c *servers, l load, _ time.Duration) (measur
 		}
 		n = res.Count
 	}
-	return c.timed(&all, func() error {
+	m, err := c.timed(func() (*bench.Result, error) {
 		start = time.Now()
 		err := unlock(ctx)
 		waiting.Wait()
+		r.Elapsed = time.Since(start)
 		for range l.callers {
 			err = errors.Join(err, <-errs)
 		}
-		return err
-	}, lockers.close)
-}
-
-// timed calls do() and measures its duration and the CPU time of the servers. The call do() must
-// store its latencies in *took. After the measurement, timed calls end().
-func (c *servers) timed(took *[][]time.Duration, do, end func() error) (measurement, error) {
-	before, err := c.cpu()
-	if err != nil {
-		return measurement{}, errors.Join(err, end())
-	}
-	start := time.Now()
-	err = do()
-	elapsed := time.Since(start)
-	after, cpuErr := c.cpu()
-	if err := errors.Join(err, cpuErr, end()); err != nil {
-		return measurement{}, err
-	}
-	return measurement{slices.Concat(*took...), elapsed, after - before}, nil
+		return r, err
+	})
+	return m, errors.Join(err, lockers.close())
 }

@@ -22,6 +22,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/concord-kv/concord/internal/bench"
 )
 
 // settings contains the values of the flags.
@@ -50,7 +52,7 @@ func main() {
 	flag.StringVar(&concord, "concord", "concord", "path of the concord program, or a comma-separated list of builds; with -fresh each restart uses the next build, because the position of functions in a program changes the results by about 1 %")
 	flag.StringVar(&etcd, "etcd", "", "path of the etcd program; if empty, etcd is built from its Go module")
 	flag.StringVar(&baseline, "baseline", "", "path of the concord program for the store baseline, or a comma-separated list of builds")
-	flag.StringVar(&stores, "stores", "concord,etcd", "comma-separated list of stores: minimal (a server that stores no keys); concord, etcd, baseline, each also with the suffix -tls, -auth (a user with a password), -token (an access token) or -observed (all metrics are read every 5 s, 1 % of the calls are traced), for example concord-tls; the first store is compared with each other store")
+	flag.StringVar(&stores, "stores", "concord,etcd", "comma-separated list of stores: minimal (a server that stores no keys); concord, etcd, baseline, each also with the suffix -tls, -auth (a user with a password), -token (an access token), -own (Concord's Go client, with one connection per member), -history or -observed (all metrics are read every 5 s, 1 % of the calls are traced), for example concord-tls; the first store is compared with each other store")
 	flag.StringVar(&ops, "ops", "put,get", "comma-separated list of operations: "+strings.Join(opNames(), ", ")+", stream, watchers, leases, fanout, fanout-steady, fanout-large; or one of "+strings.Join(slices.Sorted(maps.Keys(pacedLoads)), ", "))
 	flag.StringVar(&clients, "clients", "1,100,1000", "comma-separated list: numbers of concurrent callers, each measured separately")
 	flag.StringVar(&conns, "conns", "100", "comma-separated list: maximum numbers of connections that the callers share, each measured separately")
@@ -287,8 +289,7 @@ func report(clusters []*servers, results [][]result, what string) {
 // biased: for two equally fast stores, the ratios 2 and 0.5 are equally likely, but their
 // arithmetic mean is above 1.
 func formatRatios(ratios []float64) string {
-	slices.Sort(ratios)
-	n := len(ratios)
+	spread, n := bench.SpreadOf(ratios), len(ratios)
 	interval := ""
 	if n >= 10 {
 		logs := make([]float64, n)
@@ -298,7 +299,7 @@ func formatRatios(ratios []float64) string {
 		mean, half := meanInterval(logs)
 		interval = fmt.Sprintf(", mean %.3f, %.3f to %.3f", math.Exp(mean), math.Exp(mean-half), math.Exp(mean+half))
 	}
-	return fmt.Sprintf("%.2f (rounds %.2f to %.2f%s)", ratios[n/2], ratios[0], ratios[n-1], interval)
+	return fmt.Sprintf("%.2f (rounds %.2f to %.2f%s)", spread.Median, spread.Min, spread.Max, interval)
 }
 
 // meanInterval returns the mean, and half the width of the mean's 95 % confidence interval. It uses
@@ -321,8 +322,7 @@ func median[R any](all []R, of func(R) float64) float64 {
 	for _, r := range all {
 		v = append(v, of(r))
 	}
-	slices.Sort(v)
-	return v[len(v)/2]
+	return bench.SpreadOf(v).Median
 }
 
 func indices(n int) (all []int) {

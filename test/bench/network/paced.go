@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +15,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/concord-kv/concord/internal/bench"
 )
 
 // pacedLoad describes a load with a fixed request rate. Each client sends one request in each
@@ -79,9 +81,9 @@ func (l pacedLoad) measure(ctx context.Context, c *servers, rounds int) (results
 		return nil, err
 	}
 	calls := l.clients * int(pacedRound) / int(pacedPeriod)
-	l.run(ctx, do, 0, calls/2) // warm-up
+	l.run(ctx, do, 0, pacedRound/2) // warm-up
 	for round := range rounds {
-		r, err := l.measureRound(ctx, c, do, calls/2+round*calls, calls)
+		r, err := l.measureRound(ctx, c, do, calls/2+round*calls)
 		if err != nil {
 			return nil, err
 		}
@@ -90,7 +92,7 @@ func (l pacedLoad) measure(ctx context.Context, c *servers, rounds int) (results
 	return results, nil
 }
 
-func (l pacedLoad) measureRound(ctx context.Context, c *servers, do pacedCall, first, calls int) (r pacedResult, err error) {
+func (l pacedLoad) measureRound(ctx context.Context, c *servers, do pacedCall, first int) (r pacedResult, err error) {
 	leader := c.leader(ctx)
 	if leader < 0 {
 		return r, errors.New("no leader")
@@ -102,7 +104,7 @@ func (l pacedLoad) measureRound(ctx context.Context, c *servers, do pacedCall, f
 	if l.killLeader {
 		defer time.AfterFunc(pacedRound/2, c.processes[leader].Kill).Stop()
 	}
-	m, failed, failedAgain := l.run(ctx, do, first, calls)
+	m, failed, failedAgain := l.run(ctx, do, first, pacedRound)
 	after, err := c.memberCPU()
 	if err != nil {
 		return r, err
@@ -110,7 +112,7 @@ func (l pacedLoad) measureRound(ctx context.Context, c *servers, do pacedCall, f
 	for i := range after {
 		m.cpu += after[i] - before[i]
 	}
-	percent := 100 / m.elapsed.Seconds()
+	percent := 100 / m.Elapsed.Seconds()
 	r = pacedResult{m.result(), m.cpu.Seconds() * percent, (after[leader] - before[leader]).Seconds() * percent, failed, failedAgain}
 	if l.killLeader {
 		c.processes[leader].Kill() // waits for the end of the process
@@ -124,42 +126,21 @@ func (l pacedLoad) measureRound(ctx context.Context, c *servers, do pacedCall, f
 
 // run sends requests at a fixed rate. The clients take turns, and the argument first is the index
 // of the client that begins. Each latency is measured from the scheduled start of the request.
-func (l pacedLoad) run(ctx context.Context, do pacedCall, first, calls int) (m measurement, failed, failedAgain int64) {
+func (l pacedLoad) run(ctx context.Context, do pacedCall, first int, d time.Duration) (m measurement, failed, failedAgain int64) {
 	var failures [2]atomic.Int64
-	var all sync.WaitGroup
-	m.took = make([]time.Duration, calls)
-	start := time.Now()
-	due := func(i int) time.Time { return start.Add(pacedPeriod * time.Duration(i) / time.Duration(l.clients)) }
-	send := func(i int) {
+	load := bench.Load{Clients: math.MaxInt, Rate: float64(l.clients) / pacedPeriod.Seconds(), Duration: d}
+	m.Result, _ = load.Run(ctx, func(ctx context.Context, _ int, n int64) error { // no call returns an error
 		for try := range failures {
 			ctx, cancel := context.WithTimeout(ctx, pacedTimeout)
-			err := do(ctx, (first+i)%l.clients)
+			err := do(ctx, (first+int(n))%l.clients)
 			cancel()
 			if err == nil {
 				break
 			}
 			failures[try].Add(1)
 		}
-		m.took[i] = time.Since(due(i))
-	}
-	// Idle goroutines are reused, because growing a new stack takes a tenth of the clients' CPU time.
-	next := make(chan int)
-	for i := range calls {
-		time.Sleep(time.Until(due(i)))
-		select {
-		case next <- i:
-		default:
-			all.Go(func() {
-				send(i)
-				for i := range next {
-					send(i)
-				}
-			})
-		}
-	}
-	close(next)
-	all.Wait()
-	m.elapsed = time.Since(start)
+		return nil
+	})
 	return m, failures[0].Load(), failures[1].Load()
 }
 
@@ -173,19 +154,6 @@ func formatPaced(rounds []pacedResult) string {
 		median(rounds, func(r pacedResult) float64 { return r.busy }), median(rounds, func(r pacedResult) float64 { return r.leaderBusy }),
 		median(rounds, func(r pacedResult) float64 { return r.p50.Seconds() * 1000 }),
 		median(rounds, func(r pacedResult) float64 { return r.p99.Seconds() * 1000 }), failed, again)
-}
-
-// forEach calls do(i) for each i from 0 to n-1. It distributes the calls over 200 goroutines.
-func forEach(n int, do func(i int) error) error {
-	var next atomic.Int64
-	return runAll(200, func(int) error {
-		for i := int(next.Add(1) - 1); i < n; i = int(next.Add(1) - 1) {
-			if err := do(i); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
 }
 
 // dialMany opens n connections, distributed over the members. The connections end with ctx.

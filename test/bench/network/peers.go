@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/concord-kv/concord/internal/bench"
 )
 
 // row is one benchmark in the table that compares Concord with etcd (flag -peers).
@@ -228,6 +230,6 @@ func ratioToEtcd[R any](results [][]R, store int, value func(R) float64) string 
 }
 
 func shortRatio(all []float64) string {
-	slices.Sort(all)
-	return fmt.Sprintf("%.2f (%.2f to %.2f)", all[len(all)/2], all[0], all[len(all)-1])
+	s := bench.SpreadOf(all)
+	return fmt.Sprintf("%.2f (%.2f to %.2f)", s.Median, s.Min, s.Max)
 }

@@ -24,6 +24,7 @@ const (
 	withUser      = "auth"
 	withToken     = "token"
 	withTelemetry = "observed"
+	withOwnClient = "own"
 )
 
 // programOf returns the program of a store.

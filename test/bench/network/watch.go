@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -14,6 +12,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/concord-kv/concord/internal/bench"
 )
 
 const (
@@ -134,7 +134,7 @@ type watchers struct {
 
 	changed, delivered atomic.Int64
 	mu                 sync.Mutex
-	took               []time.Duration
+	latency            bench.Histogram
 	failed             error
 }
 
@@ -238,7 +238,7 @@ func (w *watchers) receive(ctx context.Context, stream pb.Watch_WatchClient) {
 		for _, e := range r.Events {
 			began, err := strconv.ParseInt(string(e.Kv.Value), 10, 64)
 			w.failed = errors.Join(w.failed, err)
-			w.took = append(w.took, time.Since(time.Unix(0, began)))
+			w.latency.Record(time.Since(time.Unix(0, began)))
 			w.delivered.Add(1)
 		}
 		w.mu.Unlock()
@@ -290,7 +290,7 @@ func (w *watchers) change(ctx context.Context, c *servers) error {
 func (w *watchers) reset() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.took = nil
+	w.latency = bench.Histogram{}
 	w.changed.Store(0)
 	w.delivered.Store(0)
 }
@@ -314,12 +314,5 @@ func (w *watchers) waitForEvents(ctx context.Context) error {
 
 // percentile returns the p-th percentile of the event latencies.
 func (w *watchers) percentile(p int) time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.took) == 0 {
-		log.Print("no event arrived")
-		return 0
-	}
-	slices.Sort(w.took)
-	return w.took[len(w.took)*p/100].Round(10 * time.Microsecond)
+	return w.latency.Quantile(float64(p) / 100).Round(10 * time.Microsecond)
 }
