@@ -8,6 +8,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/auth"
 	"github.com/concord-kv/concord/internal/cli/backup"
+	"github.com/concord-kv/concord/internal/cli/benchmark"
 	"github.com/concord-kv/concord/internal/cli/cluster"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/config"
@@ -84,7 +85,7 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 			serve.NewInitCommand, serve.NewJoinCommand,
 			serve.NewServeCommand, serve.NewSecretCommand, serve.NewTLSCommand, serve.NewDevCommand,
 			etcd.NewEtcdCommand, cluster.NewClusterCommand, cluster.NewTopCommand, cluster.NewLogLevelCommand,
-			cluster.NewAlarmCommand, cluster.NewCompactCommand, cluster.NewDefragCommand,
+			cluster.NewAlarmCommand, cluster.NewCompactCommand, cluster.NewDefragCommand, benchmark.NewBenchCommand,
 		}},
 		{"Backup and import:", constructors{backup.NewBackupCommand, backup.NewCheckCommand, backup.NewImportCommand}},
 		{"Authentication and permissions:", constructors{

@@ -57,6 +57,7 @@ var mayImport = map[string]string{
 	"internal/retry":   "kv",
 	"internal/pager":   "kv internal/retry",
 	"internal/follow":  "kv internal/pager internal/retry",
+	"internal/bench":   "kv",
 	"internal/filter":  "kv internal/pager internal/spelling",
 	"internal/migrate": "kv internal/migrate/etcdfile internal/pager internal/retry",
 	"config":           "kv internal/follow internal/retry internal/textfile",
@@ -104,7 +105,7 @@ var mayImport = map[string]string{
 	"internal/setup":      "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile internal/textfile",
 	"internal/certs":      "internal/storage/vfs internal/textfile",
 	"internal/cli": ". kv client coord history service server internal/filter internal/pasttime " +
-		"internal/align internal/api/dnsapi internal/api/wire internal/backup " +
+		"internal/align internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/invitation internal/profile internal/setup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/registry/target internal/retry " +

@@ -74,14 +74,18 @@ func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 
 // Connect returns a client for the profile or the connection flags. The caller must close it.
 func (env *Env) Connect() (*client.Client, error) {
-	cfg, err := env.config()
+	cfg, err := env.ClientConfig()
 	if err != nil {
 		return nil, err
 	}
 	return client.New(cfg)
 }
 
-func (env *Env) config() (cfg client.Config, err error) {
+// ApplyTLSFlags configures TLS in cfg from the flags and variables, without a profile.
+func (env *Env) ApplyTLSFlags(cfg *client.Config) error { return env.clientTLS.apply(cfg) }
+
+// ClientConfig returns the configuration of the client of [Env.Connect].
+func (env *Env) ClientConfig() (cfg client.Config, err error) {
 	p, err := env.Profile()
 	if err != nil {
 		return cfg, err

@@ -1,0 +1,68 @@
+package benchmark
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+const barWidth = 30
+
+// progress draws a progress bar on a terminal, for a number of runs with the same duration.
+type progress struct {
+	runs     int
+	duration time.Duration
+	stop     chan struct{}
+	drawing  sync.WaitGroup
+
+	mu        sync.Mutex
+	done      int // the number of runs before the current one; -1 before the first
+	operation string
+	started   time.Time
+}
+
+func startProgress(stderr io.Writer, runs int, duration time.Duration) *progress {
+	p := &progress{runs: runs, duration: duration, stop: make(chan struct{}), done: -1, operation: "preparing"}
+	if !cmdutil.IsTerminal(stderr) {
+		return p
+	}
+	p.drawing.Go(func() {
+		for tick := time.Tick(200 * time.Millisecond); ; {
+			fmt.Fprint(stderr, "\r", p.line())
+			select {
+			case <-tick:
+			case <-p.stop:
+				fmt.Fprint(stderr, "\r", strings.Repeat(" ", len(p.line())), "\r")
+				return
+			}
+		}
+	})
+	return p
+}
+
+func (p *progress) line() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	share := 0.0
+	if p.done >= 0 {
+		share = (float64(p.done) + min(1, time.Since(p.started).Seconds()/p.duration.Seconds())) / float64(p.runs)
+	}
+	return fmt.Sprintf("[%-*s] %3.0f %%  %-12s", barWidth, strings.Repeat("#", int(share*barWidth)), 100*share, p.operation)
+}
+
+// next records that a run starts.
+func (p *progress) next(operation string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.done, p.operation, p.started = p.done+1, operation, time.Now()
+}
+
+// end erases the bar.
+func (p *progress) end() {
+	close(p.stop)
+	p.drawing.Wait()
+}
