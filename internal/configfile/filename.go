@@ -54,10 +54,19 @@ func fileNames(keys []string) ([]string, error) {
 	return escapedNames(keys, func(name string, _, foldedTwice bool) string { return fileName(name, foldedTwice) })
 }
 
-// localName returns the function that escapes only the names that a program on the system goos cannot receive unchanged.
-func localName(goos string) func(name string, top, foldedTwice bool) string {
+// localNames is like fileNames, but escapes only the names that a program on the system goos cannot receive unchanged.
+func localNames(keys []string, goos string) ([]string, error) {
+	names, err := escapedNames(keys, localName(goos, false))
+	if err != nil { // an escaped name may equal another key
+		return escapedNames(keys, localName(goos, true))
+	}
+	return names, nil
+}
+
+func localName(goos string, escapePercent bool) func(name string, top, foldedTwice bool) string {
 	return func(name string, top, foldedTwice bool) string {
-		special := name == "." || name == ".." || strings.ContainsAny(name, "/\x00") || top && ownName(name)
+		special := name == "." || name == ".." || strings.ContainsAny(name, "/\x00") || top && ownName(name) ||
+			escapePercent && escapedByte.MatchString(name)
 		switch goos {
 		case "windows":
 			special = special || reservedName.MatchString(name) || strings.ContainsAny(name[len(name)-1:], ". ") ||

@@ -152,3 +152,19 @@ func TestFormatOf(t *testing.T) {
 		}
 	}
 }
+
+func TestSelectDocuments(t *testing.T) {
+	for format, input := range map[Format]string{
+		YAML:       "# licence\n---\nn: 1\n---\nspring: {profiles: dev}\nn: 2\n---\nspring.profiles: prod\nn: 3\n",
+		Properties: "# licence\n#---\nn=1\n!---\nspring.profiles=dev\nn=2\n#--- \nspring.profiles=prod\nn=3\n",
+	} {
+		for name, data := range variants(input) {
+			documents, err := ParseDocuments(format, data)
+			for selector, line := range map[Selector]int{"1": 2, "3": 7, "spring.profiles=dev": 4, "spring/profiles=prod": 7, "4": 0, "n=": 0} {
+				if got := selector.Select(documents); err != nil || len(got) != min(1, line) || line > 0 && got[0].Line != line {
+					t.Errorf("%s, %s, %s: got %v, %v; want the document in line %d", format, name, selector, got, err, line)
+				}
+			}
+		}
+	}
+}

@@ -33,7 +33,7 @@ type Files struct {
 
 // Names returns the path of the file for each entry, with slashes, or a [KeyError].
 func (Files) Names(entries []Entry) ([]string, error) {
-	return escapedNames(keysOf(entries), localName(runtime.GOOS))
+	return localNames(keysOf(entries), runtime.GOOS)
 }
 
 // Replace makes the files equal to the entries, and deletes all other files. It replaces one file after

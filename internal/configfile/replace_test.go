@@ -35,12 +35,12 @@ func TestLocalNames(t *testing.T) {
 		{"linux", ".htpasswd aux.conf site:443.conf 100% a~ A a x/.current", ".htpasswd aux.conf site:443.conf 100% a~ A a x/.current"},
 		{"linux", "../up a/./b /etc/passwd .current .concord-run", "%2E%2E/up a/%2E/b %2Fetc/passwd %2Ecurrent %2Econcord-run"},
 		{"linux", "a a/b", "a a%2Fb"},
-		{"linux", "a a/b a%2Fb", `key "a%2Fb": the file name a%2Fb is also the name for "a/b"`},
+		{"linux", "a a/b a%2Fb", "a a%2Fb a%252Fb"},
 		{"darwin", ".htpasswd site:443.conf A a", ".htpasswd site:443.conf %41 a"},
 		{"windows", `.htpasswd aux.conf site:443.conf ..\up`, ".htpasswd %61ux.conf site%3A443.conf %2E.%5Cup"},
 	} {
-		names, err := escapedNames(strings.Fields(c.keys), localName(c.goos))
-		if got := strings.Join(names, " "); got != c.want && (err == nil || err.Error() != c.want) {
+		names, err := localNames(strings.Fields(c.keys), c.goos)
+		if got := strings.Join(names, " "); err != nil || got != c.want {
 			t.Errorf("%s, %s: got %s, %v; want %s", c.goos, c.keys, got, err, c.want)
 		}
 	}

@@ -1,0 +1,191 @@
+package render
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rogpeppe/go-internal/txtar"
+
+	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/service"
+)
+
+func put(t testing.TB, s kv.KV, pairs ...string) {
+	t.Helper()
+	for i := 0; i < len(pairs); i += 2 {
+		if _, err := kv.Put(context.Background(), s, pairs[i], pairs[i+1]); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func exampleStore(t testing.TB) *kvtest.Model {
+	s := kvtest.NewModel(kv.Limits{})
+	const down, zone = `{"state":"down"}`, `"meta":{"zone":"eu.1","rack":"7"}`
+	put(t, s,
+		"site/domain", "example.com", "site/allow", "10.0.0.0/8, 192.168.0.0/16\n",
+		"haproxy/maxconn", "", "haproxy/timeouts/", "", "haproxy/timeouts/connect", "5s", "haproxy/timeouts/client", "30s",
+		"haproxy/timeouts/old/client", "1s", "haproxy/timeouts2", "x",
+		"app/name", "shop <&>", "app/db/", "", "app/db/host", "db1", "app/db/port", "5432", "overrides/db/host", "db2", "overrides/db/pool", "9",
+		"docs/features.yaml", "beta: no\nregions: [eu, us]\nsince: 2026-01-02\n",
+		"docs/pool.json", "\uFEFF{\"databases\": [\"orders\", \"users\"], \"clients\": 2000000}\r\n",
+		"ssh/admins/ann", "a2V5LWEK", "ssh/guests/bob", "a2V5LWI=", "ssh/readme", "x", "/etcd/a", "1", "binary/a", "\xff",
+		service.Prefix+"web/web-1", `{"address":"10.0.0.1","port":80,"tags":["http"],`+zone+`}`,
+		service.Prefix+"web/web-2", `{"address":"10.0.0.2","port":8080,"weight":5,"tags":["http","canary"],`+zone+`}`,
+		service.Prefix+"web/web-3", `{"address":"10.0.0.3","port":80}`, service.Prefix+"web/web-3/health", down,
+		service.Prefix+"api/api-1", `{"address":"10.0.0.1","port":81,"tags":["http"]}`, service.Prefix+"api/api-1/health", down,
+		service.Prefix+"db/db-1", `{"address":"db1.example.com","port":5432,"tags":["primary"]}`,
+	)
+	return s
+}
+
+func renderText(ctx context.Context, s pager.Reader, text string) (string, error) {
+	parsed, err := Parse("t", []byte(text))
+	if err != nil {
+		return "", err
+	}
+	out, err := parsed.Render(ctx, follow.NewSnapshot(s))
+	return string(out), err
+}
+
+func TestExamples(t *testing.T) {
+	t.Setenv("STAGE", "PROD")
+	s := exampleStore(t)
+	files, _ := filepath.Glob("testdata/*.txtar")
+	if len(files) < 10 {
+		t.Fatalf("got %d examples, want at least 10", len(files))
+	}
+	for _, file := range files {
+		archive, err := txtar.ParseFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, want := string(archive.Files[0].Data), string(archive.Files[1].Data)
+		for _, saved := range []string{text, "\uFEFF" + strings.ReplaceAll(text, "\n", "\r\n"), strings.Join(strings.Split(text, ""), "\x00") + "\x00"} {
+			if got, err := renderText(t.Context(), s, saved); err != nil || got != want {
+				t.Errorf("%s: got %v\n%s\nwant\n%s", file, err, got, want)
+			}
+		}
+	}
+}
+
+func TestFunctions(t *testing.T) {
+	s := exampleStore(t)
+	for action, want := range map[string]string{
+		`key "/etcd/a"`: "1", `key "/site/domain"`: "example.com", `key "haproxy/maxconn"`: "", `keyExists ""`: "false",
+		`(index (ls "/etcd") 0).Path`: "/etcd/a", `len (ls "")`: "0", `len (tree "none")`: "0", `len (service "none")`: "0",
+		`len (service "WEB|critical")`: "1", `(index (service "web") 0).ServiceMeta.missing`: "",
+		`5 | subtract 2`: "3", `7 | divide 2`: "3", `7 | divide 2.0`: "3.5", `7 | modulo 4`: "3", `minimum 2 1.5`: "1.5",
+		`loop "2"`: "[0 1]", `parseBool "true\n"`: "true", `parseInt ""`: "0", `parseJSON ""`: "map[]", `parseYAML ""`: "map[]",
+		`parseJSON "[1048576, 0.1, 9007199254740993, 18446744073709551617, 1e999]" | toJSON`: "[1048576,0.1,9007199254740993,18446744073709551617,1e999]",
+		`parseJSON "[1048576]" | toYAML`: "- 1048576", `printf "%.1f" (parseJSON "2")`: "2.0", `eq (parseJSON "2") 2.0`: "true",
+		`parseYAML "{on: 18446744073709551617, b: 'no'}" | toJSON`: `{"b":"no","on":"18446744073709551617"}`,
+		`tree "binary" | explode | toYAML`:                         "a: !!binary /w==", `tree "overrides" | explode | toTOML`: "[db]\nhost = 'db2'\npool = '9'",
+		`in "abc" "b"`: "true", `contains 2 (loop 3)`: "true", `containsAll (split "," "a,b") (split "," "b,c,a")`: "true",
+		`containsAny (split "," "") (loop 1)`: "false", `containsNone (loop 1) (loop 1)`: "false", `containsNotAll (loop 2) (loop 1)`: "true",
+		`"a:1\nb" | splitToMap "\n" ":"`: "map[a:1]", `indent 1 "a\n\nb"`: " a\n\n b", `trim "!" "!a!"`: "a", `regexMatch "^a" "ab"`: "true",
+		`md5sum "a"`: "0cc175b9c0f1b6a831c399e269772661", `base64URLEncode "\xff\xff"`: "__8=", `hostPort "::1" 80`: "[::1]:80",
+		`hmacSHA256Hex "what do ya want for nothing?" "Jefe"`: "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843", // RFC 4231
+	} {
+		if got, err := renderText(t.Context(), s, "{{"+action+"}}"); err != nil || got != want {
+			t.Errorf("%s: got %q, %v; want %q", action, got, err, want)
+		}
+	}
+}
+
+func TestErrors(t *testing.T) {
+	s := exampleStore(t)
+	for action, want := range map[string]string{
+		`key "none"`: `the key "none" does not exist`, `key ""`: "does not exist", `safeLs "ssh/none"`: "contains no keys",
+		`service "web@dc2"`: "no datacenters", `service "web|pasing"`: "invalid state", `service ""`: "invalid service name",
+		`tree "binary" | explode | toJSON`: "not in UTF-8", `tree "binary" | toTOML`: "not in UTF-8", `parseJSON "\"\\ud800\""`: "incomplete character",
+		`parseJSON "1 2"`: "invalid character", `mustEnv "NO_SUCH_VARIABLE"`: "not set",
+		`divide 0 1`: "division by zero", `multiply 4 9223372036854775807`: "more than 64 bits", `add "1" 1`: "parseInt",
+		`loop 1000001`: "1,000,000", `indent 1000000000 "a"`: "MiB",
+		`define "a"}}{{executeTemplate "a"}}{{end}}{{executeTemplate "a"`:                        "nested calls",
+		`scratch.MapSet "m" "a" 1}}{{scratch.MapSet "m" "m" (scratch.Get "m")`:                   "contains itself",
+		`scratch.MapSet "m" "a" 1}}{{scratch.MapSet "m" "a/b" 1}}{{explodeMap (scratch.Get "m")`: "both a value and further levels",
+		`range loop 1001}}{{keyExists (print .)}}{{end`:                                          "more than 1000",
+	} {
+		if got, err := renderText(t.Context(), s, "\n{{"+action+"}}"); got != "" || err == nil || !strings.Contains(err.Error(), want) ||
+			!strings.HasPrefix(err.Error(), "t:2:") {
+			t.Errorf("%s: got %.100q, %.200v; want the line and %q", action, got, err, want)
+		}
+	}
+}
+
+// A failed read is never a missing key or an empty list.
+func TestFailedReads(t *testing.T) {
+	for _, failure := range []error{kv.ErrPermissionDenied, kv.ErrNoLeader} {
+		s := pager.ReaderFunc(func(context.Context, kv.Range) (kv.RangeResult, error) { return kv.RangeResult{}, failure })
+		for _, action := range []string{`key "a"`, `keyExists "/a"`, `keyOrDefault "a" "b"`, `ls "/a"`, `tree "a"`, `service "a"`, `services`} {
+			if got, err := renderText(t.Context(), s, "{{"+action+"}}"); kv.CodeOf(err) != kv.CodeOf(failure) || err == nil {
+				t.Errorf("%s: got %q, %v; want %v", action, got, err, failure)
+			}
+		}
+	}
+}
+
+func TestOneRevision(t *testing.T) {
+	model, version := kvtest.NewModel(kv.Limits{}), 0
+	s := pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+		version++
+		v := fmt.Sprint(version)
+		put(t, model, "a", v, "b/c", v, service.Prefix+"web/1", `{"address":"10.0.0.1","port":`+v+`}`)
+		return model.Range(ctx, r)
+	})
+	got, err := renderText(t.Context(), s, `{{key "a"}} {{range ls "b"}}{{.Value}}{{end}} {{range service "web"}}{{.Port}}{{end}}`)
+	if err != nil || got != "1 1 1" {
+		t.Errorf("got %q, %v; want 1 1 1", got, err)
+	}
+}
+
+// The time alone does not change the output, and a failure of DNS does not remove addresses.
+func TestTimeAndDNS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		parsed, err := Parse("t", []byte(`{{timestamp "04:05"}} {{lookupIP "db"}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, step := range []struct {
+			err  error
+			want string
+		}{
+			{nil, "00:00 [10.0.0.1]"}, {nil, "00:00 [10.0.0.1]"}, {&net.DNSError{IsTimeout: true}, "00:00 [10.0.0.1]"},
+			{&net.DNSError{IsNotFound: true}, "01:30 []"},
+		} {
+			parsed.hosts.resolve = func(context.Context, string, string) ([]netip.Addr, error) {
+				if step.err != nil {
+					return nil, step.err
+				}
+				return []netip.Addr{netip.MustParseAddr("::ffff:10.0.0.1")}, nil
+			}
+			if got, err := parsed.Render(t.Context(), nil); err != nil || string(got) != step.want || !parsed.UsesDNS() {
+				t.Errorf("after %v: got %q, %v; want %q", step.err, got, err, step.want)
+			}
+			time.Sleep(DNSInterval)
+		}
+	})
+}
+
+func BenchmarkThousandInstances(b *testing.B) {
+	s := kvtest.NewModel(kv.Limits{})
+	for i := range 1000 {
+		put(b, s, fmt.Sprint(service.Prefix, "web/", i), `{"address":"10.0.0.1","port":80,"tags":["http"]}`)
+	}
+	for b.Loop() {
+		if _, err := renderText(b.Context(), s, `{{range service "web"}}server {{.Address}}:{{.Port}};{{end}}`); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

@@ -1,0 +1,162 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/concord-kv/concord/service"
+	"github.com/concord-kv/concord/test/cluster"
+)
+
+// followExample runs the commands in the comment at the start of a template in deploy. The last command keeps
+// running, and its output is in NAME.log.
+func (t *test) followExample(name, template string) error {
+	text, err := os.ReadFile(template)
+	if err != nil {
+		return err
+	}
+	comment, _, _ := strings.Cut(string(text), "*/")
+	var commands []string
+	for line := range strings.Lines(comment) {
+		if strings.HasPrefix(line, "  ") {
+			commands = append(commands, strings.TrimSpace(line))
+		}
+	}
+	last, start := len(commands)-1, "cd "+filepath.Dir(template)+" && "+commands[0]+" && "
+	// A daemon would keep a pipe open.
+	setup, err := t.start(name+"-start", "sh", "-c", start+strings.Join(commands[1:last], " && "))
+	if err != nil {
+		return err
+	}
+	if <-setup.Ended; !setup.Cmd.ProcessState.Success() {
+		return fmt.Errorf("start %s:\n%s", name, setup.Output())
+	}
+	t.pidFiles = append(t.pidFiles, "/run/"+name+".pid")
+	_, err = t.start(name, "sh", "-c", start+"exec "+commands[last])
+	return err
+}
+
+// templates sends requests through both proxies without a pause, while the instances change.
+func (t *test) templates(ctx context.Context) error {
+	var in []*instance
+	add := func() error {
+		next, err := t.startInstance("web", byCommand)
+		in = append(in, next)
+		return err
+	}
+	err := errors.Join(add(), add(), add(), os.MkdirAll("/etc/haproxy", 0o755), t.startNginx(),
+		t.followExample("haproxy", "deploy/haproxy/haproxy.cfg.tmpl"))
+	if err != nil {
+		return err
+	}
+	// The requests in the background make the order of the instances unpredictable, so a step reads many responses.
+	reach := func(want ...*instance) error {
+		return awaitProxies(ctx, patience, func(url string) error { return checkProxyWith(ctx, url, addrsOf(want), 40) })
+	}
+	set := func(command string, in *instance) error {
+		_, err := cluster.Run("concord", "service", command, "web", fmt.Sprintf("%s:%d", in.addr, instancePort))
+		return err
+	}
+	if err := reach(in...); err != nil {
+		return err
+	}
+	stop := startRequests(ctx, nginxURL, haproxyURL)
+	err = runSteps(
+		step{"a disabled instance receives no requests", func() error { return errors.Join(set("disable", in[0]), reach(in[1:]...)) }},
+		step{"an enabled instance receives requests", func() error { return errors.Join(set("enable", in[0]), reach(in...)) }},
+		step{"an instance stops", func() error { return errors.Join(in[1].end(syscall.SIGTERM), reach(in[0], in[2])) }},
+		step{"an instance starts after the leader was killed", func() error {
+			return errors.Join(t.killLeader(ctx), add(), reach(in[0], in[2], in[3]))
+		}},
+		step{"a disabled instance stops", func() error {
+			return errors.Join(set("disable", in[2]), reach(in[0], in[3]), in[2].end(syscall.SIGTERM), reach(in[0], in[3]))
+		}},
+		step{"all instances but one have stopped", func() error { return errors.Join(in[0].end(syscall.SIGTERM), reach(in[3])) }},
+	)
+	return errors.Join(err, stop())
+}
+
+// startRequests sends up to 200 requests per second to each URL. Each has its own connection, so that the client
+// repeats none. The function stop returns the errors.
+func startRequests(ctx context.Context, urls ...string) (stop func() error) {
+	ctx, cancel := context.WithCancel(ctx)
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+	var running sync.WaitGroup
+	failures := make([]error, len(urls))
+	for i, url := range urls {
+		running.Go(func() {
+			var errs []error
+			sent := 0
+			for ; cluster.Pause(ctx, 5*time.Millisecond) == nil; sent++ {
+				response, err := client.Post(url, "text/plain", nil)
+				if err == nil {
+					_, err = io.Copy(io.Discard, response.Body)
+					if err = errors.Join(err, response.Body.Close()); response.StatusCode != http.StatusOK {
+						err = fmt.Errorf("POST %s: %s", url, response.Status)
+					}
+				}
+				if err != nil {
+					errs = append(errs, err)
+				}
+			}
+			fmt.Printf("%s: %d of %d requests failed\n", url, len(errs), sent)
+			failures[i] = firstErrors(errs)
+		})
+	}
+	return func() error {
+		cancel()
+		running.Wait()
+		return errors.Join(failures...)
+	}
+}
+
+// benchTemplate measures the time from the start of a registration until the rendered file contains it.
+func (t *test) benchTemplate(ctx context.Context) error {
+	const instances, changes, goal = 1000, 30, 200 * time.Millisecond
+	put := func(port int) error {
+		_, err := service.Put(ctx, t.client, service.Instance{Service: "web", Address: "10.1.0.1", Port: port, Tags: []string{"v2"}}, time.Hour)
+		return err
+	}
+	for port := 1; port <= instances; port++ {
+		if err := put(port); err != nil {
+			return err
+		}
+	}
+	file := filepath.Join(t.dir, "nginx.conf")
+	if _, err := t.start("template", "concord", "template", "deploy/nginx/nginx.conf.tmpl", file); err != nil {
+		return err
+	}
+	var times []time.Duration
+	for port := instances + 1; len(times) <= changes; port++ {
+		began := time.Now()
+		err := put(port)
+		for text := []byte(nil); err == nil && !strings.Contains(string(text), fmt.Sprintf(":%d weight", port)); {
+			if err = cluster.Pause(ctx, 2*time.Millisecond); time.Since(began) > patience {
+				err = errors.New("the file does not contain the new instance")
+			}
+			text, _ = os.ReadFile(file) // it does not exist at first
+		}
+		if err != nil {
+			return err
+		}
+		times = append(times, time.Since(began))
+	}
+	times = slices.Sorted(slices.Values(times[1:])) // the first includes the start of the command
+	fmt.Printf("%d instances: median %v, maximum %v\n", instances, times[changes/2].Round(time.Millisecond), times[changes-1].Round(time.Millisecond))
+	if times[changes/2] > goal {
+		return fmt.Errorf("the goal is %v", goal)
+	}
+	return nil
+}
