@@ -62,6 +62,11 @@ var parts = []part{
 		packages: []string{"nginx", "haproxy"},
 	},
 	{
+		name: "templates", about: "send requests through nginx and HAProxy while instances are disabled and stopped", run: (*test).templates,
+		packages: []string{"nginx", "haproxy"},
+	},
+	{name: "bench-template", about: "measure the delay of 'concord template' with 1,000 instances", run: (*test).benchTemplate},
+	{
 		name: "bench-dns", about: "compare DNS queries per second with CoreDNS on etcd", run: (*test).benchDNS,
 		packages: []string{"dnsperf"}, programs: []string{"coredns", "etcd"},
 	},
@@ -71,7 +76,7 @@ var parts = []part{
 
 const (
 	quickParts   = "faults,quorum,mass-failure,checks"
-	defaultParts = quickParts + ",clients,records,proxies,bench-dns,bench-leases"
+	defaultParts = quickParts + ",clients,records,proxies,templates,bench-template,bench-dns,bench-leases"
 )
 
 func main() {

@@ -14,9 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"github.com/concord-kv/concord/service"
-	"github.com/concord-kv/concord/test/cluster"
 )
 
 // prometheusConfig configures a single URL for service discovery. Its host name resolves to the
@@ -64,43 +61,25 @@ func findWithPrometheus(ctx context.Context) (string, error) {
 	return fmt.Sprint(response.Data.ActiveTargets), err
 }
 
-// nginxConfig replaces Debian's nginx.conf, which uses directories that the sandbox does not have.
-const nginxConfig = `pid /run/nginx.pid;
-error_log stderr;
-events {}
-http {
-    access_log off;
-    client_body_temp_path /run/nginx-body;
-    proxy_temp_path /run/nginx-proxy;
-    fastcgi_temp_path /run/nginx-fastcgi;
-    uwsgi_temp_path /run/nginx-uwsgi;
-    scgi_temp_path /run/nginx-scgi;
-    include /etc/nginx/conf.d/*.conf;
-}
+// nginxSandbox replaces the directories of Debian's nginx, which the sandbox does not have.
+const nginxSandbox = `access_log off;
+client_body_temp_path /run/nginx-body;
+proxy_temp_path /run/nginx-proxy;
+fastcgi_temp_path /run/nginx-fastcgi;
+uwsgi_temp_path /run/nginx-uwsgi;
+scgi_temp_path /run/nginx-scgi;
 `
 
 // startNginx follows the instructions in deploy/nginx.
 func (t *test) startNginx() error {
-	const script = "deploy/nginx/concord-upstream"
-	site, err := os.ReadFile("deploy/nginx/web.conf")
-	if err := errors.Join(err, os.RemoveAll("/etc/nginx")); err != nil {
+	if err := errors.Join(os.RemoveAll("/etc/nginx"), writeFiles(map[string]string{"/etc/nginx/conf.d/sandbox.conf": nginxSandbox})); err != nil {
 		return err
 	}
-	if err := writeFiles(map[string]string{"/etc/nginx/nginx.conf": nginxConfig, "/etc/nginx/conf.d/web.conf": string(site)}); err != nil {
-		return err
-	}
-	if _, err := cluster.Run(script, "web"); err != nil {
-		return err
-	}
-	if _, err := t.start("nginx", "nginx", "-g", "daemon off;"); err != nil {
-		return err
-	}
-	_, err = t.start("watch", "concord", "watch", "--prefix", service.Prefix+"web/", "--initial", "--exec", script+" web")
-	return err
+	return t.followExample("nginx", "deploy/nginx/nginx.conf.tmpl")
 }
 
 func findWithNginx(ctx context.Context) (string, error) {
-	upstream, err := os.ReadFile("/etc/nginx/conf.d/upstream-web.conf")
+	upstream, err := os.ReadFile("/etc/nginx/nginx.conf")
 	if err != nil {
 		return "", err
 	}
@@ -134,8 +113,12 @@ func findWithHAProxy(ctx context.Context) (servers string, _ error) {
 
 // checkProxy returns an error unless the requests to a proxy reach exactly the given instances.
 func checkProxy(ctx context.Context, url string, want []string) error {
+	return checkProxyWith(ctx, url, want, 3*len(want))
+}
+
+func checkProxyWith(ctx context.Context, url string, want []string, requests int) error {
 	var responses string
-	for range 3 * len(want) {
+	for range requests {
 		body, err := get(ctx, url)
 		if err != nil {
 			return err

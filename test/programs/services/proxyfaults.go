@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -45,8 +46,8 @@ func (t *test) proxyFaults(ctx context.Context) error {
 		step{"an unknown host name does not delay other changes", func() error {
 			return errors.Join(put("gone", "gone.invalid", 1, nil), put("c", in[2].addr, 256, nil), remove("b"), awaitBackends(ctx, in[0], in[2]))
 		}},
-		step{"the script for nginx repeats a failed reload", func() error {
-			return errors.Join(remove("gone"), failNginxReload(ctx, in[1].addr, func() error { return put("b", in[1].addr, 256, nil) }),
+		step{"the command for nginx repeats a failed check", func() error {
+			return errors.Join(remove("gone"), t.failNginxCheck(ctx, in[1].addr, func() error { return put("b", in[1].addr, 256, nil) }),
 				awaitBackends(ctx, in[:]...))
 		}},
 		step{"no request fails while a crashed instance is registered", func() error {
@@ -102,26 +103,21 @@ func checkShare(ctx context.Context, url, addr string, share float64) error {
 	return nil
 }
 
-// failNginxReload calls register while another file of nginx is invalid. It then removes this file, and runs the script again.
-func failNginxReload(ctx context.Context, addr string, register func() error) error {
+// failNginxCheck calls register while another file of nginx is invalid, and then removes this file.
+func (t *test) failNginxCheck(ctx context.Context, addr string, register func() error) error {
 	const invalid = "/etc/nginx/conf.d/invalid.conf"
 	if err := errors.Join(os.WriteFile(invalid, []byte("invalid;"), 0o644), register()); err != nil {
 		return err
 	}
 	err := cluster.Retry(ctx, patience, func(context.Context) error {
-		upstream, err := os.ReadFile("/etc/nginx/conf.d/upstream-web.conf")
-		if err == nil && !strings.Contains(string(upstream), addr+":") {
-			err = fmt.Errorf("the upstream lacks %s", addr)
+		log, err := os.ReadFile(filepath.Join(t.dir, "nginx.log"))
+		if err == nil && !strings.Contains(string(log), "--check has failed") {
+			err = errors.New("want a failed check while the configuration of nginx is invalid")
 		}
 		return err
 	})
-	if err != nil {
-		return err
+	if config, _ := os.ReadFile("/etc/nginx/nginx.conf"); strings.Contains(string(config), addr+":") {
+		err = errors.New("the file was replaced after a failed check")
 	}
-	_, failure := cluster.Run("deploy/nginx/concord-upstream", "web")
-	if err := os.Remove(invalid); err != nil || failure == nil {
-		return errors.Join(err, errors.New("want an error of the script while the configuration of nginx is invalid"))
-	}
-	_, err = cluster.Run("deploy/nginx/concord-upstream", "web")
-	return err
+	return errors.Join(err, os.Remove(invalid))
 }

@@ -35,13 +35,13 @@ func (t *test) followExample(name, template string) error {
 		}
 	}
 	last, start := len(commands)-1, "cd "+filepath.Dir(template)+" && "+commands[0]+" && "
-	// A daemon would keep a pipe open.
-	setup, err := t.start(name+"-start", "sh", "-c", start+strings.Join(commands[1:last], " && "))
+	// The daemon would keep a pipe for the output open.
+	setup, err := t.start(name+"-start", "sh", "-c", "exec >>"+filepath.Join(t.dir, name+"-daemon.log")+" 2>&1; "+start+strings.Join(commands[1:last], " && "))
 	if err != nil {
 		return err
 	}
 	if <-setup.Ended; !setup.Cmd.ProcessState.Success() {
-		return fmt.Errorf("start %s:\n%s", name, setup.Output())
+		return fmt.Errorf("%s has not started; see %[1]s-daemon.log", name)
 	}
 	t.pidFiles = append(t.pidFiles, "/run/"+name+".pid")
 	_, err = t.start(name, "sh", "-c", start+"exec "+commands[last])

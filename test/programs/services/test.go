@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -54,6 +55,8 @@ type test struct {
 	dir     string
 	members []*cluster.Member
 	client  *client.Client
+	// pidFiles contains the files with the process IDs of daemons, which lead their process groups.
+	pidFiles []string
 
 	mu        sync.Mutex // guards the following fields
 	processes []*cluster.Process
@@ -171,6 +174,12 @@ func (t *test) start(name, program string, args ...string) (*cluster.Process, er
 }
 
 func (t *test) stop() {
+	for _, file := range t.pidFiles {
+		text, _ := os.ReadFile(file) // a daemon that has ended has deleted it
+		if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && pid > 1 {
+			_ = syscall.Kill(-pid, syscall.SIGKILL) // it may have ended
+		}
+	}
 	for _, p := range t.processes {
 		select {
 		case <-p.Ended:
