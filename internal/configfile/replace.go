@@ -14,7 +14,7 @@ import (
 )
 
 // ownerFile marks a directory whose content [Files.Replace] may delete.
-const ownerFile = ".concord-run"
+const ownerFile, ownerText = ".concord-run", "'concord run --files' replaces all files in this directory.\n"
 
 // ownName reports whether [Files] uses a name in its directory for itself.
 func ownName(name string) bool {
@@ -34,6 +34,35 @@ type Files struct {
 // Names returns the path of the file for each entry, with slashes, or a [KeyError].
 func (Files) Names(entries []Entry) ([]string, error) {
 	return localNames(keysOf(entries), runtime.GOOS)
+}
+
+// ErrInUse means that a running process writes other keys to a directory.
+var ErrInUse = errors.New("another 'concord run' writes the keys of other prefixes to this directory")
+
+// Claim reserves the directory for the keys that source describes, until release is called. Processes with
+// the same source can share it.
+func (f Files) Claim(source string) (release func() error, err error) {
+	dir, err := f.own()
+	if err != nil {
+		return nil, err
+	}
+	marker, err := os.OpenFile(filepath.Join(dir, ownerFile), os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	want := ownerText + source + "\n"
+	if lockAlone(marker) {
+		_, err = marker.WriteAt([]byte(want), 0)
+		err = errors.Join(err, marker.Truncate(int64(len(want))))
+	}
+	lockShared(marker)
+	if got, _ := os.ReadFile(marker.Name()); err == nil && string(got) != want {
+		err = fmt.Errorf("%s: %w", f.Dir, ErrInUse)
+	}
+	if err != nil {
+		return nil, errors.Join(err, marker.Close())
+	}
+	return marker.Close, nil
 }
 
 // Replace makes the files equal to the entries, and deletes all other files. It replaces one file after
@@ -91,7 +120,7 @@ func (f Files) own() (string, error) {
 	_, err := os.Stat(owner)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err = createEmpty(dir, f.Access); err == nil {
-			err = os.WriteFile(owner, []byte("'concord run --files' replaces all files in this directory.\n"), 0o600)
+			err = os.WriteFile(owner, []byte(ownerText), 0o600)
 		}
 	}
 	if err != nil {

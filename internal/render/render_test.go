@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/service"
@@ -81,9 +82,12 @@ func TestExamples(t *testing.T) {
 
 func TestFunctions(t *testing.T) {
 	s := exampleStore(t)
+	ref := layout.Ref{Service: "cache", ID: "host@1"}
+	put(t, s, string(ref.InstanceKey()), `{"address":"10.0.0.1","port":80}`, string(ref.MaintenanceKey()), "{}")
 	for action, want := range map[string]string{
 		`key "/etcd/a"`: "1", `key "/site/domain"`: "example.com", `key "haproxy/maxconn"`: "", `keyExists ""`: "false",
 		`(index (ls "/etcd") 0).Path`: "/etcd/a", `len (ls "")`: "0", `len (tree "none")`: "0", `len (service "none")`: "0",
+		`(index (service "cache|maintenance") 0).Node`: "host_1", `len (service "cache")`: "0",
 		`len (service "WEB|critical")`: "1", `(index (service "web") 0).ServiceMeta.missing`: "",
 		`5 | subtract 2`: "3", `7 | divide 2`: "3", `7 | divide 2.0`: "3.5", `7 | modulo 4`: "3", `minimum 2 1.5`: "1.5",
 		`loop "2"`: "[0 1]", `parseBool "true\n"`: "true", `parseInt ""`: "0", `parseJSON ""`: "map[]", `parseYAML ""`: "map[]",

@@ -115,7 +115,7 @@ func statusOf(in *service.Instance, healthy bool) string {
 	switch {
 	case healthy:
 		return passing
-	case in.State == "disabled":
+	case in.Disabled:
 		return maintenance
 	}
 	return critical

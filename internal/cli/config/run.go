@@ -130,6 +130,15 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		if r.entries, _, err = r.read(ctx); err != nil {
 			return err
 		}
+		if o.files != "" {
+			release, err := r.dir.Claim(fmt.Sprintf("%q", o.prefixes.GetSlice()))
+			if errors.Is(err, configfile.ErrNotEmpty) || errors.Is(err, configfile.ErrInUse) {
+				return cmdutil.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
+			} else if err != nil {
+				return err
+			}
+			defer release()
+		}
 		defer cmdutil.ReportOutages(ctx, env.Err, s, []byte(o.prefixes[0]))()
 		return r.run(ctx)
 	})
@@ -337,9 +346,5 @@ func (r *runner) writeFiles() error {
 	if r.signal != "" {
 		write = r.dir.Switch
 	}
-	err := write(r.entries)
-	if errors.Is(err, configfile.ErrNotEmpty) {
-		return cmdutil.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
-	}
-	return err
+	return write(r.entries)
 }

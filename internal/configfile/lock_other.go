@@ -1,0 +1,9 @@
+//go:build !unix || aix || solaris
+
+package configfile
+
+import "os"
+
+// Without flock, two processes with one directory are not detected.
+func lockAlone(*os.File) bool { return true }
+func lockShared(*os.File)     {}
