@@ -48,7 +48,9 @@ type Mark struct {
 
 // EntrySum returns the checksum of a log entry, which includes its position.
 func EntrySum(e *wal.Entry) uint32 {
-	return crc32.Update(uint32(e.Index)^uint32(e.Term)<<8^uint32(e.Type)<<30, castagnoli, e.Data)
+	const odd = 0x9e3779b97f4a7c15 // a multiplication by an odd number loses no bit
+	position := (e.Index*odd+e.Term)*odd + uint64(e.Type)
+	return crc32.Update(uint32(position^position>>32), castagnoli, e.Data)
 }
 
 // WriteLog writes the upload o. marks are its marks, and read returns at least one of the entries lo to hi-1.

@@ -1,0 +1,193 @@
+package series
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/storage/wal"
+)
+
+var start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+func fullAt(index uint64, at time.Duration) Object {
+	return Object{Cluster: 1, Full: true, Last: index, Term: 2, From: start.Add(at), To: start.Add(at), Verified: true}
+}
+
+func logAt(first, last uint64, at time.Duration) Object {
+	return Object{Cluster: 1, First: first, Last: last, Term: 2, From: start.Add(at), To: start.Add(at)}
+}
+
+// seriesOf returns the series that a list of the objects and of further names gives, without the deleted names.
+func seriesOf(objects []Object, further, deleted []string) *Series {
+	names := slices.Clone(further)
+	for _, o := range objects {
+		if names = append(names, o.Name()); o.Verified {
+			names = append(names, o.Name()+ChecksumSuffix)
+		}
+	}
+	gone := map[string]bool{}
+	for _, name := range deleted {
+		gone[name] = true
+	}
+	var listed []destination.Object
+	for _, name := range names {
+		if !gone[name] {
+			listed = append(listed, destination.Object{Name: name, Size: 1})
+		}
+	}
+	return group(listed)[1]
+}
+
+func TestPeriods(t *testing.T) {
+	s := seriesOf([]Object{
+		fullAt(3, 1e9), // a monthly backup
+		fullAt(10, 2e9), logAt(11, 15, 3e9), logAt(11, 20, 4e9), fullAt(18, 35e8), logAt(16, 19, 37e8), logAt(21, 20, 5e9),
+		logAt(30, 35, 6e9),
+		fullAt(40, 7e9), logAt(36, 45, 8e9),
+	}, nil, nil)
+	periods, afterGap := s.Periods()
+	var got [][3]int
+	for _, p := range periods {
+		got = append(got, [3]int{p.From.Second(), p.To.Second(), p.Fulls})
+	}
+	if want := [][3]int{{1, 1, 1}, {2, 5, 2}, {7, 8, 1}}; !slices.Equal(got, want) || len(afterGap) != 1 || afterGap[0].Last != 35 {
+		t.Errorf("got the periods %v and after a gap %v, want %v and the upload up to 35", got, afterGap, want)
+	}
+}
+
+func TestTargetIgnoresWrongClocks(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	s := seriesOf([]Object{fullAt(1, 0), logAt(2, 2, year), logAt(3, 3, 10e9), logAt(4, 4, -year), logAt(5, 5, 20e9)}, nil, nil)
+	for at, want := range map[time.Duration]uint64{5e9: 1, 15e9: 3, 25e9: 5} {
+		if got, _ := s.target(start.Add(at)); got.Last != want {
+			t.Errorf("target at %v: got index %d, want %d", at, got.Last, want)
+		}
+	}
+}
+
+func TestRetentionOfOneYear(t *testing.T) {
+	const interval = 6 * time.Hour
+	r := Retention{All: 72 * time.Hour, Daily: 7, Weekly: 4, Monthly: 12}
+	var objects []Object
+	for i := range uint64(4 * 365) {
+		objects = append(objects, fullAt(10*i+10, time.Duration(i)*interval), logAt(10*i+11, 10*i+20, time.Duration(i+1)*interval-1e9))
+	}
+	periods, afterGap := seriesOf(objects, nil, seriesOf(objects, nil, nil).Expired(r, interval, 2)).Periods()
+	var got []string
+	for _, p := range periods {
+		got = append(got, p.From.Format("01-02T15"))
+	}
+	want := []string{
+		"01-31T18", "02-28T18", "03-31T18", "04-30T18", "05-31T18", "06-30T18", "07-31T18", "08-31T18", "09-30T18", "10-31T18", "11-30T18",
+		"12-13T18", "12-20T18", "12-25T18", "12-26T18", "12-27T18", "12-28T18",
+	}
+	if !slices.Equal(got, want) || len(afterGap) > 0 {
+		t.Errorf("starts of the periods: got %v and %d uploads after a gap, want %v", got, len(afterGap), want)
+	}
+	// A backup with a wrong time shortens the period by at most two intervals.
+	objects = append(objects, fullAt(10*4*365+10, 20*365*24*time.Hour))
+	periods, _ = seriesOf(objects, nil, seriesOf(objects, nil, nil).Expired(r, interval, 2)).Periods()
+	if got := periods[len(periods)-1].From.Format("01-02T15"); got != "12-29T06" {
+		t.Errorf("start of the last period after a jump of the clock: got %s, want 12-29T06", got)
+	}
+}
+
+// TestRetentionKeepsWhatIsNeeded interrupts the deletion in random series at a random point.
+func TestRetentionKeepsWhatIsNeeded(t *testing.T) {
+	for seed := range uint64(300) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		var objects []Object
+		index, at := uint64(5), time.Duration(0)
+		for range 40 {
+			at += time.Duration(1+random.IntN(20)) * time.Hour
+			if random.IntN(3) == 0 {
+				o := fullAt(index+random.Uint64N(2), at)
+				o.Verified = random.IntN(4) > 0
+				objects = append(objects, o)
+				continue
+			}
+			first := index + 1 - random.Uint64N(3) + random.Uint64N(20)/19*5 // an overlap, and rarely a gap
+			index = max(index, first-1) + random.Uint64N(3)
+			objects = append(objects, logAt(first, index, at))
+		}
+		r := Retention{All: time.Duration(random.IntN(3)) * 30 * time.Hour, Daily: random.IntN(3), Weekly: random.IntN(2)}
+		before := seriesOf(objects, nil, nil)
+		expired := before.Expired(r, 24*time.Hour, 2)
+		newest, ok := before.NewestVerified()
+		if !ok && len(expired) > 0 {
+			t.Fatalf("seed %d: got the expired objects %v, want none without a verified backup", seed, expired)
+		}
+		after := seriesOf(objects, nil, expired[:random.IntN(len(expired)+1)])
+		for _, base := range before.Fulls {
+			if !base.Verified || newest.To.Sub(base.To) > r.All || compare(base, newest) > 0 {
+				continue
+			}
+			want, _ := before.End(base)
+			if got, _ := after.End(base); got != want || !slices.Contains(after.Fulls, base) {
+				t.Fatalf("seed %d: the backup %s is deleted or reaches %s, want %s", seed, base.Name(), got.Name(), want.Name())
+			}
+		}
+	}
+}
+
+func TestRetentionRemovesOnlyOwnLeftovers(t *testing.T) {
+	old, current, other := fullAt(1, 0), fullAt(2, 1e9), fullAt(1, 0)
+	current.Term, other.Cluster = 3, 2
+	want := []string{old.Name() + destination.PartialSuffix, old.Name() + ChecksumSuffix}
+	kept := []string{current.Name() + destination.PartialSuffix, other.Name(), other.Name() + destination.PartialSuffix, old.Name() + ".copy", "notes.txt"}
+	if got := seriesOf([]Object{fullAt(9, 9e9)}, slices.Concat(want, kept), nil).Expired(Retention{}, time.Hour, 3); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func FuzzName(f *testing.F) {
+	encrypted := logAt(3, 2, 1e6)
+	encrypted.Encrypted, encrypted.Cluster = true, 1<<64-1
+	for _, o := range []Object{fullAt(1, 0), logAt(1, 2, 0), encrypted} {
+		o.Verified = false
+		if got, ok := parseName(o.Name()); !ok || got != o {
+			f.Errorf("%s: got %+v, want %+v", o.Name(), got, o)
+		}
+		f.Add(o.Name())
+	}
+	f.Fuzz(func(t *testing.T, name string) {
+		if o, ok := parseName(name); ok && (o.Name() != name || o.Last >= noLimit) {
+			t.Errorf("%q: got %+v", name, o)
+		}
+	})
+}
+
+// FuzzLog checks that an upload returns only the entries that were written, whatever its bytes are.
+func FuzzLog(f *testing.F) {
+	o := logAt(7, 8, 0)
+	entries := []wal.Entry{{Index: 7, Term: 2, Data: []byte("first")}, {Index: 8, Term: 3, Type: 2}}
+	var good bytes.Buffer
+	if err := WriteLog(&good, o, []Mark{{8, 1, o.To}}, func(_, _ uint64) ([]wal.Entry, error) { return entries, nil }); err != nil {
+		f.Fatal(err)
+	}
+	f.Add(good.Bytes())
+	for i := range good.Len() {
+		changed := slices.Clone(good.Bytes())
+		changed[i] ^= 1
+		f.Add(changed)
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		r, err := newLogReader(bytes.NewReader(data), o)
+		for i := 0; err == nil && i < len(entries); i++ {
+			var e wal.Entry
+			if e, err = r.entry(); err == nil && (e.Term != entries[i].Term || e.Type != entries[i].Type || !bytes.Equal(e.Data, entries[i].Data)) {
+				t.Fatalf("got %+v, want %+v", e, entries[i])
+			}
+		}
+		if err == nil {
+			err = r.end()
+		}
+		if (err == nil) != bytes.Equal(data, good.Bytes()) {
+			t.Fatalf("got the error %v, want one exactly for changed data", err)
+		}
+	})
+}
