@@ -4,7 +4,6 @@ package destination
 
 import (
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -18,28 +17,12 @@ import (
 	"github.com/concord-kv/concord/test/fakes3"
 )
 
-const insideVariable = "INSIDE_TEST_NAMESPACE"
-
 // TestNetnsCredentials tests the search for credentials. It runs in a network namespace that has only
 // loopback, without the variables of the caller, and all services of AWS are mocks on loopback.
 func TestNetnsCredentials(t *testing.T) {
-	if os.Getenv(insideVariable) == "" {
-		namespace, err := cluster.NewNamespace("s3")
-		must(t, err)
-		defer namespace.Delete()
-		cmd := namespace.Command(os.Args[0], "-test.run=^TestNetnsCredentials$", "-test.v")
-		cmd.Env = []string{insideVariable + "=1", "HOME=" + t.TempDir(), "PATH=" + os.Getenv("PATH")}
-		out, err := cmd.CombinedOutput()
-		t.Logf("%s", out)
-		must(t, err)
+	if !cluster.Isolated() {
+		must(t, cluster.RunIsolated("-test.run=^TestNetnsCredentials$", "-test.v"))
 		return
-	}
-	devices, err := net.Interfaces()
-	must(t, err)
-	for _, d := range devices {
-		if d.Flags&net.FlagUp != 0 && d.Flags&net.FlagLoopback == 0 {
-			t.Fatalf("the device %s is up, so this process is not in its own namespace", d.Name)
-		}
 	}
 	testCredentials(t)
 }

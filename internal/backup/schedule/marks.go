@@ -45,15 +45,25 @@ func (l *markList) add(m series.Mark) series.Mark {
 			l.marks = l.marks[:n-1] // of an idle time, only the start and the end matter
 		}
 	}
-	if len(l.marks) == series.MaxMarks { // remove every second mark of the older half
-		const half = series.MaxMarks / 2
-		for i := range half / 2 {
-			l.marks[i] = l.marks[2*i]
-		}
-		l.marks = slices.Delete(l.marks, half/2, half)
+	if len(l.marks) == series.MaxMarks {
+		l.thin()
 	}
 	l.marks = append(l.marks, m)
 	return m
+}
+
+// thin reduces the older half of the marks to about one per minute. If that is not enough, it removes the
+// oldest marks, which are then several days old.
+func (l *markList) thin() {
+	const half, limit = series.MaxMarks / 2, series.MaxMarks * 3 / 4
+	kept := l.marks[:1]
+	for i := 1; i < half; i++ {
+		if l.marks[i+1].Time.Sub(kept[len(kept)-1].Time) > time.Minute {
+			kept = append(kept, l.marks[i])
+		}
+	}
+	kept = append(kept, l.marks[half:]...)
+	l.marks = slices.Delete(kept, 0, max(0, len(kept)-limit))
 }
 
 // lastIndex returns the index of the last mark, or 0.

@@ -34,7 +34,7 @@ func TestRestoreBeforeDeletion(t *testing.T) {
 	must(t, err)
 	large := strings.Repeat("large value ", 300_000)
 	f.put("secret", large, kv.WithLease(lease.ID))
-	_, err = node.ChangeAuth(ctx, kv.AuthChange{Kind: kv.AddUser, User: "ann", NoPassword: true})
+	_, err = node.AddUser(ctx, kv.NewUser{Name: "ann", NoPassword: true})
 	must(t, err)
 	settings := node.Settings()
 	settings.LeaderReads = !settings.LeaderReads
@@ -305,13 +305,13 @@ func TestMarksAreBounded(t *testing.T) {
 	var l markList
 	start := time.UnixMilli(1e12)
 	var last series.Mark
-	for i := range 24 * 3600 {
+	for i := range 7 * 24 * 3600 {
 		last = l.add(series.Mark{Index: uint64(i + 1), Time: start.Add(time.Duration(i) * time.Second)})
 	}
 	marks := l.between(0, last)
 	for i := 1; i < len(marks); i++ {
-		if gap := marks[i].Time.Sub(marks[i-1].Time); gap <= 0 || gap > 2*time.Minute || len(marks) > series.MaxMarks {
-			t.Fatalf("after one day: got %d marks and %v before mark %d, want at most %d and two minutes", len(marks), gap, i, series.MaxMarks)
+		if gap := marks[i].Time.Sub(marks[i-1].Time); gap <= 0 || gap > time.Minute || len(marks) > series.MaxMarks {
+			t.Fatalf("after one week: got %d marks and %v before mark %d, want at most %d and one minute", len(marks), gap, i, series.MaxMarks)
 		}
 	}
 }

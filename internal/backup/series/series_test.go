@@ -101,11 +101,12 @@ func TestRetentionKeepsWhatIsNeeded(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		var objects []Object
-		index, at := uint64(5), time.Duration(0)
+		index, snapshot, at := uint64(5), uint64(0), time.Duration(0)
 		for range 40 {
 			at += time.Duration(1+random.IntN(20)) * time.Hour
 			if random.IntN(3) == 0 {
-				o := fullAt(index+random.Uint64N(2), at)
+				snapshot = max(snapshot, index+random.Uint64N(2))
+				o := fullAt(snapshot, at)
 				o.Verified = random.IntN(4) > 0
 				objects = append(objects, o)
 				continue
