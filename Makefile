@@ -118,6 +118,13 @@ rolls: ## run ROLLS (50) rolling restarts and ROLLS leadership transfers with 1,
 services: ## test service discovery with faults, real DNS clients and proxies, and measure it, with seed SEED (1); needs root, iproute2 and Debian
 	go -C test/programs run ./services -seed $(SEED)
 
+.PHONY: templates consul
+templates: ## send requests through nginx and HAProxy, which follow a service with concord template, and measure its delay; needs root, iproute2 and Debian
+	go -C test/programs run ./services -parts templates,bench-template
+
+consul: ## copy keys from a real Consul (installs it from conda-forge, which needs micromamba)
+	go -C test/programs run ./consul
+
 .PHONY: locks
 locks: ## kill, suspend and disconnect processes that use locks for LOCKS_TIME (2m), with seed SEED (1); no two may hold a lock at the same time
 	go -C test/programs run ./locks -duration $(LOCKS_TIME) -seed $(SEED)
