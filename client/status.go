@@ -15,6 +15,8 @@ type (
 	ClusterHealth = wire.Health
 	// ClusterAlarm is an active alarm.
 	ClusterAlarm = wire.Alarm
+	// ClusterBackups is the state of the scheduled backups.
+	ClusterBackups = wire.Backups
 	// MemberStatus is the status of one member. Report is nil if the member did not respond.
 	MemberStatus = wire.MemberStatus
 	// MemberInfo contains the ID, the name and the addresses of a member.

@@ -185,6 +185,30 @@ groups:
         annotations:
           summary: 'The last backup is more than a day old.'
           next: 'Run ''concord backup create''. It does not interrupt the cluster. Schedule regular backups.'
+      - alert: ConcordScheduledBackupFails
+        expr: 'max by (job) (concord_scheduled_backup_failing) == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Scheduled backups have failed for five minutes.'
+          next: '''concord cluster status'' shows the cause. The leader catches up when the destination works again.'
+      - alert: ConcordScheduledBackupOld
+        expr: 'time() - max by (job) (concord_scheduled_backup_verified_timestamp_seconds) > 2 * max by (job) (concord_scheduled_backup_interval_seconds) + 600'
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The last verified backup is too old, or none exists.'
+          next: '''concord cluster status'' shows the cause. Check the destination and the log output of the leader.'
+      - alert: ConcordScheduledUploadOld
+        expr: 'time() - max by (job) (concord_scheduled_backup_upload_timestamp_seconds) > 600'
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'No changes were uploaded for ten minutes, so a restore would lose them.'
+          next: '''concord cluster status'' shows the cause. Check the destination, and that all members have --backup-to.'
       - alert: ConcordWatchBehind
         expr: 'concord_watch_lag_revisions > 10000'
         for: 5m

@@ -494,3 +494,62 @@ tests:
       - eval_time: 19m
         alertname: ConcordWatchBehind
         exp_alerts: []
+  # The leader n1 creates a backup every hour until its destination fails after three hours. n2 is a follower.
+  - interval: 1m
+    input_series:
+      - series: 'concord_scheduled_backup_verified_timestamp_seconds{job="concord",instance="n1"}'
+        values: "0x59 3600x59 7200x59 10800x200"
+      - series: 'concord_scheduled_backup_upload_timestamp_seconds{job="concord",instance="n1"}'
+        values: "0+60x180 10800x200"
+      - series: 'concord_scheduled_backup_failing{job="concord",instance="n1"}'
+        values: "0x180 1x200"
+      - series: 'concord_scheduled_backup_interval_seconds{job="concord",instance="n1"}'
+        values: "3600x380"
+      - series: 'concord_scheduled_backup_verified_timestamp_seconds{job="concord",instance="n2"}'
+        values: "0x380"
+      - series: 'concord_scheduled_backup_upload_timestamp_seconds{job="concord",instance="n2"}'
+        values: "0x380"
+      - series: 'concord_scheduled_backup_failing{job="concord",instance="n2"}'
+        values: "0x380"
+      - series: 'concord_scheduled_backup_interval_seconds{job="concord",instance="n2"}'
+        values: "3600x380"
+    alert_rule_test:
+      - eval_time: 179m
+        alertname: ConcordScheduledBackupFails
+        exp_alerts: []
+      - eval_time: 179m
+        alertname: ConcordScheduledBackupOld
+        exp_alerts: []
+      - eval_time: 179m
+        alertname: ConcordScheduledUploadOld
+        exp_alerts: []
+      - eval_time: 184m
+        alertname: ConcordScheduledBackupFails
+        exp_alerts: []
+      - eval_time: 187m
+        alertname: ConcordScheduledBackupFails
+        exp_alerts:
+          - exp_labels: {"job": "concord", "severity": "warning"}
+            exp_annotations:
+              summary: "Scheduled backups have failed for five minutes."
+              next: "'concord cluster status' shows the cause. The leader catches up when the destination works again."
+      - eval_time: 194m
+        alertname: ConcordScheduledUploadOld
+        exp_alerts: []
+      - eval_time: 197m
+        alertname: ConcordScheduledUploadOld
+        exp_alerts:
+          - exp_labels: {"job": "concord", "severity": "critical"}
+            exp_annotations:
+              summary: "No changes were uploaded for ten minutes, so a restore would lose them."
+              next: "'concord cluster status' shows the cause. Check the destination, and that all members have --backup-to."
+      - eval_time: 319m
+        alertname: ConcordScheduledBackupOld
+        exp_alerts: []
+      - eval_time: 322m
+        alertname: ConcordScheduledBackupOld
+        exp_alerts:
+          - exp_labels: {"job": "concord", "severity": "critical"}
+            exp_annotations:
+              summary: "The last verified backup is too old, or none exists."
+              next: "'concord cluster status' shows the cause. Check the destination and the log output of the leader."

@@ -82,12 +82,15 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus, upgrade bool
 		rows[i] = statusRow(s, &s.Members[i])
 	}
 	if err := cmdutil.PrintTable(printer.Out, []string{"NAME", "ROLE", "LAG", "RTT", "LOG P99", "MEMORY", "FREE", "VERSION", "UP"},
-		rows); err != nil || !upgrade {
+		rows); err != nil {
 		return err
 	}
 	if b := s.Backups; b != nil {
 		fmt.Fprintf(printer.Out, "\nbackups to %s: last verified backup %s, last upload %s\n",
 			cmdutil.OneLine(b.Destination), ageText(b.VerifiedAgeMillis), ageText(b.UploadAgeMillis))
+	}
+	if !upgrade {
+		return nil
 	}
 	return advice.print(printer.Out)
 }

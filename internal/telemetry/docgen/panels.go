@@ -193,6 +193,12 @@ var dashboard = []row{
 		}},
 		{"Time since the last backup", "", "s", []series{{`time() - (max(concord_backup_last_timestamp_seconds$S) > 0)`, "backup"}}},
 		{"Backup duration, 99th percentile", "", "s", []series{{p99("concord_backup_seconds", "instance"), legendInstance}}},
+		{"Age of scheduled backups", "", "s", []series{
+			{`time() - (max(concord_scheduled_backup_verified_timestamp_seconds$S) > 0)`, "last verified backup"},
+			{`time() - (max(concord_scheduled_backup_upload_timestamp_seconds$S) > 0)`, "last upload"},
+			{`max(concord_scheduled_backup_interval_seconds$S)`, "interval"},
+		}},
+		{"Scheduled backups fail", "", "none", []series{{`concord_scheduled_backup_failing$S`, legendInstance}}},
 		{"Failed backups per day", "", "none", []series{{`increase(concord_backup_errors_total$S[1d])`, legendInstance}}},
 	}},
 }
