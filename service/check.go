@@ -175,7 +175,8 @@ func (c *Check) UnmarshalJSON(text []byte) error {
 	if err := d.Decode(&j); err != nil {
 		if field, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
 			return invalidf("unknown field %.80s in the check: "+
-				"the fields are url, interval, timeout, up_after, down_after, remove_after, skip_verify, method, headers, ca_cert and server_name", field)
+				"the fields are url, interval, timeout, up_after, down_after, remove_after, skip_verify, "+
+				"method, headers, ca_cert and server_name", field)
 		}
 		return err
 	}

@@ -32,9 +32,11 @@ func TestQueueDrainsAtMemoryLimit(t *testing.T) {
 	checkErr(t, "add a job at the limit", err, kv.ErrNoMemory)
 	received := 0
 	err = q.Work(ctx, func(context.Context, *coord.Job) error {
-		if received++; received == 1 {
+		received++
+		switch received {
+		case 1:
 			return errors.New("failed")
-		} else if received == jobs {
+		case jobs:
 			cancel()
 		}
 		return nil

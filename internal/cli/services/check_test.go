@@ -24,7 +24,8 @@ func TestWarnOfLoopback(t *testing.T) {
 			members = append(members, kv.Member{PeerAddrs: []string{peer}, ClientAddrs: []string{"127.0.0.1:2379"}})
 		}
 		var out strings.Builder
-		if warnOfLoopback(&out, service.Instance{Check: &service.Check{URL: c.check}}, members); (out.Len() > 0) != c.warns {
+		warnOfLoopback(&out, service.Instance{Check: &service.Check{URL: c.check}}, members)
+		if (out.Len() > 0) != c.warns {
 			t.Errorf("%s with the members %s: got the warning %q, want a warning: %t", c.check, c.peers, out.String(), c.warns)
 		}
 	}
