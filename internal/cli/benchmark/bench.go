@@ -212,13 +212,7 @@ func run(ctx context.Context, env *cmdutil.Env, opts *options, operations []benc
 		if failed != nil {
 			return failed
 		}
-		defer func() {
-			if failed := t.cleanUp(ctx); failed != nil && ctx.Err() != nil {
-				fmt.Fprintln(env.Err, "Warning:", failed) // the error of an interrupted command is not printed
-			} else {
-				err = errors.Join(err, failed)
-			}
-		}()
+		defer func() { err = errors.Join(err, t.cleanUp(ctx)) }()
 		fmt.Fprintf(env.Err, "Using keys with the prefix %s on %s.\n", cmdutil.Printable([]byte(t.Prefix)), t.name)
 		targets = append(targets, t)
 	}
@@ -232,6 +226,9 @@ func run(ctx context.Context, env *cmdutil.Env, opts *options, operations []benc
 		out.add(op.Name, targets, rounds)
 	}
 	progress.end()
+	if ctx.Err() != nil {
+		return errors.New("the benchmark was interrupted")
+	}
 	if err != nil {
 		return err
 	}
