@@ -138,6 +138,15 @@ func ParseAccessToken(secret string) (kv.TokenID, error) {
 	return id, err
 }
 
+// ReadSecret prompts for a line that the terminal does not display. Without a terminal, it returns the first
+// line of standard input.
+func (std Streams) ReadSecret(prompt string) (string, error) {
+	if terminal := Terminal(std.In); terminal != nil {
+		return promptPassword(terminal, std.Err, prompt)
+	}
+	return ReadFirstLine(std.In, "standard input is empty")
+}
+
 // ReadNewPassword prompts for a new password twice. Without a terminal, it returns the
 // first line of standard input.
 func (std Streams) ReadNewPassword(prompt string) (string, error) {

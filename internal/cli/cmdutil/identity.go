@@ -34,15 +34,6 @@ func AuthorityNotes(ctx context.Context, c *client.Client) []string {
 		"replace it as described in \"Replace the authority\" of SECURE.md", ends.UTC().Format(time.DateOnly))}
 }
 
-// ReadSecret prompts for a line that the terminal does not display. Without a terminal, it returns the first
-// line of standard input.
-func (std Streams) ReadSecret(prompt string) (string, error) {
-	if terminal := Terminal(std.In); terminal != nil {
-		return promptPassword(terminal, std.Err, prompt)
-	}
-	return ReadFirstLine(std.In, "standard input is empty")
-}
-
 // Target returns the part of a join token or login code that describes the cluster with the identity id, and
 // the peer addresses of its members.
 func Target(ctx context.Context, c *client.Client, id *wire.Identity) (t invitation.Target, peers []string, err error) {

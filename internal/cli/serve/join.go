@@ -102,6 +102,9 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	defer p.close()
 	rootToken := kv.NewSecretToken()
 	r, err := setup.Join(ctx, token, p.Name, rootToken)
+	if kv.CodeOf(err) == kv.Unauthenticated { // the usual hint for this code is about credentials
+		return nil, cmdutil.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
+	}
 	if err != nil {
 		return nil, err
 	}
