@@ -18,6 +18,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
@@ -64,7 +65,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{noLogin, []string{"auth status"}},
 		{anyCaller, []string{
 			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "cluster history", "top --once --interval 100ms", "alarm ls",
-			"alarm clear", // without an alarm, the command only reads
+			"alarm clear", "login --tls-ca= --profile PROFILE", // without an alarm, the command only reads
 		}},
 		{anyAccessToken, []string{"token ls"}},
 		{canRead, []string{
@@ -90,7 +91,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{backupOperator, []string{"backup create -"}},
 		{telemetryReader, []string{"log-level"}},
 		{rootOnly, []string{
-			"get --prefix ''", "import etcd --endpoint " + etcd, "auth disable", "user grant insider root", "token create --role root",
+			"get --prefix ''", "import etcd --endpoint " + etcd, "auth disable", "user grant insider root", "token create --role root", "cluster invite",
 			// The script service.txtar tests tokens for one service.
 			"service ls", "service register web --port 1", "service deregister web nosuch", "service watch web", "service run web --port 1 -- true",
 			"service disable web nosuch", "service enable web nosuch",
@@ -137,7 +138,14 @@ func startServer(t *testing.T, node *concord.Node) (addr string, stop func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := server.New(node, node, server.Config{Listeners: []net.Listener{l}, LogLevel: new(slog.LevelVar)})
+	authority, err := certs.NewKeys("authority", certs.AuthorityLifetime)
+	if err != nil {
+		t.Fatal(err)
+	}
+	keys := func() (server.JoinKeys, error) {
+		return server.JoinKeys{Authorities: authority.Authorities, AuthorityKey: authority.Key}, nil
+	}
+	s, err := server.New(node, node, server.Config{JoinKeys: keys, Listeners: []net.Listener{l}, LogLevel: new(slog.LevelVar)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -277,7 +285,7 @@ func TestRights(t *testing.T) {
 		}
 	}
 	const members = 3
-	cluster := concordtest.Start(t, members)
+	cluster := concordtest.Start(t, members, concord.ClientAddrs("member.invalid:2379")) // for join tokens
 	populate(t, cluster.Node(0))
 	var callers []callerCase
 	situations := []string{"new cluster", "new leader", "after a restart"}
@@ -328,7 +336,9 @@ func (c *commandCase) run(t *testing.T, addr string, by *callerCase, situation s
 	command, program, hasProgram := strings.Cut(c.args, " -- ")
 	args := strings.Fields(command + " --endpoints " + addr)
 	for i := range args {
-		args[i] = strings.Trim(args[i], "'")
+		if args[i] = strings.Trim(args[i], "'"); args[i] == "PROFILE" {
+			args[i] = filepath.Join(t.TempDir(), "profile.json")
+		}
 	}
 	if !strings.HasPrefix(c.args, "backup") {
 		args = append(args, "--timeout", "1m")

@@ -62,6 +62,8 @@ var inputCommands = map[string]string{
 	"user add ann":                        "cmdutil/credentials.go",
 	"user passwd ann":                     "cmdutil/credentials.go",
 	"get key --token-file in.env":         "cmdutil/credentials.go",
+	"login":                               "cmdutil/credentials.go",
+	"join --dir d -":                      "cmdutil/credentials.go",
 	"token revoke -":                      "auth/token.go",
 	"can - read key":                      "auth/token.go",
 	"backup restore - --data-dir d":       "backup/source.go",
@@ -74,6 +76,7 @@ var inputCommands = map[string]string{
 var terminalCommands = []struct{ source, args, prompt string }{
 	{"cmdutil/credentials.go", "user add ann", "Password of ann: "},
 	{"cmdutil/credentials.go", "get key --user ann", "Password of ann: "},
+	{"cmdutil/credentials.go", "login", "Login code: "},
 	{"cmdutil/confirm.go", "del --all", "[y/N] "},
 	{"cluster/top.go", "top", "\x1b[?1049h"},
 }
@@ -172,7 +175,7 @@ func (s *signalServer) command(t *testing.T, args string, env ...string) *invoca
 	c.cmd.Dir, c.cmd.SysProcAttr = dir, &syscall.SysProcAttr{Setpgid: true}
 	c.cmd.Env = append(env, "PATH="+os.Getenv("PATH"), raceOptions+"="+os.Getenv(raceOptions), "TMPDIR="+dir, "TERM=xterm",
 		"CONCORD_ENDPOINTS="+s.addr, "VISUAL="+shellJob)
-	if !strings.HasPrefix(args, "backup") {
+	if !strings.HasPrefix(args, "backup") && !strings.HasPrefix(args, "join") {
 		c.cmd.Args = slices.Insert(c.cmd.Args, 1, "--timeout=1m") // for a busy machine
 	}
 	return c

@@ -21,5 +21,7 @@ if [ "$1" = configure ] && [ -n "$2" ] || [ "$1" -ge 2 ] 2>/dev/null; then
 		echo "  systemctl restart concord"
 	fi
 else
-	echo "The concord service is installed, but not started. Next steps: man concord-init, /etc/concord/concord.yaml"
+	echo "The concord service is installed, but not started. Next step:"
+	echo "  sudo concord init --start    on the first machine"
+	echo "  sudo concord join TOKEN      on the others"
 fi
