@@ -83,6 +83,7 @@ func (p *process) applyNext() {
 		if p.member.sim.latencyRand.chance(0.5) {
 			p.machine.Maintain()
 		}
+		p.writeJournal()
 		p.step(replica.Input{Kind: replica.InputApplied, Applied: &done})
 		p.serveReads()
 		p.member.sim.runWatchers(p.member)

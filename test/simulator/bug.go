@@ -53,4 +53,6 @@ type replicaBug struct {
 	revokeWithoutTerm bool
 	// addVoters adds new members as voters immediately, without a phase as learners.
 	addVoters bool
+	// skipJournalSync completes snapshots without a sync of the journal.
+	skipJournalSync bool
 }

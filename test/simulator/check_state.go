@@ -69,6 +69,7 @@ func (s *simulation) checkFinalState() {
 		}
 		m.checkState()
 	}
+	s.checkJournals()
 	s.workload.checkedOps = s.clientHistory.check(2 * time.Second)
 }
 

@@ -30,6 +30,7 @@ func (s *simulation) bootstrap() {
 	}
 	m := machine.New(machine.Options{})
 	defer m.Close()
+	s.enableHistory(m)
 	m.Bootstrap(clusterID, members)
 	for _, member := range s.members {
 		if err := member.writeInitialState(m); err != nil {

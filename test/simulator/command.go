@@ -72,6 +72,7 @@ func (s *simulation) registerCommand(c *command) *command {
 		c.encoded = c.tokenChange.encode()
 	}
 	c.encoded = machine.AppendCaller(c.encoded, 0, c.caller)
+	s.addAuthor(c)
 	c.proposedAt = s.loop.now
 	if known := s.workload.commands[string(c.encoded)]; known != nil {
 		return known // an equal command, for example a delete without a request ID

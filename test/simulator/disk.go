@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
@@ -45,7 +46,11 @@ type disk struct {
 
 func newDisk(m *member) *disk {
 	d := &disk{member: m, memory: &vfs.Mem{}}
-	d.memory.Hook = d.beforeOperation
+	d.memory.Hook = func(op vfs.Op) error {
+		err := d.beforeOperation(op)
+		m.mayLackRecords = m.mayLackRecords || err != nil && !errors.Is(err, errPower) && strings.Contains(op.Name, journal.DirName)
+		return err
+	}
 	d.fs = d.memory
 	if bug := m.sim.bug(); bug.Disk != nil {
 		d.fs = bug.Disk(d.memory)

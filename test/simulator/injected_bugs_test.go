@@ -35,6 +35,7 @@ var injectedBugs = []struct {
 	{Bug{Name: "command skipped on one member", Machine: wrapMachine(func(b *buggyMachine) { b.skipLast = b.member.number == 0 })}, 1, 6 * time.Minute, nil},
 	{Bug{Name: "snapshot without leases", Settings: manySnapshots, Machine: wrapMachine(func(b *buggyMachine) { b.dropLeases = true })}, 1, 30 * time.Minute, nil},
 	{Bug{Name: "snapshot of an older state", Settings: manySnapshots, Machine: wrapMachine(func(b *buggyMachine) { b.previousSnapshot = true })}, 1, 30 * time.Minute, nil},
+	{Bug{Name: "snapshot without a sync of the journal", Settings: manySnapshots, replica: replicaBug{skipJournalSync: true}}, 2, 2 * time.Hour, []string{"power"}},
 	{Bug{Name: "fsync retried after an error", Disk: wrapDisk(func(d *buggyFS) { d.retrySync = true })}, 1, 30 * time.Minute, nil},
 	{Bug{Name: "directory without fsync", Settings: smallSegments, Disk: wrapDisk(func(d *buggyFS) { d.skipDir = true })}, 1, time.Hour, nil},
 	{Bug{Name: "log without fsync", Disk: wrapDisk(func(d *buggyFS) { d.skipSync = true })}, 1, 6 * time.Minute, nil},

@@ -25,6 +25,9 @@ type member struct {
 	state       replica.State
 	expectedLog expectedLog
 
+	// mayLackRecords is true if the member has received a snapshot, or if a write of its journal has failed.
+	mayLackRecords bool
+
 	formerName string // name of the member that this member replaces after data loss, or empty
 	contacts   contactTimes
 }

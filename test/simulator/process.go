@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
@@ -25,6 +26,8 @@ type process struct {
 	machine        *machine.Machine
 	checkedMachine replica.Machine // machine with checks, and the injected bug
 	applier        *replica.Applier
+	feed           *machine.Feed    // nil without history
+	journal        *journal.Journal // nil without history
 
 	nextTick         int64       // on the member's clock; 0 means that no tick is scheduled
 	startIndex       uint64      // index of the snapshot that the process has started from
@@ -65,6 +68,7 @@ func newProcess(m *member) (*process, error) {
 		return nil, err
 	}
 	p.machine = machine.New(machine.Options{LoadGoroutines: 1})
+	p.openJournal()
 	p.checkedMachine = m.newCheckedMachine(p)
 	if err := p.restoreState(); err != nil {
 		p.close()
@@ -95,7 +99,7 @@ func (p *process) startLoops() {
 
 func (p *process) tick() {
 	p.nextTick = 0
-	p.step(replica.Input{Kind: replica.InputTick})
+	p.step(replica.Input{Kind: replica.InputTick, Wall: p.member.wallClock()})
 }
 
 // planTick schedules the next tick for the time at which the replica core needs it. It simulates
@@ -211,6 +215,9 @@ func (p *process) close() {
 	}
 	if p.log != nil {
 		_ = p.log.Close()
+	}
+	if p.feed != nil {
+		p.feed.Discard()
 	}
 	if p.machine != nil {
 		p.machine.Close()

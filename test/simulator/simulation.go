@@ -25,6 +25,7 @@ type simulation struct {
 	workload   workload
 	stats      runStats
 	membership membershipState
+	journal    journalState
 
 	// faultsEnded is set when the faults end. clientsStopped is set when the clients send no more
 	// requests.

@@ -65,7 +65,7 @@ func (p *process) createSnapshot(m snapshot.Meta, write func(io.Writer) error) (
 	if err := replica.RemoveOldSnapshots(p.snapshots, m.Index, 1); err != nil {
 		return m, err
 	}
-	return p.snapshots.Create(m, write)
+	return p.snapshots.Create(m, p.withJournalSync(write))
 }
 
 // freeDiskSpace removes the older snapshot, as a member with a full disk does.
@@ -123,6 +123,7 @@ func (p *process) sendSnapshot(s replica.SnapshotTransfer) {
 
 // receiveSnapshot stores a snapshot from a peer.
 func (p *process) receiveSnapshot(from uint64, header, stream []byte) bool {
+	p.member.mayLackRecords = true
 	m, err := p.snapshots.Receive(bytes.NewReader(stream))
 	if err != nil {
 		p.member.sim.logf("%s: rejected snapshot from %x: %v", p.member, from, err)

@@ -1,0 +1,142 @@
+package simulator
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/journal"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// journalState contains the settings of a run for the history.
+type journalState struct {
+	// encoder is a state machine with history, which adds authors to commands. It is nil if history is disabled.
+	encoder *machine.Machine
+	random  random
+}
+
+// enableHistory enables history in the initial state of two thirds of the runs.
+func (s *simulation) enableHistory(initial *machine.Machine) {
+	s.journal.random = newRandom(s.options.Seed, "history")
+	if s.options.Bug == nil && s.journal.random.chance(2.0/3) || s.bug().replica.skipJournalSync {
+		initial.EnableHistory()
+		s.journal.encoder = initial
+	}
+}
+
+// addAuthor adds an author to the commands of clients.
+func (s *simulation) addAuthor(c *command) {
+	if s.journal.encoder != nil && c.expire == nil {
+		c.encoded = s.journal.encoder.AppendAuthor(c.encoded, &kv.Author{Interface: kv.InterfaceGRPC, Reverts: kv.Revision(len(c.encoded) % 3)})
+	}
+}
+
+// wallClock returns the wall-clock time of a member in milliseconds. The clocks of the members differ by
+// both less and more than a minute.
+func (m *member) wallClock() int64 {
+	if m.sim.journal.encoder == nil {
+		return 0
+	}
+	return 1_700_000_000_000 + m.sim.loop.now/int64(time.Millisecond) + int64(m.number)*40_000
+}
+
+func (p *process) openJournal() {
+	if p.member.sim.journal.encoder != nil {
+		p.feed = p.machine.OpenFeed()
+		p.journal = journal.New(p.member.disk.fs, journal.DirName, p.feed, slog.New(slog.DiscardHandler))
+	}
+}
+
+// writeJournal simulates the goroutine that writes the journal.
+func (p *process) writeJournal() {
+	switch r := p.member.sim.journal.random; {
+	case p.journal == nil:
+	case r.chance(0.02):
+		p.journal.Flush()
+	case r.chance(0.1):
+		p.journal.Drain()
+	}
+}
+
+// withJournalSync returns a function that also syncs the journal when it writes a snapshot.
+func (p *process) withJournalSync(write func(io.Writer) error) func(io.Writer) error {
+	return func(w io.Writer) error {
+		if p.journal != nil && !p.member.sim.bug().replica.skipJournalSync {
+			p.journal.Sync()
+		}
+		return write(w)
+	}
+}
+
+// checkJournals reports a violation unless all members have the same records after they have filled their gaps.
+// A member that has applied all entries itself, on a disk without errors, must not have gaps to begin with.
+func (s *simulation) checkJournals() {
+	var members []*member
+	var peers []journal.Peer
+	complete := false
+	for _, m := range s.members {
+		if !m.running() || m.process.journal == nil || m.process.applyLoop.applied != s.modelIndex {
+			continue
+		}
+		members, peers = append(members, m), append(peers, m.process.journal)
+		_, gaps := m.records()
+		if len(gaps) > 0 && !m.mayLackRecords {
+			violate("%s has gaps in its journal: %v", m, gaps)
+		}
+		complete = complete || len(gaps) == 0
+	}
+	for range 2 { // a member can receive records that an earlier one also needs
+		for i, m := range members {
+			for m.process.journal.Fill(context.Background(), slices.Delete(slices.Clone(peers), i, i+1)) {
+			}
+		}
+	}
+	var want []kv.HistoryRecord
+	for i, m := range members {
+		records, gaps := m.records()
+		if i == 0 {
+			want = records
+		}
+		if complete && len(gaps) > 0 || !reflect.DeepEqual(records, want) {
+			violate("%s has %d records and the gaps %v, and they differ from the %d records of %s", m, len(records), gaps, len(want), members[0])
+		}
+		if len(gaps) == 0 {
+			m.checkPastKeys()
+		}
+	}
+}
+
+// records returns all records of a member, newest first.
+func (m *member) records() (records []kv.HistoryRecord, gaps []kv.HistoryGap) {
+	for _, q := range []kv.HistoryQuery{{}, {Audit: true, Series: kv.SeriesAdmin}} {
+		for q.Limit = kv.MaxHistoryLimit; ; {
+			page, err := m.process.journal.Records(context.Background(), &q, &journal.Viewer{Addresses: true})
+			if err != nil {
+				violate("%s cannot read its journal: %v", m, err)
+			}
+			records, gaps = append(records, page.Records...), append(gaps, page.Gaps...)
+			if q.Continue = page.Continue; q.Continue == "" {
+				break
+			}
+		}
+	}
+	return records, gaps
+}
+
+// checkPastKeys compares the keys at compacted revisions with those of the reference model.
+func (m *member) checkPastKeys() {
+	s, all := m.sim, []byte{0}
+	v := m.process.machine.View()
+	defer v.Close()
+	for rev := kv.Revision(1); rev < s.model.compacted; rev += 1 + s.model.compacted/4 {
+		got, err := m.process.journal.RangeAt(context.Background(), v, &kv.PastRange{Key: all, End: all, Revision: rev, Limit: kv.MaxHistoryLimit})
+		if want := s.model.rangeAt(all, all, rev); err != nil || !equalKVs(want, got.KVs) {
+			violate("the journal of %s has the keys %s (%v) at revision %d, but the model has %s", m, describeKVs(got.KVs), err, rev, describeKVs(want))
+		}
+	}
+}
