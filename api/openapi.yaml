@@ -1120,6 +1120,7 @@ components:
         revision: {type: integer}
         hash: {type: string, description: The state hash at the applied index. It is equal on all members at the same index.}
         version: {type: string}
+        cluster_level: {type: integer, description: The feature level that the cluster uses; 0 if the member is too old to report it.}
         up_ms: {type: integer}
         disk: {$ref: '#/components/schemas/Disk'}
         memory: {$ref: '#/components/schemas/Memory'}

@@ -190,7 +190,7 @@ func (c *checker) log(snaps *snapshot.Store) (err error) {
 			continue
 		}
 		c.report.From = s.Index
-		if err := replay(m, s.Meta, log, max(log.State().Commit, s.Index)); err != nil {
+		if err := replay(m, s.Meta, log, max(log.State().Commit, s.Index), func() {}); err != nil {
 			c.damage(fmt.Errorf("cannot apply the log entries after snapshot %d: %w", s.Index, err), nextRejoin)
 		}
 		c.report.Status = m.Status()

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"path/filepath"
 	"time"
 
+	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -99,6 +101,8 @@ type recovery struct {
 	log  *wal.Log
 	now  time.Time
 	done *Recovered
+	// history receives the records that a crash has kept from the journal.
+	history *journal.Journal
 }
 
 func (r *recovery) tempDir() string { return filepath.Join(r.dir, "recover") }
@@ -151,13 +155,25 @@ func (r *recovery) copySnapshot(from *snapshot.Store, index uint64) error {
 	return errors.Join(err, <-sent)
 }
 
-func (r *recovery) run() error {
+func (r *recovery) run() (err error) {
 	m := machine.New(machine.Options{})
 	defer m.Close()
+	feed := m.OpenFeed()
+	r.history = journal.New(r.fs, filepath.Join(r.dir, journal.DirName), feed, slog.New(slog.DiscardHandler))
+	defer func() {
+		if err != nil {
+			feed.Discard() // the members were not removed
+		}
+		r.history.Close()
+	}()
 	now, err := r.replay(m)
 	if err != nil {
 		return err
 	}
+	if err := r.history.DropUnapplied(); err != nil {
+		return fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
+	}
+	r.history.Sync()
 	last, state := r.log.LastIndex(), r.log.State()
 	if last > state.Commit {
 		r.done.Uncommitted = last - state.Commit
@@ -214,7 +230,7 @@ func (r *recovery) replay(m *machine.Machine) (now int64, err error) {
 			failed = errors.Join(failed, err)
 			continue
 		}
-		if err := replay(m, meta, r.log, r.log.LastIndex()); err != nil {
+		if err := replay(m, meta, r.log, r.log.LastIndex(), r.history.Drain); err != nil {
 			return 0, fmt.Errorf("cannot apply the log entries after snapshot %d: %w", meta.Index, err)
 		}
 		return int64(m.Status().Time), nil

@@ -19,8 +19,8 @@ import (
 const replayBytes = 4 << 20
 
 // replay applies the log entries up to index last to the state machine m. Before the call, m
-// contains the state of the snapshot that meta describes.
-func replay(m *machine.Machine, meta snapshot.Meta, log *wal.Log, last uint64) error {
+// contains the state of the snapshot that meta describes. It calls applied after each few entries.
+func replay(m *machine.Machine, meta snapshot.Meta, log *wal.Log, last uint64, applied func()) error {
 	if last > log.LastIndex() {
 		return fmt.Errorf("the log ends at entry %d, but entry %d was committed", log.LastIndex(), last)
 	}
@@ -36,6 +36,7 @@ func replay(m *machine.Machine, meta snapshot.Meta, log *wal.Log, last uint64) e
 		if err := s.Apply(entries...); err != nil {
 			return err
 		}
+		applied()
 		next += uint64(len(entries))
 	}
 	return nil

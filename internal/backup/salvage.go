@@ -142,7 +142,7 @@ func (s *salvage) load(snaps *snapshot.Store, log *wal.Log) error {
 		s.done.Snapshot, s.done.Last = meta.Index, meta.Index
 		if log != nil && meta.Index+1 >= log.FirstIndex() && meta.Index < log.LastIndex() {
 			s.done.Last = log.LastIndex()
-			if err := replay(s.m, meta, log, s.done.Last); err != nil {
+			if err := replay(s.m, meta, log, s.done.Last, func() {}); err != nil {
 				return fmt.Errorf("cannot apply the log entries after snapshot %d: %w", meta.Index, err)
 			}
 		}

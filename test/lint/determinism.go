@@ -22,8 +22,9 @@ func inCore(dir, name string) bool { return strings.HasPrefix(name, corePrefix[d
 // and select statements. Each value explains why the results of the file are nevertheless
 // deterministic.
 var exempt = map[string]string{
-	"internal/state/mvcc/load.go":     "goroutines decode pages in parallel, but the pages are inserted in the order of the stream",
-	"internal/state/mvcc/interval.go": "random numbers determine the shape of the tree of watchers, but not the result of a search",
+	"internal/state/mvcc/load.go":            "goroutines decode pages in parallel, but the pages are inserted in the order of the stream",
+	"internal/state/mvcc/interval.go":        "random numbers determine the shape of the tree of watchers, but not the result of a search",
+	"internal/state/machine/history_feed.go": "a select statement wakes the journal, which does not affect the state",
 }
 
 // checkDeterminism reports clocks, random numbers, goroutines and select statements in a file.

@@ -33,7 +33,8 @@ var mayImport = map[string]string{
 	"internal/state":         "kv",
 	"internal/state/machine": "kv internal/state",
 	"internal/replica":       "internal/align internal/cluster/transport internal/storage",
-	"internal/backup":        "kv internal/replica internal/state/machine internal/storage",
+	"internal/journal":       "kv internal/state internal/storage/vfs",
+	"internal/backup":        "kv internal/journal internal/replica internal/state/machine internal/storage",
 
 	// Scheduled backups. Only the program links them.
 	"internal/backup/archive":     "internal/textfile",
@@ -43,7 +44,7 @@ var mayImport = map[string]string{
 
 	// A member.
 	"internal/leader": "kv",
-	"internal/member": "kv observe internal/align internal/backup internal/cluster internal/leader internal/member " +
+	"internal/member": "kv observe internal/align internal/backup internal/cluster internal/journal internal/leader internal/member " +
 		"internal/registry/layout internal/replica internal/state internal/storage internal/testhooks internal/textfile",
 	"internal/member/events":   "kv observe internal/replica internal/state/machine internal/storage",
 	"internal/member/memlimit": "kv internal/memshare",

@@ -62,18 +62,19 @@ type MemberStatus struct {
 
 // Report is the status that a member reports about itself.
 type Report struct {
-	Role      string    `json:"role" schema:"enum: [leader, follower, learner, candidate, pre-candidate]"`
-	Term      uint64    `json:"term"`
-	Committed uint64    `json:"committed_index"`
-	Applied   uint64    `json:"applied_index"`
-	Revision  int64     `json:"revision"`
-	Hash      string    `json:"hash" doc:"The state hash at the applied index. It is equal on all members at the same index."`
-	Version   string    `json:"version"`
-	Up        int64     `json:"up_ms"`
-	Disk      Disk      `json:"disk"`
-	Memory    Memory    `json:"memory"`
-	Load      Load      `json:"load"`
-	Wrong     []Problem `json:"wrong" doc:"The conditions that affect the member; see /readyz."`
+	Role         string    `json:"role" schema:"enum: [leader, follower, learner, candidate, pre-candidate]"`
+	Term         uint64    `json:"term"`
+	Committed    uint64    `json:"committed_index"`
+	Applied      uint64    `json:"applied_index"`
+	Revision     int64     `json:"revision"`
+	Hash         string    `json:"hash" doc:"The state hash at the applied index. It is equal on all members at the same index."`
+	Version      string    `json:"version"`
+	ClusterLevel uint32    `json:"cluster_level" doc:"The feature level that the cluster uses; 0 if the member is too old to report it."`
+	Up           int64     `json:"up_ms"`
+	Disk         Disk      `json:"disk"`
+	Memory       Memory    `json:"memory"`
+	Load         Load      `json:"load"`
+	Wrong        []Problem `json:"wrong" doc:"The conditions that affect the member; see /readyz."`
 }
 
 // Disk is the state of the disk with the data directory.
@@ -134,7 +135,8 @@ func fromMemberOverview(m *kv.MemberOverview) MemberStatus {
 		f.Report = &Report{
 			Role: r.Role.String(), Term: uint64(r.Term), Committed: uint64(r.Committed), Applied: uint64(r.Applied),
 			Revision: int64(r.Revision), Hash: strconv.FormatUint(r.Hash, 16), Version: r.Version, Up: r.UpTime.Milliseconds(),
-			Disk: Disk{WriteP99Micros: r.LogWrite.Microseconds(), FreeBytes: r.DiskFree, Full: r.DiskFull, Stalled: r.DiskStalled},
+			ClusterLevel: r.ClusterLevel,
+			Disk:         Disk{WriteP99Micros: r.LogWrite.Microseconds(), FreeBytes: r.DiskFree, Full: r.DiskFull, Stalled: r.DiskStalled},
 			Memory: Memory{
 				StateBytes: r.MemoryBytes, ResidentBytes: r.Resident, LimitBytes: r.MemoryLimit, UsedBytes: r.MemoryUsed, Full: r.MemoryFull,
 			},

@@ -18,7 +18,7 @@ type upgradeAdvice struct {
 	// Otherwise, Reason contains the cause.
 	CanReplace bool   `json:"can_replace"`
 	Reason     string `json:"reason"`
-	// ClusterLevel is the lowest feature level of all members. ProgramLevel is the feature level of
+	// ClusterLevel is the feature level that the cluster uses. ProgramLevel is the feature level of
 	// this concord binary.
 	ClusterLevel uint32 `json:"cluster_level"`
 	ProgramLevel uint32 `json:"program_level"`
@@ -34,16 +34,14 @@ const (
 )
 
 func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
-	a := upgradeAdvice{Reason: reasonNotToReplace(s), ProgramLevel: programLevel}
+	// An upgrade does not raise the cluster level. Members of level 1 do not report it.
+	a := upgradeAdvice{Reason: reasonNotToReplace(s), ClusterLevel: 1, ProgramLevel: programLevel, Reversible: true}
 	for i := range s.Members {
-		m := &s.Members[i]
-		// Members of the first release do not report feature levels, and have level 1.
-		if level := max(m.FeatureLevel, 1); m.Name != "" && (a.ClusterLevel == 0 || level < a.ClusterLevel) {
-			a.ClusterLevel = level
+		if r := s.Members[i].Report; r != nil {
+			a.ClusterLevel = max(a.ClusterLevel, r.ClusterLevel)
 		}
 	}
-	a.ClusterLevel = max(a.ClusterLevel, 1)
-	a.CanReplace, a.Reversible = a.Reason == "", programLevel <= a.ClusterLevel
+	a.CanReplace = a.Reason == ""
 	return a
 }
 
@@ -105,17 +103,10 @@ func (a *upgradeAdvice) print(out io.Writer) error {
 	if !a.CanReplace {
 		replace = "do not replace a member now: " + a.Reason
 	}
-	var undo string
-	switch {
-	case a.ProgramLevel < a.ClusterLevel:
+	undo := fmt.Sprintf("an upgrade to this program can be undone: the feature level remains %d", a.ClusterLevel)
+	if a.ProgramLevel < a.ClusterLevel {
 		undo = fmt.Sprintf("this program cannot run a member: it supports feature level %d, but the members have level %d",
 			a.ProgramLevel, a.ClusterLevel)
-	case a.Reversible:
-		undo = fmt.Sprintf("an upgrade to this program can be undone: the feature level remains %d", a.ClusterLevel)
-	default:
-		undo = fmt.Sprintf("an upgrade of the last member to this program cannot be undone: the feature level increases from %d to %d; "+
-			"first run 'concord backup create'",
-			a.ClusterLevel, a.ProgramLevel)
 	}
 	_, err := fmt.Fprintf(out, "\nupgrade: %s\nupgrade: %s\n", replace, undo)
 	return err

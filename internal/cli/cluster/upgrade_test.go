@@ -58,21 +58,23 @@ func TestUpgradeCanReplace(t *testing.T) {
 
 func TestUpgradeReversible(t *testing.T) {
 	for _, c := range []struct {
-		members    []uint32
-		program    uint32
-		reversible bool
-		want       string
+		members          []uint32
+		cluster, program uint32
+		want             string
 	}{
-		{[]uint32{0, 0, 0}, 1, true, "can be undone: the feature level remains 1"},
-		{[]uint32{0, 0, 0}, 2, false, "cannot be undone: the feature level increases from 1 to 2"},
-		{[]uint32{2, 1, 2}, 2, false, "cannot be undone: the feature level increases from 1 to 2"},
-		{[]uint32{2, 2, 2}, 2, true, "can be undone: the feature level remains 2"},
-		{[]uint32{2, 2, 2}, 1, true, "this program cannot run a member: it supports feature level 1, but the members have level 2"},
+		{[]uint32{0, 0, 0}, 0, 1, "can be undone: the feature level remains 1"},
+		{[]uint32{0, 0, 0}, 0, 2, "can be undone: the feature level remains 1"},
+		{[]uint32{2, 1, 2}, 1, 2, "can be undone: the feature level remains 1"},
+		{[]uint32{2, 2, 2}, 1, 1, "can be undone: the feature level remains 1"},
+		{[]uint32{2, 2, 2}, 2, 2, "can be undone: the feature level remains 2"},
+		{[]uint32{2, 2, 2}, 2, 1, "this program cannot run a member: it supports feature level 1, but the members have level 2"},
 	} {
 		var out strings.Builder
-		a := adviseUpgrade(healthyStatus(c.members...), c.program)
-		if err := a.print(&out); err != nil || a.Reversible != c.reversible || !strings.Contains(out.String(), c.want) {
-			t.Errorf("members %v, program %d: got reversible %v, error %v and %q; want %v and %q", c.members, c.program, a.Reversible, err, &out, c.reversible, c.want)
+		s := healthyStatus(c.members...)
+		s.Members[0].Report.ClusterLevel = c.cluster
+		a := adviseUpgrade(s, c.program)
+		if err := a.print(&out); err != nil || !a.Reversible || !strings.Contains(out.String(), c.want) {
+			t.Errorf("%+v: got reversible %v, error %v and %q", c, a.Reversible, err, &out)
 		}
 	}
 }

@@ -155,7 +155,7 @@ func (c *devCluster) run(ctx context.Context, ready func(*concord.Node)) error {
 func (c *devCluster) runMember(ctx context.Context, i int, ready func(*concord.Node)) error {
 	opts := []concord.Option{
 		concord.Name(devName(i)), concord.Logger(c.log.With("member", devName(i))),
-		concord.ClientAddrs(c.clients[i].Addr().String()),
+		concord.ClientAddrs(c.clients[i].Addr().String()), concord.EnableHistory(),
 	}
 	if i == 0 {
 		opts = append(opts, c.services.options()...)

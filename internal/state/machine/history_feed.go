@@ -148,6 +148,15 @@ func (f *Feed) Shed(limit int64) {
 	}
 }
 
+// Discard drops all waiting events.
+func (f *Feed) Discard() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for len(f.batches) > 0 {
+		f.removeFirst().Close()
+	}
+}
+
 func (f *Feed) removeFirst() *Batch {
 	b := f.batches[0]
 	f.batches = slices.Delete(f.batches, 0, 1)

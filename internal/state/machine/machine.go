@@ -166,7 +166,9 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 // AdvanceRevision sets the current revision to rev and compacts all earlier revisions; see
 // [mvcc.Store.AdvanceRevision]. It may only be called after Restore and before Bootstrap.
 func (m *Machine) AdvanceRevision(rev kv.Revision) {
+	m.retainChanges()
 	m.store.AdvanceRevision(rev)
+	m.resetEvents()
 	m.shared.history = revisionSamples{}
 }
 
