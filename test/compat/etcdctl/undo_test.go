@@ -1,0 +1,88 @@
+package etcdctl
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/loopback"
+)
+
+// TestUndo repairs a prefix that etcdctl has deleted and a wrong apply, each with one command. Before that, the
+// old revisions are compacted, all members are restarted, and the member that serves the undo is replaced.
+func TestUndo(t *testing.T) {
+	p := &prod{T: t, dir: t.TempDir(), concord: cluster.ConcordFor(t), etcdctl: cluster.BuildFor(t, "etcdctl", ".", cluster.EtcdctlPackage)}
+	var peers []string
+	for i := range 3 {
+		p.members, peers = append(p.members, loopback.For(t)), append(peers, fmt.Sprintf("n%d=%s", i, loopback.For(t)))
+	}
+	var processes [3]*cluster.Process
+	start := func(i int) {
+		cmd := exec.Command(p.concord, "serve", "--name", fmt.Sprint("n", i), "--data-dir", fmt.Sprint("d", i),
+			"--client-addr", p.members[i], "--peers", strings.Join(peers, ","), "--dns-addr", "off")
+		cmd.Dir = p.dir
+		processes[i] = cluster.StartFor(t, cmd)
+	}
+	concord := func(member int, args ...string) string {
+		t.Helper()
+		return p.must(p.concord, append(args, "--endpoints", p.members[member], "--timeout", "1m")...)
+	}
+	await := func(member int, want string, args ...string) {
+		t.Helper()
+		cluster.Until(t, fmt.Sprint(args, " prints ", want), func(context.Context) error {
+			if out, err := p.run(p.concord, append(args, "--endpoints", p.members[member])...); err != nil || !strings.Contains(out, want) {
+				return fmt.Errorf("%v: %s", err, out)
+			}
+			return nil
+		})
+	}
+	apply := func(prefix, content string) {
+		if err := os.WriteFile(filepath.Join(p.dir, "app.yaml"), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		concord(0, "apply", "-f", "app.yaml", "--prefix", prefix, "--prune")
+	}
+	dump := func(member int) string { return concord(member, "dump", "-o", "yaml") }
+	for i := range 3 {
+		start(i)
+	}
+	await(0, "3 of 3 voters", "cluster", "status")
+
+	apply("app/", "port: 80\nhost: db\n")
+	apply("db/", "user: app\npool: 10\n")
+	good := dump(0)
+	before := time.Now().Format(time.RFC3339Nano)
+	p.must(p.etcdctl, "--endpoints", p.members[1], "del", "--prefix", "db/")
+	apply("app/", "port: 8000\ndebug: true\n")
+	concord(0, "compact", "5")
+
+	for i := range 3 {
+		processes[i].Kill()
+	}
+	if err := os.RemoveAll(filepath.Join(p.dir, "d2")); err != nil {
+		t.Fatal(err)
+	}
+	start(0)
+	start(1)
+	await(0, "port", "ls")
+	start(2)
+	await(2, "3 of 3 voters", "cluster", "status")
+	await(2, "(anonymous)  grpc from 127.0.0.1\n  - db/pool: 10", "history", "--prefix", "db/")
+
+	concord(2, "undo")
+	concord(2, "undo", "--prefix", "db/", "--at", before)
+	for i := range 3 {
+		if got := dump(i); got != good {
+			t.Errorf("member %d: got\n%s\nwant\n%s", i, got, good)
+		}
+		if got, want := concord(i, "history"), concord(0, "history"); got != want {
+			t.Errorf("history of member %d: got\n%s\nwant\n%s", i, got, want)
+		}
+	}
+}
