@@ -65,8 +65,10 @@ func TestAddressOfRejectedCalls(t *testing.T) {
 	for name, call := range map[string]func(){
 		"gRPC login":    func() { _, _ = f.as(client.Config{User: "root", Password: "wrong"}).Get(f.ctx, "a", kv.Strong) },
 		"gateway login": func() { f.http("POST /v3/auth/authenticate", `{"name":"root","password":"wrong"}`) },
-		"HTTP login":    func() { f.http("POST /v1/login", `{"user":"root","password":"wrong"}`, "Content-Type", "application/json") },
-		"denied read":   func() { _, _ = reader.Get(f.ctx, "a", kv.Strong) },
+		"HTTP login": func() {
+			f.http("POST /v1/login", `{"user":"root","password":"wrong"}`, "Content-Type", "application/json")
+		},
+		"denied read": func() { _, _ = reader.Get(f.ctx, "a", kv.Strong) },
 	} {
 		call()
 		if len(events) == 0 {

@@ -13,7 +13,8 @@ import (
 // writingCommands are the commands whose changes the history records.
 var writingCommands = []string{
 	"put", "del", "txn", "lease revoke", "lock", "lock break", "elect", "apply", "load", "edit", "undo", "purge", "compact",
-	"service register", "service deregister", "service run", "service disable", "service enable", "import etcd", "alarm clear",
+	"service register", "service deregister", "service run", "service disable", "service enable",
+	"import etcd", "import consul", "alarm clear", "queue add", "queue retry", "queue work", "cron", "cluster invite",
 	"cluster add", "cluster promote", "cluster remove", "cluster leave", "cluster autopilot", "cluster reads", "cluster history",
 	"auth enable", "auth disable", "user add", "user del", "user passwd", "user grant", "user revoke",
 	"role add", "role del", "role grant", "role revoke", "token create", "token revoke",
