@@ -122,7 +122,7 @@ func (p *Plan) conflict(ctx context.Context, batch []Change) error {
 	for i := range batch {
 		keys[i] = batch[i].Key
 	}
-	current, _ := kv.GetKeys(ctx, p.store, 0, keys...) // the conflict is the more important error
+	current, _ := p.readKeys(ctx, 0, keys) // the conflict is the more important error
 	for i, k := range current.KVs {
 		if modRevision(k) != modRevision(batch[i].Old) {
 			return conflictError("another client has changed %s in the meantime", quote(keys[i]))

@@ -28,7 +28,7 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 			keys, byKey, first = append(keys, changes[first].Key), append(byKey, changes[first:i]), i
 		}
 	}
-	current, err := kv.GetKeys(ctx, p.store, p.Request.Base, keys...)
+	current, err := p.readKeys(ctx, p.Request.Base, keys)
 	if err != nil {
 		return nil, err
 	}
@@ -39,6 +39,19 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 		}
 	}
 	return &p, nil
+}
+
+// readKeys is like [kv.GetKeys], also for a store that permits only few operations per transaction.
+func (p *Plan) readKeys(ctx context.Context, rev kv.Revision, keys [][]byte) (all kv.GetKeysResult, _ error) {
+	all.Revision = rev
+	for part := range slices.Chunk(keys, p.Request.Limits.Ops) {
+		res, err := kv.GetKeys(ctx, p.store, all.Revision, part...)
+		if err != nil {
+			return all, err
+		}
+		all.Header, all.KVs = res.Header, append(all.KVs, res.KVs...)
+	}
+	return all, nil
 }
 
 // readRecords sets p.Records, and returns their changes, newest first.
