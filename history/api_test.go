@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -66,7 +67,7 @@ func TestAddressOfRejectedCalls(t *testing.T) {
 		"gRPC login":    func() { _, _ = f.as(client.Config{User: "root", Password: "wrong"}).Get(f.ctx, "a", kv.Strong) },
 		"gateway login": func() { f.http("POST /v3/auth/authenticate", `{"name":"root","password":"wrong"}`) },
 		"HTTP login": func() {
-			f.http("POST /v1/login", `{"user":"root","password":"wrong"}`, "Content-Type", "application/json")
+			f.http("POST /v1/login", `{"user":"root","password":"wrong"}`, wire.CookieHeader, "true")
 		},
 		"denied read": func() { _, _ = reader.Get(f.ctx, "a", kv.Strong) },
 	} {

@@ -198,7 +198,7 @@ func TestSeveralTransactionsAndResumption(t *testing.T) {
 	f.write(all)
 	rev := f.write("-p/")
 	f.serve(server.Config{Limits: kv.Limits{Ops: 2}})
-	f.equal(f.plan(history.UndoRequest{Revisions: []kv.Revision{rev}, Limits: kv.Limits{RequestBytes: 7}}).Transactions(), 5)
+	f.equal(f.plan(history.UndoRequest{Revisions: []kv.Revision{rev}, Limits: kv.Limits{Ops: 2, RequestBytes: 7}}).Transactions(), 5)
 	p := f.plan(last)
 	f.equal(p.Transactions(), 3)
 	ctx, cancel := context.WithCancel(f.ctx)

@@ -156,7 +156,7 @@ func printSettings(env *cmdutil.Env, s *kv.HistoryStatus) error {
 		fmt.Fprintf(&b, "The history is off. To record changes, run: %s\n", env.CommandLine("cluster", "history", "--enable"))
 	} else {
 		fmt.Fprintf(&b, "The history is on. Changes are retained for %s, up to %v per member.\n", age(s.MaxAge), cmdutil.ByteSize(s.MaxBytes))
-		fmt.Fprintf(&b, "This member stores %d records in %s.\n", s.Journal.Records, cmdutil.FormatBytes(s.Journal.Bytes))
+		fmt.Fprintf(&b, "The journal of this member uses %s of disk space.\n", cmdutil.FormatBytes(s.Journal.Bytes))
 		if s.Journal.Limit > 0 && s.Journal.Limit < s.MaxBytes {
 			fmt.Fprintf(&b, "Its disk limits the journal to %s.\n", cmdutil.FormatBytes(s.Journal.Limit))
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -190,8 +191,8 @@ func commit(ctx context.Context, env *cmdutil.Env, o *undoOptions, p *history.Pl
 	if err == nil {
 		fmt.Fprintf(env.Err, "OK, revision %d\n", res.Revisions[len(res.Revisions)-1])
 	}
-	if len(res.Revisions) > 0 {
-		fmt.Fprintf(env.Err, "To revert this undo, run: %s\n", env.CommandLine(o.revertArgs(p, res.Revisions)...))
+	for written := range slices.Chunk(res.Revisions, history.MaxRevisions) {
+		fmt.Fprintf(env.Err, "To revert this undo, run: %s\n", env.CommandLine(o.revertArgs(p, written)...))
 	}
 	switch again := env.CommandLine(o.resumeArgs(&p.Request)...); {
 	case err != nil && (res.Keys > 0 || errors.Is(err, kv.ErrUnavailable) || ctx.Err() != nil):
