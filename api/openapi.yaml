@@ -1238,7 +1238,7 @@ components:
       properties:
         leader_reads: {type: boolean, description: The leader serves reads at the level leader without contacting a quorum.}
         history_ms: {type: integer, description: The time for which old revisions can be read and watched.}
-        history_bytes: {type: integer, description: 'The maximum size of the history. If the current keys use more memory, their size is the limit instead.'}
+        history_bytes: {type: integer, description: 'The maximum size of the old revisions in memory. If the current keys use more memory, their size is the limit instead.'}
     ReadsChange:
       type: object
       description: The fields have the same meaning as in the schema Reads.

@@ -6,5 +6,5 @@ tls:
   enabled: false
 # The members accept the flags and the environment variables of etcd.
 extraEnv:
-  # By default, etcd retains the whole history until a client compacts it. Concord keeps the history in memory.
+  # By default, etcd retains all old revisions until a client compacts them. Concord keeps them in memory.
   - {name: ETCD_AUTO_COMPACTION_RETENTION, value: 1h}

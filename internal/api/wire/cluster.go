@@ -179,7 +179,7 @@ func (c *AutopilotChange) Apply(a *kv.Autopilot) {
 type Reads struct {
 	LeaderReads   bool  `json:"leader_reads" doc:"The leader serves reads at the level leader without contacting a quorum."`
 	HistoryMillis int64 `json:"history_ms" doc:"The time for which old revisions can be read and watched."`
-	HistoryBytes  int64 `json:"history_bytes" doc:"The maximum size of the history. If the current keys use more memory, their size is the limit instead."`
+	HistoryBytes  int64 `json:"history_bytes" doc:"The maximum size of the old revisions in memory. If the current keys use more memory, their size is the limit instead."`
 }
 
 // FromReadRules returns the JSON form of the read settings.

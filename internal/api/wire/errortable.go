@@ -104,7 +104,7 @@ var errorTable = []errorRow{
 	{
 		err: kv.ErrCompacted, reason: "COMPACTED", grpc: etcd(rpctypes.ErrGRPCCompacted),
 		httpAdvice:    "read the current state, and continue from the revision in the response",
-		commandAdvice: "use a later revision. 'concord cluster reads' prints how long the history is retained",
+		commandAdvice: "use a later revision. 'concord cluster reads' prints how long old revisions are retained",
 	},
 	{
 		err: kv.ErrFutureRevision, reason: "FUTURE_REVISION", grpc: etcd(rpctypes.ErrGRPCFutureRev),

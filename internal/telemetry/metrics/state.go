@@ -61,7 +61,7 @@ var stateFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.status.Keys) },
 	},
 	{
-		Name: "concord_versions", Help: "Key versions in memory: current versions, history and deletions.", Kind: Gauge, Topic: topicState,
+		Name: "concord_versions", Help: "Key versions in memory: current and old versions, and deletions.", Kind: Gauge, Topic: topicState,
 		value: func(s *sample) float64 { return float64(s.member.State.Versions) },
 	},
 	{
