@@ -33,3 +33,21 @@ bootstrap-expect: 3
 
 # Maximum memory for the data of the cluster.
 #memory-limit: 2GiB
+
+# Scheduled backups. Use the same settings on all machines. A directory must be shared by all members, and the
+# service can write to it only with ReadWritePaths=DIR in the section [Service] of 'systemctl edit concord'.
+#backup-to: s3://BUCKET/PREFIX
+# File in the format of ~/.aws/credentials that the user concord can read. The default is the role of the machine.
+#backup-s3-credentials: /etc/concord/s3-credentials
+# Only for another server than AWS.
+#backup-s3-endpoint: https://s3.example.com
+#backup-s3-ca: /etc/concord/s3-ca.pem
+# Public key of age-keygen, for encrypted backups. Store the private key on another machine.
+#backup-recipient: age1...
+# Time between two full backups. Changes are uploaded every 10 s.
+#backup-interval: 6h
+# Every moment of this time can be restored. Of older backups, the last ones of some days, weeks and months remain.
+#backup-keep-all: 72h
+#backup-keep-daily: 7
+#backup-keep-weekly: 4
+#backup-keep-monthly: 12

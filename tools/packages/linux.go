@@ -24,6 +24,7 @@ const (
 
 func (r *release) deb(out string, p program, arch string) (string, error) {
 	info := r.linuxPackage(p, arch)
+	info.Recommends = []string{"ca-certificates"} // for backups in S3
 	info.Section, info.Priority, info.Deb.Predepends = "database", "optional", []string{"passwd"}
 	info.Description = summary + "\n" + description // in a deb package, the first line is the summary
 	return r.pack("deb", out, info)

@@ -53,6 +53,24 @@ resources:
   requests: {cpu: 100m, memory: 1Gi}
   limits: {memory: 1Gi}
 
+# Scheduled backups, only in the mode serve; see docs/BACKUP.md. Empty values have the defaults of 'concord serve'.
+backup:
+  # s3://BUCKET/PREFIX, or a directory in extraVolumeMounts that all pods share. Empty: no scheduled backups.
+  to: ""
+  interval: "" # time between two full backups; default: 6h
+  recipients: [] # public keys of age-keygen; default: no encryption
+  keep: {} # default: {all: 72h, daily: 7, weekly: 4, monthly: 12, forever: false}
+  s3:
+    endpoint: "" # default: AWS
+    region: ""
+    # Existing secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Default: the role of the pod or of the node.
+    secretName: ""
+    # Existing secret with the file ca.crt, the certificate authority of the endpoint.
+    caSecretName: ""
+
+# Existing service account of the pods, for example one with a role that can write to the bucket.
+serviceAccountName: ""
+
 # Additional flags and environment variables of the members, for example ["--log-level=debug"].
 extraArgs: []
 extraEnv: []

@@ -113,6 +113,26 @@ $(POD_NAME).{{ include "concord.domain" . }}
 - --timeout=0
 {{- end }}
 
+{{/*
+The settings of scheduled backups, as a map. They are variables instead of flags, so that 'concord backup' finds
+the destination too, also in maintenance.
+*/}}
+{{- define "concord.backupSettings" -}}
+{{- $backup := get .Values "backup" | default dict }}
+{{- $settings := dict "S3_ENDPOINT" (dig "s3" "endpoint" "" $backup) "S3_REGION" (dig "s3" "region" "" $backup) }}
+{{- if dig "s3" "caSecretName" "" $backup }}{{ $_ := set $settings "S3_CA" "/etc/concord/backup-ca/ca.crt" }}{{ end }}
+{{- with get $backup "to" }}
+{{- if ne $.Values.mode "serve" }}{{ fail "backup.to requires the mode serve" }}{{ end }}
+{{- $_ := merge $settings (dict "TO" . "INTERVAL" (get $backup "interval") "RECIPIENT" (get $backup "recipients" | default list | join ",")) }}
+{{- range $key, $value := get $backup "keep" | default dict }}{{ $_ := set $settings (printf "KEEP_%s" (upper $key)) (toString $value) }}{{ end }}
+{{- end }}
+{{- range $key, $value := $settings }}
+{{- with $value }}
+{{ $key }}: {{ quote . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The secrets that a pod mounts below /etc/concord, as a map from the directory to the name of the secret. */}}
 {{- define "concord.secrets" -}}
 {{- if eq .Values.mode "serve" }}
@@ -124,5 +144,8 @@ tls: {{ default (printf "%s-tls" (include "concord.name" .)) .Values.tls.secretN
 {{- end }}
 {{- with .Values.tls.peerSecretName }}
 peer-tls: {{ quote . }}
+{{- end }}
+{{- with dig "s3" "caSecretName" "" (get .Values "backup" | default dict) }}
+backup-ca: {{ quote . }}
 {{- end }}
 {{- end }}

@@ -42,7 +42,7 @@ spec:
             matchLabels:
               {{- include "concord.selector" $ | nindent 14 }}
         {{- end }}
-      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" "initContainers" }}
+      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" "serviceAccountName" "initContainers" }}
       {{- with get $.Values $key }}
       {{- dict $key . | toYaml | nindent 6 }}
       {{- end }}
@@ -63,6 +63,9 @@ spec:
             {{- end }}
           envFrom:
             - configMapRef: {name: {{ $name }}}
+            {{- with dig "s3" "secretName" "" (get .Values "backup" | default dict) }}
+            - secretRef: {name: {{ quote . }}}
+            {{- end }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -78,6 +81,10 @@ spec:
             {{- if .Values.tls.enabled }}
             - name: CONCORD_CLIENT_TLS_CA
               value: /etc/concord/tls/ca.crt
+            {{- end }}
+            {{- range $setting, $value := include "concord.backupSettings" . | fromYaml }}
+            - name: CONCORD_BACKUP_{{ $setting }}
+              value: {{ quote $value }}
             {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
