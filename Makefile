@@ -140,6 +140,21 @@ silences: ## pause or disconnect the leader SILENCES (200) times under load, wit
 discovery-netns: ## test discovery between processes in network namespaces; needs root and iproute2
 	go test -tags netns ./internal/cluster/discovery -run '^TestNetns' -count=1 -v
 
+.PHONY: backups
+backups: ## destroy a cluster and restore its scheduled backups, and test the credentials for S3; needs root and iproute2
+	go test -tags netns ./internal/backup/destination -run '^TestNetns' -count=1 -v
+	go test -tags netns ./test/backups -run 'TestDisaster|TestSharedDisk' -count=1 -v
+
+WEED ?= $(CURDIR)/bin/seaweedfs/bin/weed
+.PHONY: backups-seaweedfs
+backups-seaweedfs: ## test scheduled backups with SeaweedFS, which micromamba installs unless WEED exists; needs root and iproute2
+	test -x $(WEED) || micromamba create -y -p bin/seaweedfs -c conda-forge seaweedfs
+	go test -tags netns ./test/backups -run TestSeaweedFS -count=1 -v -weed $(WEED)
+
+.PHONY: bench-backups
+bench-backups: ## measure puts, memory and a restore with scheduled backups; needs root, iproute2 and 6 GiB of memory
+	go test -tags netns ./test/backups -run TestMeasure -count=1 -v -timeout 60m
+
 .PHONY: browser
 browser: ## test event streams with Chromium while the leader is killed (as root, it installs Chromium)
 	go -C test/programs run ./browser

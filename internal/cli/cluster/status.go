@@ -98,7 +98,7 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus, upgrade bool
 // ageText describes the time since an event. A negative age means that no event is known.
 func ageText(millis int64) string {
 	if millis < 0 {
-		return "none"
+		return "unknown"
 	}
 	return kv.FormatDuration((time.Duration(millis) * time.Millisecond).Round(time.Second)) + " ago"
 }
