@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 )
 
 // Output is a single file that is replaced atomically.
@@ -33,6 +34,9 @@ func (o Output) Target() (string, fs.FileInfo, error) {
 		}
 		if err != nil {
 			return "", nil, err
+		}
+		if strings.HasPrefix(dir, "/proc/") || dir == "/dev/fd" { // /dev/stdout leads to the file of a redirection, such as a log
+			break
 		}
 		path = filepath.Join(dir, name)
 		info, err := os.Lstat(path)

@@ -143,6 +143,7 @@ type Snapshot struct {
 	source   pager.Reader
 	origin   pager.Origin
 	revision kv.Revision
+	first    []byte
 	spans    map[span][]kv.KeyValue
 	prefixes []string // of the spans
 	failed   bool     // a read has returned an error
@@ -155,6 +156,9 @@ func NewSnapshot(s pager.Reader) *Snapshot {
 
 // Revision returns the revision of the keys, or 0 before the first read.
 func (s *Snapshot) Revision() kv.Revision { return s.revision }
+
+// FirstKey returns the start of the first successful read: a key that the caller is permitted to read.
+func (s *Snapshot) FirstKey() []byte { return s.first }
 
 // Key returns a key, or no keys if it does not exist.
 func (s *Snapshot) Key(ctx context.Context, key string) ([]kv.KeyValue, error) {
@@ -188,7 +192,9 @@ func (s *Snapshot) read(ctx context.Context, sp span) ([]kv.KeyValue, error) {
 		}
 		s.revision, keys = page.Revision, append(keys, page.KVs...)
 	}
-	s.spans[sp] = keys
+	if s.spans[sp] = keys; s.first == nil {
+		s.first = r.Key
+	}
 	if sp.prefix {
 		s.prefixes = append(s.prefixes, sp.key)
 	}

@@ -94,6 +94,8 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	switch {
 	case file == "" && !o.dryRun:
 		return nil, cmdutil.Usage(errors.New("missing argument FILE"), "To print the output, specify --dry-run.")
+	case file == "-":
+		return nil, cmdutil.Usage(errors.New("FILE cannot be standard output"), "To print the output, specify --dry-run.")
 	case o.wait < 0 || o.maxWait < 0 || o.runTimeout < 0:
 		return nil, cmdutil.Usagef("invalid duration: --wait, --max-wait and --command-timeout must not be negative")
 	case o.check != "" && !strings.Contains(o.check, "{}"):
@@ -154,15 +156,21 @@ const firstRepeat, maxRepeat = time.Second, 30 * time.Second
 func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 	keys := follow.NewTracker(s)
 	defer keys.Close()
-	// The permission for the key does not matter: a refusal also shows that the cluster responds.
-	defer cmdutil.ReportOutages(ctx, r.env.Err, s, []byte(kv.ReservedPrefix))()
+	var stopReports func()
+	defer func() {
+		if stopReports != nil {
+			stopReports()
+		}
+	}()
 	problems := problemLog{out: r.env.Err}
 	for first, pause := true, time.Duration(0); ; first = false {
 		var output []byte
 		var revision kv.Revision
-		err := keys.Read(ctx, func(s *follow.Snapshot) (err error) {
-			output, err = r.template.Render(ctx, s)
-			revision = s.Revision()
+		err := keys.Read(ctx, func(snapshot *follow.Snapshot) (err error) {
+			output, err = r.template.Render(ctx, snapshot)
+			if revision = snapshot.Revision(); revision != 0 && stopReports == nil { // before that, each read reports its error
+				stopReports = cmdutil.ReportOutages(ctx, r.env.Err, s, snapshot.FirstKey())
+			}
 			return err
 		})
 		var again <-chan time.Time
