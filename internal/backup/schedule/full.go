@@ -85,8 +85,8 @@ func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object
 		_, err := fmt.Fprintf(w, "%x  %s\n", sum, path.Base(o.Name())) // the format of sha256sum
 		return err
 	})
-	if err != nil {
-		return o, fmt.Errorf("store the checksum of %s: %w", o.Name(), err)
+	if err != nil { // the file can exist anyway, and a verified backup must not be written again
+		return series.Object{}, fmt.Errorf("store the checksum of %s: %w", o.Name(), err)
 	}
 	return o, nil
 }

@@ -13,36 +13,35 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/pasttime"
 	"github.com/concord-kv/concord/server"
 )
 
 // backupSettings configures scheduled backups. They are not in the replicated state: a client could then redirect
 // all data, and a restored cluster would write to the destination of the old one.
 type backupSettings struct {
-	To          string        `set:"backup-to" usage:"store backups in this directory, which all members share, or in s3://BUCKET/PREFIX"`
-	Interval    time.Duration `set:"backup-interval" usage:"time between two full backups; changes are uploaded every 10s"`
-	Recipients  []string      `set:"backup-recipient" usage:"public keys of age-keygen for which backups are encrypted"`
-	KeepAll     time.Duration `set:"backup-keep-all" usage:"time for which every moment can be restored"`
-	KeepDaily   int           `set:"backup-keep-daily" usage:"number of days whose last full backup is kept"`
-	KeepWeekly  int           `set:"backup-keep-weekly" usage:"number of weeks whose last full backup is kept"`
-	KeepMonthly int           `set:"backup-keep-monthly" usage:"number of months whose last full backup is kept"`
-	KeepForever bool          `set:"backup-keep-forever" usage:"never delete backups, for example because rules of the bucket do it"`
-	Endpoint    string        `set:"backup-s3-endpoint" usage:"URL of the S3 server (default: AWS_ENDPOINT_URL, or AWS)"`
-	Region      string        `set:"backup-s3-region" usage:"region of the bucket (default: AWS_REGION, or the response of the server)"`
-	CA          string        `set:"backup-s3-ca" usage:"file with the certificate authority of the S3 server (default: AWS_CA_BUNDLE)"`
-	Credentials string        `set:"backup-s3-credentials" usage:"file in the format of ~/.aws/credentials (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the files of the AWS tools, or the role of the machine)"`
+	To          string   `set:"backup-to" usage:"store backups in this directory, which all members share, or in s3://BUCKET/PREFIX"`
+	Interval    string   `set:"backup-interval" usage:"time between two full backups; changes are uploaded every 10s"`
+	Recipients  []string `set:"backup-recipient" usage:"public keys of age-keygen for which backups are encrypted"`
+	KeepAll     string   `set:"backup-keep-all" usage:"time for which every moment can be restored"`
+	KeepDaily   int      `set:"backup-keep-daily" usage:"number of days whose last full backup is kept"`
+	KeepWeekly  int      `set:"backup-keep-weekly" usage:"number of weeks whose last full backup is kept"`
+	KeepMonthly int      `set:"backup-keep-monthly" usage:"number of months whose last full backup is kept"`
+	KeepForever bool     `set:"backup-keep-forever" usage:"never delete backups, for example because rules of the bucket do it"`
+	Endpoint    string   `set:"backup-s3-endpoint" usage:"URL of the S3 server (default: AWS_ENDPOINT_URL, or AWS)"`
+	Region      string   `set:"backup-s3-region" usage:"region of the bucket (default: AWS_REGION, or the response of the server)"`
+	CA          string   `set:"backup-s3-ca" usage:"file with the certificate authority of the S3 server (default: AWS_CA_BUNDLE)"`
+	Credentials string   `set:"backup-s3-credentials" usage:"file in the format of ~/.aws/credentials (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the files of the AWS tools, or the role of the machine)"`
 }
 
 func defaultBackupSettings() backupSettings {
-	return backupSettings{Interval: 6 * time.Hour, KeepAll: 72 * time.Hour, KeepDaily: 7, KeepWeekly: 4, KeepMonthly: 12}
+	return backupSettings{Interval: "6h", KeepAll: "3d", KeepDaily: 7, KeepWeekly: 4, KeepMonthly: 12}
 }
 
 func (s *backupSettings) check(dataDir string) error {
 	switch {
-	case s.Interval < time.Second || s.Interval > 366*24*time.Hour:
-		return cmdutil.Usagef("invalid value %v for --backup-interval: must be 1s to one year", s.Interval)
-	case s.KeepAll < 0 || min(s.KeepDaily, s.KeepWeekly, s.KeepMonthly) < 0:
-		return cmdutil.Usagef("--backup-keep-all, --backup-keep-daily, --backup-keep-weekly and --backup-keep-monthly must not be negative")
+	case min(s.KeepDaily, s.KeepWeekly, s.KeepMonthly) < 0:
+		return cmdutil.Usagef("--backup-keep-daily, --backup-keep-weekly and --backup-keep-monthly must not be negative")
 	case s.To == "" && (len(s.Recipients) > 0 || s.Interval != defaultBackupSettings().Interval):
 		return cmdutil.Usagef("--backup-recipient and --backup-interval require --backup-to")
 	case s.To == "":
@@ -59,11 +58,17 @@ func (s *backupSettings) check(dataDir string) error {
 	return nil
 }
 
-// config returns the configuration without a logger. Its errors omit the values, which can contain secrets.
+// config returns the configuration without a logger. Its errors omit keys and URLs, which can contain secrets.
 func (s *backupSettings) config(checkSpace func(dir string) error) (cfg schedule.Config, err error) {
-	cfg.Interval = s.Interval
+	if cfg.Interval, err = pasttime.ParseDuration(s.Interval); err != nil || cfg.Interval < time.Second || cfg.Interval > 366*24*time.Hour {
+		return cfg, cmdutil.Usagef("invalid value %q for --backup-interval: must be 1s to 366d, for example 6h", s.Interval)
+	}
+	all, err := pasttime.ParseDuration(s.KeepAll)
+	if err != nil {
+		return cfg, cmdutil.Usagef("invalid value %q for --backup-keep-all: %w", s.KeepAll, err)
+	}
 	if !s.KeepForever {
-		cfg.Retention = &series.Retention{All: s.KeepAll, Daily: s.KeepDaily, Weekly: s.KeepWeekly, Monthly: s.KeepMonthly}
+		cfg.Retention = &series.Retention{All: all, Daily: s.KeepDaily, Weekly: s.KeepWeekly, Monthly: s.KeepMonthly}
 	}
 	if cfg.Recipients, err = archive.ParseRecipients(s.Recipients); err != nil {
 		return cfg, cmdutil.Usagef("invalid value for --backup-recipient: %w", err)

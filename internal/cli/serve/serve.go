@@ -51,7 +51,7 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 	setSettingsGroup(cmd.Flags(), cmdutil.TelemetryFlags, &settings.Log, &settings.Metrics, &settings.Traces)
 	cmd.Flags().StringVar(&config, "config", os.Getenv("CONCORD_CONFIG"), "settings file (CONCORD_CONFIG)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := cmdutil.CheckFlagsNotEmpty(cmd.Flags(), "data-dir", "name", "cluster", "peers"); err != nil {
+		if err := cmdutil.CheckFlagsNotEmpty(cmd.Flags(), "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient"); err != nil {
 			return err
 		}
 		settings.Log.configured = configuredLogLevel(cmd.Flags(), config)
