@@ -27,7 +27,10 @@ func RemoveUnjoined(dir string) error {
 	}
 	started, err := Started(dir)
 	if err == nil && !started && !slices.Contains(names, "wal") && !slices.Contains(names, "snap") {
-		err = fsys.Remove(filepath.Join(dir, memberfile.Name))
+		path := filepath.Join(dir, memberfile.Name)
+		if err = removeAll(fsys, path+".tmp"); err == nil { // see memberfile.Save
+			err = fsys.Remove(path)
+		}
 	}
 	return errors.Join(err, unlock())
 }

@@ -133,7 +133,7 @@ func similarCommands(cmd *cobra.Command, name string) (similar []string) {
 			similar = append(similar, sub.CommandPath())
 		}
 		for _, deeper := range sub.Commands() {
-			if deeper.Name() == name {
+			if deeper.Name() == name && !isSynonym {
 				similar = append(similar, deeper.CommandPath())
 			}
 		}

@@ -56,3 +56,12 @@ func absolute(path string) string {
 	}
 	return path
 }
+
+// ProfileVariables is like [Env.ConnectionVariables] for a command that does not pass on its flags. It returns
+// variables only if the child could otherwise use a profile of another cluster.
+func (env *Env) ProfileVariables() []string {
+	if p, _ := env.Profile(); p == nil && len(profile.Names()) == 0 {
+		return nil
+	}
+	return env.ConnectionVariables()
+}
