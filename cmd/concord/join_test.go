@@ -178,6 +178,8 @@ func TestProfileSelection(t *testing.T) {
 	s.run(2, "several profiles: ann, prod", "", "put", "app/a", "2")
 	s.run(4, "belongs to another cluster", "", "login", "--profile", "ann", "--endpoints", addr, "--token=")
 	s.run(0, "^1", "", "CONCORD_TOKEN=stale", "lock", "app/job", "--profile", "prod", "--", "concord", "get", "app/a")
+	s.run(0, "^1", "", "run", "--prefix", "app/", "--profile", "prod", "--", "concord", "get", "app/a")
+	s.run(0, "^1", "", "watch", "app/a", "--rev", "1", "--limit", "1", "--profile", "prod", "--exec", "concord get app/a")
 	if list := s.run(0, "ann.*user ann.*prod.*token", "", "profile", "ls") + s.run(0, "prod authority", "", "profile", "show", "prod"); strings.Contains(list, "sk_") {
 		t.Errorf("the output contains a token:\n%s", list)
 	}

@@ -124,7 +124,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 		r := runner{
 			std: env.Streams, runOptions: o, keys: follow.NewTracker(s), program: program, reload: reload, signals: make(chan os.Signal, 1),
-			dir: configfile.Files{Dir: o.files, Access: access}, noted: map[string]bool{},
+			dir: configfile.Files{Dir: o.files, Access: access}, noted: map[string]bool{}, profile: env.ProfileVariables(),
 		}
 		defer r.keys.Close()
 		if r.entries, _, err = r.read(ctx); err != nil {
@@ -146,7 +146,8 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 
 // runner runs a program with the keys of its prefixes.
 type runner struct {
-	std cmdutil.Streams
+	profile []string // variables that select the cluster of this command
+	std     cmdutil.Streams
 	*runOptions
 	keys *follow.Tracker
 	dir  configfile.Files
@@ -183,7 +184,7 @@ func (r *runner) run(ctx context.Context) error {
 			r.follow(watching, stop)
 		}()
 		cmd := exec.Command(r.program[0], r.program[1:]...)
-		cmd.Env = append(os.Environ(), env...)
+		cmd.Env = append(append(os.Environ(), r.profile...), env...)
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = r.std.In, r.std.Out, r.std.Err
 		status, err := childprocess.Run(running, cmd, childprocess.Options{Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals})
 		endWatch()

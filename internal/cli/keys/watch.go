@@ -104,7 +104,7 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 			return err
 		}
 		for i := range batch.Events {
-			if err := handleEvent(ctx, &env.Printer, opts.exec, batch.Revision, &batch.Events[i]); err != nil {
+			if err := handleEvent(ctx, env, opts.exec, batch.Revision, &batch.Events[i]); err != nil {
 				return err
 			}
 			remaining--
@@ -116,11 +116,11 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 	return nil
 }
 
-func handleEvent(ctx context.Context, printer *cmdutil.Printer, command string, rev kv.Revision, ev *kv.Event) error {
+func handleEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.Revision, ev *kv.Event) error {
 	if command == "" {
-		return printEvent(printer, rev, ev)
+		return printEvent(&env.Printer, rev, ev)
 	}
-	return runForEvent(ctx, printer.Streams, command, rev, ev)
+	return runForEvent(ctx, env, command, rev, ev)
 }
 
 type jsonEvent struct {

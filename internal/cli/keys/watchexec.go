@@ -32,7 +32,8 @@ skips the change, if the key contains a zero byte, which no variable can contain
 // maxEnvValue is the maximum length of a value in the environment. Linux limits a variable to 128 KiB.
 const maxEnvValue = 64 << 10
 
-func runForEvent(ctx context.Context, std cmdutil.Streams, command string, rev kv.Revision, ev *kv.Event) error {
+func runForEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.Revision, ev *kv.Event) error {
+	std := env.Streams
 	if !isEnvKey(ev.KV.Key) { // an empty variable could make the command change the wrong files
 		fmt.Fprintf(std.Err, "the command of --exec was not run for the key %s at revision %d: CONCORD_KEY cannot contain this key\n",
 			cmdutil.Printable(ev.KV.Key), rev)
@@ -48,6 +49,7 @@ func runForEvent(ctx context.Context, std cmdutil.Streams, command string, rev k
 		}
 	}
 	cmd.Env = append(append(os.Environ(), eventEnv(rev, ev)...), "CONCORD_PREV_FILE="+prevFile)
+	cmd.Env = append(cmd.Env, env.ProfileVariables()...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(ev.KV.Value), std.Out, std.Err
 	status, err := childprocess.Run(context.WithoutCancel(ctx), cmd, childprocess.Options{Interrupted: ctx})
 	_ = os.Remove(prevFile) // before Raise, which can end this process; the command may have moved the file

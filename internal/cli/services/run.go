@@ -72,7 +72,7 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 			if in, err = prepareInstance(ctx, std.Err, c, in); err != nil {
 				return err
 			}
-			s := &serviceProcess{std: std, store: c, instance: in, ttl: time.Duration(opts.ttl)}
+			s := &serviceProcess{profile: env.ProfileVariables(), std: std, store: c, instance: in, ttl: time.Duration(opts.ttl)}
 			return s.run(ctx, program, drain)
 		})
 	}
@@ -119,6 +119,7 @@ type serviceProcess struct {
 	store    kv.Store
 	instance service.Instance
 	ttl      time.Duration
+	profile  []string // variables that select the cluster of this command
 }
 
 // run runs the user's program, unless ctx is already canceled. If ctx is canceled later, the
@@ -157,6 +158,7 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	cmd := exec.Command(program[0], program[1:]...)
 	cmd.Env = append(os.Environ(), "CONCORD_SERVICE="+in.Service, "CONCORD_SERVICE_ID="+in.ID,
 		"CONCORD_SERVICE_ADDRESS="+in.Address, "CONCORD_SERVICE_PORT="+strconv.Itoa(in.Port))
+	cmd.Env = append(cmd.Env, s.profile...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.std.In, s.std.Out, s.std.Err
 	return cmd
 }
