@@ -1,0 +1,41 @@
+// Numbers, sizes and times for people.
+
+/** @param {number} n */
+export const number = (n) => n.toLocaleString('en-US');
+
+/** Returns a text such as "1 key" or "1,200 keys". @param {number} n @param {string} noun */
+export const count = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;
+
+/** Rounds to at most three digits. @param {number} n */
+export const short = (n) => number(n >= 100 ? Math.round(n) : Number(n.toFixed(n >= 1 ? 1 : 2)));
+
+/** @param {number | undefined} bytes Negative values mean unknown. */
+export function size(bytes) {
+  if (bytes === undefined || bytes < 0) return '–';
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
+  return `${short(bytes / 1024 ** power)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
+}
+
+/** @param {number} ms */
+export function duration(ms) {
+  const seconds = Math.max(0, Math.round(ms / 1000));
+  if (seconds < 120) return `${seconds} s`;
+  if (seconds < 2 * 3600) return `${Math.round(seconds / 60)} min`;
+  if (seconds < 48 * 3600) return `${Math.round(seconds / 3600)} h`;
+  return count(Math.round(seconds / 86400), 'day');
+}
+
+/** @param {number} ms */
+export const ago = (ms) => (ms < 1000 ? 'just now' : `${duration(ms)} ago`);
+
+/** Returns the local date and time, as in 2026-01-31 12:00:00. @param {Date} date */
+export const dateTime = (date) => new Date(+date - date.getTimezoneOffset() * 60000).toISOString().slice(0, 19).replace('T', ' ');
+
+/** Is like dateTime, with the time zone. @param {Date} date */
+export function zonedTime(date) {
+  const zone = new Intl.DateTimeFormat('en', { timeZoneName: 'short' }).formatToParts(date).find((part) => part.type === 'timeZoneName');
+  return `${dateTime(date)} ${zone?.value ?? ''}`;
+}
+
+/** Starts a message of the server with a capital letter, unless its first word may be a name. @param {string} text */
+export const sentence = (text) => (/^[a-z]+[ ,:]/.test(text) ? text[0].toUpperCase() + text.slice(1) : text);

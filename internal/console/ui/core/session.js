@@ -1,0 +1,59 @@
+// The caller and the cluster status, which every view needs.
+
+import { call, get, loginNeeded, statusOf } from './api.js';
+import { Store } from './store.js';
+import { sleep, untilVisible } from './wait.js';
+
+const pollMillis = 2000;
+const timeoutMillis = 8000;
+
+export const self = new Store(/** @type {Self | undefined} */ (undefined));
+export const status = new Store(/** @type {Status | undefined} */ (undefined));
+/** The error of the last request for the status. While it is set, the status is outdated. */
+export const outage = new Store(/** @type {unknown} */ (undefined));
+/** Increases when all views must load their data again, for example after a login or the loss of the quorum. */
+export const epoch = new Store(0);
+
+/** Returns the level of reads. Without a quorum, the views show the local state of the member. */
+export const consistency = () => (status.value?.health.serving === false ? 'eventual' : undefined);
+
+/** Returns the member that serves the page. */
+export const ownMember = () => status.value?.members.find((member) => member.id === status.value?.asked);
+
+const circumstances = () => JSON.stringify([self.value, status.value?.cluster_id, consistency(), !outage.value, loginNeeded.value]);
+
+export async function refreshCluster() {
+  const before = self.value && circumstances();
+  try {
+    const signal = AbortSignal.timeout(timeoutMillis);
+    const [caller, cluster] = await Promise.all([get('auth/self', {}, signal), get('cluster/status', {}, signal)]);
+    if (JSON.stringify(caller) !== JSON.stringify(self.value)) self.set(caller);
+    status.set(cluster);
+    outage.set(undefined);
+    if (loginNeeded.value) loginNeeded.set(false); // also after a login in another tab
+  } catch (error) {
+    outage.set(statusOf(error) === 401 ? undefined : error);
+  }
+  if (before && before !== circumstances()) epoch.set(epoch.value + 1);
+}
+
+/** Polls the status as long as the page is open. These requests also renew a login token. */
+export async function followCluster() {
+  for (;;) {
+    await refreshCluster();
+    await sleep(loginNeeded.value ? 5 * pollMillis : pollMillis);
+    await untilVisible();
+  }
+}
+
+/** @param {{user: string, password: string} | {token: string}} credentials */
+export async function logIn(credentials) {
+  await call('POST', 'login', { json: credentials });
+  await refreshCluster();
+  if (loginNeeded.value) throw new Error('the browser has not stored the login cookie; permit cookies for this site');
+}
+
+export async function logOut() {
+  await call('DELETE', 'login');
+  location.reload(); // removes all data of this user from the page
+}

@@ -1,0 +1,70 @@
+// Components that show, edit and compare text.
+
+import * as cm from '../lib/codemirror.js';
+import { html, useLayoutEffect, useRef } from '../lib/preact.js';
+import { collapseUnchanged, common, diffConfig, editing, language, mountIn, readOnly } from './extensions.js';
+
+/** @typedef {import('./syntax.js').SyntaxProblem} SyntaxProblem */
+/** @typedef {{text: string, format: Format, label: string, onText?: (text: string) => void, problem?: SyntaxProblem, theirs?: string}} CodeProps */
+
+const languageSlot = new cm.Compartment();
+
+/** @param {HTMLElement | null} host @param {CodeProps} props @param {(text: string) => void} onText */
+function create(host, { text, format, label, onText: editable, theirs }, onText) {
+  const config = { doc: text, extensions: [common(label), languageSlot.of(language(format)), editable ? editing(onText) : readOnly] };
+  if (theirs === undefined) {
+    const view = new cm.EditorView({ ...config, ...mountIn(host) });
+    return { view, destroy: () => view.destroy() };
+  }
+  const merge = new cm.MergeView({
+    a: { doc: theirs, extensions: [common('Current value'), language(format), readOnly] }, b: config,
+    revertControls: 'a-to-b', diffConfig, collapseUnchanged, ...mountIn(host),
+  });
+  return { view: merge.b, destroy: () => merge.destroy() };
+}
+
+/** Shows text. With onText, the user can change it. With theirs, it stands beside this other version. @param {CodeProps} props */
+export function Code(props) {
+  const { text, format, onText, problem, theirs } = props;
+  const host = useRef(/** @type {HTMLElement | null} */ (null));
+  const editor = useRef(/** @type {cm.EditorView | null} */ (null));
+  const latest = useRef(props);
+  const known = useRef(text); // the text in the editor
+  latest.current = props;
+  useLayoutEffect(() => {
+    known.current = text;
+    const { view, destroy } = create(host.current, props, (changed) => {
+      if (changed !== known.current) latest.current.onText?.(known.current = changed);
+    });
+    editor.current = view;
+    if (onText && !(document.activeElement instanceof HTMLInputElement)) view.focus();
+    return destroy;
+  }, [Boolean(onText), theirs]);
+  useLayoutEffect(() => {
+    if (text === known.current) return;
+    const changes = cm.diff(known.current, text, diffConfig).map((c) => ({ from: c.fromA, to: c.toA, insert: text.slice(c.fromB, c.toB) }));
+    known.current = text;
+    editor.current?.dispatch({ changes }); // a small change keeps the cursor and the scroll position
+  }, [text]);
+  useLayoutEffect(() => editor.current?.dispatch({ effects: languageSlot.reconfigure(language(format)) }), [format]);
+  useLayoutEffect(() => {
+    const view = editor.current;
+    if (!view || !onText) return;
+    const to = Math.min((problem?.at ?? -1) + 1, view.state.doc.length);
+    const marks = problem && to > 0 ? [{ from: to - 1, to, severity: /** @type {const} */ ('error'), message: problem.message }] : [];
+    view.dispatch(cm.setDiagnostics(view.state, marks));
+  }, [problem]);
+  return html`<div class="code ${theirs === undefined ? '' : 'merge'}" ref=${host}></div>`;
+}
+
+/** Shows the changes between two texts, and folds the other lines. @param {{before: string, after: string, format: Format}} props */
+export function Diff({ before, after, format }) {
+  const host = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => {
+    const original = cm.Text.of(before.split('\n'));
+    const merge = cm.unifiedMergeView({ original, mergeControls: false, diffConfig, collapseUnchanged });
+    const view = new cm.EditorView({ doc: after, extensions: [common('Difference'), language(format), readOnly, merge], ...mountIn(host.current) });
+    return () => view.destroy();
+  }, [before, after, format]);
+  return html`<div class="code diff" ref=${host}></div>`;
+}

@@ -1,0 +1,67 @@
+// The configuration of CodeMirror. The colours are variables of style/base.css.
+
+import * as cm from '../lib/codemirror.js';
+
+const { tags } = cm;
+
+const colors = cm.HighlightStyle.define([
+  { tag: tags.propertyName, color: 'var(--code-name)' },
+  { tag: [tags.string, tags.content], color: 'var(--code-text)' },
+  { tag: [tags.number, tags.bool, tags.null, tags.labelName, tags.typeName], color: 'var(--code-number)' },
+  { tag: [tags.comment, tags.meta], color: 'var(--muted)' },
+]);
+
+const theme = cm.EditorView.theme({
+  '&': { height: '100%', color: 'var(--text)' },
+  '&.cm-focused': { outline: 'none' },
+  '.cm-scroller': { font: '12.5px/1.6 var(--mono)' },
+  '.cm-content': { padding: '8px 0', caretColor: 'var(--text)' },
+  '.cm-line': { padding: '0 12px 0 8px' },
+  '.cm-gutters': { background: 'transparent', border: 'none', color: 'var(--muted)' },
+  '.cm-lineNumbers .cm-gutterElement': { minWidth: '36px', padding: '0 8px' },
+  '.cm-specialChar': { color: 'var(--bad)' },
+  '.cm-panels, .cm-tooltip': { background: 'var(--sunken)', color: 'var(--text)', borderColor: 'var(--line)' },
+  '.cm-panels .cm-button, .cm-panels .cm-textfield': { background: 'var(--surface)', color: 'inherit', border: '1px solid var(--line)' },
+  '&.cm-merge-b .cm-changedLine': { background: 'var(--good-soft)' },
+  '&.cm-merge-a .cm-changedLine, .cm-deletedChunk': { background: 'var(--bad-soft)' },
+  '.cm-deletedChunk': { padding: '0 12px 0 8px' },
+  '.cm-deletedLine del': { textDecoration: 'none' },
+  '&.cm-merge-b .cm-changedText': { background: 'var(--inserted)' },
+  '&.cm-merge-a .cm-changedText, &.cm-merge-b .cm-deletedChunk .cm-deletedText': { background: 'var(--deleted)' },
+  '&.cm-editor .cm-collapsedLines': { background: 'var(--sunken)', color: 'var(--muted)', padding: '2px 8px' },
+});
+
+/** @param {Format} format */
+export const language = (format) => (format === 'text' ? [] : cm[format]());
+
+/** The extensions of all editors and viewers. @param {string} label */
+export const common = (label) => [
+  theme, cm.syntaxHighlighting(colors), cm.lineNumbers(), cm.highlightSpecialChars(), cm.EditorView.lineWrapping,
+  cm.EditorState.lineSeparator.of('\n'), // by default, CodeMirror also turns \r\n and \r into \n
+  cm.EditorView.contentAttributes.of({ 'aria-label': label, tabindex: '0' }),
+  cm.search({ top: true }), cm.keymap.of(cm.searchKeymap),
+];
+
+export const readOnly = [cm.EditorState.readOnly.of(true), cm.EditorView.editable.of(false)];
+
+/** The extensions for changing text. The tab key is not bound, so that it moves the focus. @param {(text: string) => void} onText */
+export const editing = (onText) => [
+  cm.history(), cm.bracketMatching(), cm.keymap.of([...cm.defaultKeymap.filter(({ key }) => key !== 'Mod-Enter'), ...cm.historyKeymap]),
+  cm.EditorView.clipboardInputFilter.of((text) => text.replaceAll('\r\n', '\n')),
+  cm.EditorView.updateListener.of((update) => update.docChanged && onText(update.state.doc.toString())),
+];
+
+/** Limits the time to compare two large texts; the result is then less precise. */
+export const diffConfig = { scanLimit: 5000, timeout: 500 };
+export const collapseUnchanged = { margin: 3, minSize: 4 };
+
+/**
+ * Returns the place for an editor in an element. In a shadow root, CodeMirror needs no style element, which the
+ * Content Security Policy forbids.
+ * @param {HTMLElement | null} host
+ */
+export function mountIn(host) {
+  const element = /** @type {HTMLElement} */ (host);
+  const root = element.shadowRoot ?? element.attachShadow({ mode: 'open' });
+  return { root, parent: root };
+}

@@ -1,0 +1,94 @@
+import { html, useId, useLayoutEffect, useRef, useState } from '../lib/preact.js';
+import { useAction } from '../core/query.js';
+import { Commands } from './copy.js';
+import { Icon } from './icon.js';
+import { Problem } from './notices.js';
+
+/**
+ * A modal dialog, which is open as long as the component exists. Without onClose, the user cannot close it.
+ * @param {{title: string, wide?: boolean, onClose?: () => void, children: Children}} props
+ */
+export function Dialog({ title, wide, onClose, children }) {
+  const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
+  const id = useId();
+  useLayoutEffect(() => {
+    const opener = document.activeElement;
+    const dialog = element.current;
+    dialog?.showModal();
+    /** @type {HTMLElement | null | undefined} */ (dialog?.querySelector('input, select'))?.focus();
+    return () => {
+      dialog?.close();
+      if (opener instanceof HTMLElement) opener.focus();
+    };
+  }, []);
+  const closed = () => (onClose ? onClose() : element.current?.showModal());
+  return html`
+    <dialog ref=${element} class=${wide ? 'wide' : ''} aria-labelledby=${id} onClose=${() => element.current && closed()}>
+      <header>
+        <h2 id=${id}>${title}</h2>
+        ${onClose && html`<button type="button" class="icon-button" aria-label="Close" onClick=${onClose}><${Icon} name="close" /></button>`}
+      </header>
+      ${children}
+    </dialog>`;
+}
+
+/**
+ * @typedef {object} ConfirmProps
+ * @property {string} title
+ * @property {string} verb The label of the button.
+ * @property {() => Promise<unknown>} run Makes the change. The dialog remains open after an error.
+ * @property {() => void} onClose
+ * @property {Equivalent} [equivalent]
+ * @property {boolean} [danger]
+ * @property {boolean} [wide]
+ * @property {boolean} [disabled]
+ * @property {Children} children
+ */
+
+/** A dialog that describes a change, and makes it after the user has agreed. @param {ConfirmProps} props */
+export function Confirm({ title, verb, run, onClose, equivalent, danger, wide, disabled, children }) {
+  const action = useAction();
+  /** @param {Event} event */
+  function onSubmit(event) {
+    event.preventDefault();
+    if (!disabled) action.run(() => run().then(onClose));
+  }
+  return html`
+    <${Dialog} title=${title} wide=${wide} onClose=${onClose}>
+      <form onSubmit=${onSubmit}>
+        <div class="dialog-body stack">
+          ${children}
+          <${Problem} error=${action.error} />
+          ${equivalent && html`<${Commands} ...${equivalent} />`}
+        </div>
+        <footer>
+          <button type="button" onClick=${onClose}>Cancel</button>
+          <button class=${danger ? 'danger' : 'primary'} disabled=${disabled} aria-busy=${action.busy}>${verb}</button>
+        </footer>
+      </form>
+    <//>`;
+}
+
+/**
+ * Returns the open dialog of a component, and a function that opens one. The dialog keeps the data
+ * that the user has seen, and remains open if a live update removes the row with its button.
+ * @returns {[Children, (component: import('preact').ComponentType<any>, props?: object) => void]}
+ */
+export function useDialog() {
+  const [dialog, setDialog] = useState(/** @type {Children} */ (null));
+  return [dialog, (component, props) => setDialog(html`<${component} ...${props} onClose=${() => setDialog(null)} />`)];
+}
+
+/**
+ * A text field with a label.
+ * @param {{label: string, hint?: string, value: string, onValue: (value: string) => void, [attribute: string]: unknown}} props
+ */
+export const Field = ({ label, hint, value, onValue, ...attributes }) => html`
+  <label class="field">
+    <span>${label}${hint && html` <span class="muted">${hint}</span>`}</span>
+    <input value=${value} spellcheck=${false} autocapitalize="off" autocomplete="off" ...${attributes}
+      onInput=${(/** @type {Event} */ event) => onValue(valueOf(event))} />
+  </label>`;
+
+/** Returns the value of the input or selection that has caused an event. @param {Event} event */
+export const valueOf = (event) => /** @type {HTMLInputElement} */ (event.currentTarget).value;

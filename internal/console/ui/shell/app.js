@@ -1,0 +1,44 @@
+// The frame around all views.
+
+import { html, useEffect, useErrorBoundary, useRef, useState } from '../lib/preact.js';
+import { loginNeeded } from '../core/api.js';
+import { route } from '../core/route.js';
+import { outage, self } from '../core/session.js';
+import { useStore } from '../core/store.js';
+import { Empty, Loading, Problem, Toast } from '../parts/notices.js';
+import { Banner } from './banner.js';
+import { LoginDialog, LoginPage } from './login.js';
+import { Sidebar } from './sidebar.js';
+import { views } from './views.js';
+
+views[route.value.view]?.load?.().catch(() => {}); // loads while the first requests run; CurrentView shows an error
+
+/** @param {{name: string}} props */
+function CurrentView({ name }) {
+  const view = Object.hasOwn(views, name) ? views[name] : undefined;
+  const [loaded, setLoaded] = useState(/** @type {{View?: import('preact').FunctionComponent<any>, error?: unknown}} */ ({}));
+  const [crash] = useErrorBoundary((error) => console.error(error));
+  const { params } = useStore(route);
+  useStore(self);
+  useEffect(() => {
+    document.title = `${view?.title ?? 'Unknown page'} · Concord`;
+    view?.load().then(setLoaded, () => setLoaded({ error: 'the console cannot load this view; reload the page' }));
+  }, []);
+  if (!view) return html`<${Empty} icon="search" title="This page does not exist"><p><a href="#/">Open the overview</a></p><//>`;
+  if (crash || loaded.error) return html`<div class="page-body"><${Problem} error=${crash ?? loaded.error} /></div>`;
+  return loaded.View ? html`<${loaded.View} params=${params} />` : html`<${Loading} />`;
+}
+
+export function App() {
+  const [caller, expired, error] = [useStore(self), useStore(loginNeeded), useStore(outage)];
+  const { view } = useStore(route);
+  const main = useRef(/** @type {HTMLElement | null} */ (null));
+  if (!caller) return expired ? html`<${LoginPage} />` : html`<main class="centered"><${Problem} error=${error} /></main>`;
+  return html`
+    <div class="app">
+      <button class="skip" onClick=${() => main.current?.focus()}>Skip to the content</button>
+      <${Sidebar} />
+      <main ref=${main} tabindex="-1"><${Banner} /><${CurrentView} key=${view} name=${view} /><${Toast} /></main>
+      ${expired && html`<${LoginDialog} />`}
+    </div>`;
+}

@@ -1,0 +1,44 @@
+import { html, useState } from '../lib/preact.js';
+import { useAction } from '../core/query.js';
+import { logIn } from '../core/session.js';
+import { Dialog, Field } from '../parts/dialog.js';
+import { Problem } from '../parts/notices.js';
+
+function LoginForm() {
+  const [withToken, setWithToken] = useState(false);
+  const [user, setUser] = useState('');
+  const [secret, setSecret] = useState('');
+  const action = useAction();
+  /** @param {Event} event */
+  function onSubmit(event) {
+    event.preventDefault();
+    action.run(() => logIn(withToken ? { token: secret } : { user, password: secret }));
+  }
+  /** @param {string} name @param {boolean} token */
+  const choice = (name, token) => html`
+    <button type="button" aria-pressed=${withToken === token} onClick=${() => { setWithToken(token); setSecret(''); }}>${name}</button>`;
+  return html`
+    <form class="stack" onSubmit=${onSubmit}>
+      <div class="segments" role="group" aria-label="Kind of login">${choice('Password', false)}${choice('Access token', true)}</div>
+      ${!withToken && html`<${Field} label="User" value=${user} onValue=${setUser} required autocomplete="username" />`}
+      <${Field} label=${withToken ? 'Token' : 'Password'} type="password" value=${secret} onValue=${setSecret} required=${withToken}
+        autocomplete=${withToken ? 'off' : 'current-password'} placeholder=${withToken ? 'sk_concord_…' : ''} />
+      <${Problem} error=${action.error} />
+      <button class="primary" aria-busy=${action.busy}>Log in</button>
+      <p class="muted small">An access token also works while the cluster has no leader. <code>concord token create</code> makes one.</p>
+    </form>`;
+}
+
+export const LoginPage = () => html`
+  <main class="centered">
+    <div class="card login stack">
+      <h1 class="brand"><img src="icon.svg" alt="" width="28" height="28" />Log in to Concord</h1>
+      <${LoginForm} />
+    </div>
+  </main>`;
+
+/** Covers the current view, which keeps its state. */
+export const LoginDialog = () => html`
+  <${Dialog} title="Log in again">
+    <div class="dialog-body stack"><p>The login is no longer valid. Unsaved text remains in this tab.</p><${LoginForm} /></div>
+  <//>`;

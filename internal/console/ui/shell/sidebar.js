@@ -1,0 +1,43 @@
+import { html } from '../lib/preact.js';
+import { urlOf } from '../core/api.js';
+import { verdict } from '../core/health.js';
+import { link, route } from '../core/route.js';
+import { logOut, outage, ownMember, self, status } from '../core/session.js';
+import { useStore } from '../core/store.js';
+import { theme, toggleTheme } from '../core/theme.js';
+import { Icon } from '../parts/icon.js';
+import { State } from '../parts/notices.js';
+import { views } from './views.js';
+
+function Health() {
+  const [cluster, error] = [useStore(status), useStore(outage)];
+  if (!cluster) return null;
+  const { tone, word } = verdict(cluster, error);
+  return html`<a class="side-health" href="#/"><${State} tone=${tone}>${word}<//><span class="muted">${ownMember()?.name}</span></a>`;
+}
+
+export function Sidebar() {
+  const [current, caller] = [useStore(route).view, useStore(self)];
+  const otherMode = useStore(theme) === 'dark' ? 'Use light mode' : 'Use dark mode';
+  const links = Object.entries(views).filter(([, view]) => view.listed?.() ?? true).map(([name, view]) => html`
+    <a href=${link(name)} aria-current=${name === current ? 'page' : undefined}><${Icon} name=${name} />${view.title}</a>`);
+  return html`
+    <aside class="sidebar">
+      <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" />Concord</a>
+      <nav aria-label="Views">${links}</nav>
+      <div class="side-foot">
+        <${Health} />
+        <div class="side-user">
+          ${caller?.auth_enabled
+            ? html`<a class="grow cut" href=${link('permissions', { tab: 'self' })} title=${caller.name}>${caller.name}</a>`
+            : html`<a class="grow no-auth" href=${link('permissions')}><${Icon} name="warn" />No login</a>`}
+          <a class="icon-button" href=${urlOf('openapi.yaml')} aria-label="HTTP API" title="HTTP API"><${Icon} name="code" /></a>
+          <button class="icon-button" aria-label=${otherMode} title=${otherMode} onClick=${toggleTheme}><${Icon} name="theme" /></button>
+          ${caller?.auth_enabled && html`
+            <button class="icon-button" aria-label="Log out" title="Log out" onClick=${() => logOut().catch((error) => outage.set(error))}>
+              <${Icon} name="exit" />
+            </button>`}
+        </div>
+      </div>
+    </aside>`;
+}

@@ -1,0 +1,81 @@
+// The responses of the HTTP API, as api/openapi.yaml describes them, and types that all files use.
+
+/** A sequence of bytes with one character per byte. Keys have this type, so that they compare as in the store. */
+type Bytes = string;
+type Children = import('preact').ComponentChildren;
+type Params = Record<string, Bytes | number | boolean | Bytes[] | undefined>;
+type Tone = 'good' | 'warn' | 'bad' | 'info' | 'plain';
+type Format = 'json' | 'yaml' | 'text';
+
+/** The same operation for a terminal. */
+interface Equivalent { concord?: string; curl?: string }
+/** A prefix or a single key. */
+interface Scope { name: Bytes; prefix: boolean }
+/** The keys that have changed. If all is true, other keys may also have changed. */
+interface Changes { all: boolean; keys: Bytes[] }
+
+interface Permission { access: 'read' | 'write' | 'readwrite'; key?: string; key_base64?: string; end?: string; end_base64?: string }
+interface Self { auth_enabled: boolean; name: string; roles: string[]; permissions: Permission[] }
+interface User { name: string; roles: string[]; no_password: boolean }
+interface Role { name: string; permissions: Permission[] }
+interface Token { id: string; name: string; roles: string[]; permissions: Permission[]; age_ms: number; left_ms: number | null; last_used: string }
+interface Reader { kind: string; name: string; access: Permission['access']; roles: string[] }
+
+interface Status {
+  cluster_id: string; asked: string; leader: string; term: number;
+  health: { summary: string; next: string; notes: string[]; voters: number; voters_up: number; survives: number; serving: boolean };
+  alarms: Alarm[];
+  members: Member[];
+  backups?: { destination: string; verified_age_ms: number; upload_age_ms: number; problem: string };
+}
+interface Alarm { member: string; type: string }
+interface Member {
+  id: string; name: string; learner: boolean; client_addrs: string[]; peer_addrs: string[];
+  answered: boolean; connected: boolean; error?: string; silent_ms: number; lag_entries: number;
+  role?: string; revision?: number; version?: string; up_ms?: number;
+  disk?: { free_bytes: number };
+  memory?: { state_bytes: number; resident_bytes: number; limit_bytes: number };
+  load?: { keys: number; leases: number; watches: number; connections: number };
+  wrong?: { reason: string; minor: boolean }[];
+}
+type Sample = Record<'age_ms' | 'reads_per_s' | 'writes_per_s' | 'read_p99_us' | 'write_p99_us' | 'state_bytes' | 'resident_bytes' |
+  'log_bytes' | 'snapshot_bytes' | 'free_bytes', number>;
+
+/** A key, or with prefix a level of a list. */
+interface Item {
+  key?: string; key_base64?: string; prefix?: string; prefix_base64?: string; value?: string; value_base64?: string;
+  count?: number; value_bytes?: number; create_revision?: number; mod_revision?: number; version?: number; lease?: string; ttl_ms?: number;
+}
+interface KeyList { keys: Item[]; more?: boolean; hint?: string; skipped?: number; revision: number }
+
+interface Service {
+  name: string; instances: Instance[] | null; mass_failure: boolean;
+  invalid?: { key: string; reason: string }[]; stopped?: { id: string; reason: string }[];
+}
+interface Instance {
+  id: string; address: string; port: number; tags?: string[]; meta?: Record<string, string>; weight?: number;
+  check?: { url: string }; state: string; reason?: string; retained?: boolean; disabled?: boolean;
+}
+interface LockClient {
+  name: string; held: boolean; mode: string; slots?: number; key: string; token: number; lease: string;
+  started?: string; host?: string; address?: string; process?: string; pid?: number; value?: string;
+}
+interface Lease { id: string; ttl_ms: number; left_ms: number; key_count: number; keys: Item[] }
+
+/** A key as the console has read it. The value is missing if it is too large to show. */
+interface Entry { item: Item; value?: Bytes; size: number; readAt: number }
+/** Unsaved text. base is the entry that the user has started from, or null for a new key. */
+interface Draft { base: Entry | null; text: string; name?: string; conflicts?: number }
+
+interface Version { value?: string; value_base64?: string; size?: number; mod_revision: number }
+interface KeyChange { key?: string; key_base64?: string; change: 'create' | 'update' | 'delete'; old?: Version; new?: Version; omitted?: string }
+interface Author { user?: string; stated_name?: string; interface?: string; address?: string; message?: string; reverts?: number; restores?: number }
+interface HistoryRecord { revision: number; time: string; author: Author; changes?: KeyChange[]; total: number }
+interface Gap { text: string; reason: string }
+interface OmittedKey { key?: string; key_base64?: string; reason: string }
+interface HistoryPage { records: HistoryRecord[]; gaps: Gap[]; continue?: string }
+interface Difference { from: number; to: number; changes: KeyChange[]; unknown: OmittedKey[]; gaps: Gap[]; next?: string }
+interface UndoPlan {
+  request: object; changes: KeyChange[]; keys: number; skipped: OmittedKey[]; skipped_keys: number; gaps: Gap[];
+  transactions: number; refusal?: string; revisions: number[]; warning?: string;
+}

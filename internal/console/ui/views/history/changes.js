@@ -1,0 +1,112 @@
+// Shows changes of keys, their authors, and the gaps of the history.
+
+import { html, useState } from '../../lib/preact.js';
+import { ApiError } from '../../core/api.js';
+import { field, show, toText } from '../../core/bytes.js';
+import { concord } from '../../core/commands.js';
+import { count, sentence, size } from '../../core/format.js';
+import { useQuery } from '../../core/query.js';
+import { link } from '../../core/route.js';
+import { Diff } from '../../editor/lazy.js';
+import { formatOf } from '../../editor/syntax.js';
+import { looksSecret, maxShownBytes } from '../../editor/values.js';
+import { Command } from '../../parts/copy.js';
+import { Icon } from '../../parts/icon.js';
+import { Badge, Empty, Loaded } from '../../parts/notices.js';
+import { readChange } from './data.js';
+
+const kinds = { create: ['created', 'good'], update: ['changed', 'info'], delete: ['deleted', 'bad'] };
+
+/** @type {Record<string, string | undefined>} */
+const reasons = {
+  excluded: 'the history does not record its values', purged: 'its old values were purged', gap: 'the history has a gap',
+  changed: 'it has changed again', lease_ended: 'its lease has ended', ttl_ended: 'its TTL has ended', temporary: 'it has a lease or TTL',
+};
+
+/** @param {{change: KeyChange['change']}} props */
+export const Kind = ({ change }) => html`<${Badge} tone=${kinds[change][1]}>${kinds[change][0]}<//>`;
+
+/** @param {{author: Author}} props */
+export function AuthorName({ author: { user, stated_name: stated, interface: via, address } }) {
+  const name = user ?? (stated === undefined ? (via === 'cluster' ? 'The cluster' : 'Anonymous') : '');
+  return html`
+    <span title=${[via, address].filter(Boolean).join(', ')}>
+      <strong>${name}</strong>${stated !== undefined && html` <span class=${user ? '' : 'strong'}>${stated}</span> <span class="muted">(unverified)</span>`}
+    </span>`;
+}
+
+/** @param {Author} author */
+export const messageOf = ({ message, reverts, restores }) =>
+  [reverts && `Undoes revision ${reverts}`, restores && `Restores revision ${restores}`, message].filter(Boolean).join(' · ');
+
+/** @param {KeyChange} change */
+export const isTooLarge = (change) => [change.old, change.new].some((version) => (version?.size ?? 0) > maxShownBytes);
+
+/** @param {Version | undefined} version */
+const valueOf = (version) => (version ? field(version, 'value') : '');
+
+/** Shows how the value has changed. @param {{change: KeyChange}} props */
+export function ValueDiff({ change }) {
+  const key = field(change, 'key');
+  const [revealed, setRevealed] = useState(!looksSecret(key));
+  const note = (/** @type {Children} */ text) => html`<p class="diff-note">${text}</p>`;
+  const sizes = [change.old, change.new].flatMap((version) => (version ? size(version.size ?? valueOf(version).length) : [])).join(' → ');
+  if (change.omitted) return note(`No values: ${reasons[change.omitted] ?? change.omitted}.`);
+  if (isTooLarge(change)) return note(`Too large to compare: ${sizes}.`);
+  if (!revealed) return note(html`The name suggests a secret. <button type="button" class="small" onClick=${() => setRevealed(true)}>Show values</button>`);
+  const [before, after] = [change.old, change.new].map((version) => toText(valueOf(version)));
+  if (valueOf(change.old) === valueOf(change.new)) return note(change.change === 'update' ? 'The value is the same.' : 'The value is empty.');
+  if (before === undefined || after === undefined) return note(`Binary data: ${sizes}.`);
+  return html`<${Diff} before=${before} after=${after} format=${formatOf(key, after || before)} />`;
+}
+
+/** Loads the values of a change that was listed without them. @param {{change: KeyChange, rev: number}} props */
+function RecordedDiff({ change, rev }) {
+  const key = field(change, 'key');
+  const query = useQuery(async (signal) => (isTooLarge(change) ? change : readChange(key, rev, signal)), [key, rev]);
+  return html`<${Loaded} query=${query}>${(/** @type {KeyChange} */ full) => html`<${ValueDiff} change=${full} />`}<//>`;
+}
+
+/** @param {{change: KeyChange, rev?: number, expanded?: boolean, links?: boolean}} props With rev, the change has no values yet. */
+export function Change({ change, rev, expanded = false, links }) {
+  const [open, setOpen] = useState(expanded);
+  const key = field(change, 'key');
+  return html`
+    <div class="change">
+      <div class="change-head">
+        <button type="button" class="disclosure" aria-expanded=${open} onClick=${() => setOpen(!open)}>
+          <${Icon} name="chevron" /><${Kind} change=${change.change} /><span class="mono">${show(key)}</span>
+        </button>
+        ${links && html`<a href=${link('keys', { key, tab: 'history' })} aria-label="Versions of ${show(key)}">Versions</a>`}
+      </div>
+      ${open && (rev ? html`<${RecordedDiff} change=${change} rev=${rev} />` : html`<${ValueDiff} change=${change} />`)}
+    </div>`;
+}
+
+/** Lists changes that contain their values, and opens the first ones. @param {{changes: KeyChange[], total?: number, links?: boolean}} props */
+export const ChangeList = ({ changes, total = changes.length, links }) => changes.length > 0 && html`
+  <div>
+    ${changes.map((change, i) => html`<${Change} key=${field(change, 'key')} change=${change} expanded=${i < 3} links=${links} />`)}
+    ${total > changes.length && html`<p class="muted">and ${count(total - changes.length, 'more key')}</p>`}
+  </div>`;
+
+/** @param {{keys: OmittedKey[]}} props */
+export const Omitted = ({ keys }) => html`
+  <ul class="names">${keys.map((k) => html`<li>${show(field(k, 'key'))} <span class="muted">${reasons[k.reason] ?? k.reason}</span></li>`)}</ul>`;
+
+/** @param {{gaps: Gap[]}} props */
+export const Gaps = ({ gaps }) => gaps.map((gap) => html`<p class="gap"><${Icon} name="info" />${sentence(gap.text)}</p>`);
+
+/**
+ * Is like Loaded, but explains how to enable the history.
+ * @template T
+ * @param {{query: import('../../core/query.js').Query<T>, children: (data: T) => Children}} props
+ */
+export function LoadedHistory({ query, children }) {
+  if (!(query.error instanceof ApiError) || query.error.reason !== 'HISTORY_DISABLED') return html`<${Loaded} query=${query}>${children}<//>`;
+  return html`
+    <${Empty} icon="history" title="The history is off">
+      <p>With the history, each member records the author, the time and the old value of each change, so that you can undo it.</p>
+      <${Command} line=${concord('cluster history', [], { enable: true })} />
+    <//>`;
+}

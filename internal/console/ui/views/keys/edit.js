@@ -1,0 +1,127 @@
+// The editor for the value of an existing key.
+
+import { html, useMemo, useState } from '../../lib/preact.js';
+import { statusOf } from '../../core/api.js';
+import { show, toArray, toBytes } from '../../core/bytes.js';
+import { count } from '../../core/format.js';
+import { useAction, useQuery } from '../../core/query.js';
+import { go } from '../../core/route.js';
+import { useStore } from '../../core/store.js';
+import { Code, Diff } from '../../editor/lazy.js';
+import { check, formatOf } from '../../editor/syntax.js';
+import { editable } from '../../editor/values.js';
+import { Confirm, Field, useDialog } from '../../parts/dialog.js';
+import { Notice, Problem, toast } from '../../parts/notices.js';
+import { useHistoryEnabled } from '../history/data.js';
+import { readEntry, write } from './data.js';
+import { drafts, setDraft } from './drafts.js';
+import { describe, formatNames, putCommands, useProblem, Validity } from './editparts.js';
+import { keysLink } from './links.js';
+
+/** @param {Entry | null | undefined} entry */
+const textOf = (entry) => editable(entry?.value)?.text ?? '';
+
+/** Bases the draft on the current value, and takes over the changes of the other client. @param {Bytes} name */
+async function mergeDraft(name) {
+  const [theirs, { merge }] = await Promise.all([readEntry(name), import('../../editor/merge.js')]);
+  const draft = drafts.value.get(name);
+  if (!draft) return;
+  const merged = editable(theirs?.value) ? merge(textOf(draft.base), draft.text, textOf(theirs)) : { text: draft.text, conflicts: 1 };
+  setDraft(name, { base: theirs, ...merged });
+}
+
+/** @param {{name: Bytes, draft: Draft, format: Format, onSaved: (entry: Entry) => void, onClose: () => void}} props */
+function Review({ name, draft: { base, text }, format, onSaved, onClose }) {
+  const [message, setMessage] = useState('');
+  const problem = useQuery(() => check(format, text), []).data;
+  const recorded = useHistoryEnabled();
+  async function run() {
+    const value = toBytes(editable(base?.value)?.crlf ? text.replaceAll('\n', '\r\n') : text);
+    let revision;
+    try {
+      revision = await write(name, toArray(value), base, { message });
+    } catch (error) {
+      if (statusOf(error) !== 412) throw error;
+      return mergeDraft(name);
+    }
+    const item = { ...base?.item, mod_revision: revision, version: (base?.item.version ?? 0) + 1 };
+    const saved = { item, value, size: value.length, readAt: base?.readAt ?? Date.now() };
+    const newer = drafts.value.get(name)?.text ?? text; // the user may have closed this dialog and continued
+    onSaved(saved);
+    setDraft(name, newer === text ? undefined : { base: saved, text: newer });
+    return toast(`Saved as revision ${revision}`);
+  }
+  return html`
+    <${Confirm} title="Save ${show(name)}" verb=${problem ? 'Save anyway' : 'Save'} danger=${Boolean(problem)} wide
+      equivalent=${putCommands(name, base)} ...${{ run, onClose }}>
+      ${problem && html`<${Notice} tone="warn">The text is not valid ${formatNames[format]}. ${describe(problem, text)}<//>`}
+      ${text === '' && html`<${Notice} tone="warn">The new value is empty.<//>`}
+      <${Diff} before=${textOf(base)} after=${text} format=${format} />
+      ${recorded && html`<${Field} label="Message" hint="optional, for the history" maxlength="250" value=${message} onValue=${setMessage} />`}
+    <//>`;
+}
+
+/** @param {{name: Bytes, onClose: () => void}} props */
+const Discard = ({ name, onClose }) => html`
+  <${Confirm} title="Discard your changes" verb="Discard changes" danger onClose=${onClose} run=${async () => setDraft(name, undefined)}>
+    <p>The unsaved text of <code>${show(name)}</code> is lost.</p>
+  <//>`;
+
+/** @param {{name: Bytes, draft: Draft, entry: Entry | null | undefined}} props */
+function Conflict({ name, draft: { base, conflicts }, entry }) {
+  const merging = useAction();
+  const outdated = entry !== undefined && (entry ? (entry.item.mod_revision ?? 0) > (base?.item.mod_revision ?? 0) : base !== null);
+  if (outdated) {
+    return html`
+      <${Notice} tone="warn" action=${html`<button class="small" onClick=${() => merging.run(() => mergeDraft(name))}>Merge</button>`}>
+        Another client has ${entry ? 'changed' : 'deleted'} this key. Your text is unchanged.
+      <//><${Problem} error=${merging.error} />`;
+  }
+  if (conflicts === undefined) return null;
+  if (!base || !editable(base.value)) {
+    return html`<${Notice} tone="warn">Another client has ${base ? 'stored a value that is no text' : 'deleted the key'}. Saving writes your text.<//>`;
+  }
+  return html`
+    <${Notice} tone=${conflicts > 0 ? 'warn' : 'info'}>
+      <strong>Nothing is saved yet.</strong> ${conflicts > 0
+        ? `You and another client have changed the same lines in ${count(conflicts, 'place')}. Your lines were kept; an arrow takes theirs.`
+        : 'Another client has changed other lines. Your text now contains both changes.'}
+    <//>
+    <div class="merge-head"><span>Current value, revision ${base.item.mod_revision}</span><span>Your text</span></div>`;
+}
+
+/** entry is undefined while it is unknown. @param {{name: Bytes, entry: Entry | null | undefined, onSaved: (entry: Entry) => void}} props */
+export function Editor({ name, entry, onSaved }) {
+  const draft = useStore(drafts).get(name);
+  const base = draft ? draft.base : entry ?? null;
+  const original = useMemo(() => textOf(base), [base?.value]);
+  const text = draft?.text ?? original;
+  const [format, setFormat] = useState(() => formatOf(name, original || text));
+  const problem = useProblem(format, text);
+  const [dialog, open] = useDialog();
+  const merged = draft?.conflicts !== undefined;
+  /** @param {string} changed */
+  const onText = (changed) => setDraft(name, changed === original && !merged ? undefined : { ...draft, base, text: changed });
+  function review() {
+    if (!draft) return;
+    go(keysLink({ key: name, edit: true })); // keeps the editor open after saving
+    open(Review, { name, draft, format, onSaved });
+  }
+  /** @param {KeyboardEvent} event */
+  function onKeyDown(event) {
+    if (!(event.ctrlKey || event.metaKey) || (event.key !== 's' && event.key !== 'Enter')) return;
+    event.preventDefault();
+    review();
+  }
+  return html`
+    <div class="editor" onKeyDown=${onKeyDown}>
+      ${draft && html`<${Conflict} ...${{ name, draft, entry }} />`}
+      <${Code} key="code" label="Edit the value" ...${{ text, format, problem, onText }} theirs=${merged && editable(base?.value) ? original : undefined} />
+      <div class="code-bar">
+        <${Validity} ...${{ format, problem, text }} onFormat=${setFormat} />
+        ${draft ? html`<button onClick=${() => open(Discard, { name })}>Discard</button>` : html`<a class="button" href=${keysLink({ key: name })}>Done</a>`}
+        <button class="primary" disabled=${!draft} onClick=${review}>Review and save</button>
+      </div>
+    </div>
+    ${dialog}`;
+}

@@ -1,0 +1,59 @@
+// Parses the files of the export, of 'concord dump -o jsonl' and of 'concord get -o jsonl'.
+
+import { field, show, toField } from '../../core/bytes.js';
+
+/** @typedef {{key: Bytes, value: Bytes, ttl?: string, leased: boolean}} Line */
+
+const textFields = ['key', 'key_base64', 'value', 'value_base64', 'lease'];
+const numberFields = ['ttl_ms', 'create_revision', 'mod_revision', 'version'];
+
+/** Decodes UTF-8 or UTF-16, with or without a byte order mark. The first character of the file is ASCII. @param {Uint8Array} bytes */
+function decode(bytes) {
+  const [first, second] = bytes;
+  const encoding = first === 0xff || second === 0 ? 'utf-16le' : first === 0xfe || first === 0 ? 'utf-16be' : 'utf-8';
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  } catch {
+    throw new Error('the file is not in UTF-8 or UTF-16; save it as UTF-8');
+  }
+}
+
+/** @param {string} text @returns {Line} */
+function parseLine(text) {
+  const line = JSON.parse(text);
+  if (typeof line !== 'object' || line === null || Array.isArray(line)) throw new Error('the line is not a JSON object');
+  for (const [name, value] of Object.entries(line)) {
+    if (![...textFields, ...numberFields].includes(name)) throw new Error(`unknown field "${name}"`);
+    // JavaScript would round the large numbers in other JSON values.
+    if (name === 'value' && typeof value !== 'string') throw new Error("the value is not in quotes; 'concord load' accepts such values");
+    if (textFields.includes(name) ? typeof value !== 'string' || /\p{Cs}/u.test(value) : !Number.isSafeInteger(value) || value < 0) {
+      throw new Error(`invalid field "${name}"`);
+    }
+  }
+  for (const name of ['key', 'value']) {
+    if (name in line === `${name}_base64` in line) throw new Error(`the line needs either "${name}" or "${name}_base64"`);
+  }
+  const key = field(line, 'key');
+  if (key === '') throw new Error('the key is empty');
+  return { key, value: field(line, 'value'), ttl: line.ttl_ms ? `${line.ttl_ms}ms` : undefined, leased: Boolean(line.lease) };
+}
+
+/** Throws an error that names the first invalid line. @param {Uint8Array} bytes */
+export function parseLines(bytes) {
+  /** @type {Map<Bytes, Line>} */
+  const lines = new Map();
+  decode(bytes).split(/\r\n?|\n/).forEach((text, i) => {
+    if (/^\s*(#|$)/.test(text)) return;
+    try {
+      const line = parseLine(text);
+      if (lines.has(line.key)) throw new Error(`the key ${show(line.key)} occurs twice`);
+      lines.set(line.key, line);
+    } catch (error) {
+      throw new Error(`line ${i + 1}: ${/** @type {Error} */ (error).message}`, { cause: error });
+    }
+  });
+  return [...lines.values()];
+}
+
+/** Returns the operation of a transaction that writes a line. @param {Line} line */
+export const putOf = ({ key, value, ttl }) => ({ ...toField('put', key), ...toField('value', value), ttl });

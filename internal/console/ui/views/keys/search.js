@@ -1,0 +1,109 @@
+// The search for keys, which the member evaluates.
+
+import { html, useLayoutEffect, useState } from '../../lib/preact.js';
+import { show, toBytes, toText } from '../../core/bytes.js';
+import { concord, curl } from '../../core/commands.js';
+import { count, sentence } from '../../core/format.js';
+import { useLive } from '../../core/live.js';
+import { useQuery } from '../../core/query.js';
+import { keyScope, may, prefixScope, readableScopes } from '../../core/rights.js';
+import { go, link } from '../../core/route.js';
+import { valueOf } from '../../parts/dialog.js';
+import { Icon } from '../../parts/icon.js';
+import { Loaded } from '../../parts/notices.js';
+import { nameOf, read } from './data.js';
+import { keysLink } from './links.js';
+import { RowList } from './rowlist.js';
+
+/** @typedef {{params: Record<string, Bytes | undefined>}} Props */
+
+const pageKeys = 200;
+const modes = [
+  { mode: 'name', label: 'Name', hint: 'Search names' },
+  { mode: 'value', label: 'Value', hint: 'Search values' },
+  { mode: 'where', label: 'Condition', hint: 'port > 1024 && env == "prod"' },
+  { mode: 'jump', label: 'Go to', hint: 'app/config' },
+];
+
+/** Reports whether the list shows the results of a search instead of the tree. @param {Props['params']} params */
+export const isSearch = ({ q, mode }) => Boolean(q) && mode !== 'jump';
+
+/** @param {Props['params']} params */
+function conditionOf({ q = '', mode }) {
+  if (mode === 'where') return q;
+  return toBytes(`lower(${mode === 'value' ? 'raw' : 'key'}) contains lower(${JSON.stringify(toText(q) ?? q)})`);
+}
+
+/** @param {Props['params']} params */
+const prefixesOf = ({ within }) => (within ? [within] : readableScopes().filter((scope) => scope.prefix).map((scope) => scope.name));
+
+/** @param {Props['params']} params @returns {Equivalent} */
+export function searchCommands(params) {
+  const [prefix, where, { rev }] = [prefixesOf(params)[0] || undefined, conditionOf(params), params];
+  return {
+    concord: concord('find', prefix ? [prefix, where] : [where], { prefix: Boolean(prefix), 'keys-only': true, rev }),
+    curl: curl('GET', 'keys', { params: { prefix, where, 'keys-only': true, rev } }),
+  };
+}
+
+/** @param {Props} props */
+export function SearchForm({ params }) {
+  const [text, setText] = useState('');
+  const [mode, setMode] = useState(params.mode ?? 'name');
+  useLayoutEffect(() => setText(toText(params.q ?? '') ?? ''), [params.q]);
+  /** @param {string} q @param {string} chosen */
+  function search(q, chosen) {
+    const { rev, at, key, prefix } = params;
+    const name = toBytes(q);
+    if (!q) go(link('keys', { key, prefix, rev, at }));
+    else if (chosen !== 'jump') go(link('keys', { q: name, mode: chosen, within: prefix ?? params.within, rev, at }));
+    else go(link('keys', { q: name, mode: chosen, key: !may('read', prefixScope(name)) && may('read', keyScope(name)) && name, rev, at }));
+  }
+  /** @param {Event} event */
+  function onInput(event) {
+    setText(valueOf(event));
+    if (!valueOf(event) && params.q) search('', mode);
+  }
+  /** @param {Event} event */
+  function onMode(event) {
+    setMode(valueOf(event));
+    if (text) search(text, valueOf(event));
+  }
+  return html`
+    <form class="key-search" role="search" onSubmit=${(/** @type {Event} */ event) => { event.preventDefault(); search(text, mode); }}>
+      <label class="search grow"><${Icon} name="search" />
+        <input type="search" aria-label="Search keys" placeholder=${modes.find((m) => m.mode === mode)?.hint} value=${text} onInput=${onInput}
+          spellcheck=${false} autocapitalize="off" />
+      </label>
+      <select aria-label="Kind of search" value=${mode} onChange=${onMode}>
+        ${modes.map((m) => html`<option value=${m.mode}>${m.label}</option>`)}
+      </select>
+    </form>`;
+}
+
+/** @param {Props & {selected: string}} props */
+export function Results({ params, selected }) {
+  const [where, prefixes, { rev, within }] = [conditionOf(params), prefixesOf(params), params];
+  const [limit, setLimit] = useState(pageKeys);
+  const query = useQuery(
+    (signal) => Promise.all(prefixes.map((prefix) => read({ prefix, where, limit, 'keys-only': true, rev }, signal))),
+    [where, prefixes, rev], { costly: true });
+  useLayoutEffect(() => void (limit > pageKeys && query.reload()), [limit]);
+  useLive(query, (key) => key.startsWith(within ?? ''));
+  /** @param {KeyList[]} lists */
+  function results(lists) {
+    const rows = lists.flatMap((list) => list.keys).map(nameOf).map((name) => ({ kind: 'key', name, label: show(name), depth: 0 }));
+    const more = lists.some((list) => list.more);
+    const hint = lists.find((list) => list.hint)?.hint;
+    return html`
+      <p class="list-note" role="status">
+        <span class="grow">${more && 'First '}${count(rows.length, 'key')}${within && html` in <code>${show(within)}</code>`}</span>
+        ${within && html`<a href=${keysLink({ within: undefined })}>Search all</a>`}
+        ${more && html`<button class="small" onClick=${() => setLimit(limit * 4)}>Show more</button>`}
+      </p>
+      ${hint && html`<p class="list-note">${sentence(hint)}</p>`}
+      ${rows.length > 0 && html`
+        <${RowList} label="Results" rows=${rows} selected=${selected} onChoose=${(/** @type {{name: Bytes}} */ row) => go(keysLink({ key: row.name }))} />`}`;
+  }
+  return html`<${Loaded} query=${query}>${results}<//>`;
+}

@@ -1,0 +1,63 @@
+// Shows a value, and replaces it with a file.
+
+import { html, useMemo, useState } from '../../lib/preact.js';
+import { statusOf } from '../../core/api.js';
+import { show, toText } from '../../core/bytes.js';
+import { size } from '../../core/format.js';
+import { Code } from '../../editor/lazy.js';
+import { formatOf, indentJSON } from '../../editor/syntax.js';
+import { editable, hexDump, looksSecret, maxShownBytes } from '../../editor/values.js';
+import { CopyButton } from '../../parts/copy.js';
+import { Confirm } from '../../parts/dialog.js';
+import { Empty, toast } from '../../parts/notices.js';
+import { write } from './data.js';
+import { formatNames, putCommands } from './editparts.js';
+
+/** @param {{name: Bytes, entry: Entry}} props */
+export function Value({ name, entry: { value, size: bytes } }) {
+  const [revealed, setRevealed] = useState(!looksSecret(name));
+  const [asStored, setAsStored] = useState(false);
+  const shown = useMemo(() => {
+    const content = editable(value);
+    const format = content ? formatOf(name, content.text) : 'text';
+    return { content, format, indented: content && format === 'json' ? indentJSON(content.text) : undefined };
+  }, [value]);
+  if (value === undefined) {
+    return html`<${Empty} icon="file" title="The value has ${size(bytes)}"><p>The console shows up to ${size(maxShownBytes)}. Download it.</p><//>`;
+  }
+  if (!revealed) {
+    return html`
+      <${Empty} icon="locks" title="The value is hidden">
+        <p>The name of the key suggests a secret.</p><button onClick=${() => setRevealed(true)}>Show value</button>
+      <//>`;
+  }
+  const { content, format, indented } = shown;
+  return html`
+    <${Code} label="Value" format=${format} text=${content ? (!asStored && indented) || content.text : hexDump(value)} />
+    <div class="code-bar">
+      <span class="grow muted">
+        ${content ? formatNames[format] : `Binary data${bytes > 4096 ? ', first 4 KiB' : ''}`}${content?.crlf && ', CRLF'}${bytes === 0 && ', empty'}
+      </span>
+      ${indented && html`<label class="check"><input type="checkbox" checked=${!asStored} onChange=${() => setAsStored(!asStored)} />Indent</label>`}
+      ${content && html`<${CopyButton} text=${toText(value)} label="Copy the value" />`}
+    </div>`;
+}
+
+/** @param {{name: Bytes, entry: Entry, onClose: () => void}} props */
+export function Upload({ name, entry, onClose }) {
+  const [file, setFile] = useState(/** @type {File | undefined} */ (undefined));
+  async function run() {
+    try {
+      if (file) toast(`Saved as revision ${await write(name, file, entry)}`);
+    } catch (error) {
+      throw statusOf(error) === 412 ? new Error('another client has just changed the key; nothing was written') : error;
+    }
+  }
+  return html`
+    <${Confirm} title="Replace the value with a file" verb="Replace value" disabled=${!file} equivalent=${putCommands(name, entry)} ...${{ run, onClose }}>
+      <p><code>${show(name)}</code> has ${size(entry.size)}${file && `, and will have ${size(file.size)}`}.</p>
+      <label class="field"><span>File</span>
+        <input type="file" onChange=${(/** @type {Event} */ event) => setFile(/** @type {HTMLInputElement} */ (event.currentTarget).files?.[0])} />
+      </label>
+    <//>`;
+}

@@ -1,0 +1,104 @@
+// The keys: a tree or search results on the left, and a key or prefix on the right.
+
+import { html } from '../../lib/preact.js';
+import { get } from '../../core/api.js';
+import { show } from '../../core/bytes.js';
+import { concord, curl } from '../../core/commands.js';
+import { zonedTime } from '../../core/format.js';
+import { useStream } from '../../core/live.js';
+import { mayChange, mayChangeSomething, prefixScope, readableScopes } from '../../core/rights.js';
+import { go, link } from '../../core/route.js';
+import { useStore } from '../../core/store.js';
+import { useDialog } from '../../parts/dialog.js';
+import { Icon } from '../../parts/icon.js';
+import { Page } from '../../parts/layout.js';
+import { Empty, Notice } from '../../parts/notices.js';
+import { ChooseTime } from '../history/choosetime.js';
+import { historyGap } from './data.js';
+import { drafts } from './drafts.js';
+import { Folder } from './folder.js';
+import { KeyPane } from './key.js';
+import { keysLink, parentOf } from './links.js';
+import { NewKey } from './newkey.js';
+import { isSearch, Results, searchCommands, SearchForm } from './search.js';
+import { Import } from './import.js';
+import { Tree } from './tree.js';
+
+/** @typedef {{params: Record<string, Bytes | undefined>}} Props */
+
+/** @param {Props['params']} params @param {Bytes} prefix @returns {Equivalent} */
+function commandsOf(params, prefix) {
+  const { key, rev, tab } = params;
+  if (key && tab === 'history') return { concord: concord('history', [key]), curl: curl('GET', 'history', { params: { key } }) };
+  if (key && tab === 'access') return { concord: concord('can', ['USER', 'read', key]), curl: curl('GET', 'auth/readers', { params: { key } }) };
+  if (key) return { concord: concord('get', [key], { rev }), curl: curl('GET', 'keys', { params: { key, rev } }) };
+  if (isSearch(params)) return searchCommands(params);
+  return {
+    concord: concord('ls', prefix ? [prefix] : [], { rev }),
+    curl: curl('GET', 'keys', { params: { prefix: prefix || undefined, 'keys-only': true, rev } }),
+  };
+}
+
+/** @param {Props} props */
+function PastNotice({ params: { rev, at, key, prefix } }) {
+  const gap = useStore(historyGap);
+  const time = new Date(at ?? '');
+  return html`
+    <${Notice} tone="info" action=${html`<a class="button small" href=${link('keys', { key, prefix })}>Back to now</a>`}>
+      You see the keys as they were at ${isNaN(+time) ? '' : `${zonedTime(time)}, `}revision ${rev}. They cannot be changed here.
+      ${gap.rev === rev && html`<p>Deleted keys can be missing: ${gap.text}</p>`}
+    <//>`;
+}
+
+/** Links to unsaved text other than the open one. @param {{open: Bytes | undefined}} props */
+function Unsaved({ open }) {
+  const keys = [...useStore(drafts)].filter(([key, draft]) => key !== open && (key !== '' || draft.text !== '')).map(([key]) => key);
+  return keys.length > 0 && html`
+    <${Notice} tone="warn">
+      Unsaved:${keys.map((key) => html` <a class="mono" href=${link('keys', key ? { key } : { new: true })}>${show(key) || 'new key'}</a>`)}
+    <//>`;
+}
+
+/** @param {Props} props */
+export function View({ params }) {
+  const { key, rev } = params;
+  const roots = readableScopes();
+  const prefix = params.prefix ?? params.within ?? roots.find((scope) => scope.prefix)?.name;
+  const creates = params.new !== undefined;
+  const [dialog, open] = useDialog();
+  useStream(rev ? [] : roots);
+  /** @param {string} at */
+  const showPast = async (at) => go(link('keys', { key, prefix: params.prefix, at, rev: (await get('revision', { at })).revision }));
+  const start = [key ? parentOf(key) : prefix ?? '', ...roots.map((scope) => scope.name)].find((name) => mayChange(prefixScope(name)));
+  const actions = html`
+    <button onClick=${() => open(ChooseTime, { title: 'Show the keys at a past time', verb: 'Show keys', choose: showPast })}>
+      <${Icon} name="history" />Past time
+    </button>
+    ${!rev && mayChangeSomething() && html`
+      <button onClick=${() => open(Import)}>Import</button>
+      <a class="button primary" href=${keysLink({ new: true, prefix: start || undefined })}><${Icon} name="plus" />New key</a>`}`;
+  const selected = key ? `key:${key}` : `folder:${params.prefix}`;
+  const target = key ?? params.prefix ?? params.q ?? '';
+  const detail = () => {
+    if (creates) return html`<${NewKey} prefix=${params.prefix ?? ''} />`;
+    if (key) return html`<${KeyPane} key=${`${rev}:${key}`} name=${key} params=${params} />`;
+    if (prefix !== undefined) return html`<${Folder} key=${prefix} prefix=${prefix} rev=${rev} />`;
+    return html`
+      <${Empty} icon="keys" title=${roots.length > 0 ? 'Choose a key' : 'You may not read any keys'}>
+        <p><a href=${link('permissions', { tab: 'self' })}>Show your permissions</a></p>
+      <//>`;
+  };
+  return html`
+    <${Page} title="Keys" fill actions=${actions} equivalent=${commandsOf(params, prefix ?? '')}>
+      ${rev && html`<${PastNotice} params=${params} />`}
+      <${Unsaved} open=${creates ? '' : rev ? undefined : key} />
+      <div class="panes ${key || creates ? 'with-detail' : ''}">
+        <section class="list-pane" aria-label="List of keys">
+          <${SearchForm} params=${params} />
+          ${isSearch(params) ? html`<${Results} ...${{ params, selected }} />` : html`<${Tree} ...${{ selected, target, rev }} />`}
+        </section>
+        <section class="detail-pane" aria-label="Details">${detail()}</section>
+      </div>
+      ${dialog}
+    <//>`;
+}

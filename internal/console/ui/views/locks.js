@@ -1,0 +1,100 @@
+import { html } from '../lib/preact.js';
+import { call, get, statusOf } from '../core/api.js';
+import { show, toBytes } from '../core/bytes.js';
+import { concord, curl } from '../core/commands.js';
+import { count } from '../core/format.js';
+import { useLive, useStream } from '../core/live.js';
+import { useQuery } from '../core/query.js';
+import { keyScope, mayChange, readableScopes } from '../core/rights.js';
+import { status } from '../core/session.js';
+import { useStore } from '../core/store.js';
+import { Command } from '../parts/copy.js';
+import { Confirm, useDialog } from '../parts/dialog.js';
+import { Filter, filterText, passesFilter } from '../parts/filter.js';
+import { Page, Table } from '../parts/layout.js';
+import { Empty, Loaded, Since, State, toast } from '../parts/notices.js';
+
+const maxRows = 500;
+
+const prefixes = () => readableScopes().filter((scope) => scope.prefix);
+
+/** The lock NAME has its keys below NAME/, so a permission for app/ includes the lock app. @param {Scope} scope */
+const namePrefix = ({ name }) => name.replace(/\/$/, '') || undefined;
+
+/** @param {AbortSignal} signal @returns {Promise<LockClient[]>} */
+async function loadLocks(signal) {
+  const lists = await Promise.all(prefixes().map((scope) => get('locks', { prefix: namePrefix(scope) }, signal)));
+  return lists.flatMap((list) => list.locks);
+}
+
+/** @param {LockClient} client */
+function describe({ host, address, process, pid, value }) {
+  const program = process && `${process}${pid ? ` (${pid})` : ''}`;
+  return [value?.slice(0, 200), host ?? address, program].filter(Boolean).join(' · ') || 'Unnamed client';
+}
+
+/** Deletes the key of the holder that the user has seen, never that of its successor. @param {{client: LockClient, done: () => void, onClose: () => void}} props */
+function BreakLock({ client, done, onClose }) {
+  const json = { if: [{ key: client.key, create_revision: client.token }], then: [{ delete: client.key }] };
+  async function run() {
+    try {
+      await call('POST', 'txn', { json });
+    } catch (error) {
+      throw statusOf(error) === 412 ? new Error('this client has already released the lock; nothing was done') : error;
+    }
+    toast(`Broke the lock ${client.name}`);
+    done();
+  }
+  const equivalent = { concord: concord('lock break', [toBytes(client.name)]), curl: curl('POST', 'txn', { json }) };
+  return html`
+    <${Confirm} title="Break the lock ${show(toBytes(client.name))}" verb="Break lock" danger ...${{ run, onClose, equivalent }}>
+      <p><strong>${describe(client)}</strong> loses the lock, and the next client acquires it.</p>
+      <p>Do this only if the holder does not respond: its program can continue for a moment.</p>
+    <//>`;
+}
+
+const NoLocks = () => html`
+  <${Empty} icon="locks" title="No client holds a lock">
+    <p>Run a program under a lock, in two terminals. The holder and the waiting client then appear here.</p>
+    <${Command} line="${concord('lock', [`${prefixes()[0]?.name ?? ''}deploy`])} -- sleep 60" />
+  <//>`;
+
+export function View() {
+  const query = useQuery(loadLocks, [], { costly: true });
+  const [dialog, open] = useDialog();
+  useStore(status); // advances the ages
+  useStream(prefixes());
+  useLive(query, (key) => /\/[\da-f]{10,16}$/.test(key) || Boolean(query.data?.some((client) => toBytes(client.key) === key)));
+  /** @param {LockClient[]} all */
+  function list(all) {
+    if (all.length === 0) return html`<${NoLocks} />`;
+    const rows = all.filter((client) => passesFilter(client.name, describe(client)));
+    const first = new Set(rows.filter((client, i) => client.name !== rows[i - 1]?.name));
+    /** @type {import('../parts/layout.js').Column<LockClient>[]} */
+    const columns = [
+      { name: 'Lock', kind: 'mono', cell: (c) => html`<span class=${first.has(c) ? 'strong' : 'muted'}>${show(toBytes(c.name))}</span>` },
+      { name: 'State', cell: (c) => html`<${State} tone=${c.held ? 'good' : 'plain'}>${c.held ? 'Holds' : 'Waits'}<//>` },
+      { name: 'Client', cell: describe },
+      { name: 'Mode', cell: (c) => (c.slots ? count(c.slots, 'slot') : c.mode) },
+      { name: 'Requested', cell: (c) => (c.started ? html`<${Since} time=${c.started} />` : '–') },
+      { name: 'Fencing token', kind: 'number', cell: (c) => c.token },
+      {
+        name: '',
+        cell: (client) => client.held && mayChange(keyScope(toBytes(client.key))) && html`
+          <button class="small" aria-label="Break ${client.name}" onClick=${() => open(BreakLock, { client, done: query.reload })}>Break</button>`,
+      },
+    ];
+    return html`
+      <div class="card">
+        <${Table} columns=${columns} rows=${rows.slice(0, maxRows)} id=${(/** @type {LockClient} */ c) => c.key} />
+        ${rows.length > maxRows && html`<p class="card-foot">${count(rows.length - maxRows, 'more client')}. Use the filter.</p>`}
+        ${rows.length === 0 && html`<p class="card-foot">No lock matches “${filterText()}”.</p>`}
+      </div>`;
+  }
+  const prefix = prefixes().map(namePrefix)[0];
+  const equivalent = { concord: concord('lock ls', prefix ? [prefix] : []), curl: curl('GET', 'locks', { params: { prefix } }) };
+  return html`
+    <${Page} title="Locks" actions=${html`<${Filter} label="Filter locks" />`} equivalent=${equivalent}>
+      <${Loaded} query=${query}>${list}<//>${dialog}
+    <//>`;
+}

@@ -1,0 +1,99 @@
+// The table of the members, and the changes of the cluster.
+
+import { html } from '../../lib/preact.js';
+import { call } from '../../core/api.js';
+import { toBytes } from '../../core/bytes.js';
+import { concord, curl } from '../../core/commands.js';
+import { count, duration, number, size } from '../../core/format.js';
+import { managesCluster } from '../../core/rights.js';
+import { outage, refreshCluster, status } from '../../core/session.js';
+import { Confirm } from '../../parts/dialog.js';
+import { Card, Table } from '../../parts/layout.js';
+import { Badge, State, toast } from '../../parts/notices.js';
+
+/** @param {Member} member */
+export const labelOf = (member) => member.name || member.id;
+
+const changes = {
+  'move-leader': { verb: 'Make leader', done: 'is the leader', text: 'The current leader hands over. Requests wait for a moment.' },
+  promote: { verb: 'Promote', done: 'is a voter', text: 'The learner becomes a voter, and then counts for the quorum.' },
+  remove: {
+    verb: 'Remove', done: 'was removed',
+    text: 'The member leaves the cluster permanently. The cluster refuses this if the other members would have no quorum.',
+  },
+};
+
+/** @param {{member: Member, change: keyof changes, onClose: () => void}} props */
+function ChangeMember({ member, change, onClose }) {
+  const { verb, done, text } = changes[change];
+  const json = { member: member.id };
+  async function run() {
+    await call('POST', `cluster/${change}`, { json });
+    toast(`${labelOf(member)} ${done}`);
+    refreshCluster();
+  }
+  const equivalent = { concord: concord(`cluster ${change}`, [toBytes(labelOf(member))]), curl: curl('POST', `cluster/${change}`, { json }) };
+  return html`
+    <${Confirm} title="${verb}: ${labelOf(member)}" verb=${verb} danger=${change === 'remove'} ...${{ run, onClose, equivalent }}>
+      <p>${text}</p>
+      ${change === 'remove' && member.id === status.value?.asked && html`<p>This member serves this page, which then stops working.</p>`}
+    <//>`;
+}
+
+/** @param {{alarm: Alarm, name: string, onClose: () => void}} props */
+export function ClearAlarm({ alarm, name, onClose }) {
+  const run = () => call('POST', 'cluster/clear-alarm', { json: alarm }).then(refreshCluster);
+  const equivalent = { concord: concord('alarm clear', [toBytes(name)]), curl: curl('POST', 'cluster/clear-alarm', { json: alarm }) };
+  return html`
+    <${Confirm} title="Clear the alarm ${alarm.type}" verb="Clear alarm" ...${{ run, onClose, equivalent }}>
+      <p>Remove the cause first. Otherwise ${name} raises the alarm again.</p>
+    <//>`;
+}
+
+/** @param {Member} member */
+function stateOf(member) {
+  if (outage.value) return html`<${State} tone="plain">Unknown<//>`;
+  if (!member.answered) {
+    const silent = member.silent_ms > 0 ? ` for ${duration(member.silent_ms)}` : '';
+    return html`<span title=${member.error}>
+      <${State} tone=${member.connected ? 'warn' : 'bad'}>${member.connected ? 'No report' : `Unreachable${silent}`}<//>
+    </span>`;
+  }
+  const wrong = member.wrong ?? [];
+  if (wrong.length === 0) return html`<${State} tone="good">Up for ${duration(member.up_ms ?? 0)}<//>`;
+  return html`<div>
+    <${State} tone="warn">Up, with ${count(wrong.length, 'problem')}<//>${wrong.map(({ reason }) => html`<p class="muted small">${reason}</p>`)}
+  </div>`;
+}
+
+/** @param {{cluster: Status, open: ReturnType<typeof import('../../parts/dialog.js').useDialog>[1]}} props */
+export function Members({ cluster, open }) {
+  /** @param {Member} member @param {keyof changes} change */
+  const button = (member, change) => html`
+    <button class="small" aria-label="${changes[change].verb}: ${labelOf(member)}" onClick=${() => open(ChangeMember, { member, change })}>
+      ${changes[change].verb}
+    </button>`;
+  /** @param {Member} m */
+  const buttons = (m) => managesCluster() && cluster.health.serving && !outage.value && [
+    m.answered && m.id !== cluster.leader && button(m, m.learner ? 'promote' : 'move-leader'),
+    (m.learner || cluster.health.voters > 1) && button(m, 'remove'),
+  ];
+  /** @param {Member} m */
+  const role = (m) => (m.id === cluster.leader ? 'leader' : m.role ?? (m.learner ? 'learner' : 'voter'));
+  /** @type {import('../../parts/layout.js').Column<Member>[]} */
+  const columns = [
+    { name: 'Name', cell: (m) => html`<strong title="ID ${m.id}">${labelOf(m)}</strong>` },
+    { name: 'Role', cell: (m) => html`<${Badge} tone=${m.id === cluster.leader ? 'info' : 'plain'}>${role(m)}<//>` },
+    { name: 'State', cell: stateOf },
+    { name: 'Address', kind: 'mono', cell: (m) => m.client_addrs[0] ?? m.peer_addrs[0] },
+    { name: 'Lag', kind: 'number', cell: (m) => (m.answered ? number(m.lag_entries) : '–') },
+    { name: 'Memory', kind: 'number', cell: (m) => size(m.memory?.resident_bytes) },
+    { name: 'Disk free', kind: 'number', cell: (m) => size(m.disk?.free_bytes) },
+    { name: 'Version', cell: (m) => m.version ?? '–' },
+    { name: '', cell: buttons },
+  ];
+  return html`
+    <${Card} title="Members" note="${cluster.health.voters_up} of ${count(cluster.health.voters, 'voter')} up">
+      <${Table} columns=${columns} rows=${cluster.members} id=${(/** @type {Member} */ m) => m.id} />
+    <//>`;
+}

@@ -1,0 +1,86 @@
+// The first page: is the cluster healthy?
+
+import { html } from '../../lib/preact.js';
+import { concord, curl } from '../../core/commands.js';
+import { ago, count, number, sentence, size } from '../../core/format.js';
+import { verdict } from '../../core/health.js';
+import { managesCluster } from '../../core/rights.js';
+import { outage, ownMember, self, status } from '../../core/session.js';
+import { useStore } from '../../core/store.js';
+import { useDialog } from '../../parts/dialog.js';
+import { Icon } from '../../parts/icon.js';
+import { Page } from '../../parts/layout.js';
+import { Advice, Notice } from '../../parts/notices.js';
+import { Charts } from './charts.js';
+import { ClearAlarm, labelOf, Members } from './members.js';
+
+/** @param {{cluster: Status}} props */
+function Verdict({ cluster }) {
+  const error = useStore(outage);
+  const { tone, word } = verdict(cluster, error);
+  const { summary, next, notes } = cluster.health;
+  return html`
+    <div class="verdict ${tone}" role="status">
+      <span class="verdict-icon"><${Icon} name=${tone} /></span>
+      <div>
+        <h2>${word}</h2>
+        <p>${error ? `Last status: ${summary}` : sentence(summary)}</p>
+        ${notes.map((note) => html`<p><${Advice} text=${note} /></p>`)}
+        ${next && html`<p class="next"><strong>Next step</strong> <${Advice} text=${next} /></p>`}
+      </div>
+    </div>`;
+}
+
+/** @param {{name: string, value: Children, detail: Children}} props */
+const Fact = ({ name, value, detail }) => html`<div><dt>${name}</dt><dd class="fact">${value}</dd><dd class="muted">${detail}</dd></div>`;
+
+/** @param {Status['backups']} backups */
+function lastBackup(backups) {
+  if (!backups) return { value: 'None scheduled', detail: html`Start members with <code>--backup-to</code>` };
+  const { verified_age_ms: verified, upload_age_ms: upload, destination } = backups;
+  const detail = html`<span title=${destination}>${upload < 0 ? destination : `Last upload ${ago(upload)}`}</span>`;
+  return { value: verified < 0 ? 'None yet' : ago(verified), detail };
+}
+
+/** @param {{cluster: Status}} props */
+function Facts({ cluster }) {
+  const own = ownMember();
+  const leader = cluster.members.find((member) => member.id === cluster.leader);
+  /** @param {'connections' | 'watches'} name */
+  const total = (name) => cluster.members.reduce((sum, member) => sum + (member.load?.[name] ?? 0), 0);
+  const watches = total('watches');
+  return html`
+    <dl class="facts">
+      <${Fact} name="Leader" value=${leader ? labelOf(leader) : 'None'} detail="Term ${number(cluster.term)}" />
+      <${Fact} name="Keys" value=${number(own?.load?.keys ?? 0)} detail="${size(own?.memory?.state_bytes)} with old versions" />
+      <${Fact} name="Revision" value=${number(own?.revision ?? 0)} detail=${count(own?.load?.leases ?? 0, 'lease')} />
+      <${Fact} name="Connections" value=${number(total('connections'))} detail="${number(watches)} ${watches === 1 ? 'watch' : 'watches'}" />
+      <${Fact} name="Last backup" ...${lastBackup(cluster.backups)} />
+    </dl>`;
+}
+
+export function View() {
+  const cluster = useStore(status);
+  const [dialog, open] = useDialog();
+  if (!cluster) return null;
+  const alarms = cluster.alarms.map((alarm) => {
+    const member = cluster.members.find(({ id }) => id === alarm.member);
+    const name = member ? labelOf(member) : alarm.member;
+    const button = managesCluster() && cluster.health.serving && html`
+      <button class="small" onClick=${() => open(ClearAlarm, { alarm, name })}>Clear alarm</button>`;
+    return html`<${Notice} tone="bad" action=${button}>Member ${name} has the alarm <strong>${alarm.type}</strong>.<//>`;
+  });
+  return html`
+    <${Page} title="Overview" actions=${html`<span class="muted small">Cluster <span class="mono">${cluster.cluster_id}</span></span>`}
+      equivalent=${{ concord: concord('cluster status'), curl: curl('GET', 'cluster/status') }}>
+      <section class="card"><${Verdict} cluster=${cluster} /><${Facts} cluster=${cluster} /></section>
+      ${alarms}
+      <${Charts} />
+      <${Members} cluster=${cluster} open=${open} />
+      ${!self.value?.auth_enabled && html`
+        <${Notice} tone="warn">
+          Authentication is off: every client that reaches this port can change all keys and members. <a href="#/permissions">Turn it on</a>
+        <//>`}
+      ${dialog}
+    <//>`;
+}
