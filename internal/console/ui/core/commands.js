@@ -25,6 +25,7 @@ function endpoint() {
  */
 export function concord(command, args = [], flags = {}) {
   const address = endpoint();
+  /** @type {Params} */
   const all = { ...flags, endpoints: ['', '127.0.0.1:2379', 'localhost:2379'].includes(address) ? undefined : address };
   const options = Object.entries(all).flatMap(([name, value]) => {
     if (value === undefined || value === false) return [];

@@ -26,7 +26,8 @@ const ownTab = Math.random();
 const newerTabs = new Set();
 let closeStream = () => {};
 
-tabs.onmessage = ({ data: { tab, open } }) => {
+tabs.onmessage = (event) => {
+  const { tab, open } = event.data;
   if (open) newerTabs.add(tab);
   else newerTabs.delete(tab);
   if (newerTabs.size >= maxStreams) closeStream();
@@ -120,7 +121,10 @@ export function useChanges(listener) {
   useLayoutEffect(() => changes.listen((batch) => latest.current(batch)), []);
 }
 
-/** Refreshes a query after changes of the keys that concern it. @param {{refresh: () => void}} query @param {(key: Bytes) => boolean} concerns */
+/**
+ * Refreshes a query after changes of the keys that concern it.
+ * @param {{refresh: () => void}} query @param {(key: Bytes) => boolean} concerns
+ */
 export function useLive(query, concerns) {
   useChanges(({ all, keys }) => (all || keys.some(concerns)) && query.refresh());
 }

@@ -5,7 +5,15 @@ import { html, useLayoutEffect, useRef } from '../lib/preact.js';
 import { collapseUnchanged, common, diffConfig, editing, language, mountIn, readOnly } from './extensions.js';
 
 /** @typedef {import('./syntax.js').SyntaxProblem} SyntaxProblem */
-/** @typedef {{text: string, format: Format, label: string, onText?: (text: string) => void, problem?: SyntaxProblem, theirs?: string}} CodeProps */
+/**
+ * @typedef {object} CodeProps
+ * @property {string} text
+ * @property {Format} format
+ * @property {string} label
+ * @property {(text: string) => void} [onText]
+ * @property {SyntaxProblem} [problem]
+ * @property {string} [theirs]
+ */
 
 const languageSlot = new cm.Compartment();
 
@@ -63,7 +71,8 @@ export function Diff({ before, after, format }) {
   useLayoutEffect(() => {
     const original = cm.Text.of(before.split('\n'));
     const merge = cm.unifiedMergeView({ original, mergeControls: false, diffConfig, collapseUnchanged });
-    const view = new cm.EditorView({ doc: after, extensions: [common('Difference'), language(format), readOnly, merge], ...mountIn(host.current) });
+    const extensions = [common('Difference'), language(format), readOnly, merge];
+    const view = new cm.EditorView({ doc: after, extensions, ...mountIn(host.current) });
     return () => view.destroy();
   }, [before, after, format]);
   return html`<div class="code diff" ref=${host}></div>`;

@@ -10,7 +10,8 @@ const loaded = new Store(/** @type {typeof import('./code.js') | Error | undefin
 const lazy = (name) => (/** @type {object} */ props) => {
   const module = useStore(loaded);
   useEffect(() => {
-    if (!module) import('./code.js').then((code) => loaded.set(code), () => loaded.set(new Error('the editor cannot be loaded; reload the page')));
+    if (!module) import('./code.js').then((code) => loaded.set(code),
+      () => loaded.set(new Error('the editor cannot be loaded; reload the page')));
   }, []);
   if (module instanceof Error) return html`<${Problem} error=${module} />`;
   return module ? html`<${module[name]} ...${props} />` : html`<div class="code"><${Loading} /></div>`;

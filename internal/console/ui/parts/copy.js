@@ -30,7 +30,9 @@ export function CopyButton({ text, label }) {
 
 /** @param {{line: string | undefined}} props */
 export const Command = ({ line }) => line && html`
-  <div class="command"><code title=${line}>${line}</code><${CopyButton} text=${line} label="Copy the ${line.split(' ')[0]} command" /></div>`;
+  <div class="command">
+    <code title=${line}>${line}</code><${CopyButton} text=${line} label="Copy the ${line.split(' ')[0]} command" />
+  </div>`;
 
 /** Shows the same operation for a terminal. @param {Equivalent} props */
 export const Commands = ({ concord, curl }) => html`

@@ -26,7 +26,8 @@ export function Dialog({ title, wide, onClose, children }) {
     <dialog ref=${element} class=${wide ? 'wide' : ''} aria-labelledby=${id} onClose=${() => element.current && closed()}>
       <header>
         <h2 id=${id}>${title}</h2>
-        ${onClose && html`<button type="button" class="icon-button" aria-label="Close" onClick=${onClose}><${Icon} name="close" /></button>`}
+        ${onClose && html`
+          <button type="button" class="icon-button" aria-label="Close" onClick=${onClose}><${Icon} name="close" /></button>`}
       </header>
       ${children}
     </dialog>`;

@@ -55,7 +55,8 @@ export function View({ params: { after } }) {
     { name: 'TTL', kind: 'number', cell: (lease) => duration(lease.ttl_ms) },
     {
       name: 'Remaining', kind: 'tight',
-      cell: ({ left_ms: left, ttl_ms: ttl }) => html`<span><progress aria-hidden="true" max=${ttl} value=${left} /> ${duration(left)}</span>`,
+      cell: ({ left_ms: left, ttl_ms: ttl }) => html`
+        <span><progress aria-hidden="true" max=${ttl} value=${left} /> ${duration(left)}</span>`,
     },
     { name: 'Keys', cell: (lease) => html`<${Keys} lease=${lease} />` },
     {

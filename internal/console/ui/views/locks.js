@@ -33,7 +33,10 @@ function describe({ host, address, process, pid, value }) {
   return [value?.slice(0, 200), host ?? address, program].filter(Boolean).join(' · ') || 'Unnamed client';
 }
 
-/** Deletes the key of the holder that the user has seen, never that of its successor. @param {{client: LockClient, done: () => void, onClose: () => void}} props */
+/**
+ * Deletes the key of the holder that the user has seen, never that of its successor.
+ * @param {{client: LockClient, done: () => void, onClose: () => void}} props
+ */
 function BreakLock({ client, done, onClose }) {
   const json = { if: [{ key: client.key, create_revision: client.token }], then: [{ delete: client.key }] };
   async function run() {
@@ -81,7 +84,9 @@ export function View() {
       {
         name: '',
         cell: (client) => client.held && mayChange(keyScope(toBytes(client.key))) && html`
-          <button class="small" aria-label="Break ${client.name}" onClick=${() => open(BreakLock, { client, done: query.reload })}>Break</button>`,
+          <button class="small" aria-label="Break ${client.name}" onClick=${() => open(BreakLock, { client, done: query.reload })}>
+            Break
+          </button>`,
       },
     ];
     return html`

@@ -44,7 +44,9 @@ function Maintenance({ service, id, disabled, onClose }) {
   const equivalent = { concord: concord(`service ${verb.toLowerCase()}`, [service, id], params), curl: curl(method, path, { params }) };
   return html`
     <${Confirm} title="${verb} ${id}" ...${{ verb, run, onClose, equivalent }}>
-      <p>${disabled ? 'Clients receive the instance again when it is healthy.' : 'The instance leaves DNS and the lists of healthy instances.'}</p>
+      <p>
+        ${disabled ? 'Clients receive the instance again when it is healthy.' : 'Clients no longer receive the instance, by DNS or HTTP.'}
+      </p>
       ${!disabled && html`<${Field} label="Reason" hint="optional" value=${reason} onValue=${setReason} />`}
     <//>`;
 }
@@ -74,13 +76,17 @@ function ServiceCard({ service, open }) {
   const up = instances.filter(({ state }) => state === 'up').length;
   /** @param {Instance} instance */
   const button = ({ id, disabled }) => mayChange(prefixScope(`${root}${name}/`)) && html`
-    <button class="small" aria-label="${disabled ? 'Enable' : 'Disable'} ${id}" onClick=${() => open(Maintenance, { service: name, id, disabled })}>
+    <button class="small" aria-label="${disabled ? 'Enable' : 'Disable'} ${id}"
+      onClick=${() => open(Maintenance, { service: name, id, disabled })}>
       ${disabled ? 'Enable' : 'Disable'}
     </button>`;
   /** @type {import('../parts/layout.js').Column<Instance>[]} */
   const columns = [
     { name: 'State', cell: stateOf },
-    { name: 'Instance', kind: 'mono', cell: (i) => html`<div>${i.id}${addressOf(i) !== i.id && html`<p class="muted">${addressOf(i)}</p>`}</div>` },
+    {
+      name: 'Instance', kind: 'mono',
+      cell: (i) => html`<div>${i.id}${addressOf(i) !== i.id && html`<p class="muted">${addressOf(i)}</p>`}</div>`,
+    },
     { name: 'Reason', cell: (i) => i.reason ?? html`<span class="muted">${i.check ? `${i.check.url} responds` : 'Registered'}</span>` },
     { name: 'Tags', cell: (i) => html`<div class="badges">${labelsOf(i).map((label) => html`<${Badge}>${label}<//>`)}</div>` },
     { name: '', cell: button },

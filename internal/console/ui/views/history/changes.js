@@ -31,7 +31,8 @@ export function AuthorName({ author: { user, stated_name: stated, interface: via
   const name = user ?? (stated === undefined ? (via === 'cluster' ? 'The cluster' : 'Anonymous') : '');
   return html`
     <span title=${[via, address].filter(Boolean).join(', ')}>
-      <strong>${name}</strong>${stated !== undefined && html` <span class=${user ? '' : 'strong'}>${stated}</span> <span class="muted">(unverified)</span>`}
+      <strong>${name}</strong>
+        ${stated !== undefined && html` <span class=${user ? '' : 'strong'}>${stated}</span> <span class="muted">(unverified)</span>`}
     </span>`;
 }
 
@@ -53,9 +54,13 @@ export function ValueDiff({ change }) {
   const sizes = [change.old, change.new].flatMap((version) => (version ? size(version.size ?? valueOf(version).length) : [])).join(' → ');
   if (change.omitted) return note(`No values: ${reasons[change.omitted] ?? change.omitted}.`);
   if (isTooLarge(change)) return note(`Too large to compare: ${sizes}.`);
-  if (!revealed) return note(html`The name suggests a secret. <button type="button" class="small" onClick=${() => setRevealed(true)}>Show values</button>`);
+  if (!revealed) {
+    const button = html`<button type="button" class="small" onClick=${() => setRevealed(true)}>Show values</button>`;
+    return note(html`The name suggests a secret. ${button}`);
+  }
   const [before, after] = [change.old, change.new].map((version) => toText(valueOf(version)));
-  if (valueOf(change.old) === valueOf(change.new)) return note(change.change === 'update' ? 'The value is the same.' : 'The value is empty.');
+  if (valueOf(change.old) === valueOf(change.new)) return note(change.change === 'update'
+    ? 'The value is the same.' : 'The value is empty.');
   if (before === undefined || after === undefined) return note(`Binary data: ${sizes}.`);
   return html`<${Diff} before=${before} after=${after} format=${formatOf(key, after || before)} />`;
 }
@@ -83,7 +88,10 @@ export function Change({ change, rev, expanded = false, links }) {
     </div>`;
 }
 
-/** Lists changes that contain their values, and opens the first ones. @param {{changes: KeyChange[], total?: number, links?: boolean}} props */
+/**
+ * Lists changes that contain their values, and opens the first ones.
+ * @param {{changes: KeyChange[], total?: number, links?: boolean}} props
+ */
 export const ChangeList = ({ changes, total = changes.length, links }) => changes.length > 0 && html`
   <div>
     ${changes.map((change, i) => html`<${Change} key=${field(change, 'key')} change=${change} expanded=${i < 3} links=${links} />`)}
@@ -92,7 +100,8 @@ export const ChangeList = ({ changes, total = changes.length, links }) => change
 
 /** @param {{keys: OmittedKey[]}} props */
 export const Omitted = ({ keys }) => html`
-  <ul class="names">${keys.map((k) => html`<li>${show(field(k, 'key'))} <span class="muted">${reasons[k.reason] ?? k.reason}</span></li>`)}</ul>`;
+  <ul class="names">${keys.map((k) => html`
+    <li>${show(field(k, 'key'))} <span class="muted">${reasons[k.reason] ?? k.reason}</span></li>`)}</ul>`;
 
 /** @param {{gaps: Gap[]}} props */
 export const Gaps = ({ gaps }) => gaps.map((gap) => html`<p class="gap"><${Icon} name="info" />${sentence(gap.text)}</p>`);
@@ -103,7 +112,9 @@ export const Gaps = ({ gaps }) => gaps.map((gap) => html`<p class="gap"><${Icon}
  * @param {{query: import('../../core/query.js').Query<T>, children: (data: T) => Children}} props
  */
 export function LoadedHistory({ query, children }) {
-  if (!(query.error instanceof ApiError) || query.error.reason !== 'HISTORY_DISABLED') return html`<${Loaded} query=${query}>${children}<//>`;
+  if (!(query.error instanceof ApiError) || query.error.reason !== 'HISTORY_DISABLED') {
+    return html`<${Loaded} query=${query}>${children}<//>`;
+  }
   return html`
     <${Empty} icon="history" title="The history is off">
       <p>With the history, each member records the author, the time and the old value of each change, so that you can undo it.</p>

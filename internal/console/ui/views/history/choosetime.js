@@ -15,9 +15,11 @@ export function ChooseTime({ title, verb, choose, onClose }) {
   const valid = !isNaN(+time);
   return html`
     <${Confirm} ...${{ title, verb, onClose }} disabled=${!valid} run=${() => choose(time.toISOString().replace('.000', ''))}>
-      <${Field} label="Time" hint=${valid ? zonedTime(time).slice(20) : ''} type="datetime-local" step="1" required value=${local} onValue=${setLocal} />
+      <${Field} label="Time" hint=${valid ? zonedTime(time).slice(20) : ''}
+        type="datetime-local" step="1" required value=${local} onValue=${setLocal} />
       <div class="badges">
-        ${presets.map(([name, minutes]) => html`<button type="button" class="small" onClick=${() => setLocal(minutesAgo(minutes))}>${name} ago</button>`)}
+        ${presets.map(([name, minutes]) => html`
+          <button type="button" class="small" onClick=${() => setLocal(minutesAgo(minutes))}>${name} ago</button>`)}
       </div>
     <//>`;
 }

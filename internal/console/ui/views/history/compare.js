@@ -22,9 +22,11 @@ export function Comparison({ scope, at }) {
   function content({ from, changes, unknown, gaps, next }) {
     const actions = html`
       <a class="button" href=${link('keys', { prefix: scope.name || undefined, rev: from, at })}>Show these keys</a>
-      ${scope.name && mayChange(scope) && changes.length > 0 && html`<button onClick=${() => open(Undo, { scope, rev: from })}>Restore this state</button>`}`;
+      ${scope.name && mayChange(scope) && changes.length > 0 && html`
+        <button onClick=${() => open(Undo, { scope, rev: from })}>Restore this state</button>`}`;
     return html`
-      <${Card} title="Since ${zonedTime(new Date(at))}" note="${next ? 'first ' : ''}${count(changes.length, 'changed key')}" actions=${actions}>
+      <${Card} title="Since ${zonedTime(new Date(at))}" note="${next ? 'first ' : ''}${count(changes.length, 'changed key')}"
+        actions=${actions}>
         <div class="card-body stack">
           ${changes.length === 0 && html`<p class="muted">${next ? 'The first keys are unchanged.' : 'No key has changed.'}</p>`}
           <${ChangeList} changes=${changes} links />

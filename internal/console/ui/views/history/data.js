@@ -39,7 +39,10 @@ async function readRecords(params, wanted, signal) {
   return { records, gaps: [...gaps.values()], more: Boolean(next) };
 }
 
-/** Follows the newest records of some keys. @param {Scope} scope @param {Params} filter @param {number} first The initial number of records. */
+/**
+ * Follows the newest records of some keys.
+ * @param {Scope} scope @param {Params} filter @param {number} first The initial number of records.
+ */
 export function useRecords(scope, filter = {}, first = pageRecords) {
   const [wanted, setWanted] = useState(first);
   const query = useQuery((signal) => readRecords({ ...selectionOf(scope), ...filter }, wanted, signal), [scope, filter], { costly: true });

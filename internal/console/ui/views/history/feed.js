@@ -37,7 +37,9 @@ function Record({ record: { revision, time, author, changes = [], total }, scope
           <button class="small" onClick=${() => setLimit(limit + 100)}>${count(changes.length - limit, 'more key')}</button>`}
       </div>
       ${reverts && html`
-        <button class="small" aria-label="Undo revision ${revision}" onClick=${() => open(Undo, { scope, revision })}><${Icon} name="undo" />Undo</button>`}
+        <button class="small" aria-label="Undo revision ${revision}" onClick=${() => open(Undo, { scope, revision })}>
+          <${Icon} name="undo" />Undo
+        </button>`}
     </li>`;
 }
 
@@ -53,7 +55,9 @@ export function Feed({ scope, filter }) {
   /** @param {Records} all */
   const list = (all) => html`
     ${all.records.length === 0 ? html`
-      <${Empty} icon="history" title="No recorded changes"><p>Change a <a href=${link('keys')}>key</a>. You can then undo the change here.</p><//>` : html`
+      <${Empty} icon="history" title="No recorded changes">
+        <p>Change a <a href=${link('keys')}>key</a>. You can then undo the change here.</p>
+      <//>` : html`
       <ol class="card">${all.records.map((record) => html`<${Record} key=${record.revision} ...${{ record, scope, open }} />`)}</ol>`}
     <${ListEnd} ...${{ all, showOlder }} />`;
   return html`<${LoadedHistory} query=${query}>${list}<//>${dialog}`;
@@ -83,7 +87,9 @@ export function Deleted({ scope, filter }) {
     {
       name: '',
       cell: ({ key, record: { revision } }) => mayChange(keyScope(key)) && html`
-        <button class="small" aria-label="Restore ${show(key)}" onClick=${() => open(Undo, { scope: keyScope(key), revision })}>Restore</button>`,
+        <button class="small" aria-label="Restore ${show(key)}" onClick=${() => open(Undo, { scope: keyScope(key), revision })}>
+          Restore
+        </button>`,
     },
   ];
   /** @param {Records} all */
@@ -94,7 +100,9 @@ export function Deleted({ scope, filter }) {
       ${rows.length === 0 ? html`<${Empty} icon="history" title="No deleted keys"><p>No key was deleted ${within}.</p><//>` : html`
         <div class="card">
           <${Table} columns=${columns} rows=${rows.slice(0, 500)} id=${(/** @type {{key: Bytes}} */ row) => row.key} />
-          <p class="card-foot">${count(rows.length, 'deleted key')} ${within}.${rows.length > 500 && ' Enter a prefix to see the others.'}</p>
+          <p class="card-foot">
+            ${count(rows.length, 'deleted key')} ${within}.${rows.length > 500 && ' Enter a prefix to see the others.'}
+          </p>
         </div>`}
       <${ListEnd} ...${{ all, showOlder }} />`;
   }

@@ -39,7 +39,9 @@ export function Undo({ scope, revision, rev, onClose }) {
   }
   /** @param {'force' | 'partial'} name @param {string} label */
   const option = (name, label) => html`
-    <label class="check"><input type="checkbox" checked=${options[name]} onChange=${() => setOptions({ ...options, [name]: !options[name] })} />${label}</label>`;
+    <label class="check">
+      <input type="checkbox" checked=${options[name]} onChange=${() => setOptions({ ...options, [name]: !options[name] })} />${label}
+    </label>`;
   /** @param {UndoPlan} p */
   const preview = (p) => html`
     ${p.keys === 0 && p.skipped_keys === 0 && html`<${Notice} tone="info">The keys already have this state.<//>`}
@@ -52,12 +54,15 @@ export function Undo({ scope, revision, rev, onClose }) {
     ${(options.partial || p.refusal) && option('partial', 'Skip the keys that cannot be restored')}`;
   const keys = scope.name ? html`${scope.prefix ? 'the keys in' : 'the key'} <code>${show(scope.name)}</code>` : 'its keys';
   const equivalent = {
-    concord: concord('undo', revision ? [String(revision)] : [], { ...selectionOf(scope), rev, ...options }), curl: curl('POST', 'history/undo', { json }),
+    concord: concord('undo', revision ? [String(revision)] : [], { ...selectionOf(scope), rev, ...options }),
+    curl: curl('POST', 'history/undo', { json }),
   };
   return html`
-    <${Confirm} title=${revision ? `Undo revision ${revision}` : `Restore revision ${rev}`} verb="Restore ${count(plan?.keys ?? 0, 'key')}" wide
+    <${Confirm} title=${revision ? `Undo revision ${revision}` : `Restore revision ${rev}`}
+      verb="Restore ${count(plan?.keys ?? 0, 'key')}" wide
       disabled=${!plan?.keys || Boolean(plan.refusal)} ...${{ run, onClose, equivalent }}>
-      <p>This gives ${keys} the state from <strong>${revision ? `before revision ${revision}` : `after revision ${rev}`}</strong>. You can undo it again.</p>
+      <p>This gives ${keys} the state from <strong>${revision ? `before revision ${revision}` : `after revision ${rev}`}</strong>.
+        You can undo it again.</p>
       <${LoadedHistory} query=${query}>${preview}<//>
     <//>`;
 }

@@ -21,7 +21,8 @@ function Comparison({ name, from, to }) {
   const query = useQuery(async (signal) => {
     const load = (/** @type {HistoryRecord} */ r) => (isTooLarge(changeOf(r)) ? changeOf(r) : readChange(name, r.revision, signal));
     const [first, second] = await Promise.all([from && load(from), load(to)]);
-    return first ? { ...toField('key', name), change: 'update', old: first.new, new: second.new, omitted: first.omitted ?? second.omitted } : second;
+    return first ? { ...toField('key', name), change: 'update', old: first.new, new: second.new,
+      omitted: first.omitted ?? second.omitted } : second;
   }, [name, from?.revision, to.revision]);
   return html`
     <div class="comparison">
@@ -44,7 +45,8 @@ export function Versions({ name }) {
     const from = picked.from ?? records.find((record) => record.revision < to.revision);
     /** @param {'from' | 'to'} side @param {HistoryRecord} record */
     const radio = (side, record) => html`
-      <input type="radio" name=${side} aria-label="Compare ${side} revision ${record.revision}" checked=${{ from, to }[side]?.revision === record.revision}
+      <input type="radio" name=${side} aria-label="Compare ${side} revision ${record.revision}"
+        checked=${{ from, to }[side]?.revision === record.revision}
         onChange=${() => setPicked({ ...picked, to, [side]: record })} />`;
     /** @param {HistoryRecord} record */
     function button(record) {
@@ -59,9 +61,15 @@ export function Versions({ name }) {
     const columns = [
       { name: 'From', kind: 'tight', cell: (record) => radio('from', record) },
       { name: 'To', kind: 'tight', cell: (record) => radio('to', record) },
-      { name: 'Revision', kind: 'tight', cell: (record) => html`<span>${record.revision} <${Kind} change=${changeOf(record).change} /></span>` },
+      {
+        name: 'Revision', kind: 'tight',
+        cell: (record) => html`<span>${record.revision} <${Kind} change=${changeOf(record).change} /></span>`,
+      },
       { name: 'Time', kind: 'tight', cell: (record) => html`<${Since} time=${record.time} />` },
-      { name: 'Author', cell: ({ author }) => html`<div><${AuthorName} author=${author} /><p class="muted">${messageOf(author)}</p></div>` },
+      {
+        name: 'Author',
+        cell: ({ author }) => html`<div><${AuthorName} author=${author} /><p class="muted">${messageOf(author)}</p></div>`,
+      },
       { name: '', cell: button },
     ];
     return html`

@@ -44,12 +44,15 @@ export function View({ params }) {
     .map(([id, name]) => ({ name, href: link('history', { prefix, tab: id !== 'changes' && id }), current: id === tab }));
   const choose = async (/** @type {string} */ time) => go(link('history', { prefix, tab, at: time }));
   const timeButton = html`
-    <button onClick=${() => open(ChooseTime, { title: 'Compare with a past time', verb: 'Compare', choose })}><${Icon} name="history" />Choose a time</button>`;
+    <button onClick=${() => open(ChooseTime, { title: 'Compare with a past time', verb: 'Compare', choose })}>
+      <${Icon} name="history" />Choose a time
+    </button>`;
   const compared = may('read', scope) ? scope : readableScopes().find((own) => own.prefix) ?? scope;
   const content = () => {
     if (tab !== 'compare') return html`<${tab === 'deleted' ? Deleted : Feed} key=${prefix} scope=${scope} filter=${filter} />`;
     if (at) return html`<${Comparison} scope=${compared} at=${at} />`;
-    return html`<${Empty} icon="history" title="What has changed since then?"><p>Compare the current keys with a past time.</p>${timeButton}<//>`;
+    return html`<${Empty} icon="history" title="What has changed since then?">
+      <p>Compare the current keys with a past time.</p>${timeButton}<//>`;
   };
   const selection = { prefix: compared.name, at: at ?? '1h' };
   const equivalent = tab === 'compare'
@@ -61,7 +64,8 @@ export function View({ params }) {
         <${Tabs} label="History" tabs=${tabs} />
         ${tab === 'compare' ? at && timeButton : html`
           <label class="check">
-            <input type="checkbox" checked=${busy !== undefined} onChange=${() => go(link('history', { ...params, busy: busy === undefined }))} />
+            <input type="checkbox" checked=${busy !== undefined}
+              onChange=${() => go(link('history', { ...params, busy: busy === undefined }))} />
             Locks and heartbeats
           </label>`}
       </div>

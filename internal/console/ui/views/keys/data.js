@@ -26,7 +26,10 @@ export const isLevel = (item) => item.count !== undefined;
 /** @param {Item} item */
 export const nameOf = (item) => field(item, isLevel(item) ? 'prefix' : 'key');
 
-/** Returns null if the key does not exist. @param {Bytes} key @param {string} [rev] @param {AbortSignal} [signal] @returns {Promise<Entry | null>} */
+/**
+ * Returns null if the key does not exist.
+ * @param {Bytes} key @param {string} [rev] @param {AbortSignal} [signal] @returns {Promise<Entry | null>}
+ */
 export async function readEntry(key, rev, signal) {
   if (may('read', prefixScope(key))) { // a list tells the size without the value
     const [item] = (await read({ prefix: key, limit: 1, 'keys-only': true, sizes: true, rev }, signal)).keys;

@@ -28,7 +28,8 @@ export function DeleteKey({ name: key, entry, onClose }) {
     announce([key]);
   }
   const equivalent = {
-    concord: concord('del', [key], { 'if-rev': entry.item.mod_revision }), curl: curl('DELETE', 'keys', { params: { key }, header: condition.join(': ') }),
+    concord: concord('del', [key], { 'if-rev': entry.item.mod_revision }),
+    curl: curl('DELETE', 'keys', { params: { key }, header: condition.join(': ') }),
   };
   return html`
     <${Confirm} title="Delete a key" verb="Delete key" danger ...${{ run, onClose, equivalent }}>

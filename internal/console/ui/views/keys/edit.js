@@ -57,7 +57,8 @@ function Review({ name, draft: { base, text }, format, onSaved, onClose }) {
       ${problem && html`<${Notice} tone="warn">The text is not valid ${formatNames[format]}. ${describe(problem, text)}<//>`}
       ${text === '' && html`<${Notice} tone="warn">The new value is empty.<//>`}
       <${Diff} before=${textOf(base)} after=${text} format=${format} />
-      ${recorded && html`<${Field} label="Message" hint="optional, for the history" maxlength="250" value=${message} onValue=${setMessage} />`}
+      ${recorded && html`
+        <${Field} label="Message" hint="optional, for the history" maxlength="250" value=${message} onValue=${setMessage} />`}
     <//>`;
 }
 
@@ -79,7 +80,8 @@ function Conflict({ name, draft: { base, conflicts }, entry }) {
   }
   if (conflicts === undefined) return null;
   if (!base || !editable(base.value)) {
-    return html`<${Notice} tone="warn">Another client has ${base ? 'stored a value that is no text' : 'deleted the key'}. Saving writes your text.<//>`;
+    return html`<${Notice} tone="warn">
+      Another client has ${base ? 'stored a value that is no text' : 'deleted the key'}. Saving writes your text.<//>`;
   }
   return html`
     <${Notice} tone=${conflicts > 0 ? 'warn' : 'info'}>
@@ -90,7 +92,10 @@ function Conflict({ name, draft: { base, conflicts }, entry }) {
     <div class="merge-head"><span>Current value, revision ${base.item.mod_revision}</span><span>Your text</span></div>`;
 }
 
-/** entry is undefined while it is unknown. @param {{name: Bytes, entry: Entry | null | undefined, onSaved: (entry: Entry) => void}} props */
+/**
+ * entry is undefined while it is unknown.
+ * @param {{name: Bytes, entry: Entry | null | undefined, onSaved: (entry: Entry) => void}} props
+ */
 export function Editor({ name, entry, onSaved }) {
   const draft = useStore(drafts).get(name);
   const base = draft ? draft.base : entry ?? null;
@@ -116,10 +121,13 @@ export function Editor({ name, entry, onSaved }) {
   return html`
     <div class="editor" onKeyDown=${onKeyDown}>
       ${draft && html`<${Conflict} ...${{ name, draft, entry }} />`}
-      <${Code} key="code" label="Edit the value" ...${{ text, format, problem, onText }} theirs=${merged && editable(base?.value) ? original : undefined} />
+      <${Code} key="code" label="Edit the value" ...${{ text, format, problem, onText }}
+        theirs=${merged && editable(base?.value) ? original : undefined} />
       <div class="code-bar">
         <${Validity} ...${{ format, problem, text }} onFormat=${setFormat} />
-        ${draft ? html`<button onClick=${() => open(Discard, { name })}>Discard</button>` : html`<a class="button" href=${keysLink({ key: name })}>Done</a>`}
+        ${draft
+          ? html`<button onClick=${() => open(Discard, { name })}>Discard</button>`
+          : html`<a class="button" href=${keysLink({ key: name })}>Done</a>`}
         <button class="primary" disabled=${!draft} onClick=${review}>Review and save</button>
       </div>
     </div>

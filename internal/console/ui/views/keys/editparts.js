@@ -37,10 +37,14 @@ export const Validity = ({ format, onFormat, problem, text }) => html`
     ${Object.entries(formatNames).map(([value, name]) => html`<option value=${value}>${name}</option>`)}
   </select>
   <span class="grow validity" role="status">
-    ${format !== 'text' && html`<${State} tone=${problem ? 'bad' : 'good'}>${problem ? describe(problem, text) : `Valid ${formatNames[format]}`}<//>`}
+    ${format !== 'text' && html`
+      <${State} tone=${problem ? 'bad' : 'good'}>${problem ? describe(problem, text) : `Valid ${formatNames[format]}`}<//>`}
   </span>`;
 
-/** Returns commands that write a file. They never contain the value, which can be secret. @param {Bytes} key @param {Entry | null} base @param {string} [ttl] */
+/**
+ * Returns commands that write a file. They never contain the value, which can be secret.
+ * @param {Bytes} key @param {Entry | null} base @param {string} [ttl]
+ */
 export function putCommands(key, base, ttl) {
   const lifetime = { ...lifetimeOf(base), ...(ttl && { ttl }) };
   const line = concord('put', [key], { 'if-rev': base?.item.mod_revision, 'if-absent': !base, ...lifetime });

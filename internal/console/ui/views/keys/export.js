@@ -17,7 +17,8 @@ export async function exportKeys(prefix, rev) {
   for (let more = true; more;) {
     const page = await read(params);
     const keys = page.keys.filter((item) => prefix !== '' || !nameOf(item).startsWith(reservedPrefix));
-    parts.push(new Blob(keys.map((item) => `${JSON.stringify({ ...item, create_revision: undefined, mod_revision: undefined, version: undefined })}\n`)));
+    parts.push(new Blob(keys.map((item) =>
+      `${JSON.stringify({ ...item, create_revision: undefined, mod_revision: undefined, version: undefined })}\n`)));
     total += keys.length;
     more = Boolean(page.more);
     params.rev ??= page.revision;

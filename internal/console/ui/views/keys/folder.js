@@ -28,11 +28,15 @@ async function readPreview(params, signal) {
   const list = await read({ ...params, limit: maxKeys, 'keys-only': true, sizes: true }, signal);
   let total = 0;
   const limit = list.keys.filter((item) => (total += item.value_bytes ?? Infinity) <= maxPreviewBytes).length;
-  if (limit > 0) list.keys.splice(0, limit, ...(await read({ ...params, limit, sizes: true, rev: params.rev ?? list.revision }, signal)).keys);
+  if (limit > 0) list.keys.splice(0, limit,
+    ...(await read({ ...params, limit, sizes: true, rev: params.rev ?? list.revision }, signal)).keys);
   return list;
 }
 
-/** Omits Concord's own keys unless the user asks for them. @param {Bytes} prefix @param {string | undefined} rev @param {AbortSignal} signal */
+/**
+ * Omits Concord's own keys unless the user asks for them.
+ * @param {Bytes} prefix @param {string | undefined} rev @param {AbortSignal} signal
+ */
 async function readFolder(prefix, rev, signal) {
   const list = await readPreview({ prefix, rev }, signal);
   const at = prefix ? -1 : list.keys.findIndex((item) => nameOf(item).startsWith(reservedPrefix));
@@ -82,7 +86,8 @@ export function Folder({ prefix, rev }) {
     <${Heading} name=${prefix}>
       ${prefix && html`<a class="button" href=${link('history', { prefix })}>History</a>`}
       ${filled && html`<button aria-busy=${exporting.busy} onClick=${() => exporting.run(() => exportKeys(prefix, rev))}>Export</button>`}
-      ${changes && rev && html`<button onClick=${() => open(Undo, { scope: prefixScope(prefix), rev: Number(rev) })}>Restore this state</button>`}
+      ${changes && rev && html`
+        <button onClick=${() => open(Undo, { scope: prefixScope(prefix), rev: Number(rev) })}>Restore this state</button>`}
       ${changes && !rev && filled && html`<button onClick=${() => open(DeletePrefix, { prefix })}>Delete prefix</button>`}
     <//>
     <div class="detail-body" tabindex="0"><${Problem} error=${exporting.error} /><${Loaded} query=${query}>${table}<//></div>

@@ -69,7 +69,8 @@ async function commit(batches) {
     }
   } catch (error) {
     const cause = statusOf(error) === 412 ? 'another client has changed a key' : /** @type {Error} */ (error).message;
-    throw new Error(`the import stopped after ${count(written, 'key')}: ${cause}. Check the new preview, and import again.`, { cause: error });
+    throw new Error(`the import stopped after ${count(written, 'key')}: ${cause}. Check the new preview, and import again.`,
+      { cause: error });
   } finally {
     announce();
   }
@@ -78,7 +79,8 @@ async function commit(batches) {
 
 /** @param {Write} write @returns {KeyChange} */
 const changeOf = ({ key, value, old }) => ({
-  ...toField('key', key), change: old ? 'update' : 'create', old: old && { mod_revision: 0, ...old }, new: { mod_revision: 0, ...toField('value', value) },
+  ...toField('key', key), change: old ? 'update' : 'create', old: old && { mod_revision: 0, ...old },
+  new: { mod_revision: 0, ...toField('value', value) },
 });
 
 /** @param {Awaited<ReturnType<plan>>} planned */
@@ -87,7 +89,8 @@ function preview({ writes, batches, unchanged, leased }) {
   const listed = [...replaced, ...writes.filter((write) => !write.old)].slice(0, listedKeys);
   return html`
     <p><strong>${count(writes.length - replaced.length, 'new key')}, ${replaced.length} changed, ${unchanged} unchanged.</strong></p>
-    ${leased > 0 && html`<${Notice} tone="warn">The import skips ${count(leased, 'key')} with a lease, which belongs to a running client.<//>`}
+    ${leased > 0 && html`
+      <${Notice} tone="warn">The import skips ${count(leased, 'key')} with a lease, which belongs to a running client.<//>`}
     ${batches.length > 1 && html`<${Notice} tone="warn">The import needs ${batches.length} transactions; clients can see a part of it.<//>`}
     <${ChangeList} changes=${listed.map(changeOf)} total=${writes.length} />`;
 }

@@ -65,7 +65,8 @@ const Missing = ({ name, past }) => html`
 /** Returns the current entry, also directly after a save. @param {Bytes} name @param {string | undefined} rev */
 function useEntry(name, rev) {
   const [saved, setSaved] = useState(/** @type {{at: number, entry: Entry} | undefined} */ (undefined));
-  const query = useQuery(async (signal) => ({ at: performance.now(), entry: await readEntry(name, rev, signal) }), [name, rev], { costly: true });
+  const query = useQuery(async (signal) => ({ at: performance.now(), entry: await readEntry(name, rev, signal) }),
+    [name, rev], { costly: true });
   useLive(query, (key) => key === name);
   /** @param {Entry} entry */
   function onSaved(entry) {
@@ -91,13 +92,15 @@ export function KeyPane({ name, params: { rev, tab = 'value', edit } }) {
     if (tab === 'history') return html`<${Versions} name=${name} />`;
     if (tab === 'access') return html`<${Readers} name=${name} />`;
     if (editing) return html`<${Problem} error=${query.error} /><${Editor} ...${{ name, entry, onSaved }} />`;
-    return html`<${Loaded} query=${query}>${() => (entry ? html`<${Value} ...${{ name, entry }} />` : html`<${Missing} name=${name} past=${!!rev} />`)}<//>`;
+    return html`<${Loaded} query=${query}>
+      ${() => (entry ? html`<${Value} ...${{ name, entry }} />` : html`<${Missing} name=${name} past=${!!rev} />`)}<//>`;
   };
   return html`
     <${Heading} name=${name}>
       ${entry && !editing && html`
         <button aria-busy=${exporting.busy} onClick=${() => exporting.run(() => exportValue(name, rev))}>Download</button>
-        ${changes && rev && html`<button onClick=${() => open(Undo, { scope: keyScope(name), rev: Number(rev) })}>Restore this value</button>`}
+        ${changes && rev && html`
+          <button onClick=${() => open(Undo, { scope: keyScope(name), rev: Number(rev) })}>Restore this value</button>`}
         ${changes && !rev && html`
           <button onClick=${() => open(Upload, { name, entry })}>Upload</button>
           <button onClick=${() => open(DeleteKey, { name, entry })}>Delete</button>

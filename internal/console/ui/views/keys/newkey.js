@@ -57,7 +57,9 @@ export function NewKey({ prefix }) {
         <${Validity} ...${{ format, problem, text }} onFormat=${setFormat} />
         ${text !== '' && html`<button type="button" onClick=${() => setDraft('', { ...draft, text: '' })}>Clear</button>`}
         <a class="button" href=${keysLink({ prefix: prefix || undefined })}>Close</a>
-        <button class=${problem ? 'danger' : 'primary'} disabled=${forbidden} aria-busy=${action.busy}>${problem ? 'Create anyway' : 'Create key'}</button>
+        <button class=${problem ? 'danger' : 'primary'} disabled=${forbidden} aria-busy=${action.busy}>
+          ${problem ? 'Create anyway' : 'Create key'}
+        </button>
       </div>
     </form>`;
 }

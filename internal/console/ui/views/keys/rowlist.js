@@ -16,7 +16,9 @@ export const idOf = (row) => `${row.kind}:${row.name}`;
 
 /** @param {{row: Row, unsaved: boolean}} props */
 function RowContent({ row: { kind, label, item }, unsaved }) {
-  if (kind === 'loading' || kind === 'skipped') return html`<span class="muted">${kind === 'loading' ? 'Loading…' : 'Show skipped keys'}</span>`;
+  if (kind === 'loading' || kind === 'skipped') {
+    return html`<span class="muted">${kind === 'loading' ? 'Loading…' : 'Show skipped keys'}</span>`;
+  }
   return html`
     <span class="twisty">${kind === 'folder' && html`<${Icon} name="chevron" />`}</span>
     <${Icon} name=${kind === 'folder' ? 'folder' : 'file'} />
@@ -67,7 +69,9 @@ export function RowList({ label, rows, selected, focus, changed, onChoose, onOpe
     if (!list || y < 0) return;
     setCursor(id);
     const least = y + rowHeight - list.clientHeight;
-    if (list.scrollTop > y || list.scrollTop < least) list.scrollTop = center ? (y + least) / 2 : Math.max(least, Math.min(y, list.scrollTop));
+    if (list.scrollTop > y || list.scrollTop < least) {
+      list.scrollTop = center ? (y + least) / 2 : Math.max(least, Math.min(y, list.scrollTop));
+    }
   }
   useLayoutEffect(() => focus && moveTo(focus.id, true), [focus]);
   useLayoutEffect(() => onVisible?.(shown), [rows, first]);
@@ -85,12 +89,14 @@ export function RowList({ label, rows, selected, focus, changed, onChoose, onOpe
   }
   const active = shown.findIndex((row) => idOf(row) === cursor);
   return html`
-    <div class="rows" ref=${element} role="tree" aria-label=${label} tabindex="0" aria-activedescendant=${active < 0 ? undefined : `row-${first + active}`}
+    <div class="rows" ref=${element} role="tree" aria-label=${label} tabindex="0"
+      aria-activedescendant=${active < 0 ? undefined : `row-${first + active}`}
       onScroll=${() => setTop(element.current?.scrollTop ?? 0)} onKeyDown=${onKeyDown} onFocus=${() => cursor || setCursor(idOf(shown[0]))}>
       <div role="none" style=${{ height: `${rows.length * rowHeight}px`, paddingTop: `${first * rowHeight}px` }}>
         ${shown.map((row, i) => html`
           <div key=${idOf(row)} id="row-${first + i}" role="treeitem" aria-level=${row.depth + 1} aria-selected=${idOf(row) === selected}
-            aria-expanded=${row.kind === 'folder' ? Boolean(row.open) : undefined} style=${{ paddingLeft: `${6 + Math.min(row.depth, 10) * 16}px` }}
+            aria-expanded=${row.kind === 'folder' ? Boolean(row.open) : undefined}
+            style=${{ paddingLeft: `${6 + Math.min(row.depth, 10) * 16}px` }}
             class="row ${i === active ? 'cursor' : ''} ${changed?.has(row.name) ? 'changed' : ''}"
             onClick=${() => { setCursor(idOf(row)); onChoose(row); }}>
             <${RowContent} row=${row} unsaved=${row.kind === 'key' && unsaved.has(row.name)} />

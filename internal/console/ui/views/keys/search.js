@@ -72,7 +72,8 @@ export function SearchForm({ params }) {
   return html`
     <form class="key-search" role="search" onSubmit=${(/** @type {Event} */ event) => { event.preventDefault(); search(text, mode); }}>
       <label class="search grow"><${Icon} name="search" />
-        <input type="search" aria-label="Search keys" placeholder=${modes.find((m) => m.mode === mode)?.hint} value=${text} onInput=${onInput}
+        <input type="search" aria-label="Search keys" placeholder=${modes.find((m) => m.mode === mode)?.hint} value=${text}
+          onInput=${onInput}
           spellcheck=${false} autocapitalize="off" />
       </label>
       <select aria-label="Kind of search" value=${mode} onChange=${onMode}>
@@ -103,7 +104,8 @@ export function Results({ params, selected }) {
       </p>
       ${hint && html`<p class="list-note">${sentence(hint)}</p>`}
       ${rows.length > 0 && html`
-        <${RowList} label="Results" rows=${rows} selected=${selected} onChoose=${(/** @type {{name: Bytes}} */ row) => go(keysLink({ key: row.name }))} />`}`;
+        <${RowList} label="Results" rows=${rows} selected=${selected}
+          onChoose=${(/** @type {{name: Bytes}} */ row) => go(keysLink({ key: row.name }))} />`}`;
   }
   return html`<${Loaded} query=${query}>${results}<//>`;
 }

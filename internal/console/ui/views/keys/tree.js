@@ -46,6 +46,7 @@ export function Tree({ selected, target, rev }) {
   return html`
     <${Problem} error=${error} />
     ${rows.length === 0 ? html`<p class="loading">No keys</p>` : html`
-      <${RowList} label="Keys" ...${{ rows, selected, focus, changed, onChoose }} onVisible=${(/** @type {Row[]} */ shown) => model.setVisible(shown)}
+      <${RowList} label="Keys" ...${{ rows, selected, focus, changed, onChoose }}
+        onVisible=${(/** @type {Row[]} */ shown) => model.setVisible(shown)}
         onOpen=${(/** @type {Row} */ row, /** @type {boolean} */ open) => model.setOpen(row.name, open)} />`}`;
 }

@@ -23,7 +23,8 @@ export function Value({ name, entry: { value, size: bytes } }) {
     return { content, format, indented: content && format === 'json' ? indentJSON(content.text) : undefined };
   }, [value]);
   if (value === undefined) {
-    return html`<${Empty} icon="file" title="The value has ${size(bytes)}"><p>The console shows up to ${size(maxShownBytes)}. Download it.</p><//>`;
+    return html`<${Empty} icon="file" title="The value has ${size(bytes)}">
+      <p>The console shows up to ${size(maxShownBytes)}. Download it.</p><//>`;
   }
   if (!revealed) {
     return html`
@@ -36,9 +37,11 @@ export function Value({ name, entry: { value, size: bytes } }) {
     <${Code} label="Value" format=${format} text=${content ? (!asStored && indented) || content.text : hexDump(value)} />
     <div class="code-bar">
       <span class="grow muted">
-        ${content ? formatNames[format] : `Binary data${bytes > 4096 ? ', first 4 KiB' : ''}`}${content?.crlf && ', CRLF'}${bytes === 0 && ', empty'}
+        ${content ? formatNames[format] : `Binary data${bytes > 4096 ? ', first 4 KiB' : ''}`}
+        ${content?.crlf && ', CRLF'}${bytes === 0 && ', empty'}
       </span>
-      ${indented && html`<label class="check"><input type="checkbox" checked=${!asStored} onChange=${() => setAsStored(!asStored)} />Indent</label>`}
+      ${indented && html`
+        <label class="check"><input type="checkbox" checked=${!asStored} onChange=${() => setAsStored(!asStored)} />Indent</label>`}
       ${content && html`<${CopyButton} text=${toText(value)} label="Copy the value" />`}
     </div>`;
 }
@@ -54,10 +57,12 @@ export function Upload({ name, entry, onClose }) {
     }
   }
   return html`
-    <${Confirm} title="Replace the value with a file" verb="Replace value" disabled=${!file} equivalent=${putCommands(name, entry)} ...${{ run, onClose }}>
+    <${Confirm} title="Replace the value with a file" verb="Replace value" disabled=${!file} equivalent=${putCommands(name, entry)}
+      ...${{ run, onClose }}>
       <p><code>${show(name)}</code> has ${size(entry.size)}${file && `, and will have ${size(file.size)}`}.</p>
       <label class="field"><span>File</span>
-        <input type="file" onChange=${(/** @type {Event} */ event) => setFile(/** @type {HTMLInputElement} */ (event.currentTarget).files?.[0])} />
+        <input type="file"
+          onChange=${(/** @type {Event} */ event) => setFile(/** @type {HTMLInputElement} */ (event.currentTarget).files?.[0])} />
       </label>
     <//>`;
 }

@@ -30,7 +30,9 @@ import { Tree } from './tree.js';
 function commandsOf(params, prefix) {
   const { key, rev, tab } = params;
   if (key && tab === 'history') return { concord: concord('history', [key]), curl: curl('GET', 'history', { params: { key } }) };
-  if (key && tab === 'access') return { concord: concord('can', ['USER', 'read', key]), curl: curl('GET', 'auth/readers', { params: { key } }) };
+  if (key && tab === 'access') {
+    return { concord: concord('can', ['USER', 'read', key]), curl: curl('GET', 'auth/readers', { params: { key } }) };
+  }
   if (key) return { concord: concord('get', [key], { rev }), curl: curl('GET', 'keys', { params: { key, rev } }) };
   if (isSearch(params)) return searchCommands(params);
   return {

@@ -106,6 +106,7 @@ export function Charts() {
   return html`
     <section>
       <h2 class="section-title">Load <span class="muted">Member ${ownMember()?.name}, up to one hour</span></h2>
-      <div class="charts">${charts.map((spec) => html`<${Chart} spec=${spec} samples=${data?.samples ?? []} now=${data?.now ?? 0} />`)}</div>
+      <div class="charts">${charts.map((spec) => html`
+        <${Chart} spec=${spec} samples=${data?.samples ?? []} now=${data?.now ?? 0} />`)}</div>
     </section>`;
 }

@@ -32,7 +32,8 @@ function ChangeMember({ member, change, onClose }) {
     toast(`${labelOf(member)} ${done}`);
     refreshCluster();
   }
-  const equivalent = { concord: concord(`cluster ${change}`, [toBytes(labelOf(member))]), curl: curl('POST', `cluster/${change}`, { json }) };
+  const equivalent = { concord: concord(`cluster ${change}`, [toBytes(labelOf(member))]),
+    curl: curl('POST', `cluster/${change}`, { json }) };
   return html`
     <${Confirm} title="${verb}: ${labelOf(member)}" verb=${verb} danger=${change === 'remove'} ...${{ run, onClose, equivalent }}>
       <p>${text}</p>
@@ -62,7 +63,8 @@ function stateOf(member) {
   const wrong = member.wrong ?? [];
   if (wrong.length === 0) return html`<${State} tone="good">Up for ${duration(member.up_ms ?? 0)}<//>`;
   return html`<div>
-    <${State} tone="warn">Up, with ${count(wrong.length, 'problem')}<//>${wrong.map(({ reason }) => html`<p class="muted small">${reason}</p>`)}
+    <${State} tone="warn">Up, with ${count(wrong.length, 'problem')}<//>
+    ${wrong.map(({ reason }) => html`<p class="muted small">${reason}</p>`)}
   </div>`;
 }
 

@@ -54,7 +54,8 @@ function Facts({ cluster }) {
       <${Fact} name="Leader" value=${leader ? labelOf(leader) : 'None'} detail="Term ${number(cluster.term)}" />
       <${Fact} name="Keys" value=${number(own?.load?.keys ?? 0)} detail="${size(own?.memory?.state_bytes)} with old versions" />
       <${Fact} name="Revision" value=${number(own?.revision ?? 0)} detail=${count(own?.load?.leases ?? 0, 'lease')} />
-      <${Fact} name="Connections" value=${number(total('connections'))} detail="${number(watches)} ${watches === 1 ? 'watch' : 'watches'}" />
+      <${Fact} name="Connections" value=${number(total('connections'))}
+        detail="${number(watches)} ${watches === 1 ? 'watch' : 'watches'}" />
       <${Fact} name="Last backup" ...${lastBackup(cluster.backups)} />
     </dl>`;
 }

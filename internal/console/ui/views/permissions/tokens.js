@@ -91,7 +91,8 @@ export function Tokens() {
     setSecret(text);
     query.reload();
   };
-  const create = html`<button class="primary" onClick=${() => open(CreateToken, { done: created })}><${Icon} name="plus" />New token</button>`;
+  const create = html`
+    <button class="primary" onClick=${() => open(CreateToken, { done: created })}><${Icon} name="plus" />New token</button>`;
   /** @type {import('../../parts/layout.js').Column<Token>[]} */
   const columns = [
     { name: 'Token', cell: (t) => html`<strong title="ID ${t.id}">${labelOf(t)}</strong>` },

@@ -25,7 +25,9 @@ function Users() {
   ];
   /** @param {User[]} users */
   const list = (users) => (users.length > 0 ? html`
-    <div class="card"><${Table} columns=${columns} rows=${users.filter((u) => passesFilter(u.name, ...u.roles))} id=${nameOf} /></div>` : html`
+    <div class="card">
+      <${Table} columns=${columns} rows=${users.filter((u) => passesFilter(u.name, ...u.roles))} id=${nameOf} />
+    </div>` : html`
     <${Empty} icon="permissions" title="No users">
       <p>People log in as users, and receive their permissions through roles.</p><${Command} line=${concord('user add', ['alice'])} />
     <//>`);
@@ -37,7 +39,10 @@ function RoleList() {
   /** @type {import('../../parts/layout.js').Column<Role>[]} */
   const columns = [
     { name: 'Role', kind: 'strong', cell: nameOf },
-    { name: 'Permits', cell: (role) => html`<div>${predefinedRoles.get(role.name)}<${Permissions} permissions=${role.permissions} /></div>` },
+    {
+      name: 'Permits',
+      cell: (role) => html`<div>${predefinedRoles.get(role.name)}<${Permissions} permissions=${role.permissions} /></div>`,
+    },
   ];
   /** @param {Role[]} roles */
   const list = (roles) => (roles.length > 0 ? html`
@@ -54,7 +59,8 @@ function OwnAccess() {
     <${Card} title=${name}>
       <div class="card-body stack">
         <${Roles} roles=${roles} />
-        ${roles.map((role) => predefinedRoles.has(role) && html`<p>The role ${role} permits: ${predefinedRoles.get(role)?.toLowerCase()}.</p>`)}
+        ${roles.map((role) => predefinedRoles.has(role) && html`
+          <p>The role ${role} permits: ${predefinedRoles.get(role)?.toLowerCase()}.</p>`)}
         <div><${Permissions} permissions=${permissions} /></div>
         ${roles.length + permissions.length === 0 && html`<p>You can see the cluster status. Ask an administrator for access to keys.</p>`}
       </div>

@@ -1,0 +1,76 @@
+// Operates the console in the Chromium of the system.
+
+import assert from 'node:assert/strict';
+import { existsSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+import { after } from 'node:test';
+import { chromium } from 'playwright-core';
+import { Cluster, timeout } from './cluster.js';
+
+function findChromium() {
+  const paths = process.env.PATH.split(delimiter).flatMap((dir) => ['chromium', 'chromium-browser'].map((name) => join(dir, name)));
+  const path = process.env.CHROMIUM ?? paths.find((candidate) => existsSync(candidate));
+  assert.ok(path, 'Chromium is missing: install the package chromium, or set the variable CHROMIUM');
+  return path;
+}
+
+let launched;
+after(async () => (await launched)?.close());
+
+/** Starts a cluster that ends with the test. */
+export async function startCluster(t, size, flags) {
+  const cluster = await Cluster.start(size, flags);
+  t.after(() => cluster.stop());
+  return cluster;
+}
+
+/**
+ * Opens a page with new cookies. The test fails if a script throws an error or opens a message box, if the page
+ * violates its Content Security Policy, or if it contacts another host.
+ */
+export async function openPage(t, url, options = {}) {
+  launched ??= chromium.launch({ executablePath: findChromium(), args: ['--disable-gpu', '--disable-quic'] });
+  const context = await (await launched).newContext({ viewport: { width: 1360, height: 800 }, ...options });
+  context.setDefaultTimeout(timeout);
+  const faults = [];
+  context.on('weberror', (error) => faults.push(error.error().stack));
+  context.on('console', (message) => message.type() === 'error' && !message.text().startsWith('Failed to load') &&
+    faults.push(message.text()));
+  context.on('request', (request) => new URL(request.url()).origin !== new URL(url).origin && faults.push(`request to ${request.url()}`));
+  context.on('dialog', (dialog) => {
+    if (dialog.type() !== 'beforeunload') faults.push(`message box ${dialog.message()}`);
+    return dialog.accept();
+  });
+  t.after(async () => {
+    await context.close();
+    assert.deepEqual(faults, []);
+  });
+  const page = await context.newPage();
+  await page.goto(url);
+  return page;
+}
+
+export const click = (scope, name, role = 'button') => scope.getByRole(role, { name, exact: true }).click();
+export const see = (scope, text) => scope.getByText(text).first().waitFor();
+export const dialog = (page) => page.getByRole('dialog').last();
+export const row = (page, name) => page.getByRole('treeitem').filter({ has: page.getByTitle(name, { exact: true }) });
+export const visit = (page, address) => page.evaluate((hash) => (location.hash = hash), address);
+
+/** Presses the main button of the open dialog, and waits until the dialog has closed. */
+export async function confirm(page, name) {
+  await click(dialog(page), name);
+  await page.getByRole('dialog').waitFor({ state: 'detached' });
+}
+
+/** Types at the end of a line of the editor. The first line is 0. */
+export async function typeInLine(page, line, text) {
+  await page.getByRole('textbox', { name: 'Edit the value' }).locator('.cm-line').nth(line).click();
+  await page.keyboard.press('End');
+  await page.keyboard.type(text);
+}
+
+export async function logInWithToken(page, token) {
+  await click(page, 'Access token');
+  await page.getByLabel('Token', { exact: true }).fill(token);
+  await click(page, 'Log in');
+}

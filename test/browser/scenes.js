@@ -1,0 +1,71 @@
+// Every view and dialog, for a cluster with the sample data.
+
+import { click, dialog, see, typeInLine, visit } from './browser.js';
+
+const config = '#/keys?key=app/checkout/config.json';
+
+/** Each scene starts from the previous one. @type {Record<string, (page, cluster) => Promise<unknown>>} */
+export const scenes = {
+  overview: (page) => visit(page, '#/').then(() => see(page, /\d MiB/)),
+  'remove-member': (page) => click(page, 'Remove: n3'),
+  keys: (page) => visit(page, '#/keys').then(() => see(page, 'app/checkout/log-level')),
+  key: (page) => visit(page, config).then(() => see(page, 'db-1.internal')),
+  yaml: (page) => visit(page, '#/keys?key=app/gateway/routes.yaml').then(() => see(page, 'Public routes')),
+  binary: (page) => visit(page, '#/keys?key=app/gateway/icon.png').then(() => see(page, '89 50 4e 47')),
+  search: (page) => visit(page, '#/keys?q=cores%20%3E%208&mode=where&within=hosts/').then(() => see(page, '60 keys')),
+  readers: (page) => visit(page, `${config}&tab=access`).then(() => see(page, 'deployer')),
+  versions: (page) => visit(page, `${config}&tab=history`).then(() => see(page, 'pool')),
+  async editor(page) {
+    await visit(page, `${config}&edit`);
+    await typeInLine(page, 1, ' oops');
+    await see(page, 'Line 2:');
+  },
+  review: (page) => click(page, 'Review and save').then(() => see(dialog(page), 'oops')),
+  async merge(page, cluster) {
+    const key = 'app/checkout/config.json';
+    await cluster.put(key, (await cluster.get(key)).value.replace(/:\d+"/, `:${Date.now() % 10000}"`));
+    await click(page, 'Merge');
+    await see(page, 'Nothing is saved yet');
+  },
+  'new-key': (page) => visit(page, '#/keys?new&prefix=app/').then(() => page.getByLabel('Value of the new key').waitFor()),
+  async import(page) {
+    await click(page, 'Import');
+    const buffer = Buffer.from('{"key":"app/search/replicas","value":"5"}\n{"key":"app/search/shards","value":"12"}\n');
+    await page.getByLabel('File').setInputFiles({ name: 'keys.jsonl', mimeType: 'text/plain', buffer });
+    await see(dialog(page), '12');
+  },
+  'delete-prefix': (page) => visit(page, '#/keys?prefix=app/').then(() => click(page, 'Delete prefix')).then(() => see(page, '7 keys')),
+  'past-time': (page) => click(page, 'Past time'),
+  past: (page) => visit(page, '#/keys?rev=9&prefix=app/').then(() => see(page, 'checkout/log-level')),
+  history: (page) => visit(page, '#/history').then(() => see(page, 'More workers')),
+  undo: (page) => page.getByRole('button', { name: /^Undo revision/ }).first().click()
+    .then(() => dialog(page).locator('.change').first().waitFor()),
+  deleted: (page) => visit(page, '#/history?tab=deleted').then(() => see(page, '1 deleted key')),
+  async compare(page, cluster) {
+    const { records } = await cluster.api('GET', 'history?key=flags/dark-launch');
+    await visit(page, `#/history?tab=compare&prefix=app/&at=${records[0].time}`);
+    await see(page, 'workers');
+  },
+  services: (page) => visit(page, '#/services').then(() => see(page, '1 of 2 up')),
+  locks: (page) => visit(page, '#/locks').then(() => see(page, 'hotfix-job')),
+  leases: (page) => visit(page, '#/leases').then(() => see(page, /\d leases/)),
+  tokens: (page) => visit(page, '#/permissions').then(() => see(page, 'gateway')),
+  'new-token': (page) => click(page, 'New token'),
+  users: (page) => visit(page, '#/permissions?tab=users').then(() => see(page, 'deployer')),
+  roles: (page) => visit(page, '#/permissions?tab=roles').then(() => see(page, 'app/checkout/')),
+};
+
+/** Shows each scene, and calls a function with its name. */
+export async function showScenes(page, cluster, inspect) {
+  for (const [name, show] of Object.entries(scenes)) {
+    await show(page, cluster);
+    await inspect(name);
+    if (await dialog(page).isVisible()) await page.keyboard.press('Escape');
+  }
+}
+
+export const appearances = {
+  light: { colorScheme: 'light' },
+  dark: { colorScheme: 'dark' },
+  narrow: { colorScheme: 'light', viewport: { width: 390, height: 780 } },
+};
