@@ -54,7 +54,10 @@ export function Code(props) {
     known.current = text;
     editor.current?.dispatch({ changes }); // a small change keeps the cursor and the scroll position
   }, [text]);
-  useLayoutEffect(() => editor.current?.dispatch({ effects: languageSlot.reconfigure(language(format)) }), [format]);
+  useLayoutEffect(() => {
+    const view = editor.current;
+    if (view && languageSlot.get(view.state) !== language(format)) view.dispatch({ effects: languageSlot.reconfigure(language(format)) });
+  }, [format]);
   useLayoutEffect(() => {
     const view = editor.current;
     if (!view || !onText) return;

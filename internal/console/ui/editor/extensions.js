@@ -31,8 +31,10 @@ const theme = cm.EditorView.theme({
   '&.cm-editor .cm-collapsedLines': { background: 'var(--sunken)', color: 'var(--muted)', padding: '2px 8px' },
 });
 
+const languages = { text: [], json: cm.json(), yaml: cm.yaml() };
+
 /** @param {Format} format */
-export const language = (format) => (format === 'text' ? [] : cm[format]());
+export const language = (format) => languages[format];
 
 /** The extensions of all editors and viewers. @param {string} label */
 export const common = (label) => [

@@ -46,7 +46,7 @@ function createPlot(spec, element, onCursor) {
     cursor: { y: false, drag: { x: false }, points: { show: false }, sync: { key: 'load' } },
     hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx ?? null)] },
     scales: {
-      x: { range: (_, first, last) => [Math.min(first, last - 180), last] },
+      x: { range: (_, first, last) => [Math.min(first, last - 60), last] },
       y: { range: (_, __, most) => [0, Math.max(most * 1.15, spec.least)] },
     },
     axes: [
