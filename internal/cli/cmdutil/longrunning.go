@@ -9,7 +9,9 @@ import (
 
 // longRunning lists the commands that run until they are interrupted. Their clients also use the members that are not in
 // --endpoints. A command that is meant for one member must not be in this list. For 'concord template', the flags decide.
-var longRunning = []string{"elect", "lease keep-alive", "lock", "run", "service run", "service watch", "top", "wait", "watch"}
+var longRunning = []string{
+	"elect", "lease keep-alive", "lock", "queue work", "run", "service run", "service watch", "top", "wait", "watch",
+}
 
 // IsLongRunning reports whether the client of cmd learns the other members. cmd can be nil.
 func IsLongRunning(cmd *cobra.Command) bool {
