@@ -29,6 +29,7 @@ const theme = cm.EditorView.theme({
   '&.cm-merge-b .cm-changedText': { background: 'var(--inserted)' },
   '&.cm-merge-a .cm-changedText, &.cm-merge-b .cm-deletedChunk .cm-deletedText': { background: 'var(--deleted)' },
   '&.cm-editor .cm-collapsedLines': { background: 'var(--sunken)', color: 'var(--muted)', padding: '2px 8px' },
+  '&.cm-editor .cm-collapsedLines:before, &.cm-editor .cm-collapsedLines:after': { content: 'none' }, // many fonts lack the glyph
 });
 
 const languages = { text: [], json: cm.json(), yaml: cm.yaml() };

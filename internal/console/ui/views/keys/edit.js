@@ -86,7 +86,7 @@ function Conflict({ name, draft: { base, conflicts }, entry }) {
   return html`
     <${Notice} tone=${conflicts > 0 ? 'warn' : 'info'}>
       <strong>Nothing is saved yet.</strong> ${conflicts > 0
-        ? `You and another client have changed the same lines in ${count(conflicts, 'place')}. Your lines were kept; an arrow takes theirs.`
+        ? `${count(conflicts, 'change')} of another client overlap${conflicts === 1 ? 's' : ''} with yours. An arrow takes their lines.`
         : 'Another client has changed other lines. Your text now contains both changes.'}
     <//>
     <div class="merge-head"><span>Current value, revision ${base.item.mod_revision}</span><span>Your text</span></div>`;
