@@ -159,6 +159,21 @@ bench-backups: ## measure puts, memory and a restore with scheduled backups; nee
 browser: ## test event streams with Chromium while the leader is killed (as root, it installs Chromium)
 	go -C test/programs run ./browser
 
+.PHONY: console console-libs bench-console browser-tools
+console: browser-tools ## test the web console in Chromium, with axe-core, nginx and killed members; SCREENSHOTS=DIR saves pictures (needs Node.js 20)
+	node --test --test-concurrency=1 test/browser/*.test.js
+
+bench-console: browser-tools ## measure the first view of the web console, a tree with KEYS (1000000) keys, and the CPU time of an open page
+	KEYS=$(KEYS) node test/browser/measure.js
+
+browser-tools: build
+	command -v chromium >/dev/null && PATH="$$PATH:/usr/sbin" command -v nginx >/dev/null || apt-get install -y --no-install-recommends chromium nginx
+	npm --prefix test/browser ci --no-audit --no-fund
+
+console-libs: ## bundle the JavaScript libraries of the web console after a change in tools/console (needs Node.js 20)
+	npm --prefix tools/console ci --no-audit --no-fund
+	npm --prefix tools/console run bundle
+
 chaos-short: ## kill, pause and disconnect members 12 times, as .ci/run does
 	.ci/run chaos
 

@@ -2,6 +2,8 @@ package main
 
 import (
 	"cmp"
+	"encoding/json"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -13,7 +15,29 @@ import (
 // materialsName is the name of the software bill of materials (SBOM). Its format is CycloneDX.
 const materialsName = "concord.cdx.json"
 
-// writeMaterials lists the modules in all programs, as the Go linker recorded them.
+// consoleDir contains the JavaScript libraries that the program embeds, with their list and their licences.
+const consoleDir = "internal/console/ui/lib/"
+
+func consoleLibraries(list string) (all []cyclonedx.Component, err error) {
+	text, err := os.ReadFile(list)
+	if err != nil {
+		return nil, err
+	}
+	var packages []struct{ Name, Version, License string }
+	if err := json.Unmarshal(text, &packages); err != nil {
+		return nil, fmt.Errorf("read %s: %w", list, err)
+	}
+	for _, p := range packages {
+		url := "pkg:npm/" + strings.Replace(p.Name, "@", "%40", 1) + "@" + p.Version
+		all = append(all, cyclonedx.Component{
+			BOMRef: url, Type: cyclonedx.ComponentTypeLibrary, Name: p.Name, Version: p.Version, PackageURL: url,
+			Licenses: &cyclonedx.Licenses{{License: &cyclonedx.License{ID: p.License}}},
+		})
+	}
+	return all, nil
+}
+
+// writeMaterials lists the modules in all programs, as the Go linker recorded them, and the libraries of the console.
 func (r *release) writeMaterials(path string) error {
 	parts := map[string]cyclonedx.Component{}
 	add := func(name, version string) {
@@ -29,7 +53,10 @@ func (r *release) writeMaterials(path string) error {
 			add(m.Path, m.Version)
 		}
 	}
-	var all []cyclonedx.Component
+	all, err := consoleLibraries(consoleDir + "packages.json")
+	if err != nil {
+		return err
+	}
 	for _, c := range parts {
 		all = append(all, c)
 	}
