@@ -181,7 +181,7 @@ func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 			err = follow.CheckRevision(ctx, f.client, f.req.Key, f.seen)
 		}
 		if err == nil && f.opened {
-			err = follow.Resumed(ctx)
+			err = retry.Resumed(ctx)
 		}
 		return err
 	})

@@ -291,7 +291,7 @@ func (j *Job) claim(ctx context.Context) error {
 func (q *Queue) waitChange(ctx context.Context, at kv.Revision) error {
 	jobs, claims := q.name+jobKeys, q.name+claimKeys
 	w := kv.WatchRequest{Key: []byte(claims), End: kv.Prefix([]byte(jobs)), Start: at + 1, RequireLeader: true}
-	return waitBatch(ctx, q.store, w, func(b *kv.WatchBatch) bool {
+	return waitBatch(retry.WithoutResume(ctx), q.store, w, func(b *kv.WatchBatch) bool {
 		finished := map[string]bool{}
 		for _, e := range b.Events {
 			if entry, ok := strings.CutPrefix(string(e.KV.Key), jobs); ok && e.Type == kv.DeleteEvent {

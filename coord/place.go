@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -184,7 +185,7 @@ func (p *place) waitDelete(ctx context.Context, key []byte, at kv.Revision) erro
 
 // waitEvent waits for the first event of a watch, or for a compaction error.
 func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
-	return waitBatch(ctx, s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
+	return waitBatch(retry.WithoutResume(ctx), s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
 }
 
 // waitBatch is like waitEvent, but waits for a batch for which wanted returns true.

@@ -174,7 +174,7 @@ func (f *follower) watch(ctx context.Context) error {
 	w := f.Watch
 	w.Start, w.NoPut, w.NoDelete = f.revision+1, false, false
 	first := true
-	for b, err := range f.source.Watch(context.WithValue(ctx, resumeKey{}, f), w) {
+	for b, err := range f.source.Watch(retry.OnResume(ctx, f.checkHistory), w) {
 		if err == nil && first && b.Revision < f.revision {
 			err = CheckRevision(ctx, f.source, w.Key, f.revision)
 		}

@@ -8,17 +8,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-type resumeKey struct{}
-
-// Resumed is for a [Source] whose watch continues on a new connection without an error. It must call Resumed with the
-// context of the watch before it yields the next batch, and end the watch if the result is not temporary.
-func Resumed(ctx context.Context) error {
-	if f, ok := ctx.Value(resumeKey{}).(*follower); ok {
-		return f.checkHistory(ctx)
-	}
-	return nil
-}
-
 // checkHistory returns [ErrReplaced] unless the cluster had the keys of the copy at the revision of the copy. A restored
 // cluster can have the ID of the old one and higher revisions, so only the keys show the difference.
 func (f *follower) checkHistory(ctx context.Context) error {
