@@ -67,6 +67,16 @@ var ownershipCases = map[string][]ownershipCase{
 		{"", "template t.tmpl file --once", "./file"}, {"", "template t.tmpl file --dry-run --check 'true {}'", ""},
 		{"", "template t.tmpl file --once --check 'false {}'", ""}, {"", "template file t.tmpl --once", ""}, {"", "template file ./file --once", ""},
 	},
+	"undo": {
+		{"concord cluster history --enable; concord put a/x 1 2>&1 | tr -dc 0-9 > rev; concord put a/y 1", "undo $(cat rev) --yes", "a/x"},
+		{"concord cluster history --enable; concord put a/x 1 2>&1 | tr -dc 0-9 > rev; concord put a/x 2", "undo $(cat rev) --yes", ""},
+		{"concord put a 1 2>&1 | tr -dc 0-9 > rev; concord put a/x 1; concord put ab/x 1", "undo --rev $(cat rev) --prefix a/ --yes", "a/x"},
+	},
+	"bench":        {{"", "bench put --prefix a/ --keys 100 --clients 1 --duration 10ms", ""}},
+	"queue work":   {{"", "queue work a --until-empty -- true", ""}},
+	"queue retry":  {{"", "queue retry a --all", ""}},
+	"login":        {{"", "login --yes", ""}},
+	"profile rm":   {{"concord login --yes || true", "profile rm ../../../file", ""}},
 	"lease revoke": {{"concord lease grant 1h --id 7; concord put a/x 1 --lease 7", "lease revoke 7", "a/x"}},
 	"lock":         {{"", "lock a --try -- true", ""}},
 	"lock break":   {{"", "lock break a --yes", ""}},
@@ -93,6 +103,7 @@ var keepData = strings.Split("alarm,auth,backup ls,backup verify,can,check,clust
 	"cluster members,cluster move-leader,cluster promote,cluster reads,cluster remove,cluster status,compact,completion,defrag,dns,du,find,"+
 	"get,help,lease grant,lease keep-alive,lease ls,lease ttl,lock ls,log-level,ls,role,service disable,service enable,service ls,"+
 	"service watch,token,top,user,version,wait,watch,__commands,"+
+	"audit,blame,cluster history,cluster invite,diff,history,join,profile export,profile ls,profile show,purge,queue add,queue ls,"+
 	"serve,dev,etcd", ",") // the script straydata.txtar tests the data directory of a member
 
 func TestOwnershipTableIsComplete(t *testing.T) {
@@ -175,19 +186,21 @@ func TestCommandsChangeOnlyTheirData(t *testing.T) {
 	}
 	mistyped := regexp.MustCompile(`unknown (flag|command)|missing argument`)
 	for _, name := range slices.Sorted(maps.Keys(ownershipCases)) {
-		for _, c := range ownershipCases[name] {
-			s := newShell(t, server, env...)
-			if out, err := s.run(bystanders + c.setup); err != nil {
-				t.Fatalf("%s: %v\n%s", c.setup, err, out)
+		t.Run(name, func(t *testing.T) {
+			for _, c := range ownershipCases[name] {
+				s := newShell(t, server, env...)
+				if out, err := s.run(bystanders + c.setup); err != nil {
+					t.Fatalf("%s: %v\n%s", c.setup, err, out)
+				}
+				before := s.data()
+				out, _ := s.run("concord " + c.command) // it can refuse
+				after := s.data()
+				maps.DeleteFunc(before, func(name, old string) bool { now, exists := after[name]; return exists && now == old })
+				if got := strings.Join(slices.Sorted(maps.Keys(before)), " "); got != c.changed || mistyped.Match(out) {
+					t.Errorf("concord %s has changed %q, want %q\n%s", c.command, got, c.changed, out)
+				}
 			}
-			before := s.data()
-			out, _ := s.run("concord " + c.command) // it can refuse
-			after := s.data()
-			maps.DeleteFunc(before, func(name, old string) bool { now, exists := after[name]; return exists && now == old })
-			if got := strings.Join(slices.Sorted(maps.Keys(before)), " "); got != c.changed || mistyped.Match(out) {
-				t.Errorf("concord %s has changed %q, want %q\n%s", c.command, got, c.changed, out)
-			}
-		}
+		})
 	}
 }
 
