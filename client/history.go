@@ -36,7 +36,6 @@ func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage
 	return wire.ToHistoryPage(&page), err
 }
 
-// RangeAt implements [kv.History].
 func (c *Client) RangeAt(ctx context.Context, r kv.PastRange) (kv.PastRangeResult, error) {
 	if len(r.Key) == 0 {
 		return kv.PastRangeResult{}, kv.ErrEmptyKey
@@ -51,7 +50,6 @@ func (c *Client) RangeAt(ctx context.Context, r kv.PastRange) (kv.PastRangeResul
 	return wire.ToPastKeys(&page)
 }
 
-// RevisionAtTime implements [kv.History].
 func (c *Client) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, error) {
 	res, err := sendHistory(ctx, c, &wire.GetHistoryRevision, url.Values{"at": {t.UTC().Format(time.RFC3339Nano)}}, wire.None{})
 	return res.Revision, err
@@ -63,13 +61,11 @@ func (c *Client) HistoryStatus(ctx context.Context) (kv.HistoryStatus, error) {
 	return wire.ToHistoryStatus(&status), err
 }
 
-// ChangeHistory implements [kv.History].
 func (c *Client) ChangeHistory(ctx context.Context, change kv.HistoryChange) error {
 	_, err := sendHistory(ctx, c, &wire.ChangeHistory, nil, wire.FromHistoryChange(&change))
 	return err
 }
 
-// Purge implements [kv.History].
 func (c *Client) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, error) {
 	purged, err := sendHistory(ctx, c, &wire.Purge, nil, wire.SelectKeys(key, end))
 	return wire.ToPurged(&purged), err

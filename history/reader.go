@@ -65,7 +65,6 @@ func (r *Reader) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return res, nil
 }
 
-// Compact implements [kv.KV].
 func (r *Reader) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) {
 	return r.store.Compact(ctx, rev)
 }

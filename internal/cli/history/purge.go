@@ -64,7 +64,8 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 		}
 		res.Compacted = res.Revision
 	}
-	if err := env.PrintValue(wire.FromPurged(&res), fmt.Sprintf("purged the old values of %s up to revision %d", keys, res.Revision)); err != nil {
+	text := fmt.Sprintf("purged the old values of %s up to revision %d", keys, res.Revision)
+	if err := env.PrintValue(wire.FromPurged(&res), text); err != nil {
 		return err
 	}
 	fmt.Fprintln(env.Err, "Copies remain:")
