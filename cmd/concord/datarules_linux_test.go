@@ -221,7 +221,8 @@ func TestValuesSurviveFiles(t *testing.T) {
 	server := startSignalServer(t)
 	out, err := newShell(t, server).run("concord __complete dump -o '' 2>/dev/null | grep -v '^:'")
 	formats := append(strings.Fields(string(out)), "")
-	if slices.Sort(formats); err != nil || !slices.Equal(formats, slices.Sorted(maps.Keys(fileFormats))) {
+	slices.Sort(formats)
+	if err != nil || !slices.Equal(formats, slices.Sorted(maps.Keys(fileFormats))) {
 		t.Fatalf("dump has the formats %q, %v; add new ones to fileFormats", formats, err)
 	}
 	texts := []string{

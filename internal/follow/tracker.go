@@ -47,7 +47,8 @@ const (
 	firstPage = 5000
 )
 
-var errTooManySpans = kv.Errorf(kv.InvalidArgument, "more than %d single keys and prefixes are read; read their common prefix first", MaxSpans)
+var errTooManySpans = kv.Errorf(kv.InvalidArgument,
+	"more than %d single keys and prefixes are read; read their common prefix first", MaxSpans)
 
 // NewTracker returns a tracker, which the caller must close.
 func NewTracker(s Source) *Tracker {

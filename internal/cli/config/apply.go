@@ -60,7 +60,8 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 		"use this document of a file with several: a number from 1, or NAME=VALUE for a value in it; can be repeated")
 	flags.StringVar(&opts.prefix, "prefix", "", "start of all keys, usually with / at the end")
 	flags.StringVar(&opts.name, "name", "", "name of the configuration for --prune (default: the value of --prefix)")
-	flags.StringVar(&opts.format, "format", "", "format of the file: yaml, json, toml, env or properties (default: according to the file name)")
+	flags.StringVar(&opts.format, "format", "",
+		"format of the file: yaml, json, toml, env or properties (default: according to the file name)")
 	flags.BoolVar(&opts.prune, "prune", false, "delete the keys that an earlier apply created and that the files do not contain")
 	flags.BoolVar(&opts.adopt, "adopt", false, "take over the keys in the files that exist already, so that a later --prune can delete them")
 	flags.BoolVar(&opts.check, "check", false, "change nothing; if there are differences, the exit code is 4")

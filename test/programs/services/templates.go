@@ -40,7 +40,8 @@ func (t *test) followExample(name, template string) error {
 	if err != nil {
 		return err
 	}
-	if <-setup.Ended; !setup.Cmd.ProcessState.Success() {
+	<-setup.Ended
+	if !setup.Cmd.ProcessState.Success() {
 		return fmt.Errorf("%s has not started; see %[1]s-daemon.log", name)
 	}
 	t.pidFiles = append(t.pidFiles, "/run/"+name+".pid")
