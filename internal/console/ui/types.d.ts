@@ -54,7 +54,7 @@ interface Service {
 }
 interface Instance {
   id: string; address: string; port: number; tags?: string[]; meta?: Record<string, string>; weight?: number;
-  check?: { url: string }; state: string; reason?: string; retained?: boolean; disabled?: boolean;
+  state: string; reason?: string; retained?: boolean; disabled?: boolean;
 }
 interface LockClient {
   name: string; held: boolean; mode: string; slots?: number; key: string; token: number; lease: string;

@@ -9,11 +9,11 @@ import { untilVisible } from './wait.js';
 const retryMillis = 3000;
 
 /**
- * After a slow request, a live update waits 50 times as long as the request took. A query that reads
- * all keys then uses about 2 % of a core. The first milliseconds count as the delay of the network.
+ * After a slow request, a live update waits ten times as long as the request took, so that a query that reads
+ * all keys cannot keep a core busy. The first milliseconds count as the delay of the network.
  * @param {number} took
  */
-const restAfter = (took) => Math.min(60_000, 50 * Math.max(0, took - 100));
+const restAfter = (took) => Math.min(30_000, 10 * Math.max(0, took - 100));
 
 /** Runs one request at a time, and repeats it on demand. */
 class Loader {

@@ -71,12 +71,13 @@ export function Code(props) {
 /** Shows the changes between two texts, and folds the other lines. @param {{before: string, after: string, format: Format}} props */
 export function Diff({ before, after, format }) {
   const host = useRef(/** @type {HTMLElement | null} */ (null));
+  const whole = before === '' ? 'added' : after === '' ? 'removed' : ''; // an empty text would count as one changed line
   useLayoutEffect(() => {
     const original = cm.Text.of(before.split('\n'));
-    const merge = cm.unifiedMergeView({ original, mergeControls: false, diffConfig, collapseUnchanged });
+    const merge = whole ? [] : cm.unifiedMergeView({ original, mergeControls: false, diffConfig, collapseUnchanged });
     const extensions = [common('Difference'), language(format), readOnly, merge];
-    const view = new cm.EditorView({ doc: after, extensions, ...mountIn(host.current) });
+    const view = new cm.EditorView({ doc: after || before, extensions, ...mountIn(host.current) });
     return () => view.destroy();
   }, [before, after, format]);
-  return html`<div class="code diff" ref=${host}></div>`;
+  return html`<div class="code diff ${whole}" ref=${host}></div>`;
 }

@@ -33,7 +33,8 @@ export function App() {
   const [caller, expired, error] = [useStore(self), useStore(loginNeeded), useStore(outage)];
   const { view } = useStore(route);
   const main = useRef(/** @type {HTMLElement | null} */ (null));
-  if (!caller) return expired ? html`<${LoginPage} />` : html`<main class="centered"><${Problem} error=${error} /></main>`;
+  // Without a quorum, a member cannot tell whether an unknown token is invalid. An access token can then replace it.
+  if (!caller) return Boolean(expired || error) && html`<${LoginPage} error=${error} />`;
   return html`
     <div class="app">
       <button class="skip" onClick=${() => main.current?.focus()}>Skip to the content</button>

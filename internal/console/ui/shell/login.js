@@ -29,10 +29,12 @@ function LoginForm() {
     </form>`;
 }
 
-export const LoginPage = () => html`
+/** @param {{error: unknown}} props The reason why the member has not confirmed an earlier login. */
+export const LoginPage = ({ error }) => html`
   <main class="centered">
     <div class="card login stack">
       <h1 class="brand"><img src="icon.svg" alt="" width="28" height="28" />Log in to Concord</h1>
+      <${Problem} error=${error} />
       <${LoginForm} />
     </div>
   </main>`;

@@ -87,7 +87,7 @@ function ServiceCard({ service, open }) {
       name: 'Instance', kind: 'mono',
       cell: (i) => html`<div>${i.id}${addressOf(i) !== i.id && html`<p class="muted">${addressOf(i)}</p>`}</div>`,
     },
-    { name: 'Reason', cell: (i) => i.reason ?? html`<span class="muted">${i.check ? `${i.check.url} responds` : 'Registered'}</span>` },
+    { name: 'Reason', cell: (i) => i.reason ?? html`<span class="muted">–</span>` },
     { name: 'Tags', cell: (i) => html`<div class="badges">${labelsOf(i).map((label) => html`<${Badge}>${label}<//>`)}</div>` },
     { name: '', cell: button },
   ];

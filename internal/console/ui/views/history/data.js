@@ -45,7 +45,8 @@ async function readRecords(params, wanted, signal) {
  */
 export function useRecords(scope, filter = {}, first = pageRecords) {
   const [wanted, setWanted] = useState(first);
-  const query = useQuery((signal) => readRecords({ ...selectionOf(scope), ...filter }, wanted, signal), [scope, filter], { costly: true });
+  const costly = wanted > pageRecords;
+  const query = useQuery((signal) => readRecords({ ...selectionOf(scope), ...filter }, wanted, signal), [scope, filter], { costly });
   useLive(query, (key) => contains(scope, key));
   useLayoutEffect(() => void (wanted > first && query.reload()), [wanted]);
   return { query, showOlder: () => setWanted(2 * wanted) };

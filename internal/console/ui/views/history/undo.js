@@ -52,7 +52,7 @@ export function Undo({ scope, revision, rev, onClose }) {
     ${p.refusal && html`<${Notice} tone="warn">${sentence(p.refusal)}<//>`}
     ${(options.force || p.skipped.some((key) => key.reason === 'changed')) && option('force', 'Also overwrite the later changes')}
     ${(options.partial || p.refusal) && option('partial', 'Skip the keys that cannot be restored')}`;
-  const keys = scope.name ? html`${scope.prefix ? 'the keys in' : 'the key'} <code>${show(scope.name)}</code>` : 'its keys';
+  const keys = scope.name ? html`${scope.prefix ? 'the keys in' : 'the key'} <code>${show(scope.name)}</code>` : 'the changed keys';
   const equivalent = {
     concord: concord('undo', revision ? [String(revision)] : [], { ...selectionOf(scope), rev, ...options }),
     curl: curl('POST', 'history/undo', { json }),
@@ -61,7 +61,7 @@ export function Undo({ scope, revision, rev, onClose }) {
     <${Confirm} title=${revision ? `Undo revision ${revision}` : `Restore revision ${rev}`}
       verb="Restore ${count(plan?.keys ?? 0, 'key')}" wide
       disabled=${!plan?.keys || Boolean(plan.refusal)} ...${{ run, onClose, equivalent }}>
-      <p>This gives ${keys} the state from <strong>${revision ? `before revision ${revision}` : `after revision ${rev}`}</strong>.
+      <p>This restores ${keys} to the state <strong>${revision ? `before revision ${revision}` : `after revision ${rev}`}</strong>.
         You can undo it again.</p>
       <${LoadedHistory} query=${query}>${preview}<//>
     <//>`;

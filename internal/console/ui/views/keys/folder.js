@@ -55,7 +55,7 @@ function previewOf(item) {
 
 /** @param {{prefix: Bytes, rev: string | undefined}} props */
 export function Folder({ prefix, rev }) {
-  const query = useQuery((signal) => readFolder(prefix, rev, signal), [prefix, rev], { costly: true });
+  const query = useQuery((signal) => readFolder(prefix, rev, signal), [prefix, rev]);
   const [dialog, open] = useDialog();
   const exporting = useAction();
   const last = query.data?.more && query.data.keys.at(-1);

@@ -65,8 +65,7 @@ const Missing = ({ name, past }) => html`
 /** Returns the current entry, also directly after a save. @param {Bytes} name @param {string | undefined} rev */
 function useEntry(name, rev) {
   const [saved, setSaved] = useState(/** @type {{at: number, entry: Entry} | undefined} */ (undefined));
-  const query = useQuery(async (signal) => ({ at: performance.now(), entry: await readEntry(name, rev, signal) }),
-    [name, rev], { costly: true });
+  const query = useQuery(async (signal) => ({ at: performance.now(), entry: await readEntry(name, rev, signal) }), [name, rev]);
   useLive(query, (key) => key === name);
   /** @param {Entry} entry */
   function onSaved(entry) {

@@ -51,6 +51,8 @@ export class TreeModel {
   #open = new Set();
   /** @type {Row[]} */
   #visible = [];
+  /** The pages without keys in open folders. They have no row that could be visible. @type {TreePage[]} */
+  #empty = [];
   #requests = 0;
   #abort = new AbortController();
 
@@ -76,7 +78,7 @@ export class TreeModel {
   /** Loads the pages of the rows that the user sees. @param {Row[]} rows */
   setVisible(rows = this.#visible) {
     this.#visible = rows;
-    for (const { page } of rows) {
+    for (const page of [...rows.map((row) => row.page), ...this.#empty]) {
       if (page?.outdated && !page.skipped && this.#requests < maxRequests) this.load(page);
     }
   }
@@ -183,11 +185,13 @@ export class TreeModel {
   #flatten() {
     /** @type {Row[]} */
     const rows = [];
+    this.#empty = [];
     /** @param {Bytes} level @param {number} depth */
     const addLevel = (level, depth) => {
       const start = parentOf(level).length;
       for (const page of this.#pagesOf(level)) {
         if (!page.items) rows.push({ kind: page.skipped ? 'skipped' : 'loading', name: page.after || level, label: '', depth, page });
+        if (page.items?.length === 0) this.#empty.push(page);
         for (const { name, item } of page.items ?? []) {
           const open = isLevel(item) && this.#open.has(name);
           rows.push({ kind: isLevel(item) ? 'folder' : 'key', name, label: show(name.slice(start) || name), depth, item, page, open });

@@ -1,0 +1,50 @@
+// Seeded random tests of the functions that convert a user's text. They run in the page.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { openPage, startCluster } from './browser.js';
+
+const seed = Number(process.env.SEED ?? 1);
+
+/** Returns the inputs for which a property does not hold, and quoted arguments with their bytes. */
+async function inPage(state) {
+  const paths = ['editor/merge', 'editor/syntax', 'editor/values', 'core/bytes', 'core/commands', 'views/keys/jsonlines'];
+  const m = Object.assign({}, ...await Promise.all(paths.map((path) => import(new URL(`${path}.js`, location.href).href))));
+  const random = (n) => (state = (state * 48271) % 2147483647) % n;
+  const pieces = ['a', ' ', '\n', '\r\n', '\r', '"', "'", '\\', '{', ']', ',', ':', '$', '!', '`', '~', '=', '*', 'ü', '\ufeff', '😀'];
+  const text = () => Array.from({ length: 1 + random(12) }, () => pieces[random(pieces.length)]).join('');
+  const bytes = () => (random(2) ? m.toBytes(text()) : Array.from({ length: 4 }, () => String.fromCharCode(1 + random(255))).join(''));
+  const [failures, quoted] = [[], []];
+  const expect = (name, input, got, want) => got !== want && failures.push({ name, input, got, want });
+  for (let i = 0; i < 300; i++) {
+    const [base, mine, key, value] = [text(), text(), bytes(), bytes()];
+    expect('merge without their changes', [base, mine], m.merge(base, mine, base).text, mine);
+    expect('merge without my changes', [base, mine], m.merge(base, base, mine).text, mine);
+    const around = (first, last) => `${first}\nfirst unchanged line\nsecond unchanged line\n${last}`;
+    expect('merge of other lines', [base, mine], m.merge(around(1, 2), around(base, 2), around(1, mine)).text, around(base, mine));
+
+    const shown = m.editable(m.toBytes(base));
+    expect('line ends', base, shown.crlf ? shown.text.replaceAll('\n', '\r\n') : shown.text, base);
+    const json = { [base]: [mine, {}, [], -1.5] };
+    expect('indentation', json, m.indentJSON(JSON.stringify(json)), JSON.stringify(json, null, 2));
+
+    const line = JSON.stringify({ ...m.toField('key', key), ...m.toField('value', value) });
+    const [parsed] = m.parseLines(new TextEncoder().encode(line));
+    expect('import', line, parsed.key + parsed.value, key + value);
+    try {
+      m.parseLines(new TextEncoder().encode(line.slice(0, 1 + random(line.length)) + text() + line.slice(random(line.length))));
+    } catch (error) {
+      expect('error of an import', error.message, /^line \d+: /.test(error.message), true);
+    }
+    quoted.push([m.quote(key), btoa(key)]);
+  }
+  return { failures, quoted };
+}
+
+test(`merges, imports and quotes keep the text (seed ${seed})`, async (t) => {
+  const cluster = await startCluster(t);
+  const { failures, quoted } = await (await openPage(t, cluster.url)).evaluate(inPage, seed);
+  assert.deepEqual(failures.slice(0, 3), []);
+  const received = await cluster.shell(`printf '%s\\0' ${quoted.map(([word]) => word).join(' ')} | base64`);
+  assert.deepEqual(Buffer.from(received, 'base64').toString('latin1').split('\0').slice(0, -1), quoted.map(([, bytes]) => atob(bytes)));
+});
