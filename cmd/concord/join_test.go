@@ -43,6 +43,7 @@ func TestJoinedCluster(t *testing.T) {
 	code := n3.root(0, "concord login", "token", "create", "--name", "alice", "--role", "root", "--login")
 	s.run(0, `^Saved profile prod: logged in as alice\.\n$`, "\ufeff"+code+"\r\n", "login")
 	s.run(0, "", "", "put", "greeting", "hello")
+	s.run(0, "alice", "", "history", "greeting")
 
 	n1.process.Kill()
 	s.until("2 of 3 voters", "cluster", "status")

@@ -16,6 +16,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -122,6 +124,16 @@ func (l Layout) CheckNoData(setting string) error {
 		}
 	}
 	return nil
+}
+
+// SetAsideIdentity moves away the files of a member that has only waited for its cluster, because a restore
+// needs an empty directory. dir must not contain the data of a cluster.
+func SetAsideIdentity(dir string) error {
+	if _, err := os.Stat(filepath.Join(dir, memberfile.Name)); err != nil {
+		return nil // the restore reports other problems
+	}
+	_, err := backup.SetAside(vfs.OS(), dir)
+	return err
 }
 
 // Occupied returns the error for files of another cluster.

@@ -103,8 +103,9 @@ var mayImport = map[string]string{
 	// Programs. Commands use the HTTP API only through package client.
 	"internal/invitation": "kv",
 	"internal/profile":    "kv internal/certs internal/textfile",
-	"internal/setup":      "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile internal/textfile",
-	"internal/certs":      "internal/storage/vfs internal/textfile",
+	"internal/setup": "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile " +
+		"internal/storage internal/textfile",
+	"internal/certs": "internal/storage/vfs internal/textfile",
 	"internal/cli": ". kv client coord history service server internal/filter internal/pasttime " +
 		"internal/align internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/invitation internal/profile internal/setup " +

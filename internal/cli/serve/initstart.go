@@ -165,7 +165,7 @@ func (m *machine) createData(ctx context.Context, state *setup.State) (err error
 }
 
 func (m *machine) restore(dir string, state *setup.State) error {
-	if err := backup.RemoveUnjoined(dir); err != nil {
+	if err := setup.SetAsideIdentity(dir); err != nil {
 		return err
 	}
 	plan := backup.Plan{Members: []kv.Member{{Name: state.Pending.Member}}, Now: time.Now()}
