@@ -85,7 +85,8 @@ func send(ctx context.Context, addr string, pin certs.Pin, request *wire.JoinReq
 	switch cause := rejected.Load(); {
 	case cause != nil && errors.Is(*cause, certs.ErrOtherAuthority):
 		err = kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%w", *cause),
-			"another cluster or a proxy has this address, or the authority was replaced; run 'concord cluster invite' on a member for a new token")
+			"another cluster or a proxy has this address, or the authority was replaced; "+
+				"run 'concord cluster invite' on a member for a new token")
 	case cause != nil:
 		err = kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%w", *cause), "compare the output of 'date -u' on both machines")
 	case kv.CodeOf(err) == kv.NotFound || kv.CodeOf(err) == kv.Unsupported:

@@ -57,7 +57,7 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringArrayVar(&opts.prefixes, "prefix", nil, "permit access to all keys that start with this prefix, see --allow; can be repeated")
 	flags.StringArrayVar(&opts.keys, "key", nil, "permit access to this key, see --allow; can be repeated")
 	flags.StringVar(&opts.allow, "allow", "", "access to the keys of --prefix and --key: read, write or all")
-	flags.BoolVar(&opts.login, "login", false, "print a code for 'concord login', which also contains the addresses and identity of the cluster")
+	flags.BoolVar(&opts.login, "login", false, "print a code for 'concord login', which also contains the addresses of the cluster")
 	env.AddYesFlag(flags)
 	flags.Var(&opts.ttl, "ttl", "time until the token expires, for example 30m or 720h; 0 means never")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error { return runTokenCreate(ctx, env, &opts) })

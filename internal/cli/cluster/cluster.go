@@ -20,7 +20,8 @@ func NewClusterCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("cluster", "Show the state of a cluster and change its members", "",
 		newClusterStatusCommand(std), newClusterMembersCommand(std), serve.NewDiscoverCommand(std), newClusterAddCommand(std),
 		newClusterPromoteCommand(std), newClusterRemoveCommand(std), newClusterMoveLeaderCommand(std), newClusterLeaveCommand(std),
-		newClusterAutopilotCommand(std), newClusterReadsCommand(std), history.NewSettingsCommand(std), newClusterRecoverCommand(std), serve.NewInviteCommand(std))
+		newClusterAutopilotCommand(std), newClusterReadsCommand(std), history.NewSettingsCommand(std), newClusterRecoverCommand(std),
+		serve.NewInviteCommand(std))
 }
 
 func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {

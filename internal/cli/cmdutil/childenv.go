@@ -24,7 +24,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		return variables
 	}
 	// Without any variable, the child would use a profile.
-	if env.Endpoints != cmp.Or(os.Getenv("CONCORD_ENDPOINTS"), DefaultEndpoint) || env.changed(connectionFlags...) && ConnectionVariable() == "" {
+	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
+	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv("CONCORD_ENDPOINTS"), DefaultEndpoint) {
 		set("CONCORD_ENDPOINTS", env.Endpoints)
 	}
 	for _, f := range env.clientTLS.flags() {

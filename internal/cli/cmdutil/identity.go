@@ -40,7 +40,7 @@ func Target(ctx context.Context, c *client.Client, id *wire.Identity) (t invitat
 	cluster, err := strconv.ParseUint(id.Cluster, 16, 64)
 	pin, pinErr := hex.DecodeString(id.Pin)
 	if err != nil || pinErr != nil || len(pin) != len(t.Pin) {
-		return t, nil, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the members do not sign their own certificates (setting tls-authority)"),
+		return t, nil, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "a login code requires members with the setting tls-authority"),
 			"create a token without --login, and run 'concord login' with --endpoints, --tls-ca and --token-file")
 	}
 	members, err := c.ClusterMembers(ctx)

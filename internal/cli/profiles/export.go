@@ -66,7 +66,8 @@ func etcdctlVariables(p *profile.Profile, authorities string) (string, error) {
 	}
 	var b strings.Builder
 	for _, v := range [][2]string{
-		{"ENDPOINTS", strings.Join(endpoints, ",")}, {"CACERT", authorities}, {"CERT", p.Cert}, {"KEY", p.Key}, {"USER", user}, {"PASSWORD", password},
+		{"ENDPOINTS", strings.Join(endpoints, ",")}, {"CACERT", authorities}, {"CERT", p.Cert}, {"KEY", p.Key},
+		{"USER", user}, {"PASSWORD", password},
 	} {
 		if v[1] == "" {
 			fmt.Fprintf(&b, "unset ETCDCTL_%s\n", v[0])

@@ -32,7 +32,8 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			"standard input. --endpoints replaces the addresses in the code. With a flag for TLS or for\n" +
 			"credentials, the command needs no code, and saves the flags. It never saves a password.\n\n" +
 			"The profile has the name of the cluster, or the name or path in --profile.",
-		Example: "  concord login\n  concord login --profile staging --endpoints n1:2379 --tls-ca ca.pem --user alice\n  concord login --refresh",
+		Example: "  concord login\n  concord login --profile staging --endpoints n1:2379 --tls-ca ca.pem --user alice\n" +
+			"  concord login --refresh",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return cmdutil.Usage(errors.New("'concord login' accepts no arguments, because other users of this machine can see them"),

@@ -206,7 +206,8 @@ func (c *devCluster) printReady(out io.Writer, started time.Time, dns string) {
 	endpointFlag := ""
 	if name, err := profile.Default(); err != nil || name != "" {
 		endpointFlag = " --endpoints " + endpoints[0]
-		fmt.Fprintf(out, "Warning: commands without --endpoints use a profile (%s), not this cluster.\n\n", cmp.Or(name, strings.Join(profile.Names(), ", ")))
+		fmt.Fprintf(out, "Warning: commands without --endpoints use a profile (%s), not this cluster.\n\n",
+			cmp.Or(name, strings.Join(profile.Names(), ", ")))
 	} else if endpoints[0] != cmdutil.DefaultEndpoint {
 		endpointFlag = " --endpoints " + endpoints[0]
 	}

@@ -71,12 +71,13 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 	f.StringVar(&opts.peerAddr, "peer-addr", "", "address on which the members listen for other members (default :2380)")
 	f.StringVar(&opts.dataDir, "data-dir", "", "data directory of the members (default: see 'concord serve')")
 	start := f.Bool("start", false, "start the first member of the cluster")
-	restore := f.String("restore", "", "with --start: backup with the data of the cluster; keys that are in the directory keys are used again")
+	restore := f.String("restore", "", "with --start: backup with the data of the cluster; keys that were put back are used again")
 	f.String("name", "", "with --start: name of this member (default: the host name)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case *start:
-			if err := cmp.Or(cmdutil.CheckFlagsNotEmpty(f, "restore", "name", "cluster", "data-dir"), cmdutil.CheckNotEmpty("DIR", args)); err != nil {
+			err := cmp.Or(cmdutil.CheckFlagsNotEmpty(f, "restore", "name", "cluster", "data-dir"), cmdutil.CheckNotEmpty("DIR", args))
+			if err != nil {
 				return err
 			}
 			return runInitStart(cmd.Context(), std, f, strings.Join(args, ""), *restore)

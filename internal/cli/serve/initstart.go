@@ -109,7 +109,7 @@ func (m *machine) continueCluster(ctx context.Context, state *setup.State, file 
 		return kv.WithNextStep(kv.Errorf(kv.Exists, "this machine has joined the cluster %s; nothing was changed", state.Cluster),
 			"to start its member, repeat 'concord join'; to create another cluster, use another directory or machine")
 	case state.Pending != nil && file != state.Backup:
-		return kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had another value of --restore, %q; nothing was changed", state.Backup),
+		return kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had --restore %q; nothing was changed", state.Backup),
 			"repeat that command, or delete "+m.StateFile()+" and the data directory")
 	case state.Pending != nil && state.ClusterID == "":
 		return m.createData(ctx, state)
@@ -198,7 +198,8 @@ func (m *machine) reportFirst(ctx context.Context, state *setup.State, member *s
 		_, err := fmt.Fprintf(out, "Started %s. Cluster %s: %s.\n", member.self.Name, state.Cluster, health.Summary)
 		return err
 	}
-	fmt.Fprintf(out, "Started %s. Cluster %s has 1 of %d voters and survives no failure.\n", member.self.Name, state.Cluster, recommendedMembers)
+	fmt.Fprintf(out, "Started %s. Cluster %s has 1 of %d voters and survives no failure.\n",
+		member.self.Name, state.Cluster, recommendedMembers)
 	fmt.Fprintf(out, "Open %s, between the machines.\n", portsText(member.settings))
 	if missing < 1 {
 		return nil

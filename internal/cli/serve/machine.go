@@ -32,7 +32,8 @@ type machine struct {
 
 // machineFlags maps flags to the settings in which they are saved.
 var machineFlags = map[string]string{
-	"name": "name", "host": "tls-hosts", "client-addr": "client-addr", "peer-addr": "peer-addr", "data-dir": "data-dir", "cluster": "cluster",
+	"name": "name", "host": "tls-hosts", "cluster": "cluster",
+	"client-addr": "client-addr", "peer-addr": "peer-addr", "data-dir": "data-dir",
 }
 
 // newMachine returns the machine with the service, or that in dir if it is not empty. withDir is the command
