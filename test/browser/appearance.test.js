@@ -22,18 +22,21 @@ async function problemsOf(page) {
 for (const [appearance, options] of Object.entries(appearances)) {
   test(`all views are accessible: ${appearance}`, async (t) => {
     const cluster = await startCluster(t, 3);
-    await addSampleData(cluster);
     await cluster.enableAuth();
+    await addSampleData(cluster);
     const page = await openPage(t, cluster.url, options);
-    const problems = [];
+    let problems = 0;
     async function inspect(scene) {
       if (process.env.SCREENSHOTS) await page.screenshot({ path: join(process.env.SCREENSHOTS, `${appearance}-${scene}.png`) });
-      problems.push(...(await problemsOf(page)).map((problem) => `${scene}: ${problem}`));
+      for (const problem of await problemsOf(page)) {
+        console.error(`${appearance}, ${scene}: ${problem}`);
+        problems++;
+      }
     }
     await see(page, 'Log in to Concord');
     await inspect('login');
     await logInWithToken(page, cluster.token);
     await showScenes(page, cluster, inspect);
-    assert.deepEqual(problems, []);
+    assert.equal(problems, 0);
   });
 }

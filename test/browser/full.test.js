@@ -167,7 +167,7 @@ test('binary keys and values, and files in UTF-16, keep their bytes', async (t) 
   assert.equal((await cluster.api('GET', 'keys?key=%FF%FE')).value, 'a\r\nb!\nc\r');
   await click(page, 'Done', 'link');
   await click(page, 'Upload');
-  await page.getByLabel('File').setInputFiles({ name: 'value', mimeType: 'application/octet-stream', buffer: bytes });
+  await page.locator('[type=file]').setInputFiles({ name: 'value', mimeType: 'application/octet-stream', buffer: bytes });
   await confirm(page, 'Replace value');
   await see(page, '00 ff 0d 0a 80');
   const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Download')]);
@@ -175,7 +175,7 @@ test('binary keys and values, and files in UTF-16, keep their bytes', async (t) 
 
   await click(page, 'Import');
   const choose = (text) =>
-    page.getByLabel('File').setInputFiles({ name: 'k', mimeType: 'text/plain', buffer: Buffer.from(text, 'utf16le') });
+    page.locator('[type=file]').setInputFiles({ name: 'k', mimeType: 'text/plain', buffer: Buffer.from(text, 'utf16le') });
   await choose('\ufeff{"key":"a","value":"1"}\r\n{"key":"n","value":9007199254740993}\r\n');
   await see(page, 'Line 2: the value is not in quotes');
   await choose('\ufeff{"key":"größe","value":"€"}\r\n\r\n{"key_base64":"/w==","value_base64":"gA=="}\r\n');

@@ -39,7 +39,7 @@ test('a user creates, finds, deletes and restores keys', async (t) => {
   await confirm(page, 'Delete keys');
   await see(page, 'No keys have this prefix');
   await click(page, 'Import');
-  await page.getByLabel('File').setInputFiles({ name: 'app.jsonl', mimeType: 'text/plain', buffer: readFileSync(await download.path()) });
+  await page.locator('[type=file]').setInputFiles({ name: 'app.jsonl', mimeType: 'text/plain', buffer: readFileSync(await download.path()) });
   await see(page, '2 new keys');
   await confirm(page, 'Import keys');
   assert.equal((await cluster.get('app/live')).value, 'second');

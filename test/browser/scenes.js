@@ -31,7 +31,7 @@ export const scenes = {
   async import(page) {
     await click(page, 'Import');
     const buffer = Buffer.from('{"key":"app/search/replicas","value":"5"}\n{"key":"app/search/shards","value":"12"}\n');
-    await page.getByLabel('File').setInputFiles({ name: 'keys.jsonl', mimeType: 'text/plain', buffer });
+    await page.locator('[type=file]').setInputFiles({ name: 'keys.jsonl', mimeType: 'text/plain', buffer });
     await see(dialog(page), '12');
   },
   'delete-prefix': (page) => visit(page, '#/keys?prefix=app/').then(() => click(page, 'Delete prefix')).then(() => see(page, '7 keys')),

@@ -26,12 +26,11 @@ const ownTab = Math.random();
 const newerTabs = new Set();
 let closeStream = () => {};
 
-tabs.onmessage = (event) => {
-  const { tab, open } = event.data;
+tabs.addEventListener('message', ({ data: { tab, open } }) => {
   if (open) newerTabs.add(tab);
   else newerTabs.delete(tab);
   if (newerTabs.size >= maxStreams) closeStream();
-};
+});
 addEventListener('focus', () => newerTabs.clear());
 addEventListener('pagehide', () => tabs.postMessage({ tab: ownTab, open: false }));
 document.addEventListener('visibilitychange', () => document.hidden && closeStream());

@@ -51,11 +51,12 @@ export function SearchForm({ params }) {
   const [text, setText] = useState('');
   const [mode, setMode] = useState(params.mode ?? 'name');
   useLayoutEffect(() => setText(toText(params.q ?? '') ?? ''), [params.q]);
+  useLayoutEffect(() => setMode((chosen) => params.mode ?? chosen), [params.mode]);
   /** @param {string} q @param {string} chosen */
   function search(q, chosen) {
     const { rev, at, key, prefix } = params;
     const name = toBytes(q);
-    if (!q) go(link('keys', { key, prefix, rev, at }));
+    if (!q) go(link('keys', { key, prefix: key ? undefined : prefix ?? params.within, rev, at }));
     else if (chosen !== 'jump') go(link('keys', { q: name, mode: chosen, within: prefix ?? params.within, rev, at }));
     else go(link('keys', { q: name, mode: chosen, key: !may('read', prefixScope(name)) && may('read', keyScope(name)) && name, rev, at }));
   }

@@ -84,6 +84,7 @@ export function View({ params }) {
   const detail = () => {
     if (creates) return html`<${NewKey} prefix=${params.prefix ?? ''} />`;
     if (key) return html`<${KeyPane} key=${`${rev}:${key}`} name=${key} params=${params} />`;
+    if (isSearch(params)) return html`<${Empty} icon="search" title="Choose a result"><p>Clear the search to return to the tree.</p><//>`;
     if (prefix !== undefined) return html`<${Folder} key=${prefix} prefix=${prefix} rev=${rev} />`;
     return html`
       <${Empty} icon="keys" title=${roots.length > 0 ? 'Choose a key' : 'You may not read any keys'}>
