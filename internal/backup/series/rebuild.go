@@ -37,6 +37,7 @@ type LimitError struct {
 	Last time.Time
 }
 
+// Unwrap returns the cause.
 func (e *LimitError) Unwrap() error { return e.Cause }
 
 func (e *LimitError) Error() string {

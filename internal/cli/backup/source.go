@@ -46,7 +46,8 @@ func (o *sourceOptions) addStateFlags(flags *pflag.FlagSet) {
 	o.addStoreFlags(flags)
 	flags.StringArrayVar(&o.identities, "identity", nil,
 		"file of age-keygen with the private key for encrypted backups, or - for standard input; can be repeated (CONCORD_BACKUP_IDENTITY)")
-	flags.StringVar(&o.at, "at", "", "use the state of a destination at this time, such as 14:05, 'yesterday 17:00' or 90m (default: the newest)")
+	flags.StringVar(&o.at, "at", "",
+		"use the state of a destination at this time, such as 14:05, 'yesterday 17:00' or 90m (default: the newest)")
 }
 
 // moment returns the value of --at, or the zero time without the flag.
