@@ -92,7 +92,8 @@ func testDisaster(t *testing.T, beginOutage, endOutage func()) {
 	must(t, err)
 	total := len(acknowledged)
 	for _, k := range res.KVs {
-		if delete(acknowledged, string(k.Key)); string(k.Key) == "precious" {
+		delete(acknowledged, string(k.Key))
+		if string(k.Key) == "precious" {
 			t.Error("the newest state contains the deleted key")
 		}
 	}

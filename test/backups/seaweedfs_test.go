@@ -36,7 +36,9 @@ func TestSeaweedFS(t *testing.T) {
 	defer server.Kill()
 	admin, err := minio.New(addr, &minio.Options{Creds: credentials.NewStaticV4(fakes3.AccessKey, fakes3.SecretKey, "")})
 	must(t, err)
-	cluster.Until(t, "create the bucket", func(ctx context.Context) error { return admin.MakeBucket(ctx, fakes3.Bucket, minio.MakeBucketOptions{}) })
+	cluster.Until(t, "create the bucket", func(ctx context.Context) error {
+		return admin.MakeBucket(ctx, fakes3.Bucket, minio.MakeBucketOptions{})
+	})
 	useS3(t, "http://"+addr)
 
 	t.Run("wrong key", func(t *testing.T) {

@@ -138,7 +138,8 @@ func (d *download) Read(p []byte) (int, error) {
 		if err == io.EOF && d.offset >= d.size {
 			return 0, io.EOF
 		}
-		if d.failures++; d.failures < attempts && d.ctx.Err() == nil {
+		d.failures++
+		if d.failures < attempts && d.ctx.Err() == nil {
 			err = d.resume()
 		}
 		if err != nil {

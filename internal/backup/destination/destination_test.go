@@ -76,7 +76,8 @@ func checkNames(t *testing.T, s Store, dir, after string, want ...string) {
 	for _, o := range objects {
 		got = append(got, o.Name)
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		t.Fatalf("list of %q after %q: got %q, want %q", dir, after, got, want)
 	}
 }
@@ -122,7 +123,8 @@ func TestStores(t *testing.T) {
 func TestDirectoryLeavesSpace(t *testing.T) {
 	calls := 0
 	s, err := Open(t.TempDir(), Options{CheckSpace: func(string) error {
-		if calls++; calls > 1 {
+		calls++
+		if calls > 1 {
 			return errors.New("no space")
 		}
 		return nil

@@ -258,7 +258,8 @@ func TestDamage(t *testing.T) {
 		changed := bytes.Clone(good)
 		changed[len(good)/2] ^= 4
 		for name, data := range map[string][]byte{"changed": changed, "truncated": good[:len(good)-1], "empty": {}, "deleted": nil} {
-			if must(t, os.WriteFile(f.path(o), data, 0o600)); data == nil {
+			must(t, os.WriteFile(f.path(o), data, 0o600))
+			if data == nil {
 				must(t, os.Remove(f.path(o)))
 			}
 			if err := f.verify(); data != nil && o.First <= o.Last && (err == nil || !strings.Contains(err.Error(), o.Name()+" is damaged")) {
