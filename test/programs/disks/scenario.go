@@ -4,12 +4,14 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"syscall"
 	"time"
 
@@ -51,6 +53,7 @@ func (t *test) run(ctx context.Context) error {
 		{"restart again", t.restart},
 		{"remove the other file and write", func(ctx context.Context) error { return errors.Join(os.Remove(filler), t.waitForWrite(ctx)) }},
 		{"restart", t.restart},
+		{"read the history", t.checkHistory},
 	} {
 		began := time.Now()
 		if err := errors.Join(step.run(ctx), t.checkData(ctx)); err != nil {
@@ -90,6 +93,7 @@ func (t *test) put(ctx context.Context) error {
 	t.writes++
 	key := fmt.Sprint("key", t.writes%keys)
 	value := make([]byte, valueSize)
+	_, _ = rand.Read(value) // never fails; the journal cannot compress the value
 	copy(value, fmt.Sprintf("%010d", t.writes))
 	_, err := kv.Put(ctx, t.client, key, value)
 	if err == nil {
@@ -132,7 +136,7 @@ func (t *test) compact(ctx context.Context) error {
 // computed limit allows for 100 old values, because the test compacts the history after every 100
 // writes.
 func (t *test) checkDiskUse() error {
-	const limit = 3*(keys+100)*valueSize + 256<<20
+	const limit = 3*(keys+100)*valueSize + 256<<20 + diskSize/10
 	used, err := diskUse(filepath.Join(t.dir, "data"))
 	if err == nil && used > limit {
 		return fmt.Errorf("the data directory uses %d MiB, more than %d MiB", used>>20, limit>>20)
@@ -171,6 +175,27 @@ func (t *test) checkData(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// checkHistory checks that the member records changes again, and that each revision is recorded or in a gap.
+func (t *test) checkHistory(ctx context.Context) error {
+	return cluster.Retry(ctx, recovery, func(ctx context.Context) error {
+		put, err := kv.Put(ctx, t.client, "small", "value")
+		if err != nil {
+			return err
+		}
+		page, err := t.client.Records(ctx, kv.HistoryQuery{NoChanges: true, Limit: kv.MaxHistoryLimit})
+		if err != nil || len(page.Records) == 0 || page.Records[0].Revision != put.Revision {
+			return fmt.Errorf("the history lacks the last put (error: %v)", err)
+		}
+		for rev := kv.Revision(2); rev < put.Revision; rev++ {
+			if !slices.ContainsFunc(page.Records, func(r kv.HistoryRecord) bool { return r.Revision == rev }) &&
+				!slices.ContainsFunc(page.Gaps, func(g kv.HistoryGap) bool { return g.From <= rev && rev <= g.To }) {
+				return fmt.Errorf("revision %d is neither recorded nor in the gaps %v", rev, page.Gaps)
+			}
+		}
+		return nil
+	})
 }
 
 // fill writes a file until there is no space.

@@ -3,7 +3,7 @@
 // Command faults runs a cluster of real processes under load and injects faults: it kills,
 // pauses and disconnects members, and cuts the power of their disks. It checks that the
 // history of requests is linearizable, that no acknowledged write is lost, and that all
-// members have the same state at the end. After each group of faults it prints the longest
+// members have the same state and journal at the end. After each group of faults it prints the longest
 // times without an acknowledged write. After a pause or a cut it also prints them as a
 // multiple of the election timeout.
 //
@@ -135,7 +135,7 @@ func (o options) test(ctx context.Context, c *testCluster) (err error) {
 		return err
 	}
 	fmt.Println("all histories are linearizable, no acknowledged write is lost, and all members have the same state")
-	return nil
+	return c.checkEqualHistories(ctx)
 }
 
 // runRounds injects the faults in several rounds. The history of each round is checked in the

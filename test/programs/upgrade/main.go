@@ -4,8 +4,8 @@
 // The program replaces three released members one after the other while clients write. It stops a
 // member as soon as 'concord cluster status' reports that the next member can be replaced. It returns to
 // the released version during the upgrade, and also afterwards if the status reports that this is possible.
-// No write may fail, and each member must return every write. A second test forms a new cluster from
-// members of both versions.
+// No write may fail, and each member must return every write. A second test enables history after the
+// upgrade. A third test forms a new cluster from members of both versions.
 //
 //	go -C test/programs run ./upgrade
 package main
@@ -88,6 +88,9 @@ func (t *upgradeTest) test(ctx context.Context) error {
 		return err
 	}
 	if err := t.withCluster(ctx, "rolling", []string{t.released, t.released, t.released}, t.roll); err != nil {
+		return err
+	}
+	if err := t.withCluster(ctx, "history", []string{t.released, t.released, t.released}, t.enableHistory); err != nil {
 		return err
 	}
 	return t.withCluster(ctx, "mixed", []string{t.released, t.Program, t.released}, func(ctx context.Context) error {

@@ -46,7 +46,7 @@ func (t *upgradeTest) roll(ctx context.Context) error {
 		return err
 	}
 	if !before.Reversible {
-		return t.checkDowngradeFails(ctx, n1)
+		return errors.New("the status reports that the upgrade cannot be undone")
 	}
 	want, err := t.readAllFormats(ctx)
 	if err != nil {
