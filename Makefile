@@ -202,6 +202,14 @@ bench-auth: build ## measure the cost of authentication in Concord and in etcd, 
 	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -stores concord-auth,concord,concord-token -clients 100 -conns 10 -rounds 20 -duration 2s $(NETWORK)
 	go -C test/bench run ./network -stores etcd-auth,etcd -clients 100 -conns 10 -rounds 20 -duration 2s $(NETWORK)
 
+.PHONY: bench-history
+bench-history: build ## measure the cost of history for small and large puts and for embedded stores, and queries of a full journal
+	for members in 1 3; do go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -stores concord,concord-nohistory \
+		-ops put -members $$members -clients 100 -conns 10 -rounds 20 -duration 2s || exit 1; done
+	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -stores concord,concord-nohistory -ops put -clients 10 -value 1048576 -keys 100
+	go -C test/bench run ./embedded -stores concord-history,concord
+	go test ./internal/journal -run '^$$' -bench . -benchtime 10x
+
 bench-telemetry: NETWORK = -ops put,get
 bench-telemetry: build ## measure the cost of telemetry in 20 pairs of runs with and without it; takes 20 minutes on an idle machine
 	for i in 1 2 3 4 5; do \

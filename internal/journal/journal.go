@@ -66,11 +66,16 @@ func New(fsys vfs.FS, dir string, feed *machine.Feed, log *slog.Logger) *Journal
 	return j
 }
 
-// report counts and logs an error. It does not log the same message twice in a row.
+// report counts and logs an error.
 func (j *Journal) report(message string, err error) {
 	j.errors.Add(1)
+	j.warn(message, "dir", j.dir, "error", err)
+}
+
+// warn logs a message, unless it equals the previous one.
+func (j *Journal) warn(message string, args ...any) {
 	if last := j.lastReport.Swap(&message); last == nil || *last != message {
-		j.log.Warn(message, "dir", j.dir, "error", err)
+		j.log.Warn(message, args...)
 	}
 }
 

@@ -14,12 +14,13 @@ import (
 const ageSteps = 16
 
 // Expire removes the records that exceed the maximum age or size at the cluster time now, and the files of
-// other histories. It must not be called during a replay, which passes through earlier settings.
-func (j *Journal) Expire(now kv.Time) {
+// other histories. It must not be called during a replay, which passes through earlier settings. It returns
+// false if history is disabled and no files remain.
+func (j *Journal) Expire(now kv.Time) (again bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.drain(); j.closed {
-		return
+		return false
 	}
 	defer j.publishStats()
 	if !j.tidy && j.rewriting.TryLock() {
@@ -30,7 +31,7 @@ func (j *Journal) Expire(now kv.Time) {
 	}
 	h, before := j.position.History, j.progress
 	if !h.Enabled {
-		return
+		return !j.tidy
 	}
 	for series := range machine.SeriesCount {
 		j.expireSeries(series, now)
@@ -40,6 +41,7 @@ func (j *Journal) Expire(now kv.Time) {
 			j.report("cannot save the state of the journal", err)
 		}
 	}
+	return true
 }
 
 func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
@@ -108,7 +110,7 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 		if !j.remove(g.name) {
 			return false
 		}
-		j.log.Warn("removed a part of the history, because the disk is nearly full", "series", g.series.Public(), "revision", g.last.Revision)
+		j.warn("removing the oldest history, because the disk is nearly full", "series", g.series.Public(), "revision", g.last.Revision)
 		oldest.segments = oldest.segments[1:]
 	}
 }

@@ -1,17 +1,20 @@
 package member
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -205,6 +208,15 @@ func TestHistoryIsOffUntilEnabled(t *testing.T) {
 	if r := historyOf(ctx, t, n, kv.HistoryQuery{}).Records[0]; r.Author.Interface != kv.InterfaceCluster || r.Changes[0].New != nil {
 		t.Errorf("record of the expiry: %+v", r)
 	}
+	if err := h.ChangeHistory(ctx, kv.HistoryChange{Enabled: new(false)}); err != nil {
+		t.Fatal(err)
+	}
+	(&testCluster{t: t}).waitFor(func() error {
+		if files, _ := os.ReadDir(filepath.Join(dir, "history")); len(files) > 0 {
+			return fmt.Errorf("%d files remain after history was disabled", len(files))
+		}
+		return nil
+	})
 }
 
 func TestNewClusterNeedsAllMembersForHistory(t *testing.T) {
@@ -218,6 +230,31 @@ func TestNewClusterNeedsAllMembersForHistory(t *testing.T) {
 	for _, n := range c.nodes {
 		if n.machine.History().Enabled || n.machine.ClusterLevel() != 1 {
 			t.Errorf("%s has history or level %d, although a member has level 1", n.Name(), n.machine.ClusterLevel())
+		}
+	}
+}
+
+func TestHistoryAfterRecoveryAndRestore(t *testing.T) {
+	t.Parallel()
+	ctx, dir, ok := t.Context(), t.TempDir(), succeeds[kv.PutResult](t)
+	n := open(t, dir, withHistory())
+	ok(n.Put(ctx, "a", "1"))
+	var saved bytes.Buffer
+	if err := errors.Join(n.Backup(ctx, &saved), n.Close(), os.RemoveAll(filepath.Join(dir, "history"))); err != nil {
+		t.Fatal(err)
+	}
+	succeeds[backup.Recovered](t)(backup.Recover(dir, time.Now()))
+	restored := filepath.Join(t.TempDir(), "data")
+	if _, err := backup.Restore(restored, &saved, backup.Plan{Now: time.Now()}); err != nil {
+		t.Fatal(err)
+	}
+	for dir, records := range map[string]int{dir: 2, restored: 1} {
+		n := open(t, dir)
+		ok(n.Put(ctx, "a", "2"))
+		page := historyOf(ctx, t, n, kv.HistoryQuery{})
+		if len(page.Records) != records || string(page.Records[0].Changes[0].Prev.Value) != "1" || len(page.Gaps) != 2-records ||
+			records == 1 && page.Gaps[0].Reason != kv.GapDisabled {
+			t.Errorf("records %+v and gaps %v, want %d records", page.Records, page.Gaps, records)
 		}
 	}
 }

@@ -115,21 +115,21 @@ func (n *Node) maintainJournal(ctx context.Context) error {
 	var entrySeen, verified time.Time
 	for {
 		changed := n.machine.ConfigChanged()
-		replayed := n.replayed()
-		if replayed {
+		again := true
+		if n.replayed() {
 			// The state has the cluster time of the last entry, which can be old in an idle cluster.
-			if t := n.machine.Status().Time; t != entryTime || entrySeen.IsZero() {
+			if t := n.machine.Status().Time; t != entryTime || entrySeen.IsZero() || n.replica.Status().Leader == 0 {
 				entryTime, entrySeen = t, time.Now()
 			}
 			n.journal.Purge(ctx)
-			n.journal.Expire(entryTime.Add(time.Since(entrySeen)))
+			again = n.journal.Expire(entryTime.Add(time.Since(entrySeen)))
 			if time.Since(verified) >= journalVerify {
 				n.journal.Verify()
 				verified = time.Now()
 			}
 		}
 		var tick <-chan time.Time
-		if !replayed || n.machine.History().Enabled {
+		if again || n.machine.History().Enabled {
 			tick = align.After(time.Second)
 		}
 		select {

@@ -47,6 +47,46 @@ func TestRestoreReleasedBackup(t *testing.T) {
 	checkReleasedData(t, dir, 200, "8080")
 }
 
+// TestOpenDirectoryWithHistory opens a data directory of feature level 2. Its journal has sealed and open segments.
+func TestOpenDirectoryWithHistory(t *testing.T) {
+	t.Parallel()
+	for _, withFiles := range []bool{true, false} { // without the files, the member replays its log
+		dir := t.TempDir()
+		extract(t, filepath.Join("testdata", "level2.tar.gz"), dir)
+		if !withFiles {
+			if err := os.RemoveAll(filepath.Join(dir, "d", "history")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		before, _ := filepath.Glob(filepath.Join(dir, "d", "history", "*.seg"))
+		n := open(t, filepath.Join(dir, "d"))
+		page := historyOf(t.Context(), t, n, kv.HistoryQuery{})
+		var got []string
+		for _, r := range page.Records {
+			c := r.Changes[0]
+			text := fmt.Sprintf("%d %v %s %s %q %v", r.Revision, r.Series, r.Author.Interface, c.Key, r.Author.Message, c.Omitted)
+			for _, k := range []*kv.KeyValue{c.Prev, c.New} {
+				if k != nil {
+					text += fmt.Sprintf(" %q", k.Value)
+				}
+			}
+			got = append(got, text)
+		}
+		want := []string{
+			`7 busy grpc ttl ""  "x"`, `6 main grpc port ""  "8080"`, `5 main grpc port "new port"  "80" "8080"`,
+			`4 main grpc password "" purged ""`, `3 main grpc secret/a "" excluded ""`, `2 main grpc port ""  "80"`,
+		}
+		if diff := cmp.Diff(want, got); diff != "" || len(page.Gaps) > 0 || n.Figures().Journal.Errors > 0 {
+			t.Errorf("gaps %v and records (-want +got):\n%s", page.Gaps, diff)
+		}
+		for _, name := range before {
+			if _, err := os.Stat(name); err != nil {
+				t.Errorf("the member has not accepted a file: %v", err)
+			}
+		}
+	}
+}
+
 // checkReleasedData opens the member in dir and compares its data with what was written. many is the number of
 // keys with the prefix many/, and more contains keys that only some directories have.
 func checkReleasedData(t *testing.T, dir string, many int, port string, more ...string) {

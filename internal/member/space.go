@@ -112,25 +112,27 @@ func (n *Node) diskUse() int64 {
 // heartbeats in the journal, then old snapshots and log entries, and then the rest of the journal.
 // A removal of snapshots is expensive, because it may have to write a new snapshot first. If it
 // frees no space, limitDiskUse therefore waits ten times as long as the removal took before
-// it tries again.
+// it tries again, unless half of the data has been deleted.
 func (n *Node) limitDiskUse(ctx context.Context) error {
 	var notBefore time.Time
+	var dataAtFailure int64
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-align.After(diskPoll):
 		}
-		used := n.diskUse()
+		used, data := n.diskUse(), n.machine.MemoryBytes()
+		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
 		_, journalTooLarge := n.limitJournal()
-		if (journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse()) && !time.Now().Before(notBefore) {
+		if (journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse()) && mayTry {
 			began := time.Now()
 			err := n.replica.FreeDiskSpace(ctx)
 			if err != nil {
 				n.log.Debug("cannot remove old snapshots and log entries", "error", err)
 			}
 			if err != nil || n.diskUse() >= used {
-				notBefore = time.Now().Add(max(time.Second, 10*time.Since(began)))
+				notBefore, dataAtFailure = time.Now().Add(max(time.Second, 10*time.Since(began))), data
 			} else if n.wal.DiskFull() {
 				continue // the log needs a moment to notice the free space
 			}

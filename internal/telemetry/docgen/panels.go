@@ -87,6 +87,13 @@ var dashboard = []row{
 		{"Disk space", "", "bytes", []series{
 			{`concord_disk_free_bytes$S`, legendInstance + " free"},
 			{`concord_log_bytes$S`, legendInstance + " log"},
+			{`concord_journal_bytes$S`, legendInstance + " history"},
+			{`concord_journal_limit_bytes$S`, legendInstance + " limit of the history"},
+		}},
+		{"Records of the history", "", "none", []series{{`concord_journal_records$S`, legendInstance + " {{kind}}"}}},
+		{"Repairs of the history per hour", "", "none", []series{
+			{`increase(concord_journal_copied_records_total$S[1h])`, legendInstance + " copied records"},
+			{`increase(concord_journal_errors_total$S[1h])`, legendInstance + " errors"},
 		}},
 		{"Entries in the log", "", "none", []series{{`concord_log_kept_entries$S`, legendInstance}}},
 		{"Snapshot duration, 99th percentile", "", "s", []series{

@@ -15,6 +15,7 @@ const (
 	topicLog       = "Log and disk"
 	topicState     = "State and memory"
 	topicSnapshots = "Snapshots and backups"
+	topicHistory   = "History"
 	topicWatches   = "Watches"
 	topicLeases    = "Leases and TTLs"
 	topicAccess    = "Authentication and authorization"

@@ -18,7 +18,13 @@ type concordStore struct {
 	leader *concord.Node
 }
 
-func openConcord(dir string, members int) (store, error) {
+func openConcord(dir string, members int) (store, error) { return openConcordWith(dir, members) }
+
+func openConcordWithHistory(dir string, members int) (store, error) {
+	return openConcordWith(dir, members, concord.EnableHistory())
+}
+
+func openConcordWith(dir string, members int, more ...concord.Option) (store, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	peers := map[string]string{}
@@ -37,7 +43,7 @@ func openConcord(dir string, members int) (store, error) {
 	for i := range members {
 		go func() {
 			name := fmt.Sprintf("n%d", i)
-			opts := []concord.Option{concord.Name(name)}
+			opts := append([]concord.Option{concord.Name(name)}, more...)
 			if members > 1 {
 				opts = append(opts, concord.Peers(peers[name], peers), concord.PeerListener(listeners[i]))
 			}

@@ -43,9 +43,10 @@ type load struct {
 }
 
 var openers = map[string]func(dir string, members int) (store, error){
-	"concord":   openConcord,
-	"hashicorp": openHashicorp,
-	"etcd":      openEtcd,
+	"concord":         openConcord,
+	"concord-history": openConcordWithHistory,
+	"hashicorp":       openHashicorp,
+	"etcd":            openEtcd,
 }
 
 func main() {

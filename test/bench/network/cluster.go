@@ -93,6 +93,9 @@ func (s *settings) start(ctx context.Context, name string) (*servers, error) {
 		if s.members > 1 {
 			args = append(args, "--peers", strings.Join(concordPeers, ","))
 		}
+		if hasSuffix(name, withoutHistory) {
+			args = append(args, "--no-history")
+		}
 		if programOf(name) == "etcd" {
 			args = []string{"--name", member, "--data-dir", dir, "--log-level", "error", "--quota-backend-bytes", "8589934592",
 				"--listen-client-urls", c.endpoints[i], "--advertise-client-urls", c.endpoints[i],

@@ -20,11 +20,12 @@ import (
 // Suffixes of store names. A store name consists of the name of the program and a suffix that
 // selects a configuration, for example concord-tls or etcd-auth.
 const (
-	withTLS       = "tls"
-	withUser      = "auth"
-	withToken     = "token"
-	withTelemetry = "observed"
-	withOwnClient = "own"
+	withTLS        = "tls"
+	withUser       = "auth"
+	withToken      = "token"
+	withTelemetry  = "observed"
+	withoutHistory = "nohistory"
+	withOwnClient  = "own"
 )
 
 // programOf returns the program of a store.
