@@ -208,7 +208,7 @@ bench-history: build ## measure the cost of history for small and large puts and
 		-ops put -members $$members -clients 100 -conns 10 -rounds 20 -duration 2s || exit 1; done
 	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -stores concord,concord-nohistory -ops put -clients 10 -value 1048576 -keys 100
 	go -C test/bench run ./embedded -stores concord-history,concord
-	go test ./internal/journal -run '^$$' -bench . -benchtime 10x
+	go test ./internal/journal -run '^$$' -bench . -benchtime 10x -v
 
 bench-telemetry: NETWORK = -ops put,get
 bench-telemetry: build ## measure the cost of telemetry in 20 pairs of runs with and without it; takes 20 minutes on an idle machine
