@@ -164,6 +164,12 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 // Ready returns the reason why the member is not ready, such as the missing members of a quorum.
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
+	// /readyz rejects learners, as in etcd. A learner can remain one, and 'systemctl start' would never return.
+	if err != nil && strings.HasPrefix(err.Error(), "non_learner") {
+		ctx, cancel := context.WithTimeout(ctx, progressTimeout)
+		defer cancel()
+		err = m.node.Ready(ctx)
+	}
 	if err == nil {
 		return nil
 	}
