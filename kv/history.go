@@ -86,7 +86,7 @@ type HistoryStatus struct {
 	Header
 	HistorySettings
 	// Start and Started are the revision and the time at which history was enabled or the cluster was restored.
-	// The first record has the revision Start+1. Started is zero if history was enabled from the beginning.
+	// The first record has the revision Start+1. Started is zero while history is disabled.
 	Start   Revision
 	Started time.Time
 	// Oldest is the time of the oldest record of [SeriesMain] on this member, or zero if there is none.

@@ -238,9 +238,10 @@ func TestHistoryAfterRecoveryAndRestore(t *testing.T) {
 	t.Parallel()
 	ctx, dir, ok := t.Context(), t.TempDir(), succeeds[kv.PutResult](t)
 	n := open(t, dir, withHistory())
-	ok(n.Put(ctx, "a", "1"))
 	var saved bytes.Buffer
-	if err := errors.Join(n.Backup(ctx, &saved), n.Close(), os.RemoveAll(filepath.Join(dir, "history"))); err != nil {
+	err := n.Backup(ctx, &saved) // first, because it writes a snapshot, and the recovery must find the put in the log
+	ok(n.Put(ctx, "a", "1"))
+	if err := errors.Join(err, n.Close(), os.RemoveAll(filepath.Join(dir, "history"))); err != nil {
 		t.Fatal(err)
 	}
 	succeeds[backup.Recovered](t)(backup.Recover(dir, time.Now()))
@@ -252,7 +253,7 @@ func TestHistoryAfterRecoveryAndRestore(t *testing.T) {
 		n := open(t, dir)
 		ok(n.Put(ctx, "a", "2"))
 		page := historyOf(ctx, t, n, kv.HistoryQuery{})
-		if len(page.Records) != records || string(page.Records[0].Changes[0].Prev.Value) != "1" || len(page.Gaps) != 2-records ||
+		if len(page.Records) != records || string(page.Records[0].Changes[0].New.Value) != "2" || len(page.Gaps) != 2-records ||
 			records == 1 && page.Gaps[0].Reason != kv.GapDisabled {
 			t.Errorf("records %+v and gaps %v, want %d records", page.Records, page.Gaps, records)
 		}
