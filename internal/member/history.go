@@ -198,8 +198,9 @@ func (n *Node) raiseClusterLevel(ctx context.Context, level uint32) error {
 			old = append(old, fmt.Sprintf("%q", m.Name))
 		}
 	}
-	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "history needs feature level %d, but these members run an older program: %s: %w",
-		level, strings.Join(old, ", "), kv.ErrUnsupported), "upgrade these members or remove them; 'concord cluster members' lists the versions")
+	err := kv.Errorf(kv.FailedPrecondition, "history needs feature level %d, but these members run an older program: %s: %w",
+		level, strings.Join(old, ", "), kv.ErrUnsupported)
+	return kv.WithNextStep(err, "upgrade these members or remove them; 'concord cluster members' lists the versions")
 }
 
 func (h history) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, error) {

@@ -185,13 +185,15 @@ func ChangedHistory(s kv.HistorySettings, c *kv.HistoryChange) (kv.HistorySettin
 	s.Exclude = slices.Compact(slices.Sorted(slices.Values(append(kept, c.AddExclude...))))
 	switch {
 	case s.MaxAge < kv.MinHistoryAge || s.MaxAge > kv.MaxTTL:
-		return s, kv.Errorf(kv.InvalidArgument, "invalid maximum age of the history %v: must be %v to %v", s.MaxAge, kv.MinHistoryAge, kv.MaxTTL)
+		return s, kv.Errorf(kv.InvalidArgument, "invalid maximum age of the history %v: must be %v to %v",
+			s.MaxAge, kv.MinHistoryAge, kv.MaxTTL)
 	case s.MaxBytes < kv.MinHistoryBytes:
 		return s, kv.Errorf(kv.InvalidArgument, "invalid maximum size of the history, %d bytes: must be at least 1 MiB", s.MaxBytes)
 	case slices.ContainsFunc(c.AddExclude, invalid) || slices.ContainsFunc(c.RemoveExclude, invalid):
 		return s, kv.Errorf(kv.InvalidArgument, "invalid excluded prefix: it must have 1 to %d bytes", kv.MaxHistoryPrefix)
 	case max(len(s.Exclude), len(c.AddExclude), len(c.RemoveExclude)) > kv.MaxHistoryExcludes:
-		return s, kv.Errorf(kv.InvalidArgument, "too many excluded prefixes: at most %d are allowed; use shorter prefixes", kv.MaxHistoryExcludes)
+		return s, kv.Errorf(kv.InvalidArgument, "too many excluded prefixes: at most %d are allowed; use shorter prefixes",
+			kv.MaxHistoryExcludes)
 	}
 	return s, nil
 }
