@@ -1,7 +1,6 @@
 // The main paths of a user. CI runs this file.
 
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { click, confirm, dialog, logInWithToken, openPage, row, see, startCluster, typeInLine, visit } from './browser.js';
 import { eventually } from './cluster.js';
@@ -39,7 +38,7 @@ test('a user creates, finds, deletes and restores keys', async (t) => {
   await confirm(page, 'Delete keys');
   await see(page, 'No keys have this prefix');
   await click(page, 'Import');
-  await page.locator('[type=file]').setInputFiles({ name: 'app.jsonl', mimeType: 'text/plain', buffer: readFileSync(await download.path()) });
+  await page.locator('[type=file]').setInputFiles(await download.path());
   await see(page, '2 new keys');
   await confirm(page, 'Import keys');
   assert.equal((await cluster.get('app/live')).value, 'second');
