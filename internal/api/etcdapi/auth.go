@@ -56,7 +56,7 @@ func (s *authServer) change(
 	if s.caps.Auth == nil {
 		return nil, rpctypes.ErrGRPCNotCapable
 	}
-	if ctx, err = s.withCaller(ctx); err != nil {
+	if ctx, err = s.withCaller(withAuthor(ctx)); err != nil {
 		return nil, toStatus(err)
 	}
 	h, err := do(ctx, s.caps.Auth)

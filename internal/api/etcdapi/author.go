@@ -17,7 +17,7 @@ func withAuthor(ctx context.Context) context.Context {
 }
 
 // authorStore adds the author to the calls that can change keys. The other methods of the API receive it from
-// [API.authorize] or [API.withCaller].
+// [API.authorize] or [authServer.change]. Watches and lease renewals need none.
 type authorStore struct {
 	kv.Store
 	auth kv.AuthStore // can be nil

@@ -76,9 +76,9 @@ func OriginOf(ctx context.Context) gate.Origin {
 	return from
 }
 
-// withCaller adds the caller and the author of a gRPC call to its context; see [gate.Gate.Identify].
+// withCaller adds the caller of a gRPC call to its context; see [gate.Gate.Identify].
 func (a *API) withCaller(ctx context.Context) (context.Context, error) {
-	return a.gate.Identify(withAuthor(ctx), CredentialsOf(ctx))
+	return a.gate.Identify(ctx, CredentialsOf(ctx))
 }
 
 func (a *API) authorize(ctx context.Context, need right) (context.Context, error) {
