@@ -154,6 +154,9 @@ func (a *API) checkLeader(ctx context.Context) error {
 }
 
 func requiresLeader(ctx context.Context) bool {
+	if h := parsedHeaders(ctx); h != nil {
+		return h.requiresLeader
+	}
 	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }

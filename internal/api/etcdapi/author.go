@@ -12,6 +12,9 @@ import (
 // withAuthor adds the author of a gRPC call to its context. All calls on a stream of the
 // service KVStream have the headers of this stream.
 func withAuthor(ctx context.Context) context.Context {
+	if parsedHeaders(ctx) != nil {
+		return ctx
+	}
 	stated := wire.StatedAuthor(func(name string) []string { return metadata.ValueFromIncomingContext(ctx, name) })
 	return kv.WithAuthor(ctx, OriginOf(ctx).Author(stated))
 }

@@ -26,6 +26,25 @@ const GatewayNetwork = "bufconn"
 // ConnHeader contains the [gate.ConnID] of the client in calls from the JSON gateway.
 const ConnHeader = "x-concord-connection"
 
+// headers contains what the API needs from the headers and the connection of a call.
+type headers struct {
+	gate.Client
+	requiresLeader bool
+}
+
+type headersKey struct{}
+
+// WithParsedHeaders returns the context for the many calls of one stream, which then do not parse its headers again.
+func WithParsedHeaders(stream context.Context) context.Context {
+	return context.WithValue(withAuthor(stream), headersKey{}, &headers{ClientOf(stream), requiresLeader(stream)})
+}
+
+// parsedHeaders returns the value of [WithParsedHeaders], or nil.
+func parsedHeaders(ctx context.Context) *headers {
+	h, _ := ctx.Value(headersKey{}).(*headers)
+	return h
+}
+
 // ClientOf returns the sender of the gRPC call with the context ctx.
 func ClientOf(ctx context.Context) gate.Client {
 	return gate.Client{Credentials: CredentialsOf(ctx), Origin: OriginOf(ctx)}
@@ -34,6 +53,9 @@ func ClientOf(ctx context.Context) gate.Client {
 // CredentialsOf returns the token of a call or, without a token, its client certificate. It reads
 // the same metadata keys as etcd.
 func CredentialsOf(ctx context.Context) gate.Credentials {
+	if h := parsedHeaders(ctx); h != nil {
+		return h.Credentials
+	}
 	values := metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC)
 	if len(values) == 0 {
 		values = metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameSwagger)
@@ -55,6 +77,9 @@ func CredentialsOf(ctx context.Context) gate.Credentials {
 // OriginOf returns the origin of the gRPC call with the context ctx. For a call from the JSON
 // gateway, it is the origin of the HTTP request.
 func OriginOf(ctx context.Context) gate.Origin {
+	if h := parsedHeaders(ctx); h != nil {
+		return h.Origin
+	}
 	p, ok := peer.FromContext(ctx)
 	if !ok || p.Addr == nil {
 		return gate.Origin{}

@@ -70,7 +70,7 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 		return etcdapi.StatusOf(kv.ErrTooManyStreams)
 	}
 	defer l.streams.release(key)
-	return l.serveStream(name, serve, l.LimitQueues(stream), key)
+	return l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), key)
 }
 
 // ServeCalls serves a stream on which a client sends unary calls. Such a stream does not count
@@ -84,7 +84,8 @@ func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(re
 		return err
 	}
 	stream = l.LimitQueues(stream)
-	return l.serveStream(name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, 0)
+	ctx := etcdapi.WithParsedHeaders(stream.Context())
+	return l.serveStream(ctx, name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, 0)
 }
 
 // endsWithContext lists the gRPC methods whose handler returns when the context of the stream ends.
@@ -101,8 +102,10 @@ var endsWithContext = map[string]bool{
 }
 
 // serveStream runs the handler of a stream, and cancels it if the client stops reading responses.
-func (l *Limits) serveStream(name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream, key uint64) error {
-	ctx, cancel := context.WithCancelCause(stream.Context())
+func (l *Limits) serveStream(
+	ctx context.Context, name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream, key uint64,
+) error {
+	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	s := &limitedStream{ServerStream: stream, ctx: ctx, limits: l, key: key}
 	s.pendingWrite.abort = func() { cancel(kv.ErrSlowReader) }
