@@ -17,7 +17,7 @@ func TestNodeMethods(t *testing.T) {
 		AccessTokens AddMember AddRole AddToken AddUser Admin Alarms Auth AuthRole AuthRoles AuthStatus Authorize
 		Autopilot Backup Bootstrap Can Capabilities ChangeReadRules CheckPassword Close Compact Conditions CreateToken
 		DNSAddr Delete DeleteRole DeleteUser DisableAuth Done Downgrade EnableAuth EnsureRootToken Err Feed Figures
-		Follow Get Grant GrantPermission GrantRole Identity Image KeepAlive Leases Leave Listen Members MemoryUsage
+		Follow Get Grant GrantPermission GrantRole History Identity Image KeepAlive Leases Leave Listen Members MemoryUsage
 		MoveLeader Name Overview PeerScheme PromoteMember Put Range ReadRules Ready RemoveMember Responds Revoke
 		RevokeAccessToken RevokePermission RevokeRole RevokeToken SetAlarm SetAutopilot SetDowngrade SetPassword
 		SetSettings Settings Status Subscribe TellLimit TellServed TimeToLive TokenCaller Txn UpdateMember User Users

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"strconv"
 
 	"github.com/concord-kv/concord/internal/api/wire"
 )
@@ -42,7 +43,10 @@ type (
 // ClusterStatus returns the health, the lag and the load of all members. The member that receives the request
 // waits at most one second for the others, and needs no majority.
 func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
-	return send(ctx, c, &wire.GetStatus, wire.None{})
+	status, err := send(ctx, c, &wire.GetStatus, wire.None{})
+	cluster, _ := strconv.ParseUint(status.Cluster, 16, 64) // 0 after an error
+	c.members.observe(cluster)
+	return status, err
 }
 
 // MemberLevel returns the highest feature level that the programs of all members support; see [kv.Member.Level].

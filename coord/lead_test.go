@@ -83,6 +83,13 @@ func TestRegister(t *testing.T) {
 		if again, err := s.Get(ctx, "services/web", kv.Strong); err != nil || string(again.Value) != "10.0.0.1" || again.Lease == k.Lease {
 			t.Errorf("key after the loss of its lease: %+v, error %v", again, err)
 		}
+		if _, err := s.Delete(ctx, "services/web"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if again, err := s.Get(ctx, "services/web", kv.Strong); err != nil || again.Lease == 0 {
+			t.Errorf("key after its deletion: %+v, error %v", again, err)
+		}
 		cancel()
 		if err := <-done; err != nil {
 			t.Errorf("Register returned %v", err)

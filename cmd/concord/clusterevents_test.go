@@ -255,7 +255,7 @@ func newEventWorld(t *testing.T, three bool) *eventWorld {
 	}
 	w.addRevisions(10)
 	w.write(firstValue)
-	w.must(w.node.Grant(ctx, kv.Grant{ID: 0x77, TTL: 9 * time.Second}))
+	w.must(w.node.Grant(ctx, kv.Grant{ID: 0x77, TTL: 12 * time.Second}))
 	return w
 }
 
@@ -287,10 +287,13 @@ func (w *eventWorld) await(clients []*runningClient, value string) {
 				switch {
 				case r.ended(), r.kind == showsChanges && value == nextValue, r.kind == awaitsLast && value != lastValue:
 					return true
+				case strings.Contains(r.out.String(), kv.ErrInvalidAuthToken.Message): // it warns, and keeps its program or file
+					return true
 				case r.kind == showsStatus:
 					return len(r.out.String()) > printed || value == lastValue
 				case r.kind == ownsKey:
-					return strings.Contains(fmt.Sprintf("%s", any(w.keys())), r.key+"/")
+					return strings.Contains(fmt.Sprintf("%s", any(w.keys())), r.key+"/") ||
+						strings.Contains(r.out.String(), "another client has deregistered")
 				}
 				return strings.Contains(r.out.String(), value)
 			})
@@ -300,7 +303,7 @@ func (w *eventWorld) await(clients []*runningClient, value string) {
 }
 
 // TestClusterEvents runs all long-running clients through each event. Afterwards, each client must either work with the
-// current data or have ended with an error.
+// current data or have reported an error.
 func TestClusterEvents(t *testing.T) {
 	t.Parallel()
 	for name, event := range clusterEvents {

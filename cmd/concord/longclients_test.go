@@ -9,6 +9,7 @@ import (
 	"go/token"
 	"io"
 	"iter"
+	"log/slog"
 	"net/http"
 	"os"
 	"os/exec"
@@ -92,7 +93,7 @@ var longClients = []longClient{
 	{name: "service watch", args: "service watch web"},
 	{name: "lock", kind: ownsKey, args: "lock NAME --ttl 1h"},
 	{name: "elect", kind: ownsKey, args: "elect NAME --ttl 1h"},
-	{name: "service run", kind: ownsKey, args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 -- sh SCRIPT"},
+	{name: "service run", kind: ownsKey, args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 --ttl 3s -- sh SCRIPT"},
 	{name: "lease keep-alive", kind: showsStatus, args: "lease keep-alive 77"},
 	{name: "top", kind: showsStatus, args: "top --interval 300ms -o json"},
 	{name: "GET /v1/watch", args: "/v1/watch?key=app/k&initial"},
@@ -150,8 +151,9 @@ var longClients = []longClient{
 			return err
 		},
 	},
-	{name: "service.Register", kind: ownsKey, run: func(ctx context.Context, c *client.Client, name string, _ io.Writer) error {
-		r, err := service.Register(ctx, c, service.Instance{Service: name, Address: "127.0.0.1", Port: 1})
+	{name: "service.Register", kind: ownsKey, run: func(ctx context.Context, c *client.Client, name string, out io.Writer) error {
+		r, err := service.Register(ctx, c, service.Instance{Service: name, Address: "127.0.0.1", Port: 1},
+			service.TTL(3*time.Second), service.Logger(slog.New(slog.NewTextHandler(out, nil))))
 		if err != nil {
 			return err
 		}
@@ -263,7 +265,6 @@ func TestLongClientsAreComplete(t *testing.T) {
 	}
 	root := cli.NewRootCommand(cmdutil.Streams{})
 	for _, name := range clientCommands(root) {
-
 		cmd, _, _ := root.Find(strings.Fields(name))
 		if tested := slices.Contains(long, name); tested != cmdutil.IsLongRunning(cmd) || !tested && !isShort(name, shortCommands) {
 			t.Errorf("add the command %q to shortCommands, or to longClients and to longRunning in package cmdutil", name)

@@ -12,7 +12,7 @@ import (
 // the first, a command would ignore data that the user has named: 'concord apply --prune' would even
 // delete them. For all other flags the last value is used, so that an alias can set defaults.
 var selectingFlags = []string{
-	"key", "author", "prefix", "to", "where", "until", "with-lock",
+	"key", "author", "prefix", "to", "compare", "where", "until", "with-lock",
 	"file", "files", "dir", "data-dir", "config", "join-file", "secret-file", "root-token-file", "token-file",
 	"tls-ca", "tls-cert", "tls-key", "tls-client-ca", "peer-tls-ca", "peer-tls-cert", "peer-tls-key",
 	"cluster-id", "s3-ca", "s3-credentials",
