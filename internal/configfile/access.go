@@ -10,10 +10,17 @@ import (
 type Access struct {
 	Mode     *fs.FileMode
 	UID, GID *int
+	// aclOf is the path of a file whose access control list is copied.
+	aclOf string
 }
 
 // set changes an open file. It needs no permission for a property that the file already has.
 func (a Access) set(f *os.File) error {
+	if a.aclOf != "" { // first, because it changes the mode
+		if err := copyACL(a.aclOf, f); err != nil {
+			return fmt.Errorf("copy the access control list: %w", err)
+		}
+	}
 	info, err := f.Stat()
 	if err != nil {
 		return err

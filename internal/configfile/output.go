@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 )
 
 // Output is a single file that is replaced atomically.
@@ -70,6 +71,7 @@ func (o Output) Replace(data []byte, accept func(path string) error) (changed bo
 		}
 		kept := accessOf(old)
 		access = Access{Mode: cmp.Or(access.Mode, kept.Mode), UID: cmp.Or(access.UID, kept.UID), GID: cmp.Or(access.GID, kept.GID)}
+		access.aclOf = path
 	}
 	if access.Mode != nil {
 		mode = 0o600 // until the file has its owner
@@ -81,6 +83,9 @@ func (o Output) Replace(data []byte, accept func(path string) error) (changed bo
 		}
 		return accept(f.Name())
 	})
+	if errors.Is(err, syscall.EBUSY) {
+		err = fmt.Errorf("%w: a mount point cannot be replaced; mount the directory of the file instead", syscall.EBUSY)
+	}
 	return err == nil, err
 }
 

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package configfile
+
+import "os"
+
+func copyACL(string, *os.File) error { return nil }
