@@ -21,6 +21,8 @@ type Entry struct {
 	Value []byte
 	// Source is the position of the entry in the input, for error messages: a path, or a line number.
 	Source string
+	// Null is true if the file contains null or no value. Value is then empty.
+	Null bool
 }
 
 // Format is the format of a configuration in a single file.

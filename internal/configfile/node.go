@@ -93,7 +93,7 @@ func (n *node) flatten(path []byte, out *collector) error {
 	case n.swallowed != 0:
 		out.warnOfSyntax(n.line, string(path), n.swallowed)
 	}
-	return out.add(Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line)})
+	return out.add(Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line), Null: n.null})
 }
 
 func (n *node) writeJSON(b *strings.Builder) error {

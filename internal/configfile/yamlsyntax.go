@@ -145,6 +145,9 @@ func yamlError(text string, err error) error {
 	if strings.HasPrefix(message, "unknown anchor") {
 		message += "; write a text that starts with * in quotes"
 	}
+	if strings.HasSuffix(message, "cannot start any token") {
+		message += "; write a text that starts with @, % or ` in quotes"
+	}
 	return fmt.Errorf("line %d: %s", number, message)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/concord-kv/concord/kv"
@@ -26,10 +27,23 @@ func (e *execution) readPath(path string, read func(context.Context, string) ([]
 	keys, err := read(e.ctx, path)
 	if short, ok := strings.CutPrefix(path, "/"); ok && len(keys) == 0 && (err == nil || denied(err)) {
 		if other, otherErr := read(e.ctx, short); !denied(otherErr) {
-			return other, short, otherErr
+			keys, path, err = other, short, otherErr
 		}
 	}
+	if len(keys) == 0 && err == nil {
+		e.template.warnOfDatacenter(strings.TrimSuffix(path, "/"))
+	}
 	return keys, path, err
+}
+
+// datacenter matches the end of a path with which consul-template selects a datacenter.
+var datacenter = regexp.MustCompile(`@[\w-]+$`)
+
+func (t *Template) warnOfDatacenter(path string) {
+	if suffix := datacenter.FindString(path); suffix != "" && t.Warn != nil && !t.warned {
+		t.warned = true
+		t.Warn(fmt.Sprintf("%q has no keys, and %s is a part of the name; if it means a datacenter of Consul, remove it", path, suffix))
+	}
 }
 
 func (e *execution) value(path string) (value string, exists bool, err error) {

@@ -31,6 +31,10 @@ var errLargeOutput = fmt.Errorf("the output has more than %d MiB", maxOutputByte
 
 // Template is a parsed template. It is not safe for concurrent use.
 type Template struct {
+	// Warn, if not nil, receives at most one warning about a name that consul-template reads differently.
+	Warn   func(text string)
+	warned bool
+
 	parsed *template.Template
 	hosts  hostCache
 

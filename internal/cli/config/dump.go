@@ -101,8 +101,7 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		for i := range res.KVs {
 			k := &res.KVs[i]
 			if len(k.Key) == len(r.Prefix) {
-				return cmdutil.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", cmdutil.Printable(k.Key)),
-					"Use a shorter --prefix, or the format jsonl.")
+				return namelessError(k)
 			}
 			if k.Lease != 0 || k.Expires != 0 {
 				temporary++
@@ -133,6 +132,15 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 	}
 	fmt.Fprintf(printer.Err, "OK, %d files in %s, revision %d\n", len(entries), dir, r.Revision)
 	return nil
+}
+
+// namelessError returns the error for a key that is equal to the prefix.
+func namelessError(k *kv.KeyValue) error {
+	hint := "Use a shorter --prefix, or the format jsonl."
+	if len(k.Value) == 0 && bytes.HasSuffix(k.Key, []byte("/")) {
+		hint += " If the key is only a folder of Consul, delete it; the keys below it remain: concord del " + cmdutil.ShellQuote(string(k.Key))
+	}
+	return cmdutil.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", cmdutil.Printable(k.Key)), hint)
 }
 
 func lossError(err error) error {

@@ -46,48 +46,55 @@ func (in *inputs) check() error {
 
 // read returns the merged entries of all inputs. An input without values is an error: it is often the result of
 // a failed command, and --prune would delete its keys.
-func (in *inputs) read(std cmdutil.Streams) (merged []configfile.Entry, _ error) {
+func (in *inputs) read(std cmdutil.Streams) ([]configfile.Entry, error) {
 	if err := in.check(); err != nil {
 		return nil, err
 	}
+	var all []configfile.Layer
 	matched := map[string]bool{}
 	for _, path := range in.files {
 		documents, err := in.readDocuments(std, path)
 		if err == nil {
-			documents, err = in.selectDocuments(path, documents, matched)
+			documents, err = in.selectDocuments(std, path, documents, matched)
 		}
 		if err != nil {
 			return nil, err
 		}
-		all, values := [][]configfile.Entry{merged}, 0
+		values := 0
 		for _, d := range documents {
 			for _, warning := range d.Warnings {
 				fmt.Fprintf(std.Err, "warning: %s: %s\n", path, warning)
 			}
-			all, values = append(all, d.Entries), values+len(d.Entries)
+			all, values = append(all, configfile.Layer{Name: path, Entries: d.Entries}), values+len(d.Entries)
 		}
 		if values == 0 {
 			return nil, cmdutil.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
 				"Check the path. 'concord del --prefix' deletes all keys with a prefix.")
 		}
-		merged = configfile.Merge(all...)
 	}
 	for _, d := range in.documents {
 		if !matched[d] {
 			return nil, cmdutil.Usagef("--document %s selects no document; nothing was done", cmdutil.ShellQuote(d))
 		}
 	}
+	merged, warnings := configfile.Merge(all...)
+	for _, warning := range warnings {
+		fmt.Fprintf(std.Err, "warning: %s\n", warning)
+	}
 	return merged, nil
 }
 
 // selectDocuments returns the only document of a file, or those that --document selects. It adds the
 // values of --document that select one to matched.
-func (in *inputs) selectDocuments(path string, all []configfile.Document, matched map[string]bool) ([]configfile.Document, error) {
+func (in *inputs) selectDocuments(
+	std cmdutil.Streams, path string, all []configfile.Document, matched map[string]bool,
+) ([]configfile.Document, error) {
 	var selected []configfile.Document
 	for _, d := range in.documents {
 		found := configfile.Selector(d).Select(all)
 		matched[d], selected = matched[d] || len(found) > 0, append(selected, found...)
 	}
+	in.warnOfSelection(std, path, all, selected)
 	if len(all) < 2 {
 		return all, nil
 	}
@@ -101,6 +108,30 @@ func (in *inputs) selectDocuments(path string, all []configfile.Document, matche
 	return nil, cmdutil.Usage(
 		fmt.Errorf("%s has %d documents, which start in the lines %s, and none is selected", path, len(all), strings.Join(lines, ", ")),
 		"Select documents with --document NUMBER or --document NAME=VALUE, for example --document 1. Nothing was written.")
+}
+
+// warnOfSelection warns of documents that Spring would treat differently: the only document of a file if it is for
+// another profile, and a document with an expression such as "prod | qa".
+func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selected []configfile.Document) {
+	used := map[int]bool{} // by line
+	for _, d := range selected {
+		used[d.Line] = true
+	}
+	for _, d := range all {
+		var named []configfile.Entry
+		matches := false
+		for _, s := range in.documents {
+			named, matches = append(named, configfile.Selector(s).Named(d)...), matches || configfile.Selector(s).Matches(d)
+		}
+		switch i := slices.IndexFunc(named, func(e configfile.Entry) bool { return strings.ContainsAny(string(e.Value), "!&|") }); {
+		case len(all) == 1 && len(named) > 0 && !matches:
+			fmt.Fprintf(std.Err, "warning: %s: %s: this document is used although it contains %q, because the file has no other\n",
+				path, named[0].Source, named[0].Value)
+		case i >= 0 && !used[d.Line]:
+			fmt.Fprintf(std.Err, "warning: %s: %s: this document is not used: --document does not evaluate %q; to use it, specify its number\n",
+				path, named[i].Source, named[i].Value)
+		}
+	}
 }
 
 func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.Document, error) {

@@ -130,6 +130,9 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		if r.entries, _, err = r.read(ctx); err != nil {
 			return err
 		}
+		for _, prefix := range r.emptyPrefixes {
+			fmt.Fprintf(env.Err, "note: no keys start with %s\n", cmdutil.Printable([]byte(prefix)))
+		}
 		if o.files != "" {
 			release, err := r.dir.Claim(fmt.Sprintf("%q", o.prefixes.GetSlice()))
 			if errors.Is(err, configfile.ErrNotEmpty) || errors.Is(err, configfile.ErrInUse) {
@@ -159,6 +162,8 @@ type runner struct {
 
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
+	// emptyPrefixes had no keys at the last read.
+	emptyPrefixes []string
 }
 
 // errRestart is the cancellation cause when 'concord run' restarts the user's program.

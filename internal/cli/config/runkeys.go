@@ -20,10 +20,14 @@ func (e *readError) Unwrap() error { return e.error }
 // is its complete key. A prefix can be empty, but not all of them.
 func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, _ error) {
 	err := r.keys.Read(ctx, func(s *follow.Snapshot) error {
+		r.emptyPrefixes = nil
 		for _, prefix := range r.prefixes {
 			keys, err := s.Prefix(ctx, prefix)
 			if err != nil {
 				return &readError{err}
+			}
+			if len(keys) == 0 {
+				r.emptyPrefixes = append(r.emptyPrefixes, prefix)
 			}
 			own := map[string]bool{}
 			var layer []configfile.Entry

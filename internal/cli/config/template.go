@@ -130,6 +130,7 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	if r.template, err = render.Parse(source, data); err != nil {
 		return nil, cmdutil.Usage(err, "Correct the template. docs/CONFIGURATION.md lists the functions.")
 	}
+	r.template.Warn = func(text string) { fmt.Fprintf(env.Err, "warning: %s\n", text) }
 	return r, nil
 }
 
