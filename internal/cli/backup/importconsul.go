@@ -50,6 +50,7 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckWritePrefix(cmd.Flags(), opts.prefix); err != nil {
 			return err
 		}
+		opts.prefix = strings.TrimPrefix(opts.prefix, "/") // as the program consul does
 		source, err := readConsul(ctx, args[0], opts.prefix)
 		if err != nil {
 			return err
