@@ -6,6 +6,18 @@ import { Store } from './store.js';
 /** Is true after a response with the status 401, until the next login. */
 export const loginNeeded = new Store(false);
 
+/** The milliseconds by which the clock of the member is ahead of the clock of the browser. */
+let clockOffset = 0;
+
+/** Is like Date.now, for comparisons with the times that a member reports. */
+export const memberTime = () => Date.now() + clockOffset;
+
+/** @param {Response} response */
+function compareClocks(response) {
+  const offset = Date.parse(response.headers.get('Date') ?? '') - Date.now();
+  if (!isNaN(offset)) clockOffset = Math.abs(offset) > 5000 ? offset : 0; // the header has whole seconds, and arrives with a delay
+}
+
 export class ApiError extends Error {
   /** @param {number} status 0 means that no response has arrived. @param {{message: string, next?: string, reason?: string}} body */
   constructor(status, { message, next = '', reason = '' }) {
@@ -50,6 +62,7 @@ export async function send(method, path, { params, json, body, headers, signal }
   } catch {
     throw noResponse(method);
   }
+  compareClocks(response);
   if (response.ok) return response;
   if (response.status === 401 && path !== 'login' && !loginNeeded.value) loginNeeded.set(true);
   throw await errorOf(response);

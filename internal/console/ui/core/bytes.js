@@ -34,10 +34,10 @@ export const hex = (character, digits = 2) => (character.codePointAt(0) ?? 0).to
 /** Characters that are invisible, or that change the order of the text around them. */
 export const invisible = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 
-/** Returns a key for display, with escapes for invalid bytes and invisible characters. @param {Bytes} bytes */
+/** Returns a key for display, with escapes for invalid bytes, invisible characters and outer spaces. @param {Bytes} bytes */
 export function show(bytes) {
   const text = toText(bytes) ?? bytes.replace(/[\x80-\xff]/g, (c) => `\\x${hex(c)}`);
-  return text.replace(invisible, (c) => (c < '\x80' ? `\\x${hex(c)}` : `\\u{${hex(c)}}`));
+  return text.replace(invisible, (c) => (c < '\x80' ? `\\x${hex(c)}` : `\\u{${hex(c)}}`)).replace(/^ | $/g, '\\x20');
 }
 
 /**

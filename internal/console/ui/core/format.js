@@ -31,6 +31,9 @@ export const ago = (ms) => (ms < 1000 ? 'just now' : `${duration(ms)} ago`);
 /** Returns the local date and time, as in 2026-01-31 12:00:00. @param {Date} date */
 export const dateTime = (date) => new Date(+date - date.getTimezoneOffset() * 60000).toISOString().slice(0, 19).replace('T', ' ');
 
+/** Returns a text such as 2026-01-31 12:00–13:00. @param {Date} start */
+export const hourFrom = (start) => `${dateTime(start).slice(0, 16)}–${dateTime(new Date(+start + 3600_000)).slice(11, 16)}`;
+
 /** Is like dateTime, with the time zone. @param {Date} date */
 export function zonedTime(date) {
   const zone = new Intl.DateTimeFormat('en', { timeZoneName: 'short' }).formatToParts(date).find((part) => part.type === 'timeZoneName');

@@ -41,7 +41,8 @@ export async function refreshCluster() {
 export async function followCluster() {
   for (;;) {
     await refreshCluster();
-    await sleep(loginNeeded.value ? 5 * pollMillis : pollMillis);
+    await sleep(pollMillis);
+    for (let i = 0; i < 4 && loginNeeded.value; i++) await sleep(pollMillis); // less often until a login
     await untilVisible();
   }
 }

@@ -1,7 +1,7 @@
 // Messages and states that all views show in the same way.
 
 import { html } from '../lib/preact.js';
-import { ApiError } from '../core/api.js';
+import { ApiError, memberTime } from '../core/api.js';
 import { ago, sentence, zonedTime } from '../core/format.js';
 import { Store, useStore } from '../core/store.js';
 import { Icon } from './icon.js';
@@ -35,7 +35,7 @@ export const State = ({ tone, children }) => html`<span class="state"><span clas
 
 /** @param {{time: string}} props A time in the format of RFC 3339. */
 export const Since = ({ time }) =>
-  html`<time datetime=${time} title=${zonedTime(new Date(time))}>${ago(Date.now() - Date.parse(time))}</time>`;
+  html`<time datetime=${time} title=${zonedTime(new Date(time))}>${ago(memberTime() - Date.parse(time))}</time>`;
 
 /** Explains why a view has no content, and the first step. @param {{icon: string, title: string, children: Children}} props */
 export const Empty = ({ icon, title, children }) => html`

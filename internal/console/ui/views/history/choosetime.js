@@ -1,4 +1,5 @@
 import { html, useState } from '../../lib/preact.js';
+import { memberTime } from '../../core/api.js';
 import { dateTime, zonedTime } from '../../core/format.js';
 import { Confirm, Field } from '../../parts/dialog.js';
 
@@ -6,7 +7,7 @@ import { Confirm, Field } from '../../parts/dialog.js';
 const presets = [['1 min', 1], ['5 min', 5], ['1 h', 60], ['1 day', 1440], ['7 days', 10080]];
 
 /** Returns the value of an input of the type datetime-local. @param {number} minutes */
-const minutesAgo = (minutes) => dateTime(new Date(Date.now() - minutes * 60_000)).replace(' ', 'T');
+const minutesAgo = (minutes) => dateTime(new Date(memberTime() - minutes * 60_000)).replace(' ', 'T');
 
 /** Asks for a past time. @param {{title: string, verb: string, choose: (time: string) => Promise<void>, onClose: () => void}} props */
 export function ChooseTime({ title, verb, choose, onClose }) {

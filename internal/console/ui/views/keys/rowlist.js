@@ -24,7 +24,8 @@ function RowContent({ row: { kind, label, item }, unsaved }) {
     <${Icon} name=${kind === 'folder' ? 'folder' : 'file'} />
     <span class="grow cut" title=${label}>${label}</span>
     ${unsaved && html`<span class="dot warn" role="img" aria-label="unsaved"></span>`}
-    ${item?.count !== undefined && html`<span class="row-count">${number(item.count)}<span class="unseen"> keys</span></span>`}
+    ${item?.count !== undefined && html`
+      <span class="row-count">${number(item.count)}<span class="unseen"> ${item.count === 1 ? 'key' : 'keys'}</span></span>`}
     <span class="row-size">${item?.value_bytes !== undefined && size(item.value_bytes)}</span>`;
 }
 

@@ -1,18 +1,19 @@
 // The keys: a tree or search results on the left, and a key or prefix on the right.
 
-import { html } from '../../lib/preact.js';
+import { html, useEffect } from '../../lib/preact.js';
 import { get } from '../../core/api.js';
 import { show } from '../../core/bytes.js';
 import { concord, curl } from '../../core/commands.js';
 import { zonedTime } from '../../core/format.js';
 import { useStream } from '../../core/live.js';
+import { useQuery } from '../../core/query.js';
 import { mayChange, mayChangeSomething, prefixScope, readableScopes } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
 import { useStore } from '../../core/store.js';
 import { useDialog } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
 import { Page } from '../../parts/layout.js';
-import { Empty, Notice } from '../../parts/notices.js';
+import { Empty, Loaded, Notice } from '../../parts/notices.js';
 import { ChooseTime } from '../history/choosetime.js';
 import { historyGap } from './data.js';
 import { drafts } from './drafts.js';
@@ -61,8 +62,20 @@ function Unsaved({ open }) {
     <//>`;
 }
 
+/** Adds the revision to an address that has only a time. @param {Props} props */
+function FindRevision({ params }) {
+  const query = useQuery((signal) => get('revision', { at: params.at }, signal), [params.at]);
+  useEffect(() => {
+    if (query.data) location.replace(link('keys', { ...params, rev: query.data.revision }));
+  }, [query.data]);
+  return html`<div class="page-body"><${Loaded} query=${query}>${() => null}<//></div>`;
+}
+
 /** @param {Props} props */
-export function View({ params }) {
+export const View = ({ params }) => html`<${params.at && !params.rev ? FindRevision : Keys} params=${params} />`;
+
+/** @param {Props} props */
+function Keys({ params }) {
   const { key, rev } = params;
   const roots = readableScopes();
   const prefix = params.prefix ?? params.within ?? roots.find((scope) => scope.prefix)?.name;

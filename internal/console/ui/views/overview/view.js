@@ -18,7 +18,9 @@ import { ClearAlarm, labelOf, Members } from './members.js';
 function Verdict({ cluster }) {
   const error = useStore(outage);
   const { tone, word } = verdict(cluster, error);
-  const { summary, next, notes } = cluster.health;
+  const { summary, next, notes, serving, voters, voters_up: up } = cluster.health;
+  // Each note has its own next step, which is more urgent than the advice to add voters.
+  const secondary = serving && up === voters && notes.length > 0;
   return html`
     <div class="verdict ${tone}" role="status">
       <span class="verdict-icon"><${Icon} name=${tone} /></span>
@@ -26,7 +28,7 @@ function Verdict({ cluster }) {
         <h2>${word}</h2>
         <p>${error ? `Last status: ${summary}` : sentence(summary)}</p>
         ${notes.map((note) => html`<p><${Advice} text=${note} /></p>`)}
-        ${next && html`<p class="next"><strong>Next step</strong> <${Advice} text=${next} /></p>`}
+        ${next && !secondary && html`<p class="next"><strong>Next step</strong> <${Advice} text=${next} /></p>`}
       </div>
     </div>`;
 }

@@ -4,7 +4,7 @@ import { html, useState } from '../../lib/preact.js';
 import { call, get } from '../../core/api.js';
 import { toBytes } from '../../core/bytes.js';
 import { concord, curl } from '../../core/commands.js';
-import { ago, count, dateTime, duration } from '../../core/format.js';
+import { ago, count, duration, hourFrom } from '../../core/format.js';
 import { useQuery } from '../../core/query.js';
 import { isRoot } from '../../core/rights.js';
 import { self } from '../../core/session.js';
@@ -99,7 +99,7 @@ export function Tokens() {
     { name: 'Permits', cell: (t) => html`<div><${Roles} roles=${t.roles} /><${Permissions} permissions=${t.permissions} /></div>` },
     { name: 'Created', cell: (t) => ago(t.age_ms) },
     { name: 'Expires', cell: (t) => (t.left_ms === null ? 'Never' : `in ${duration(t.left_ms)}`) },
-    { name: 'Last use here', cell: (t) => (t.last_used ? dateTime(new Date(t.last_used)).slice(0, 16) : '–') },
+    { name: 'Last use here', cell: (t) => (t.last_used ? hourFrom(new Date(t.last_used)) : '–') },
     {
       name: '',
       cell: (token) => (isRoot() || !token.roles.includes('root')) && html`

@@ -1,0 +1,84 @@
+// Times, states and names that could mislead the user. 'make console' runs this file.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { click, confirm, logInWithToken, openPage, row, see, startCluster, visit } from './browser.js';
+import { eventually } from './cluster.js';
+
+const hour = 3600_000;
+
+test('the status is polled at the usual rate after a login', async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.enableAuth();
+  const page = await openPage(t, cluster.url);
+  await page.clock.install();
+  await page.clock.pauseAt(Date.now() + hour);
+  await page.reload();
+  await logInWithToken(page, cluster.token);
+  await see(page, 'Healthy');
+  await cluster.members[0].kill();
+  await page.clock.runFor(2500);
+  await see(page, 'The page shows old data');
+});
+
+test('ages and past times follow the clock of the member', async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.put('a', '1');
+  const page = await openPage(t, cluster.url);
+  await page.clock.install({ time: Date.now() + 3 * hour });
+  await page.reload();
+  await visit(page, '#/history');
+  assert.doesNotMatch(await page.locator('time').first().textContent(), /h ago/);
+  await visit(page, '#/keys');
+  await click(page, 'Past time');
+  const offered = await page.getByRole('dialog').locator('input').evaluate((input) => +new Date(input.value));
+  assert.ok(offered < Date.now() && offered > Date.now() - hour, new Date(offered).toISOString());
+});
+
+test('an address with a time and no revision shows the past', async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.put('a', 'earlier');
+  const page = await openPage(t, cluster.url);
+  await see(page, 'Healthy');
+  const at = new Date().toISOString();
+  await eventually(() => cluster.api('GET', `revision?at=${at}`));
+  await cluster.put('a', 'later');
+  await visit(page, `#/keys?key=a&at=${at}`);
+  assert.match(await page.locator('.cm-content').textContent(), /earlier/);
+  await visit(page, '#/keys?key=a&at=2001-01-01T00:00:00Z');
+  await page.getByRole('alert').waitFor();
+});
+
+test('an alarm replaces the advice to add voters, until the user clears it', async (t) => {
+  const cluster = await startCluster(t);
+  const memberID = String(BigInt(`0x${(await cluster.api('GET', 'cluster/status')).asked}`));
+  const body = JSON.stringify({ action: 'ACTIVATE', memberID, alarm: 'NOSPACE' });
+  assert.ok((await fetch(`${cluster.url}/v3/maintenance/alarm`, { method: 'POST', body })).ok);
+  const page = await openPage(t, cluster.url);
+  await see(page, 'has the alarm');
+  assert.equal(await page.getByText('more voters').count(), 0);
+  await click(page, 'Clear alarm');
+  await confirm(page, 'Clear alarm');
+  await see(page, 'more voters');
+});
+
+test('the console names missing permissions, outer spaces, single keys and the hour of last use', async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.put('app/a ', '1');
+  await cluster.enableAuth();
+  const page = await openPage(t, `${cluster.url}/ui/#/permissions`, { timezoneId: 'UTC' });
+  await logInWithToken(page, cluster.token);
+  await see(page, /\d\d:00–\d\d:00/);
+  await visit(page, '#/keys?prefix=app/');
+  await row(page, 'a\\x20').waitFor();
+  assert.equal(await row(page, 'app/').locator('.row-count').textContent(), '1 key');
+
+  const { secret } = await cluster.api('POST', 'auth/tokens', { name: 'operator', roles: ['concord:cluster'] });
+  const restricted = await openPage(t, `${cluster.url}/ui/#/services`);
+  await logInWithToken(restricted, secret);
+  for (const view of ['services', 'locks', 'history']) {
+    await visit(restricted, `#/${view}`);
+    await restricted.getByRole('heading', { level: 1, name: view }).waitFor();
+    await see(restricted, 'Your permissions hide');
+  }
+});
