@@ -83,7 +83,7 @@ func must[T any](v T, err error) func(testing.TB) T {
 func TestEveryMetricChanges(t *testing.T) {
 	l := &metricsWatcher{T: t, nonZero: map[string]bool{}}
 	// One after the other, because each server has its own metrics.
-	for _, step := range []func(*metricsWatcher){replication, requests, users, disks, memory, searching, certificates, invalidMessages} {
+	for _, step := range []func(*metricsWatcher){replication, requests, users, disks, memory, searching, certificates, invalidMessages, brokenDirectories} {
 		step(l)
 		l.scrapeAll()
 		l.bases = nil
@@ -97,7 +97,7 @@ func TestEveryMetricChanges(t *testing.T) {
 
 // replication restarts and partitions a cluster of three members.
 func replication(l *metricsWatcher) {
-	c := concordtest.Start(l.T, 3, concord.SnapshotEvery(256<<10))
+	c := concordtest.Start(l.T, 3, concord.SnapshotEvery(256<<10), concord.EnableHistory())
 	for i := range 3 {
 		l.serve(c.Node(i), server.Config{Etcd: server.EtcdConfig{Quota: 1 << 40}})
 	}
@@ -116,6 +116,7 @@ func replication(l *metricsWatcher) {
 	c.Restart(down)
 	l.serve(c.Node(down), server.Config{})
 	c.WaitReady()
+	l.waitFor("concord_journal_copied_records_total")
 	// During the partition, writes on one side wait and then fail.
 	c.Partition([]int{lead})
 	short, cancel := context.WithTimeout(ctx, 2*time.Second)

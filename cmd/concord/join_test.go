@@ -84,13 +84,20 @@ func TestJoinedCluster(t *testing.T) {
 	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
 	s.run(4, "already restored.*without --restore", "", n1.initArgs("--restore", "monday.backup")...)
 
-	// A copy has new keys, so a profile of the original rejects it.
+	checkRestoredCopy(s)
+	checkNoSecrets(t, s, n2, code, token, second)
+}
+
+// checkRestoredCopy checks that a copy has new keys, so that a profile of the original rejects it.
+func checkRestoredCopy(s *site) {
 	trial := s.machine("trial")
 	s.run(1, "", "", trial.initArgs("--restore", "members.log")...)
 	trial.start(trial.initArgs("--restore", "monday.backup")).await("Started trial")
 	trial.root(0, "hello", "get", "greeting")
 	s.run(5, "unknown authority", "", "put", "a", "b", "--profile", "prod", "--endpoints", trial.clients)
+}
 
+func checkNoSecrets(t *testing.T, s *site, n2 *siteMachine, code, token, second string) {
 	own, err := profile.Load(n2.home)
 	s.check(err)
 	login, err := invitation.ParseLogin(code)

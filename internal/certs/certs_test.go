@@ -34,7 +34,7 @@ type authority struct {
 	serial int64
 }
 
-func newAuthority(t *testing.T, name string) *authority {
+func newOwnAuthority(t *testing.T, name string) *authority {
 	t.Helper()
 	a := &authority{t: t, dir: t.TempDir()}
 	a.key = a.newKey()
@@ -185,7 +185,7 @@ func serverConfig(t *testing.T, f Files) *tls.Config {
 }
 
 func TestClientVerification(t *testing.T) {
-	ours, theirs := newAuthority(t, "ours"), newAuthority(t, "theirs")
+	ours, theirs := newOwnAuthority(t, "ours"), newOwnAuthority(t, "theirs")
 	cert, key := ours.issue("server", "server", "127.0.0.1")
 	aliceCert, aliceKey := ours.issue("alice", "alice", "alice.test")
 	bobCert, bobKey := ours.issue("bob", "bob")
@@ -246,7 +246,7 @@ func TestClientVerification(t *testing.T) {
 
 // Clients with only obsolete TLS versions or cipher suites are rejected.
 func TestObsoleteTLSIsRejected(t *testing.T) {
-	ca := newAuthority(t, "ca")
+	ca := newOwnAuthority(t, "ca")
 	cert, key := ca.issue("server", "server", "127.0.0.1")
 	for name, old := range map[string]*tls.Config{
 		"TLS 1.1": {MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11, InsecureSkipVerify: true},
@@ -266,7 +266,7 @@ func (l logLines) Write(b []byte) (int, error) { l.lines <- string(b); return le
 // once.
 // The metric for the expiry reads the current certificate without a handshake.
 func TestCertificateWithoutHandshake(t *testing.T) {
-	ca := newAuthority(t, "ca")
+	ca := newOwnAuthority(t, "ca")
 	cert, key := ca.issue("server", "first", "127.0.0.1")
 	cfg := serverConfig(t, Files{Cert: cert, Key: key, CA: ca.path("ca.pem"), RequireClient: true})
 	if cfg.GetCertificate == nil {
@@ -281,7 +281,7 @@ func TestCertificateWithoutHandshake(t *testing.T) {
 }
 
 func TestReload(t *testing.T) {
-	ca, next := newAuthority(t, "ca"), newAuthority(t, "next")
+	ca, next := newOwnAuthority(t, "ca"), newOwnAuthority(t, "next")
 	cert, key := ca.issue("server", "first", "127.0.0.1")
 	lines := make(chan string, 100)
 	source := open(t, Files{Cert: cert, Key: key, CA: ca.path("ca.pem"), CRL: ca.revoke(), RequireClient: true},
@@ -348,7 +348,7 @@ func TestReload(t *testing.T) {
 
 // Files that could not be read are read again, even if they have not changed.
 func TestReloadRetriesAfterReadError(t *testing.T) {
-	ca := newAuthority(t, "ca")
+	ca := newOwnAuthority(t, "ca")
 	cert, key := ca.issue("server", "first", "127.0.0.1")
 	lines := make(chan string, 100)
 	source := open(t, Files{Cert: cert, Key: key}, slog.New(slog.NewTextHandler(logLines{lines}, nil)))
@@ -386,7 +386,7 @@ func TestReloadRetriesAfterReadError(t *testing.T) {
 
 // Authorities accepts files with other blocks, with a byte-order mark and in UTF-16.
 func TestAuthoritiesVariants(t *testing.T) {
-	ca := newAuthority(t, "ca")
+	ca := newOwnAuthority(t, "ca")
 	_, key := ca.issue("server", "server")
 	var text string
 	for _, path := range []string{key, ca.path("ca.pem")} {
@@ -412,7 +412,7 @@ func TestAuthoritiesVariants(t *testing.T) {
 }
 
 func TestOpenInvalidFiles(t *testing.T) {
-	ca := newAuthority(t, "ca")
+	ca := newOwnAuthority(t, "ca")
 	cert, key := ca.issue("server", "server")
 	garbage := ca.path("garbage")
 	if err := os.WriteFile(garbage, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("x")}), 0o600); err != nil {

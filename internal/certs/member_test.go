@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func testAuthority(t *testing.T, life time.Duration) (Keys, *Authority) {
+func authorityInMemory(t *testing.T, life time.Duration) (Keys, *Authority) {
 	t.Helper()
 	keys, err := NewKeys("test authority", life)
 	if err != nil {
@@ -33,7 +33,7 @@ func verifyAt(cert *tls.Certificate, a *Authority, host string, now time.Time, u
 }
 
 func TestMemberRenewsCertificate(t *testing.T) {
-	_, a := testAuthority(t, AuthorityLifetime)
+	_, a := authorityInMemory(t, AuthorityLifetime)
 	host, start := "10.0.0.1", time.Now()
 	i := &issuer{authority: a, hosts: func() []string { return []string{host} }, log: slog.New(slog.DiscardHandler)}
 	var last *tls.Certificate
@@ -68,7 +68,7 @@ func TestMemberRenewsCertificate(t *testing.T) {
 }
 
 func TestMemberWithExpiredAuthority(t *testing.T) {
-	_, a := testAuthority(t, time.Hour)
+	_, a := authorityInMemory(t, time.Hour)
 	var log strings.Builder
 	i := &issuer{authority: a, hosts: func() []string { return nil }, log: slog.New(slog.NewTextHandler(&log, nil))}
 	cert, err := i.certificate(time.Now().Add(48 * time.Hour))
@@ -78,8 +78,8 @@ func TestMemberWithExpiredAuthority(t *testing.T) {
 }
 
 func TestPinVerify(t *testing.T) {
-	_, own := testAuthority(t, AuthorityLifetime)
-	_, foreign := testAuthority(t, AuthorityLifetime)
+	_, own := authorityInMemory(t, AuthorityLifetime)
+	_, foreign := authorityInMemory(t, AuthorityLifetime)
 	leaf := func(a *Authority, host string, now time.Time) *x509.Certificate {
 		cert, err := a.signMember([]string{host}, now)
 		if err != nil {
@@ -111,8 +111,8 @@ func TestAuthorityFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	keys, _ := testAuthority(t, AuthorityLifetime)
-	other, _ := testAuthority(t, AuthorityLifetime)
+	keys, _ := authorityInMemory(t, AuthorityLifetime)
+	other, _ := authorityInMemory(t, AuthorityLifetime)
 	write("ca.pem", keys.Key+other.Authorities+keys.Authorities)
 	write("ca.key", keys.Key)
 	write("other.pem", keys.Authorities)

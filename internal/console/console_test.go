@@ -32,7 +32,8 @@ func TestCompressedSize(t *testing.T) {
 		for _, size := range sizes {
 			total += size
 		}
-		if t.Logf("%s: %d files, %d KiB", what, len(sizes), total>>10); total > limit {
+		t.Logf("%s: %d files, %d KiB", what, len(sizes), total>>10)
+		if total > limit {
 			t.Errorf("%s: got %d bytes, want at most %d", what, total, limit)
 		}
 	}

@@ -131,7 +131,8 @@ func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omiss
 	default:
 		b.values = append(append(b.values, prev.Value...), now.Value...)
 	}
-	if b.changes++; b.changes == b.total {
+	b.changes++
+	if b.changes == b.total {
 		b.records = append(b.records, 0)
 		b.endRecord(large)
 	} else if large != nil || len(b.records)+len(b.values) >= blockBytes {
@@ -201,7 +202,8 @@ func (b *builder) writeBlock(large [][]byte) {
 
 // sync writes the open block and makes the file durable.
 func (b *builder) sync() {
-	if b.writeBlock(nil); b.unsynced {
+	b.writeBlock(nil)
+	if b.unsynced {
 		b.unsynced = false
 		b.err = errors.Join(b.err, b.file.Sync(), b.j.fs.SyncDir(b.j.dir))
 	}

@@ -52,7 +52,6 @@ type File struct {
 	Last  uint64 `json:"last"`
 }
 
-// List implements [Peer].
 func (j *Journal) List(_ context.Context, r ListRequest) (Listing, error) {
 	j.Flush()
 	j.mu.Lock()
@@ -69,7 +68,6 @@ func (j *Journal) List(_ context.Context, r ListRequest) (Listing, error) {
 	return l, nil
 }
 
-// ReadFile implements [Peer].
 func (j *Journal) ReadFile(_ context.Context, name string, offset int64) ([]byte, error) {
 	if _, _, _, ok := parseSegmentName(name); !ok || offset < 0 {
 		return nil, kv.Errorf(kv.InvalidArgument, "invalid position %d in the journal file %q", offset, name)
@@ -120,7 +118,8 @@ func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers 
 				return false
 			}
 			n, err := j.copyFile(ctx, p, f, l.Purged, g)
-			if j.copied.Add(n); n > 0 {
+			j.copied.Add(n)
+			if n > 0 {
 				return true
 			}
 			if err != nil {

@@ -91,7 +91,8 @@ type snapshot struct {
 func (j *Journal) snapshot() (*snapshot, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.drain(); j.closed {
+	j.drain()
+	if j.closed {
 		return nil, kv.ErrClosed
 	}
 	s := &snapshot{j: j, FeedPosition: j.position}

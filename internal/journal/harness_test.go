@@ -252,7 +252,8 @@ func (c *cluster) check(m *member, r *rand.Rand) []kv.HistoryGap {
 			if prev, ok := state[string(x.Key)]; ok != (x.Prev != nil) || ok && !same(*x.Prev, prev) {
 				t.Fatalf("revision %d has a wrong previous version of %q", rev, x.Key)
 			}
-			if delete(state, string(x.Key)); x.New != nil {
+			delete(state, string(x.Key))
+			if x.New != nil {
 				state[string(x.Key)] = *x.New
 			}
 			if string(x.Key) == key {

@@ -108,7 +108,8 @@ func (j *Journal) drain() {
 			b.Events(func(e *machine.Event) { j.write(b, e, backlog.Large()) })
 			b.Close()
 		}
-		if j.follow(position); n <= 1 {
+		j.follow(position)
+		if n <= 1 {
 			break
 		}
 	}
@@ -237,7 +238,8 @@ func (j *Journal) flush(write func(*builder)) {
 	j.drain()
 	for s := range machine.SeriesCount {
 		if b := j.series[s].active; b != nil {
-			if write(b); b.err != nil {
+			write(b)
+			if b.err != nil {
 				j.seal(s)
 			}
 		}

@@ -98,7 +98,8 @@ func TestFailingDiskCausesOnlyGaps(t *testing.T) {
 		}}, nil)
 		c.change(smallSegments)
 		for i := range 150 {
-			if c.randomWrite(r); i%5 == 0 {
+			c.randomWrite(r)
+			if i%5 == 0 {
 				m.Sync()
 			}
 		}
@@ -230,7 +231,8 @@ func TestPurge(t *testing.T) {
 	for _, m := range []*member{m, late} {
 		got, gaps := m.records(t, kv.HistoryQuery{})
 		wantEqual(t, "records", got, want)
-		if m.Flush(); m.contains(t, secret[:20]) || len(gaps) > 0 || m.Purged(m.machine.History().ID) != 1 {
+		m.Flush()
+		if m.contains(t, secret[:20]) || len(gaps) > 0 || m.Purged(m.machine.History().ID) != 1 {
 			t.Errorf("the files contain a secret, or have the gaps %v", gaps)
 		}
 	}
@@ -249,7 +251,8 @@ func TestPurge(t *testing.T) {
 	slow.Purge(t.Context())
 	slow.Close()
 	c.start(slow)
-	if slow.Purge(t.Context()); slow.contains(t, secret) {
+	slow.Purge(t.Context())
+	if slow.contains(t, secret) {
 		t.Error("the files contain the secret after a replay")
 	}
 }

@@ -19,7 +19,8 @@ const ageSteps = 16
 func (j *Journal) Expire(now kv.Time) (again bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.drain(); j.closed {
+	j.drain()
+	if j.closed {
 		return false
 	}
 	defer j.publishStats()

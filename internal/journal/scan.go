@@ -104,7 +104,8 @@ func (s *scanner) next() error {
 				return nil
 			}
 		case s.at > 0:
-			if s.at--; !s.selects(s.at) || s.reader.table[s.at].prev.Seq+1 >= s.below {
+			s.at--
+			if !s.selects(s.at) || s.reader.table[s.at].prev.Seq+1 >= s.below {
 				continue
 			}
 			if err := s.read(&s.block, s.at); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"sync"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/replica"
@@ -357,7 +359,7 @@ func TestRejectionEvents(t *testing.T) {
 		{Kind: observe.UnknownCaller, User: "carol", Op: observe.OpPut},
 		{Kind: observe.Denied, User: "bob", Op: observe.OpMember},
 	}
-	if diff := cmp.Diff(want, recorded[observe.Auth](l)); diff != "" {
+	if diff := cmp.Diff(want, recorded[observe.Auth](l), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 		t.Errorf("authentication events (-want +got):\n%s", diff)
 	}
 	_, _ = n.Put(ctx, "a", string(make([]byte, 2000)))

@@ -94,7 +94,8 @@ func (n *Node) writeJournal(ctx context.Context) error {
 			delay.Reset(journalDelay)
 			continue
 		case <-delay.C:
-			if n.journal.Drain(); flush == nil {
+			n.journal.Drain()
+			if flush == nil {
 				flush = time.After(journalFlush)
 			}
 		}

@@ -135,12 +135,10 @@ func (c *Consul) within(key, end []byte) []kv.KeyValue {
 	return c.keys[from:to]
 }
 
-// Count implements [Source].
 func (c *Consul) Count(_ context.Context, key, end []byte) (int64, error) {
 	return int64(len(c.within(key, end))), nil
 }
 
-// Page implements [Source].
 func (c *Consul) Page(_ context.Context, r kv.Range) (kv.RangeResult, error) {
 	keys := c.within(r.Key, r.End)
 	n := min(len(keys), int(r.Limit))

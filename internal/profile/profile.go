@@ -23,8 +23,9 @@ import (
 )
 
 const (
-	// Variable selects a profile. DirVariable replaces the directory of the profiles.
-	Variable    = "CONCORD_PROFILE"
+	// Variable selects a profile.
+	Variable = "CONCORD_PROFILE"
+	// DirVariable replaces the directory of the profiles.
 	DirVariable = "CONCORD_PROFILE_DIR"
 	// SystemDir contains the profiles of root.
 	SystemDir = "/etc/concord/profiles"

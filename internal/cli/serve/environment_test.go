@@ -15,7 +15,7 @@ import (
 // TestCheckEnvOfOtherCommands: 'concord serve' accepts the environment variables of all other
 // commands.
 func TestCheckEnvOfOtherCommands(t *testing.T) {
-	named := regexp.MustCompile(`CONCORD_[A-Z_]+`)
+	named := regexp.MustCompile(`CONCORD_[A-Z0-9_]+`)
 	found := map[string]bool{}
 	var visit func(cmd *cobra.Command)
 	visit = func(cmd *cobra.Command) {

@@ -88,7 +88,7 @@ func TestSettingsFile(t *testing.T) {
 	for text, want := range map[string]string{
 		"name: 0123": "map[name:0123]", "name: 2024-01-01": "map[name:2024-01-01]", "name: 1e3 # comment": "map[name:1e3]",
 		"\uFEFFname: a\r\nexpect: 3\r\n": "map[expect:3 name:a]", "join: []": "map[join:]", "join: [a, b]\nname:": "map[join:a,b name:]",
-		"": "map[]", "# nothing\n": "map[]", "name: a\n---\nname: b\n": "only one YAML document", "name: a\nname: b\n": "set twice",
+		"": "map[]", "# nothing\n": "map[]", "name: a\n---\nname: b\n": "line 2: a second document starts here", "name: a\nname: b\n": "set twice",
 		"name: {a: b}": "must be text or a list", "- a": "no settings", "names: a": "unknown setting", "name: 'a": "read settings file",
 		"join: &a [*a]": "refers to a value that contains it", "name:\u00a0a\nexpect: 3\n": "line 1: the line contains the invisible character",
 		"name: a\n---\n": "map[name:a]", "name: &n a\njoin: [*n, b]": "map[join:a,b name:a]", "name: caf\xe9": "not in UTF-8",

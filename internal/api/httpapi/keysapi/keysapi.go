@@ -51,7 +51,10 @@ func Routes(cfg Config) []httpapi.Route {
 	for _, r := range []httpapi.Route{
 		{Method: http.MethodGet, Serve: a.withHistory(a.get), Params: []string{"rev", "at", "consistency"}},
 		{Method: http.MethodPut, Serve: a.put, Params: []string{"ttl", "lease"}, Body: body, BodyFollowsSetting: true},
-		{Method: http.MethodPatch, Serve: a.patch, Params: []string{"ttl", "lease"}, Body: min(body, maxPatch), BodyFollowsSetting: body < maxPatch},
+		{
+			Method: http.MethodPatch, Serve: a.patch, Params: []string{"ttl", "lease"},
+			Body: min(body, maxPatch), BodyFollowsSetting: body < maxPatch,
+		},
 		{Method: http.MethodDelete, Serve: a.delete},
 	} {
 		r.Path, r.Conditional = singlePath, true
