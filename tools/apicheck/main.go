@@ -8,7 +8,8 @@
 //	apicheck -write FILE     write the API of this directory to FILE
 //
 // A type that was renamed or moved, and whose earlier name is an alias of it, is
-// no change. Neither is a new value of the constant concord.Version.
+// no change. Neither is a new value of the constants concord.Version and
+// concord.FeatureLevel, which identify the release.
 package main
 
 import (
@@ -204,7 +205,8 @@ func incompatible(released, current map[string]*types.Package) (changes []string
 	}
 	for _, path := range kept {
 		for _, c := range apidiff.Changes(released[path], current[path]).Changes {
-			newVersion := path == module && strings.HasPrefix(c.Message, "Version: value changed")
+			newVersion := path == module &&
+				(strings.HasPrefix(c.Message, "Version: value changed") || strings.HasPrefix(c.Message, "FeatureLevel: value changed"))
 			if !c.Compatible && !newVersion {
 				changes = append(changes, path+": "+c.Message)
 			}
