@@ -61,7 +61,7 @@ func TestScaling(t *testing.T) {
 		k.run(removal[3])
 	}
 
-	k.manual("kubectl exec concord-0 -- concord cluster status\nhelm upgrade")
+	k.manual("kubectl exec concord-0 -- concord cluster status --upgrade\nhelm upgrade")
 	k.checkMembers(ids)
 	k.checkNoRestarts()
 	check()
