@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -292,7 +293,7 @@ func (w *eventWorld) await(clients []*runningClient, value string) {
 				case r.kind == showsStatus:
 					return len(r.out.String()) > printed || value == lastValue
 				case r.kind == ownsKey:
-					return strings.Contains(fmt.Sprintf("%s", any(w.keys())), r.key+"/") ||
+					return slices.ContainsFunc(w.keys(), func(k kv.KeyValue) bool { return strings.Contains(string(k.Key), r.key+"/") }) ||
 						strings.Contains(r.out.String(), "another client has deregistered")
 				}
 				return strings.Contains(r.out.String(), value)

@@ -84,7 +84,7 @@ type appConfig struct{ K string }
 
 var longClients = []longClient{
 	{name: "watch", kind: showsChanges, args: "watch app/k --rev 1"},
-	{name: "watch", args: "watch app/k --initial"},
+	{name: "watch", kind: showsState, args: "watch app/k --initial"},
 	{name: "wait", kind: awaitsLast, args: "wait app/k --until value==\"" + lastValue + "\""},
 	{name: "run", args: "run --prefix app/ --random-delay 0 -- sh SCRIPT"},
 	{name: "template", args: "template SCRIPT.tmpl SCRIPT.out --reload cat<SCRIPT.out"},
