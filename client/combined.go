@@ -53,12 +53,13 @@ type queuedBatch struct {
 	lastCall uint64 // the newest call when the last item was added
 }
 
+// combinedCall is a call that waits for its result.
 type combinedCall struct {
-	// done receives a value after the following fields are set.
+	// done wakes the caller when the result has arrived or the stream has failed. Only then may it read the other fields.
 	done chan struct{}
-	kind extension.ItemKind
+	kind extension.ItemKind // whether data is a response or an error status
 	data []byte
-	err  error // of the stream
+	err  error // set if the stream has failed before the result arrived
 }
 
 // openCombined opens a stream. It returns nil if the server does not accept it.

@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// streamPeriod is the time for which a stream accepts calls. It is short because proxies can close
+	// streamPeriod is how often the client replaces its stream for combined calls, because proxies can close
 	// streams that stay open for a long time.
 	streamPeriod = 5 * time.Second
-	// A connection has a stream only after minCallsForStream calls in one streamPeriod.
+	// The client opens that stream only after minCallsForStream calls within one streamPeriod.
 	minCallsForStream = 16
-	// maxCombinedKeys is the highest limit of a range that is combined with other calls.
+	// A range request that can return more than maxCombinedKeys keys is sent as a unary call.
 	maxCombinedKeys = 16
 )
 

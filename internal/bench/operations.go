@@ -46,7 +46,7 @@ type Data struct {
 	Prefix string
 	Keys   int
 	Value  []byte
-	// Watches is the number of watches of the operation watch.
+	// Watches is the number of watchers that receive each put in the benchmark "watch".
 	Watches int
 
 	filled bool

@@ -8,12 +8,14 @@ import (
 	"syscall"
 )
 
-// lockAlone takes an exclusive lock, and reports whether no other process has a lock. Some file systems have no locks.
+// lockAlone tries to lock f exclusively, without waiting. It returns false only if another process holds a lock on f,
+// so it also returns true on a file system that does not support locks.
 func lockAlone(f *os.File) bool {
 	return !errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }
 
-// lockShared replaces an exclusive lock of f, or waits for the end of another one.
+// lockShared takes a shared lock on f, which replaces this process's exclusive lock. It waits while another process
+// holds an exclusive lock.
 func lockShared(f *os.File) {
 	for errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_SH), syscall.EINTR) {
 	}

@@ -139,7 +139,8 @@ func (c *collector) unescapeProperty(text string, line int) (string, error) {
 	}
 }
 
-// unicodeEscape decodes uXXXX, or uXXXX\uXXXX for a surrogate pair, at the start of text. The size is 0 for an invalid escape.
+// unicodeEscape decodes the escape at the start of text, after its backslash: u00e9, or ud83d\ude00 for a surrogate
+// pair. The size is 0 for an invalid escape.
 func unicodeEscape(text string) (r rune, size int) {
 	unit := func(text, start string) rune {
 		digits, ok := strings.CutPrefix(text, start)

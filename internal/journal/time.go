@@ -55,7 +55,8 @@ func (s *snapshot) newest(ctx context.Context, series machine.Series, f *filter)
 	}
 }
 
-// Status returns the fields Oldest, Gaps and Journal of the status.
+// Status describes the journal of this member: the time of its oldest record, its gaps and its size. The caller adds
+// the replicated settings.
 func (j *Journal) Status() (kv.HistoryStatus, error) {
 	return read(j, func(s *snapshot) (status kv.HistoryStatus, err error) {
 		if list := s.segments[machine.Main]; len(list) > 0 {

@@ -40,7 +40,7 @@ type Options struct {
 	// Endpoint is the URL of an S3 server.
 	Endpoint string
 	Region   string
-	// CAFile contains additional certificate authorities.
+	// CAFile is the path of a PEM file with authorities to trust for the S3 server, besides those of the system.
 	CAFile string
 	// CredentialsFile has the format of ~/.aws/credentials. If it is set, no other credentials are used.
 	CredentialsFile string

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isBrokenPipe reports whether w is a pipe whose reader has ended.
+// isBrokenPipe reports whether w is a pipe whose read end is closed, as after head has exited in "| head".
 func isBrokenPipe(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	if !ok {

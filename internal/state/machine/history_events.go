@@ -177,7 +177,8 @@ func (m *Machine) flushEvents() {
 	}
 }
 
-// resetEvents must be called after a change of the History or of the marks.
+// resetEvents tells the journal the current history settings and record numbers, and starts a new batch of events.
+// Call it after a command or a restored snapshot has replaced either of them.
 func (m *Machine) resetEvents() {
 	m.recorder.on = m.History().Enabled
 	m.feed.add(nil, m.feedPosition())
