@@ -18,7 +18,8 @@ interface Permission { access: 'read' | 'write' | 'readwrite'; key?: string; key
 interface Self { auth_enabled: boolean; name: string; roles: string[]; permissions: Permission[] }
 interface User { name: string; roles: string[]; no_password: boolean }
 interface Role { name: string; permissions: Permission[] }
-interface Token { id: string; name: string; roles: string[]; permissions: Permission[]; age_ms: number; left_ms: number | null; last_used: string }
+interface Token { id: string; name: string; roles: string[]; permissions: Permission[]; age_ms: number; left_ms: number | null;
+  last_used: string }
 interface Reader { kind: string; name: string; access: Permission['access']; roles: string[] }
 
 interface Status {
@@ -68,8 +69,10 @@ interface Entry { item: Item; value?: Bytes; size: number; readAt: number }
 interface Draft { base: Entry | null; text: string; name?: string; conflicts?: number }
 
 interface Version { value?: string; value_base64?: string; size?: number; mod_revision: number }
-interface KeyChange { key?: string; key_base64?: string; change: 'create' | 'update' | 'delete'; old?: Version; new?: Version; omitted?: string }
-interface Author { user?: string; stated_name?: string; interface?: string; address?: string; message?: string; reverts?: number; restores?: number }
+interface KeyChange { key?: string; key_base64?: string; change: 'create' | 'update' | 'delete'; old?: Version; new?: Version;
+  omitted?: string }
+interface Author { user?: string; stated_name?: string; interface?: string; address?: string; message?: string; reverts?: number;
+  restores?: number }
 interface HistoryRecord { revision: number; time: string; author: Author; changes?: KeyChange[]; total: number }
 interface Gap { text: string; reason: string }
 interface OmittedKey { key?: string; key_base64?: string; reason: string }
