@@ -170,7 +170,7 @@ func (s *combinedStream) start(item extension.Item, handle grpc.MethodHandler) {
 	}
 	s.calls[c.id] = c
 	request := item.Data
-	s.workers.run(func() {
+	s.limits.Go(func() {
 		response, err := handle(s.srv, ctx, func(v any) error {
 			data := mem.BufferSlice{mem.SliceBuffer(request)}
 			request = nil // a call that waits must not retain the whole message
