@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -16,8 +17,10 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/pasttime"
 )
 
 // shownCommand is the text after the word concord. If complete is true, it is an example that must run as written.
@@ -144,6 +147,16 @@ func (c shownCommand) words() (args []string) {
 	return args
 }
 
+// anyTime also accepts a time after now, so that an example with 14:05 passes in the morning.
+type anyTime struct{ pflag.Value }
+
+func (a anyTime) Set(text string) error {
+	if err := a.Value.Set(text); !errors.Is(err, pasttime.ErrFuture) {
+		return err
+	}
+	return nil
+}
+
 func (c shownCommand) check(root *cobra.Command) error {
 	args := c.words()
 	cmd, rest, err := root.Find(args)
@@ -161,6 +174,11 @@ func (c shownCommand) check(root *cobra.Command) error {
 		cmd, _, _ = NewRootCommand(cmdutil.Streams{}).Find(args) // parsing changes the flags
 		cmd.InitDefaultHelpFlag()
 		cmd.InitDefaultVersionFlag()
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if _, ok := f.Value.(*cmdutil.PastTime); ok {
+				f.Value = anyTime{f.Value}
+			}
+		})
 		if err := cmd.ParseFlags(rest); err != nil || cmd.Flags().Changed("help") {
 			return err
 		}
