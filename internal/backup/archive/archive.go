@@ -6,9 +6,12 @@ import (
 	"bufio"
 	"bytes"
 	"compress/gzip"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"filippo.io/age"
@@ -26,6 +29,20 @@ var (
 
 // Recipients are the public keys for which a backup is encrypted. Each private key can decrypt it.
 type Recipients []age.Recipient
+
+// Fingerprint identifies the set of keys. It is 0 only for the empty set.
+func (r Recipients) Fingerprint() uint32 {
+	if len(r) == 0 {
+		return 0
+	}
+	var keys []string
+	for _, key := range r {
+		keys = append(keys, fmt.Sprint(key))
+	}
+	slices.Sort(keys)
+	sum := sha256.Sum256([]byte(strings.Join(slices.Compact(keys), " ")))
+	return max(1, binary.BigEndian.Uint32(sum[:]))
+}
 
 // Identities are private keys.
 type Identities []age.Identity

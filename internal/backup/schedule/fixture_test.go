@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -36,6 +37,7 @@ type faultyStore struct {
 	destination.Store
 	t                    *testing.T
 	down, hangs, changes atomic.Bool
+	onlyFulls            atomic.Bool // hangs does not apply to uploads of log entries
 	waiting              atomic.Int64
 	writers              sync.Map // the member that has written each name
 }
@@ -50,10 +52,11 @@ func (s memberStore) Put(ctx context.Context, name string, write func(io.Writer)
 	if other, _ := s.writers.LoadOrStore(name, s.member); other != s.member {
 		s.t.Errorf("the members %d and %d both write %s", other, s.member, name)
 	}
-	if s.hangs.Load() {
+	hangs := func() bool { return s.hangs.Load() && (!s.onlyFulls.Load() || strings.Contains(name, "/full/")) }
+	if hangs() {
 		s.waiting.Add(1)
 	}
-	for s.hangs.Load() && ctx.Err() == nil {
+	for hangs() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
 	if s.down.Load() {
@@ -116,9 +119,14 @@ func (f *fixture) put(key, value string, opts ...kv.PutOption) kv.Revision {
 
 func (f *fixture) series() *series.Series {
 	f.t.Helper()
-	s, err := series.List(f.t.Context(), f.store, f.leader().Status().Cluster)
+	return f.branches().Latest()
+}
+
+func (f *fixture) branches() series.Branches {
+	f.t.Helper()
+	b, err := series.List(f.t.Context(), f.store, f.leader().Status().Cluster)
 	must(f.t, err)
-	return s
+	return b
 }
 
 // status returns the state of the backups as a member reports it.

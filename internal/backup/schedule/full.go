@@ -27,7 +27,7 @@ func (t *term) fullDue() bool {
 	if t.full.running || time.Now().Before(t.full.next) {
 		return false
 	}
-	return !t.linked || t.verified.Last < t.needed || time.Since(t.verified.To).Abs() >= t.Interval ||
+	return !t.linked || !t.complete() || time.Since(t.verified.To).Abs() >= t.Interval ||
 		t.logBytes > max(t.verified.Size, minLogBytes)
 }
 
@@ -36,7 +36,7 @@ func (t *term) startFull(ctx context.Context) {
 	if o.Last < t.needed || time.Since(o.To).Abs() > t.snapshotAge() {
 		o = series.Object{}
 	}
-	t.full.running = true
+	o.Branch, t.full.running = t.branch, true
 	t.group.Go(func() {
 		began := time.Now()
 		o, err := t.createFull(ctx, o)
@@ -48,22 +48,23 @@ func (t *term) startFull(ctx context.Context) {
 				pause := min(max(2*t.full.pause, t.firstPause()), t.maxPause())
 				t.full = fullState{failed: o, pause: pause, next: time.Now().Add(pause)}
 			} else {
-				t.full, t.verified, t.logBytes, t.nextCheck = fullState{}, o, t.logBytes-logBytes, time.Time{}
-				if t.report.stats.Verified = o.To; o.Last >= t.uploaded.Last {
-					t.report.stats.Uploaded = o.To
-				}
+				t.full, t.verified, t.logBytes = fullState{}, o, t.logBytes-logBytes
+				t.checks.sizes[o.Name()], t.checks.last, t.inspection.next = o.Size, time.Time{}, time.Time{}
 				t.Logger.Info("stored and verified a full backup", "destination", t.Store.String(), "object", o.Name(), "bytes", o.Size)
+			}
+			if t.complete() {
+				t.report.result(restoring, nil)
 			}
 			t.result(ctx, fullBackup, err)
 		}
 	})
 }
 
-// createFull stores the backup o and its checksum file. It takes a new snapshot if o is the zero value. After an
+// createFull stores the backup o and its checksum file. It takes a new snapshot if o has only a branch. After an
 // error, the result is the backup for the next attempt.
 func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
 	if !o.Full {
-		if o, err = t.takeSnapshot(ctx); err != nil {
+		if o, err = t.takeSnapshot(ctx, o.Branch); err != nil {
 			return series.Object{}, fmt.Errorf("take a snapshot: %w", err)
 		}
 	}
@@ -91,7 +92,7 @@ func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object
 	return o, nil
 }
 
-func (t *term) takeSnapshot(ctx context.Context) (o series.Object, err error) {
+func (t *term) takeSnapshot(ctx context.Context, branch int) (o series.Object, err error) {
 	began := time.Now()
 	meta, err := t.member.Snapshot(ctx)
 	if err != nil {
@@ -103,7 +104,7 @@ func (t *term) takeSnapshot(ctx context.Context) (o series.Object, err error) {
 	}
 	at := t.marks.timeOf(meta.Index, began, after)
 	return series.Object{
-		Cluster: t.cluster, Full: true, Last: meta.Index, Term: t.number, From: at, To: at,
-		Sum: t.entrySum(meta.Index), Encrypted: len(t.Recipients) > 0,
+		Cluster: t.cluster, Branch: branch, Full: true, Last: meta.Index, Term: t.number, From: at, To: at,
+		Sum: t.entrySum(meta.Index), Keys: t.keys,
 	}, nil
 }

@@ -15,7 +15,9 @@ type task int
 const (
 	uploading task = iota
 	fullBackup
-	deleting
+	sharing   // fails while another copy of the cluster uses the destination
+	restoring // fails until a full backup has repaired the destination
+	inspecting
 	tasks
 )
 
@@ -48,7 +50,7 @@ func (r *report) fails(t task) bool { return r.failures[t] != "" }
 // result records the result of an attempt.
 func (r *report) result(t task, err error) {
 	defer r.publish()
-	name := [tasks]string{"upload", "full backup", "retention"}[t]
+	name := [tasks]string{"upload", "full backup", "exclusive use", "restore", "inspection"}[t]
 	if err == nil {
 		if r.fails(t) {
 			r.log.Info("scheduled backups work again", "task", name)
@@ -61,6 +63,12 @@ func (r *report) result(t task, err error) {
 		r.logged[t] = time.Now()
 	}
 	r.failures[t] = strings.ReplaceAll(err.Error(), "\n", "; ")
+}
+
+// incomplete records why the destination cannot restore the current state.
+func (r *report) incomplete(cause error) {
+	r.log.Warn("the destination cannot restore the current state; creating a full backup", "cause", cause)
+	r.failures[restoring] = cause.Error() + "; the leader creates a new full backup"
 }
 
 func (r *report) endTerm() {

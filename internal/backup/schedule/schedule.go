@@ -59,10 +59,14 @@ func (c *Config) tick() time.Duration         { return c.UploadInterval / 10 }
 func (c *Config) firstPause() time.Duration   { return c.UploadInterval / 2 }
 func (c *Config) maxPause() time.Duration     { return c.UploadInterval * 6 }
 func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }
+func (c *Config) maxSilence() time.Duration {
+	return c.UploadInterval * (series.MaxSilence / defaultUploadInterval)
+}
 func (c *Config) snapshotAge() time.Duration  { return c.UploadInterval * 60 }
 func (c *Config) inspectAfter() time.Duration { return c.UploadInterval * 360 }
 
 const (
+	defaultUploadInterval = 10 * time.Second
 	// quorumTimeout limits the wait for the current state.
 	quorumTimeout = 5 * time.Second
 	// lastUploadTimeout limits the upload of the remaining entries when the member stops.
@@ -73,6 +77,7 @@ const (
 
 type scheduler struct {
 	Config
+	keys   uint32 // the fingerprint of the recipients
 	member Member
 	marks  markList
 	report *report
@@ -81,8 +86,8 @@ type scheduler struct {
 // Run creates backups whenever member is the leader, until ctx ends. It reports all errors to the log and
 // to the member, and tries again.
 func Run(ctx context.Context, member Member, cfg Config) {
-	cfg.UploadInterval = cmp.Or(cfg.UploadInterval, 10*time.Second)
-	s := &scheduler{Config: cfg, member: member, report: newReport(member, &cfg)}
+	cfg.UploadInterval = cmp.Or(cfg.UploadInterval, defaultUploadInterval)
+	s := &scheduler{Config: cfg, keys: cfg.Recipients.Fingerprint(), member: member, report: newReport(member, &cfg)}
 	var group sync.WaitGroup
 	group.Go(func() { s.recordMarks(ctx) })
 	group.Go(func() {
@@ -131,6 +136,7 @@ func (s *scheduler) mark(ctx context.Context) (series.Mark, error) {
 // lead creates the backups of one term.
 func (s *scheduler) lead(ctx context.Context, cluster kv.ClusterID, number uint64) {
 	t := &term{scheduler: s, cluster: cluster, number: number, results: make(chan func(), maxResults)}
+	t.publish()
 	leading, cancel := context.WithCancel(ctx)
 	t.group.Go(func() {
 		for s.wait(leading) && t.leads() {
@@ -148,6 +154,9 @@ func (s *scheduler) lead(ctx context.Context, cluster kv.ClusterID, number uint6
 		if err := t.uploadLog(last); err != nil {
 			s.Logger.Warn("cannot upload the last log entries before the member stops", "error", err)
 		}
+	}
+	if t.leads() && !t.complete() {
+		s.Logger.Warn("the member stops without a verified backup of its current state", "destination", s.Store.String())
 	}
 	s.report.endTerm()
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -179,8 +178,8 @@ func TestRestoredClusterKeepsProductionBackups(t *testing.T) {
 	go func() {
 		defer cancel()
 		for seen := map[string]bool{}; ctx.Err() == nil; time.Sleep(time.Millisecond) {
-			s, _ := series.List(ctx, f.store, node.Status().Cluster)
-			if s != nil && len(s.Fulls) == 1 { // the older backups are deleted
+			b, _ := series.List(ctx, f.store, node.Status().Cluster)
+			if s := b.Latest(); len(s.Fulls) == 1 { // the older backups are deleted
 				if seen[s.Fulls[0].Name()] = true; len(seen) == 3 {
 					return
 				}
@@ -203,26 +202,6 @@ func TestDestinationLosesItsObjects(t *testing.T) {
 	poll.Until(t, "the outage", func() bool { return f.status(0).Problem != "" })
 	must(t, os.RemoveAll(f.store.String()))
 	f.store.down.Store(false)
-	f.await()
-	f.checkRevision(time.Time{}, last)
-}
-
-// TestOtherHistory simulates a cluster that was started from an old copy of its disks.
-func TestOtherHistory(t *testing.T) {
-	f := newFixture(t, 1)
-	f.run(0)
-	f.await()
-	f.stop[0]()
-	base := f.series().Newest()
-	foreign := series.Object{Cluster: base.Cluster, First: base.Last + 1, Last: base.Last + 5, Term: 1, From: base.To, To: base.To, Sum: 1}
-	must(t, os.MkdirAll(filepath.Dir(f.path(foreign)), 0o700))
-	must(t, os.WriteFile(f.path(foreign), nil, 0o600))
-	f.run(0)
-	poll.Until(t, "the member reports the newer objects", func() bool { return strings.Contains(f.status(0).Problem, "old copy") })
-	var last kv.Revision
-	for range 6 {
-		last = f.put("a", "1")
-	}
 	f.await()
 	f.checkRevision(time.Time{}, last)
 }

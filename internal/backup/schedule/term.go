@@ -35,15 +35,33 @@ type term struct {
 
 	// Owned by the goroutine of lead.
 	listed     bool          // the following fields describe the destination
-	verified   series.Object // the newest verified full backup
+	branch     int           // of new objects
+	verified   series.Object // the newest verified full backup; zero if it is unusable
 	uploaded   series.Object // the next upload follows this object
 	linked     bool          // the log of the member continues uploaded
 	logBytes   int64         // size of the uploads since the start of the last full backup
 	needed     uint64        // a full backup at this index or later is necessary to close a gap
 	nextUpload time.Time
 	full       fullState
-	inspecting bool
-	nextCheck  time.Time // of the next inspection
+	checks     checkState
+	inspection inspectionState
+}
+
+// complete reports whether the destination can restore the state of the last upload.
+func (t *term) complete() bool { return t.verified.Full && t.verified.Last >= t.needed }
+
+// publish sets the times in the status. They name only states that the destination can restore.
+func (t *term) publish() {
+	switch s := &t.report.stats; {
+	case !t.verified.Full || t.report.fails(sharing):
+		s.Verified, s.Uploaded = time.Time{}, time.Time{}
+	case t.complete():
+		s.Verified, s.Uploaded = t.verified.To, t.uploaded.To
+		if t.verified.Last >= t.uploaded.Last && s.Verified.After(s.Uploaded) {
+			s.Uploaded = s.Verified
+		}
+	}
+	t.report.publish()
 }
 
 func (t *term) leads() bool {
@@ -62,6 +80,7 @@ func (t *term) result(ctx context.Context, task task, err error) {
 	if err == nil || ctx.Err() == nil && t.leads() {
 		t.report.result(task, err)
 	}
+	t.publish()
 }
 
 // step starts the work that is due.
@@ -74,10 +93,10 @@ func (t *term) step(ctx context.Context) {
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	if t.listed && (startFull || !t.linked && t.fullDue()) {
+	if t.listed && (startFull || !t.complete()) && t.fullDue() {
 		t.startFull(ctx)
 	}
-	if t.listed && !t.inspecting && !time.Now().Before(t.nextCheck) {
+	if t.listed && !t.inspection.running && !time.Now().Before(t.inspection.next) {
 		t.startInspection(ctx)
 	}
 }
@@ -87,52 +106,26 @@ func (t *term) upload(ctx context.Context) {
 	var err error
 	if !t.listed {
 		err = t.list(ctx)
+	} else if t.checkDue() {
+		err = t.check(ctx)
 	}
 	if err == nil && t.linked {
 		err = t.uploadLog(ctx)
 	}
 	if errors.Is(err, wal.ErrCompacted) {
-		t.Logger.Warn("the log no longer has the entries for the next upload; a full backup will start a new period", "index", t.uploaded.Last+1)
+		t.report.incomplete(fmt.Errorf("the log no longer has the entry %d for the next upload", t.uploaded.Last+1))
 		t.linked, t.needed, err = false, t.uploaded.Last+1, nil
 	}
 	t.nextUpload = began.Add(t.UploadInterval - t.tick()/2)
 	if err != nil {
 		t.nextUpload = time.Now().Add(t.firstPause())
 	} else if !t.linked {
+		t.publish()
 		return // only the full backup shows whether the destination works
-	} else if failed { // the destination may have lost objects
-		t.nextCheck, t.full.next = time.Time{}, time.Time{}
+	} else if failed {
+		t.inspection.next, t.full.next = time.Time{}, time.Time{}
 	}
 	t.result(ctx, uploading, err)
-}
-
-// list finds the end of the objects of earlier leaders.
-func (t *term) list(ctx context.Context) error {
-	s, err := series.ListRecent(ctx, t.Store, t.cluster)
-	if err != nil {
-		return err
-	}
-	now, err := t.mark(ctx)
-	if err != nil {
-		return err
-	}
-	newest := s.Newest()
-	if newest.Last > now.Index {
-		return fmt.Errorf("%v has backups of this cluster up to log index %d, but the cluster is at index %d: "+
-			"it runs with an old copy of its data; choose another destination, or restore a backup", t.Store, newest.Last, now.Index)
-	}
-	t.listed = true
-	if t.verified, t.linked = s.NewestVerified(); t.linked {
-		t.uploaded, t.logBytes = s.End(t.verified)
-		sum := t.entrySum(t.uploaded.Last)
-		t.linked = sum == t.uploaded.Sum || sum == 0 || t.uploaded.Sum == 0
-	}
-	if !t.linked {
-		t.needed = now.Index
-	}
-	t.report.stats.Verified, t.report.stats.Uploaded = t.verified.To, t.uploaded.To
-	t.report.publish()
-	return nil
 }
 
 // entrySum returns the checksum of a log entry, or 0 if the log does not have it.
@@ -160,8 +153,8 @@ func (t *term) uploadLog(ctx context.Context) error {
 	}
 	marks := t.marks.between(t.uploaded.Last, last)
 	o := series.Object{
-		Cluster: t.cluster, First: t.uploaded.Last + 1, Last: last.Index, Term: t.number, From: marks[0].Time, To: last.Time,
-		Sum: t.entrySum(last.Index), Encrypted: len(t.Recipients) > 0,
+		Cluster: t.cluster, Branch: t.branch, First: t.uploaded.Last + 1, Last: last.Index, Term: t.number, From: marks[0].Time, To: last.Time,
+		Sum: t.entrySum(last.Index), Keys: t.keys,
 	}
 	var readErr error // the compression and the destination do not wrap errors
 	read := func(lo, hi uint64) (entries []wal.Entry, err error) {
@@ -175,48 +168,8 @@ func (t *term) uploadLog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.uploaded, t.report.stats.Uploaded = o, o.To
+	t.uploaded, t.checks.sizes[o.Name()] = o, o.Size
 	t.logBytes += o.Size
-	return nil
-}
-
-// startInspection deletes expired objects, and checks that no needed object is missing.
-func (t *term) startInspection(ctx context.Context) {
-	t.inspecting, t.nextCheck = true, time.Now().Add(t.inspectAfter())
-	uploaded, complete := t.uploaded.Last, t.linked && t.verified.Last >= t.needed
-	t.group.Go(func() {
-		s, err := series.List(ctx, t.Store, t.cluster)
-		missing := false
-		if err == nil {
-			base, ok := s.NewestVerified()
-			end, _ := s.End(base)
-			missing = complete && (!ok || end.Last < uploaded)
-			err = t.deleteExpired(ctx, s)
-		}
-		t.results <- func() {
-			if t.inspecting = false; err != nil {
-				t.nextCheck = time.Now().Add(t.maxPause())
-			}
-			if missing {
-				t.Logger.Warn("objects are missing in the destination of backups; creating a full backup", "destination", t.Store.String())
-				t.needed, t.verified = max(t.needed, uploaded), series.Object{}
-			}
-			t.result(ctx, deleting, err)
-		}
-	})
-}
-
-func (t *term) deleteExpired(ctx context.Context, s *series.Series) error {
-	if t.Retention == nil {
-		return nil
-	}
-	for _, name := range s.Expired(*t.Retention, t.Interval, t.number) {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		if err := t.Store.Delete(ctx, name); err != nil {
-			return fmt.Errorf("delete the expired object %s: %w", name, err)
-		}
-	}
+	t.publish()
 	return nil
 }

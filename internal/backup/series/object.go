@@ -3,20 +3,20 @@
 //
 // The names in a destination are:
 //
-//	CLUSTER/full/LAST-TERM-TIME-SUM.backup.zst          a backup of the state at log index LAST
-//	CLUSTER/full/LAST-TERM-TIME-SUM.backup.zst.sha256   its checksum, written after the comparison
-//	CLUSTER/log/LAST-FIRST-TERM-FROM-TO-SUM.log.zst     the log entries FIRST to LAST; see log.go
+//	CLUSTER/full/bBRANCH-LAST-TERM-TIME-SUM-KEYS.backup.zst          a backup of the state at log index LAST
+//	CLUSTER/full/bBRANCH-LAST-TERM-TIME-SUM-KEYS.backup.zst.sha256   its checksum, written after the comparison
+//	CLUSTER/log/bBRANCH-LAST-FIRST-TERM-FROM-TO-SUM-KEYS.log.zst     the log entries FIRST to LAST; see log.go
 //
-// Encrypted objects end with .zst.age. Numbers are hexadecimal, and times are in UTC. TERM is the term of the
-// leader that wrote the object, so two leaders never use the same name. Their objects can overlap. SUM is the
-// checksum of the entry LAST, or 0 if it is unknown. With it, a leader detects the objects of another history.
+// Encrypted objects end with .zst.age. Times are in UTC, and numbers except BRANCH are hexadecimal. TERM is the
+// term of the leader that wrote the object, so two leaders never use the same name. Their objects can overlap.
+// SUM is the checksum of the entry LAST, or 0 if it is unknown. With it, a leader detects the objects of another
+// log; see [Branches]. KEYS identifies the recipients.
 package series
 
 import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,15 +29,17 @@ import (
 // Object is a full backup or an upload of log entries.
 type Object struct {
 	Cluster kv.ClusterID
+	Branch  int
 	Full    bool
 	// First and Last are log indexes. An upload of an idle cluster has no entries: First is then Last+1.
 	// A full backup has no First.
 	First, Last uint64
 	Term        uint64
 	// From and To are the times of the first and the last state that the object restores, in whole milliseconds.
-	From, To  time.Time
-	Sum       uint32
-	Encrypted bool
+	From, To time.Time
+	Sum      uint32
+	// Keys is the fingerprint of the recipients, or 0 if the object is not encrypted.
+	Keys uint32
 
 	Size     int64
 	Verified bool // the checksum file of this full backup exists
@@ -52,15 +54,18 @@ const (
 // Name returns the name of o in a destination.
 func (o Object) Name() string {
 	to, suffix := o.To.UTC().Format(timeLayout), ".zst"
-	if o.Encrypted {
+	if o.Keys != 0 {
 		suffix += ".age"
 	}
 	if o.Full {
-		return fmt.Sprintf("%v/full/%016x-%x-%s-%08x.backup%s", o.Cluster, o.Last, o.Term, to, o.Sum, suffix)
+		return fmt.Sprintf("%v/full/%s-%x-%s-%08x-%x.backup%s", o.Cluster, o.position(), o.Term, to, o.Sum, o.Keys, suffix)
 	}
-	return fmt.Sprintf("%v/log/%016x-%x-%x-%s-%s-%08x.log%s",
-		o.Cluster, o.Last, o.First, o.Term, o.From.UTC().Format(timeLayout), to, o.Sum, suffix)
+	return fmt.Sprintf("%v/log/%s-%x-%x-%s-%s-%08x-%x.log%s",
+		o.Cluster, o.position(), o.First, o.Term, o.From.UTC().Format(timeLayout), to, o.Sum, o.Keys, suffix)
 }
+
+// position returns the start of the file name, by which a destination sorts the objects.
+func (o Object) position() string { return fmt.Sprintf("b%04d-%016x", o.Branch, o.Last) }
 
 // parseName is the inverse of [Object.Name]. It returns false for all other names.
 func parseName(name string) (o Object, ok bool) {
@@ -78,20 +83,26 @@ func parseName(name string) (o Object, ok bool) {
 		t, _ := time.Parse(timeLayout, text)
 		return t
 	}
-	switch f := strings.SplitN(path[2], "-", 7); len(f) {
-	case 4:
-		o = Object{Full: true, Last: number(f[0]), Term: number(f[1]), From: moment(f[2]), To: moment(f[2]), Sum: uint32(number(f[3]))}
+	f := strings.SplitN(path[2], "-", 9)
+	switch len(f) {
 	case 6:
-		o = Object{Last: number(f[0]), First: number(f[1]), Term: number(f[2]), From: moment(f[3]), To: moment(f[4]), Sum: uint32(number(f[5]))}
+		o = Object{Full: true, Term: number(f[2]), From: moment(f[3]), To: moment(f[3])}
+	case 8:
+		o = Object{First: number(f[2]), Term: number(f[3]), From: moment(f[4]), To: moment(f[5])}
+	default:
+		return o, false
 	}
 	cluster, _ := strconv.ParseUint(path[0], 16, 64)
-	o.Cluster, o.Encrypted = kv.ClusterID(cluster), strings.HasSuffix(name, ".age")
+	branch, _ := strconv.ParseUint(strings.TrimPrefix(f[0], "b"), 10, 30)
+	o.Cluster, o.Branch, o.Last = kv.ClusterID(cluster), int(branch), number(f[1])
+	o.Sum, o.Keys = uint32(number(f[len(f)-2])), uint32(number(f[len(f)-1]))
 	return o, o.Name() == name && (o.Full || o.First > 0 && o.First <= o.Last+1)
 }
 
-// Series contains the objects of one cluster.
+// Series contains the objects of one branch of a cluster.
 type Series struct {
 	Cluster kv.ClusterID
+	Branch  int
 	// Fulls and Logs are sorted by the index Last, and then by time.
 	Fulls, Logs []Object
 
@@ -104,54 +115,57 @@ type leftover struct {
 	term uint64
 }
 
-// ListAll returns the series of all clusters in a store, with the newest one last.
-func ListAll(ctx context.Context, store destination.Store) ([]*Series, error) {
+// ListAll returns the backups of all clusters in a store, with the newest one last. No series is empty.
+func ListAll(ctx context.Context, store destination.Store) (all []Branches, err error) {
 	objects, err := store.List(ctx, "", "")
 	if err != nil {
 		return nil, fmt.Errorf("list %v: %w", store, err)
 	}
-	all := slices.DeleteFunc(slices.Collect(maps.Values(group(objects))), (*Series).Empty)
-	slices.SortFunc(all, func(a, b *Series) int {
-		return cmp.Or(a.Newest().To.Compare(b.Newest().To), cmp.Compare(a.Cluster, b.Cluster))
+	for _, branches := range group(objects) {
+		if branches = slices.DeleteFunc(branches, (*Series).Empty); len(branches) > 0 {
+			all = append(all, branches)
+		}
+	}
+	slices.SortFunc(all, func(a, b Branches) int {
+		return cmp.Or(a.Latest().Newest().To.Compare(b.Latest().Newest().To), cmp.Compare(a[0].Cluster, b[0].Cluster))
 	})
 	return all, nil
 }
 
-// List returns the series of one cluster. It can be empty.
-func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (*Series, error) {
-	return list(ctx, store, cluster, "", "")
-}
-
-// ListRecent is like [List], but omits the log entries before the newest verified backup.
-func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID) (*Series, error) {
-	s, err := list(ctx, store, cluster, "full/", "")
-	if err != nil {
-		return nil, err
-	}
-	base, _ := s.NewestVerified()
-	logs, err := list(ctx, store, cluster, "log/", fmt.Sprintf("%v/log/%016x", cluster, base.Last))
-	if err != nil {
-		return nil, err
-	}
-	s.Logs = logs.Logs
-	return s, nil
-}
-
-func list(ctx context.Context, store destination.Store, cluster kv.ClusterID, dir, after string) (*Series, error) {
-	objects, err := store.List(ctx, cluster.String()+"/"+dir, after)
+// List returns the backups of one cluster.
+func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (Branches, error) {
+	objects, err := store.List(ctx, cluster.String()+"/", "")
 	if err != nil {
 		return nil, fmt.Errorf("list %v: %w", store, err)
 	}
-	return cmp.Or(group(objects)[cluster], &Series{Cluster: cluster}), nil
+	return group(objects)[cluster], nil
+}
+
+// ListRecent is like [List], but omits the log entries before the newest verified backup of a branch.
+// If that branch does not exist yet, it uses the latest one.
+func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
+	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
+	if err != nil {
+		return nil, fmt.Errorf("list %v: %w", store, err)
+	}
+	branches := group(fulls)[cluster]
+	branch = min(branch, branches.Latest().Branch)
+	base, _ := branches.Get(branch).NewestVerified()
+	dir := cluster.String() + "/log/"
+	logs, err := store.List(ctx, dir, dir+Object{Branch: branch, Last: base.Last}.position())
+	if err != nil {
+		return nil, fmt.Errorf("list %v: %w", store, err)
+	}
+	return group(append(fulls, logs...))[cluster], nil
 }
 
 // group sorts the objects into series. It ignores unknown names.
-func group(objects []destination.Object) map[kv.ClusterID]*Series {
+func group(objects []destination.Object) map[kv.ClusterID]Branches {
 	exists := make(map[string]bool, len(objects))
 	for _, listed := range objects {
 		exists[listed.Name] = true
 	}
-	all := map[kv.ClusterID]*Series{}
+	all := map[kv.ClusterID]Branches{}
 	for _, listed := range objects {
 		name, partial := strings.CutSuffix(listed.Name, destination.PartialSuffix)
 		name, checksum := strings.CutSuffix(name, ChecksumSuffix)
@@ -159,11 +173,12 @@ func group(objects []destination.Object) map[kv.ClusterID]*Series {
 		if !ok {
 			continue
 		}
-		if all[o.Cluster] == nil {
-			all[o.Cluster] = &Series{Cluster: o.Cluster}
+		i, found := all[o.Cluster].search(o.Branch)
+		if !found {
+			all[o.Cluster] = slices.Insert(all[o.Cluster], i, &Series{Cluster: o.Cluster, Branch: o.Branch})
 		}
 		o.Size, o.Verified = listed.Size, exists[name+ChecksumSuffix]
-		switch s := all[o.Cluster]; {
+		switch s := all[o.Cluster][i]; {
 		case partial, checksum && !exists[name]:
 			s.leftovers = append(s.leftovers, leftover{listed.Name, o.Term})
 		case checksum:
@@ -173,9 +188,11 @@ func group(objects []destination.Object) map[kv.ClusterID]*Series {
 			s.Logs = append(s.Logs, o)
 		}
 	}
-	for _, s := range all {
-		slices.SortFunc(s.Fulls, compare)
-		slices.SortFunc(s.Logs, compare)
+	for _, branches := range all {
+		for _, s := range branches {
+			slices.SortFunc(s.Fulls, compare)
+			slices.SortFunc(s.Logs, compare)
+		}
 	}
 	return all
 }

@@ -46,22 +46,26 @@ func (c chain) follow(from Object, last uint64) (logs []Object) {
 // noLimit is greater than all log indexes.
 const noLimit = 1 << 63
 
-// End returns the last object that continues base without a gap, which can be base itself. It also returns
-// the size of the uploads after base.
+// Chain returns base and the uploads that continue it without a gap.
+func (s *Series) Chain(base Object) []Object {
+	return append([]Object{base}, s.chain().follow(base, noLimit)...)
+}
+
+// End returns the last object of [Series.Chain], and the size of the uploads after base.
 func (s *Series) End(base Object) (end Object, size int64) {
-	end = base
-	for _, end = range s.chain().follow(base, noLimit) {
+	for _, end = range s.Chain(base) {
 		size += end.Size
 	}
-	return end, size
+	return end, size - base.Size
 }
 
 // Period is a time in which every moment can be restored. Without uploads, it is a single moment.
 type Period struct {
-	From, To  time.Time
-	Fulls     int   // the number of full backups
-	Size      int64 // of all objects
-	Encrypted bool  // at least one object is encrypted
+	From, To time.Time
+	Fulls    int   // the number of full backups
+	Size     int64 // of all objects
+	// Encrypted and Plain report whether at least one object is encrypted, and at least one is not.
+	Encrypted, Plain bool
 
 	end Object
 }
@@ -100,5 +104,5 @@ func (s *Series) Periods() (periods []Period, afterGap []Object) {
 
 func (p *Period) add(o Object) {
 	p.Size += o.Size
-	p.Encrypted = p.Encrypted || o.Encrypted
+	p.Encrypted, p.Plain = p.Encrypted || o.Keys != 0, p.Plain || o.Keys == 0
 }

@@ -28,6 +28,9 @@ type Rebuilt struct {
 	Time time.Time
 	// Skipped contains the errors of newer full backups, which an older one and its uploads have replaced.
 	Skipped []error
+	// Locked is the number of older full backups that [Reader.Verify] has omitted, because they or their
+	// uploads need another key.
+	Locked int
 }
 
 // LimitError means that a state cannot be restored.
@@ -35,20 +38,41 @@ type LimitError struct {
 	Cause error
 	// Last is the last time before the cause that can be restored. It is zero if there is none.
 	Last time.Time
+	// First is the first time that can be restored. It is set only if Last is zero.
+	First time.Time
 }
 
 // Unwrap returns the cause.
 func (e *LimitError) Unwrap() error { return e.Cause }
 
 func (e *LimitError) Error() string {
-	if e.Last.IsZero() {
-		return e.Cause.Error() + "; no earlier time can be restored"
+	switch {
+	case !e.Last.IsZero():
+		return fmt.Sprintf("%v; the last time that can be restored is %s", e.Cause, e.Time())
+	case !e.First.IsZero():
+		return fmt.Sprintf("%v; the first time that can be restored is %s", e.Cause, e.Time())
 	}
-	return fmt.Sprintf("%v; the last time that can be restored is %s", e.Cause, e.Time())
+	return e.Cause.Error() + "; no earlier time can be restored"
 }
 
-// Time returns Last exactly, in the local time zone.
-func (e *LimitError) Time() string { return e.Last.Local().Format("2006-01-02T15:04:05.000Z07:00") }
+// Time returns Last, or otherwise First, exactly and in the local time zone. It is empty if both are zero.
+func (e *LimitError) Time() string {
+	for _, t := range []time.Time{e.Last, e.First} {
+		if !t.IsZero() {
+			return t.Local().Format("2006-01-02T15:04:05.000Z07:00")
+		}
+	}
+	return ""
+}
+
+// tooEarly returns the error for a state before the first full backup.
+func (r *Reader) tooEarly(cause string) error {
+	limit := &LimitError{Cause: errors.New(cause)}
+	if len(r.Series.Fulls) > 0 {
+		limit.First = r.Series.Fulls[0].To
+	}
+	return limit
+}
 
 // tolerance lets a time that is rounded up to a second select the end of a period.
 const tolerance = time.Second
@@ -58,7 +82,7 @@ const tolerance = time.Second
 func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	target, ok := r.Series.target(at)
 	if !ok {
-		return nil, &LimitError{Cause: errors.New("all backups are newer than this time")}
+		return nil, r.tooEarly("all backups are newer than this time")
 	}
 	stop, failure := r.findStop(ctx, target, at)
 	if errors.Is(failure, ErrUnreadable) {
@@ -85,13 +109,15 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 		if errors.Is(err, ErrUnreadable) {
 			return nil, err
 		}
-		return nil, &LimitError{firstError(append(skipped, err, failure)), b.Time}
+		return nil, &LimitError{Cause: firstError(append(skipped, err, failure)), Last: b.Time}
 	}
-	cause := firstError(append(skipped, errors.New("there is no full backup before the uploaded log entries")))
-	if errors.Is(cause, archive.ErrWrongIdentity) {
-		return nil, cause
+	switch {
+	case len(skipped) == 0:
+		return nil, r.tooEarly("there is no full backup before the uploaded log entries")
+	case errors.Is(skipped[0], archive.ErrWrongIdentity):
+		return nil, skipped[0]
 	}
-	return nil, &LimitError{Cause: cause}
+	return nil, &LimitError{Cause: skipped[0]}
 }
 
 func firstError(errs []error) error {
@@ -229,7 +255,7 @@ func (b *Rebuilt) compare(m Mark) error {
 
 // Verify rebuilds the states of all periods, and returns the newest state. It returns an error for each
 // damaged full backup, for the first damaged upload after each full backup, and for a gap before the
-// newest object.
+// newest object. Only the newest full backup must be readable with r.Keys.
 func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 	if len(r.Series.Fulls) == 0 {
 		return r.Rebuild(ctx, time.Time{})
@@ -237,28 +263,35 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 	c, newest := r.Series.chain(), r.Series.Newest()
 	var errs []error
 	var last time.Time
+	keys, locked := r.Series.Fulls[len(r.Series.Fulls)-1].Keys, 0
 	for i, base := range r.Series.Fulls {
 		until := uint64(noLimit)
 		if i+1 < len(r.Series.Fulls) {
 			until = r.Series.Fulls[i+1].Last
 		}
+		logs := c.follow(base, until)
 		b, err := r.load(ctx, base)
 		if err == nil {
-			err = r.replay(ctx, b, c.follow(base, until), noLimit)
+			err = r.replay(ctx, b, logs, noLimit)
 			if index, _ := b.Hash(); err == nil && until == noLimit && index < newest.Last {
 				err = r.gap(index)
 			}
 			if err == nil && until == noLimit && errs == nil {
+				b.Locked = locked
 				return b, nil
 			}
 			last = b.Time
 			b.Close()
 		}
-		if errors.Is(err, ErrUnreadable) || errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity) {
+		// A damaged header also gives a key error, so the names must confirm that the recipients differ.
+		lacksKey := errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity)
+		switch {
+		case lacksKey && until != noLimit && slices.ContainsFunc(append(logs, base), func(o Object) bool { return o.Keys != keys }):
+			locked++
+		case lacksKey, errors.Is(err, ErrUnreadable):
 			return nil, err
-		}
-		if err != nil {
-			errs = append(errs, &LimitError{err, last})
+		case err != nil:
+			errs = append(errs, &LimitError{Cause: err, Last: last})
 		}
 	}
 	return nil, errors.Join(errs...)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,7 +40,7 @@ func seriesOf(objects []Object, further, deleted []string) *Series {
 			listed = append(listed, destination.Object{Name: name, Size: 1})
 		}
 	}
-	return group(listed)[1]
+	return group(listed)[1].Get(0)
 }
 
 func TestPeriods(t *testing.T) {
@@ -65,6 +66,31 @@ func TestTargetIgnoresWrongClocks(t *testing.T) {
 	for at, want := range map[time.Duration]uint64{5e9: 1, 15e9: 3, 25e9: 5} {
 		if got, _ := s.target(start.Add(at)); got.Last != want {
 			t.Errorf("target at %v: got index %d, want %d", at, got.Last, want)
+		}
+	}
+}
+
+func TestBranchAtTime(t *testing.T) {
+	branch := func(number int, from, to time.Duration) *Series {
+		return &Series{Cluster: 1, Branch: number, Fulls: []Object{fullAt(1, from*time.Hour)}, Logs: []Object{logAt(2, 2, to*time.Hour)}}
+	}
+	rollback, twins := Branches{branch(0, 1, 3), branch(1, 5, 7)}, Branches{branch(0, 1, 9), branch(1, 5, 7)}
+	for _, c := range []struct {
+		branches Branches
+		hour     time.Duration // 0 means the newest state
+		want     string
+	}{
+		{rollback, 0, "1.1"}, {rollback, 2, "1.0"}, {rollback, 4, "have a gap"}, {rollback, 6, "1.1"}, {rollback, -1, "1.0"},
+		{twins, 0, "two copies"}, {twins, 2, "1.0"}, {twins, 6, "two copies"}, {twins, 8, "two copies"},
+		{append(twins, branch(2, 10, 11)), 0, "1.2"},
+	} {
+		var at time.Time
+		if c.hour != 0 {
+			at = start.Add(c.hour * time.Hour)
+		}
+		s, err := c.branches.At(at)
+		if err != nil && (strings.HasPrefix(c.want, "1.") || !strings.Contains(err.Error(), c.want)) || err == nil && s.ID() != c.want {
+			t.Errorf("hour %d: got %+v and the error %v, want %q", c.hour, s, err, c.want)
 		}
 	}
 }
@@ -147,7 +173,7 @@ func TestRetentionRemovesOnlyOwnLeftovers(t *testing.T) {
 
 func FuzzName(f *testing.F) {
 	encrypted := logAt(3, 2, 1e6)
-	encrypted.Encrypted, encrypted.Cluster = true, 1<<64-1
+	encrypted.Keys, encrypted.Branch, encrypted.Cluster = 1<<32-1, 12, 1<<64-1
 	for _, o := range []Object{fullAt(1, 0), logAt(1, 2, 0), encrypted} {
 		o.Verified = false
 		if got, ok := parseName(o.Name()); !ok || got != o {

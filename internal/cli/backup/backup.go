@@ -145,7 +145,7 @@ func (o *sourceOptions) restoreSeries(
 	if err != nil {
 		return restored, err
 	}
-	r, count, err := o.openSeries(ctx, std, "restore", location)
+	r, count, err := o.openSeries(ctx, std, "restore", location, at)
 	if err != nil {
 		return restored, err
 	}

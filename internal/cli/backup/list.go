@@ -37,11 +37,14 @@ func newBackupListCommand(std cmdutil.Streams) *cobra.Command {
 
 type listedPeriod struct {
 	Cluster   string    `json:"cluster"`
+	Branch    int       `json:"branch"`
 	From      time.Time `json:"from"`
 	To        time.Time `json:"to"`
 	Fulls     int       `json:"full_backups"`
 	Bytes     int64     `json:"bytes"`
-	Encrypted bool      `json:"encrypted"`
+	Encrypted bool      `json:"encrypted"` // all objects are encrypted
+
+	label, encryption string
 }
 
 func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *sourceOptions, location string) error {
@@ -51,22 +54,19 @@ func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *sourceOp
 	if !isDestination(location) {
 		return cmdutil.Usage(fmt.Errorf("%s is not a directory", location), "'concord backup verify' describes a single backup.")
 	}
-	_, all, err := opts.list(ctx, location)
+	_, all, branch, err := opts.list(ctx, location)
 	if err != nil {
 		return err
 	}
 	listed := []listedPeriod{}
-	var rows [][]string
-	for _, s := range all {
-		periods, _ := s.Periods()
-		for _, p := range periods {
-			listed = append(listed, listedPeriod{s.Cluster.String(), p.From, p.To, p.Fulls, p.Size, p.Encrypted})
-			rows = append(rows, []string{
-				s.Cluster.String(), formatTime(p.From), formatTime(p.To), strconv.Itoa(p.Fulls), cmdutil.FormatBytes(p.Size),
-				map[bool]string{true: "yes", false: "no"}[p.Encrypted],
-			})
+	for _, b := range all {
+		for _, s := range b {
+			if branch == anyBranch || branch == s.Branch {
+				listed = append(listed, listPeriods(b, s)...)
+				warnAboutBranch(printer.Err, b, s)
+				warnAboutGaps(printer.Err, s)
+			}
 		}
-		warnAboutGaps(printer.Err, s)
 	}
 	switch printer.Format {
 	case "json":
@@ -75,11 +75,36 @@ func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *sourceOp
 		return cmdutil.PrintJSONLines(printer.Out, listed)
 	case "value":
 		for _, p := range listed {
-			fmt.Fprintln(printer.Out, p.Cluster, p.From.Format(time.RFC3339Nano), p.To.Format(time.RFC3339Nano))
+			fmt.Fprintln(printer.Out, p.label, p.From.Format(time.RFC3339Nano), p.To.Format(time.RFC3339Nano))
 		}
 		return nil
 	}
+	var rows [][]string
+	for _, p := range listed {
+		rows = append(rows, []string{
+			p.label, formatTime(p.From), formatTime(p.To), strconv.Itoa(p.Fulls), cmdutil.FormatBytes(p.Bytes), p.encryption,
+		})
+	}
 	return cmdutil.PrintTable(printer.Out, []string{"CLUSTER", "FROM", "TO", "FULL BACKUPS", "SIZE", "ENCRYPTED"}, rows)
+}
+
+func listPeriods(b series.Branches, s *series.Series) (listed []listedPeriod) {
+	periods, _ := s.Periods()
+	for _, p := range periods {
+		encryption := "no"
+		if p.Encrypted {
+			encryption = map[bool]string{true: "partly", false: "yes"}[p.Plain]
+		}
+		listed = append(listed, listedPeriod{s.Cluster.String(), s.Branch, p.From, p.To, p.Fulls, p.Size, !p.Plain, label(b, s), encryption})
+	}
+	return listed
+}
+
+func warnAboutBranch(stderr io.Writer, b series.Branches, s *series.Series) {
+	if latest := b.Latest(); s != latest {
+		fmt.Fprintf(stderr, "warning: %s does not continue %s: it started with an old copy of the data, and lacks the last changes before %s\n",
+			latest.ID(), s.ID(), formatTime(s.Newest().To))
+	}
 }
 
 func warnAboutGaps(stderr io.Writer, s *series.Series) {

@@ -1,14 +1,11 @@
 package backup
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -20,7 +17,6 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/pasttime"
-	"github.com/concord-kv/concord/kv"
 )
 
 // sourceOptions contains the flags of the commands that read a file or a destination.
@@ -166,81 +162,12 @@ func explain(err error) error {
 	switch {
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
 		return cmdutil.WithHint(err, "Specify the file with the private key in --identity or CONCORD_BACKUP_IDENTITY.")
-	case limited && !limit.Last.IsZero():
+	case limited && limit.Time() != "":
 		return cmdutil.WithHint(err, "'concord backup restore' restores that state with --at "+limit.Time())
 	case limited:
 		return cmdutil.WithHint(err, "'concord backup ls' shows the periods in the destination.")
 	}
 	return err
-}
-
-// list returns the backups of all clusters in a destination, or only those of --cluster-id.
-func (o *sourceOptions) list(ctx context.Context, location string) (destination.Store, []*series.Series, error) {
-	store, err := destination.Open(location, destination.Options{
-		Endpoint:        cmp.Or(o.s3.Endpoint, os.Getenv("CONCORD_BACKUP_S3_ENDPOINT")),
-		Region:          cmp.Or(o.s3.Region, os.Getenv("CONCORD_BACKUP_S3_REGION")),
-		CAFile:          cmp.Or(o.s3.CAFile, os.Getenv("CONCORD_BACKUP_S3_CA")),
-		CredentialsFile: cmp.Or(o.s3.CredentialsFile, os.Getenv("CONCORD_BACKUP_S3_CREDENTIALS")),
-	})
-	if err != nil {
-		return nil, nil, cmdutil.Usagef("invalid destination: %w", err)
-	}
-	id, err := strconv.ParseUint(cmp.Or(o.cluster, "0"), 16, 64)
-	if err != nil {
-		return nil, nil, cmdutil.Usagef("invalid value %q for --cluster-id: must be an ID that 'concord backup ls' prints", o.cluster)
-	}
-	all, err := series.ListAll(ctx, store)
-	if err != nil {
-		return nil, nil, err
-	}
-	if len(all) == 0 && destination.IsURL(location) {
-		return nil, nil, cmdutil.WithHint(kv.Errorf(kv.NotFound, "%v contains no scheduled backups", store), "Specify the value of --backup-to.")
-	}
-	if len(all) == 0 {
-		return nil, nil, cmdutil.Usage(fmt.Errorf("%s is a directory without scheduled backups", location),
-			"Specify the value of --backup-to, or a file that 'concord backup create' wrote.")
-	}
-	if o.cluster == "" {
-		return store, all, nil
-	}
-	for _, s := range all {
-		if s.Cluster == kv.ClusterID(id) {
-			return store, []*series.Series{s}, nil
-		}
-	}
-	return nil, nil, kv.Errorf(kv.NotFound, "%v has no backups of cluster %s, but of %s", store, o.cluster, describeClusters(all))
-}
-
-func describeClusters(all []*series.Series) string {
-	var texts []string
-	for _, s := range all {
-		texts = append(texts, fmt.Sprintf("%v (until %s)", s.Cluster, formatTime(s.Newest().To)))
-	}
-	return strings.Join(texts, ", ")
-}
-
-// openSeries selects the backups of one cluster, and prints the age of the newest object. The caller must
-// end the progress.
-func (o *sourceOptions) openSeries(
-	ctx context.Context, std cmdutil.Streams, task, location string,
-) (*series.Reader, *cmdutil.Progress, error) {
-	keys, err := o.readKeys(std, location)
-	if err != nil {
-		return nil, nil, err
-	}
-	store, all, err := o.list(ctx, location)
-	if err != nil {
-		return nil, nil, err
-	}
-	if len(all) > 1 {
-		return nil, nil, cmdutil.Usage(fmt.Errorf("%v contains the backups of %d clusters: %s", store, len(all), describeClusters(all)),
-			"Select one with --cluster-id. 'concord backup ls' shows their periods.")
-	}
-	newest := all[0].Newest().To
-	fmt.Fprintf(std.Err, "reading the backups of cluster %v in %v; the newest object is %s old (%s)\n",
-		all[0].Cluster, store, kv.FormatDuration(max(0, time.Since(newest)).Round(time.Second)), formatTime(newest))
-	count := cmdutil.NewProgress(std.Err, task, "bytes", 0)
-	return &series.Reader{Store: store, Series: all[0], Keys: keys, Progress: count}, count, nil
 }
 
 // formatTime returns a local time that selects the state at t as the value of --at.

@@ -64,7 +64,7 @@ func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *sour
 	if err != nil {
 		return err
 	}
-	r, count, err := opts.openSeries(ctx, printer.Streams, "verify", location)
+	r, count, err := opts.openSeries(ctx, printer.Streams, "verify", location, at)
 	if err != nil {
 		return err
 	}
@@ -81,6 +81,10 @@ func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *sour
 	defer b.Close()
 	if len(b.Skipped) > 0 {
 		return cmdutil.WithHint(b.Skipped[0], "An older full backup can still restore the state of "+formatTime(b.Time)+".")
+	}
+	if b.Locked > 0 {
+		fmt.Fprintf(printer.Err, "warning: older full backups that need another key were not verified: %d; add their key with --identity\n",
+			b.Locked)
 	}
 	warnAboutGaps(printer.Err, r.Series)
 	index, hash := b.Hash()

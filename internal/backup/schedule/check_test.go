@@ -1,0 +1,167 @@
+package schedule
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/test/poll"
+)
+
+// startWithUploads returns a member whose destination has a full backup and two uploads.
+func startWithUploads(t *testing.T) *fixture {
+	f := newFixture(t, 1)
+	f.run(0)
+	f.await()
+	for range 2 {
+		f.put("a", "1")
+		f.await()
+	}
+	return f
+}
+
+// checkRepair waits until the member reports cause without any age, while it cannot write. Then it lets the member
+// write, and restores the current state.
+func (f *fixture) checkRepair(cause string) {
+	f.t.Helper()
+	poll.Until(f.t, "the status has the cause and no ages", func() bool {
+		s := f.status(0)
+		return strings.Contains(s.Problem, cause) && s.VerifiedAgeMillis < 0 && s.UploadAgeMillis < 0
+	})
+	f.store.hangs.Store(false)
+	f.awaitHealthy()
+	f.checkRevision(time.Time{}, f.leader().Status().Revision)
+	last := f.put("b", "new")
+	f.await()
+	f.checkRevision(time.Time{}, last)
+}
+
+func (f *fixture) awaitHealthy() {
+	f.t.Helper()
+	poll.Until(f.t, "the status has no problem", func() bool {
+		s := f.status(0)
+		return s.Problem == "" && s.VerifiedAgeMillis >= 0
+	})
+}
+
+// blockFulls lets only the uploads of log entries pass.
+func (f *fixture) blockFulls() {
+	f.store.onlyFulls.Store(true)
+	f.store.hangs.Store(true)
+}
+
+func (f *fixture) plant(o series.Object) {
+	must(f.t, os.MkdirAll(filepath.Dir(f.path(o)), 0o700))
+	must(f.t, os.WriteFile(f.path(o), []byte("foreign"), 0o600))
+}
+
+func TestLostObjectsAreReplaced(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(f *fixture, s *series.Series) error
+		cause  string
+	}{
+		"all":          {func(f *fixture, _ *series.Series) error { return os.RemoveAll(f.store.String()) }, "lost the full backup"},
+		"first upload": {func(f *fixture, s *series.Series) error { return os.Remove(f.path(s.Logs[0])) }, "lost the log entries"},
+		"last upload":  {func(f *fixture, s *series.Series) error { return os.Remove(f.path(s.Newest())) }, "lost the log entries"},
+		"truncated":    {func(f *fixture, s *series.Series) error { return os.Truncate(f.path(s.Fulls[0]), 9) }, "size has changed"},
+		"changed before a new term": {func(f *fixture, s *series.Series) error {
+			f.stop[0]()
+			defer f.run(0)
+			return os.WriteFile(f.path(s.Fulls[0]), make([]byte, s.Fulls[0].Size), 0o600)
+		}, "no longer matches its checksum"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := startWithUploads(t)
+			f.awaitHealthy()
+			f.blockFulls()
+			must(t, c.change(f, f.series()))
+			f.checkRepair(c.cause)
+		})
+	}
+}
+
+// TestOtherHistory simulates a cluster that was started from an old copy of its disks, or of its running machine.
+func TestOtherHistory(t *testing.T) {
+	for name, c := range map[string]struct {
+		ahead   uint64
+		restart bool
+	}{"behind": {50, true}, "other entries": {0, true}, "running": {50, false}} {
+		t.Run(name, func(t *testing.T) {
+			f := startWithUploads(t)
+			f.cfg.Retention = &series.Retention{}
+			f.blockFulls()
+			if c.restart {
+				f.stop[0]()
+			}
+			foreign := f.series().Newest()
+			foreign.Last, foreign.Sum = foreign.Last+c.ahead, foreign.Sum+1
+			f.plant(foreign)
+			abandoned := f.series()
+			if c.restart {
+				f.run(0)
+			}
+			f.checkRepair("old copy")
+			must(t, f.verify())
+			if b := f.branches(); len(b) != 2 || !slices.Equal(b[0].Fulls, abandoned.Fulls) || !slices.Equal(b[0].Logs, abandoned.Logs) {
+				t.Errorf("got %d branches and the first one %+v, want 2 and %+v", len(b), b[0], abandoned)
+			}
+		})
+	}
+}
+
+// TestRunningCopy checks that a cluster continues its own branch while a copy of it uses the next one.
+func TestRunningCopy(t *testing.T) {
+	f := startWithUploads(t)
+	foreign := f.series().Fulls[0]
+	foreign.Branch, foreign.To = 1, time.Now()
+	f.plant(foreign)
+	poll.Until(t, "the member reports the copy", func() bool {
+		s := f.status(0)
+		return strings.Contains(s.Problem, "a copy of this cluster") && s.UploadAgeMillis < 0
+	})
+	f.put("a", "2")
+	poll.Until(t, "the next upload", func() bool { return f.branches()[0].Newest().Last == uint64(f.leader().Status().Applied) })
+
+	silent := foreign
+	silent.To = foreign.To.Add(-series.MaxSilence)
+	must(t, os.Rename(f.path(foreign), f.path(silent)))
+	poll.Until(t, "the next branch", func() bool { return f.series().Branch == 2 })
+	f.awaitHealthy()
+	f.checkRevision(time.Time{}, f.leader().Status().Revision)
+}
+
+func TestChangedRecipients(t *testing.T) {
+	f := startWithUploads(t)
+	for locked := range 2 { // encryption is turned on, and then its key is replaced
+		f.stop[0]()
+		key, err := age.GenerateX25519Identity()
+		must(t, err)
+		f.cfg.Recipients, f.keys = archive.Recipients{key.Recipient()}, archive.Identities{key}
+		f.put("a", "2")
+		f.blockFulls()
+		f.run(0)
+		f.checkRepair("recipients")
+		b, err := f.reader().Verify(t.Context())
+		must(t, err)
+		b.Close()
+		if b.Locked != 2*locked { // the uploads after the plain backup end with the first key
+			t.Errorf("got %d backups that need another key, want %d", b.Locked, 2*locked)
+		}
+	}
+	if periods, _ := f.series().Periods(); len(periods) != 1 || periods[0].Fulls != 3 || !periods[0].Plain || !periods[0].Encrypted {
+		t.Errorf("got the periods %+v, want one that is partly encrypted and has three full backups", periods)
+	}
+	first := f.series().Fulls[0].To
+	_, err := f.revisionAt(first.Add(-time.Hour))
+	if limit, ok := errors.AsType[*series.LimitError](err); !ok || !limit.First.Equal(first) {
+		t.Errorf("before the first backup: got %v, want an error with the time %v", err, first)
+	}
+}

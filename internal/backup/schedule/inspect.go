@@ -1,0 +1,92 @@
+package schedule
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/series"
+)
+
+// inspectionState describes the work on the destination that can take long.
+type inspectionState struct {
+	running bool
+	next    time.Time
+	// inherited is the full backup of an earlier leader, until its checksum is compared.
+	inherited series.Object
+}
+
+var errDamaged = errors.New("no longer matches its checksum")
+
+// startInspection compares the checksum of an inherited backup, and deletes expired objects.
+func (t *term) startInspection(ctx context.Context) {
+	t.inspection.running, t.inspection.next = true, time.Now().Add(t.inspectAfter())
+	base, branch := t.verified, t.branch
+	inherited := base.Full && base == t.inspection.inherited
+	t.group.Go(func() {
+		var err error
+		if inherited {
+			err = t.compareChecksum(ctx, base)
+		}
+		compared := err == nil
+		if compared {
+			err = t.deleteExpired(ctx, branch)
+		}
+		t.results <- func() {
+			t.inspection.running = false
+			if compared {
+				t.inspection.inherited = series.Object{}
+			}
+			if errors.Is(err, errDamaged) {
+				if t.verified == base {
+					t.discard(err)
+				}
+				err = nil
+			}
+			if err != nil {
+				t.inspection.next = time.Now().Add(t.maxPause())
+			}
+			t.result(ctx, inspecting, err)
+		}
+	})
+}
+
+func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
+	_, sum, err := t.readBack(ctx, o.Name())
+	if err != nil {
+		return err
+	}
+	var stored []byte
+	err = t.get(ctx, o.Name()+series.ChecksumSuffix, func(file io.Reader) (err error) {
+		stored, err = io.ReadAll(io.LimitReader(file, int64(hex.EncodedLen(len(sum)))))
+		return err
+	})
+	if err == nil && !bytes.Equal(stored, hex.AppendEncode(nil, sum)) {
+		return fmt.Errorf("%v/%s %w", t.Store, o.Name(), errDamaged)
+	}
+	return err
+}
+
+// deleteExpired ignores other branches. They can belong to the original of which this cluster is a copy.
+func (t *term) deleteExpired(ctx context.Context, branch int) error {
+	if t.Retention == nil {
+		return nil
+	}
+	branches, err := series.List(ctx, t.Store, t.cluster)
+	if err != nil {
+		return err
+	}
+	for _, name := range branches.Get(branch).Expired(*t.Retention, t.Interval, t.number) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err := t.Store.Delete(ctx, name); err != nil {
+			return fmt.Errorf("delete the expired object %s: %w", name, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package series
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Branches contains the series of one cluster, in the order of their branches.
+//
+// A cluster that starts with an old copy of its data keeps its ID, but uses log indexes again for other
+// entries. Its leader then starts the next branch, so that the objects of two logs are never combined.
+type Branches []*Series
+
+func (b Branches) search(branch int) (int, bool) {
+	return slices.BinarySearchFunc(b, branch, func(s *Series, branch int) int { return cmp.Compare(s.Branch, branch) })
+}
+
+// Get returns the series of a branch. It can be empty.
+func (b Branches) Get(branch int) *Series {
+	if i, found := b.search(branch); found {
+		return b[i]
+	}
+	return &Series{Branch: branch}
+}
+
+// Latest returns the last series that has objects, or an empty one.
+func (b Branches) Latest() *Series {
+	for _, s := range slices.Backward(b) {
+		if !s.Empty() {
+			return s
+		}
+	}
+	return &Series{}
+}
+
+// ErrConcurrent means that the user must select a branch.
+var ErrConcurrent = errors.New("two copies of the cluster have stored backups at the same time")
+
+// MaxSilence is the time without a new object after which no cluster uses a branch any more.
+const MaxSilence = 10 * time.Minute
+
+// At returns the series that the cluster used at a time, or the latest one if at is zero. No series may be empty.
+func (b Branches) At(at time.Time) (*Series, error) {
+	i := len(b) - 1
+	for i > 0 && !at.IsZero() && b[i].start().After(at) {
+		i--
+	}
+	s, end := b[i], b[i].Newest().To
+	moment := end
+	if !at.IsZero() && at.Before(end) {
+		moment = at
+	}
+	for _, earlier := range b[:i] {
+		if until := earlier.Newest().To; until.After(s.start()) && moment.Sub(until) < MaxSilence {
+			return nil, fmt.Errorf("%w: %s and %s", ErrConcurrent, earlier.ID(), s.ID())
+		}
+	}
+	if i < len(b)-1 && at.Sub(end) > tolerance {
+		return nil, &LimitError{Cause: errors.New("the backups have a gap, after which the cluster ran with an old copy of its data"), Last: end}
+	}
+	return s, nil
+}
+
+// ID returns CLUSTER.BRANCH.
+func (s *Series) ID() string { return fmt.Sprintf("%v.%d", s.Cluster, s.Branch) }
+
+// start returns the time of the first object.
+func (s *Series) start() time.Time {
+	if len(s.Fulls) == 0 || len(s.Logs) > 0 && s.Logs[0].Last < s.Fulls[0].Last {
+		return s.Logs[0].From
+	}
+	return s.Fulls[0].From
+}
