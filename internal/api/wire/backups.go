@@ -21,8 +21,8 @@ type Backups struct {
 // maxUploadAge. The alerts have the same limits.
 const maxUploadAge = 10 * time.Minute
 
-// fromBackups combines the reports of all members, because a new leader knows the times only after it
-// has reached the destination. The result is nil if no member has scheduled backups.
+// fromBackups uses the report of the leader, which is the only member that checks the destination. Without it,
+// the times are those of earlier leaders. The result is nil if no member has scheduled backups.
 func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	var all kv.BackupStats
 	var leader *kv.MemberOverview
@@ -35,10 +35,12 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 		if m.ID == o.Leader {
 			leader = m
 		}
-		if s.Destination != "" && (all.Destination == "" || m == leader) {
-			all.Destination, all.Interval, all.Failure = s.Destination, s.Interval, s.Failure
+		if all.Destination == "" || s.Destination != "" && s.Uploaded.After(all.Uploaded) {
+			all = *s
 		}
-		all.Verified, all.Uploaded = later(all.Verified, s.Verified), later(all.Uploaded, s.Uploaded)
+	}
+	if leader != nil && leader.Report.Figures.Backups.Destination != "" {
+		all = leader.Report.Figures.Backups
 	}
 	if all.Destination == "" {
 		return nil
@@ -56,15 +58,25 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 		b.Problem = "the last upload of a backup is too old; check the destination and the log output of the leader"
 	case b.VerifiedAgeMillis > (2*all.Interval + maxUploadAge).Milliseconds():
 		b.Problem = "the last verified backup is too old; check the destination and the log output of the leader"
+	default:
+		b.Problem = otherDestination(o, all.Destination)
 	}
 	return b
 }
 
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
+// otherDestination describes the first member that would not continue the backups as the leader.
+func otherDestination(o *kv.Overview, destination string) string {
+	for i := range o.Members {
+		switch m := &o.Members[i]; {
+		case m.Report == nil || m.Report.Figures.Backups.Destination == destination:
+		case m.Report.Figures.Backups.Destination == "":
+			return fmt.Sprintf("%s would create no backups as the leader; start all members with --backup-to", m.Label())
+		default:
+			return fmt.Sprintf("%s would store backups in %s as the leader, not in %s; start all members with the same --backup-to",
+				m.Label(), m.Report.Figures.Backups.Destination, destination)
+		}
 	}
-	return a
+	return ""
 }
 
 func ageMillis(t, now time.Time) int64 {

@@ -21,7 +21,10 @@ func TestBackupsOfAllMembers(t *testing.T) {
 	}{
 		{"idle cluster", stats(time.Hour, 5*time.Minute), stats(9*time.Hour, 9*time.Hour), time.Hour, ""},
 		{"first start", kv.BackupStats{Destination: "d"}, kv.BackupStats{Destination: "d"}, -time.Millisecond, ""},
-		{"new leader in an outage", kv.BackupStats{Destination: "d", Failure: "cause"}, stats(time.Hour, 0), time.Hour, "cause"},
+		{"new leader in an outage", kv.BackupStats{Destination: "d", Failure: "cause"}, stats(time.Hour, 0), -time.Millisecond, "cause"},
+		{"emptied destination", kv.BackupStats{Destination: "d"}, stats(time.Hour, 0), -time.Millisecond, ""},
+		{"other destination", stats(time.Hour, 0), kv.BackupStats{Destination: "e", Verified: now, Uploaded: now}, time.Hour, "in e as the leader"},
+		{"follower without the setting", stats(time.Hour, 0), kv.BackupStats{}, time.Hour, "would create no backups"},
 		{"leader without the setting", kv.BackupStats{}, stats(time.Hour, 0), time.Hour, "n1 creates no backups"},
 		{"old upload", stats(time.Hour, 11*time.Minute), kv.BackupStats{}, time.Hour, "last upload"},
 		{"old backup", stats(3*time.Hour, 0), kv.BackupStats{}, 3 * time.Hour, "last verified backup"},
