@@ -2,8 +2,11 @@ package serve
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord"
@@ -60,10 +63,10 @@ func (s *backupSettings) check(dataDir string) error {
 
 // config returns the configuration without a logger. Its errors omit keys and URLs, which can contain secrets.
 func (s *backupSettings) config(checkSpace func(dir string) error) (cfg schedule.Config, err error) {
-	if cfg.Interval, err = pasttime.ParseDuration(s.Interval); err != nil || cfg.Interval < time.Second || cfg.Interval > 366*24*time.Hour {
-		return cfg, cmdutil.Usagef("invalid value %q for --backup-interval: must be 1s to 366d, for example 6h", s.Interval)
+	if cfg.Interval, err = parseWithUnit(s.Interval); err != nil || cfg.Interval < time.Second || cfg.Interval > 366*24*time.Hour {
+		return cfg, cmdutil.Usagef("invalid value %q for --backup-interval: must be 1s to 366d with a unit, for example 6h", s.Interval)
 	}
-	all, err := pasttime.ParseDuration(s.KeepAll)
+	all, err := parseWithUnit(s.KeepAll)
 	if err != nil {
 		return cfg, cmdutil.Usagef("invalid value %q for --backup-keep-all: %w", s.KeepAll, err)
 	}
@@ -80,6 +83,14 @@ func (s *backupSettings) config(checkSpace func(dir string) error) (cfg schedule
 		return cfg, cmdutil.Usagef("--backup-to: %w", err)
 	}
 	return cfg, nil
+}
+
+// parseWithUnit rejects a number of seconds. Next to --backup-keep-daily 7, a user would read it as days.
+func parseWithUnit(text string) (time.Duration, error) {
+	if n, err := strconv.ParseFloat(strings.TrimSpace(text), 64); err == nil && n != 0 {
+		return 0, errors.New("must have a unit, for example 7d or 12h")
+	}
+	return pasttime.ParseDuration(text)
 }
 
 // task returns the function that creates the backups of node.
