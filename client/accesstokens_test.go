@@ -90,6 +90,41 @@ func TestAccessTokens(t *testing.T) {
 	wantErr(t, "list with a revoked token", err, kv.ErrInvalidAuthToken)
 }
 
+// A watch without events outlives any number of tokens, and a call gets the permissions of a new token.
+func TestLoadToken(t *testing.T) {
+	k, ctx := newTokenTest(t), t.Context()
+	var current atomic.Value
+	replace := func(key string) kv.TokenID {
+		secret := kv.NewSecretToken()
+		id, _ := kv.ParseSecretToken(secret)
+		permissions := []kv.Permission{{Access: kv.ReadAccess, Key: []byte(key)}}
+		if _, _, err := k.root.CreateToken(ctx, kv.NewAccessToken{ID: id, Permissions: permissions}); err != nil {
+			t.Fatal(err)
+		}
+		current.Store(secret)
+		return id
+	}
+	replace("other")
+	load := func() string { return current.Load().(string) }
+	c := open(t, client.Config{Endpoints: []string{k.addr}, Token: load(), LoadToken: load, Timeout: time.Minute})
+	_, err := c.Range(ctx, kv.Range{Key: []byte("k")})
+	wantErr(t, "read with the first token", err, kv.ErrPermissionDenied)
+	id, replaced := replace("k"), 0
+	for _, err := range c.Watch(ctx, kv.WatchRequest{Key: []byte("k"), Progress: 10 * time.Millisecond}) {
+		if err != nil {
+			t.Fatalf("after %d tokens: %v", replaced, err)
+		}
+		if replaced++; replaced == 20 {
+			break
+		}
+		old := id
+		id = replace("k")
+		if _, err := k.root.RevokeAccessToken(ctx, old); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // Errors over the network must be the same as those of an embedded store, and callers
 // without the right must be rejected.
 func TestAccessTokenErrors(t *testing.T) {

@@ -58,6 +58,9 @@ type Config struct {
 	// Token is an access token, or a login token from [Client.Login]. Set either Token, or User and
 	// Password. [New] rejects an access token that is incomplete or mistyped.
 	Token string
+	// If LoadToken is set, the client calls it after the cluster has rejected Token or denied a permission. If the result
+	// is another token, the client repeats the call or continues the watch with it, and uses it from then on.
+	LoadToken func() string
 	// Author is the name that the history shows, as unverified, for the changes of this client; for example
 	// "deploy@build-1". [kv.WithAuthor] sets a name and a message for the calls with one context.
 	Author string

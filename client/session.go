@@ -19,11 +19,12 @@ import (
 type session struct {
 	// user and password are immutable. user is empty if [Config.Token] is set.
 	user, password string
+	loadToken      func() string // can be nil
 
 	// metadata contains the token for gRPC. It is nil before the first login, and empty
 	// if authentication is disabled.
 	metadata atomic.Pointer[map[string]string]
-	// loginLock contains a value during a login.
+	// loginLock contains a value during a login, and while loadToken runs.
 	loginLock chan struct{}
 }
 
@@ -38,21 +39,28 @@ func newSession(cfg *Config) (*session, error) {
 	case cfg.User != "":
 		return &session{user: cfg.User, password: cfg.Password, loginLock: make(chan struct{}, 1)}, nil
 	case cfg.Token != "":
-		if strings.HasPrefix(cfg.Token, kv.TokenPrefix) {
-			if _, err := kv.ParseSecretToken(cfg.Token); err != nil {
-				return nil, err
-			}
+		if err := checkToken(cfg.Token); err != nil {
+			return nil, err
 		}
-		// gRPC and HTTP accept only the characters from space to ~ in a header.
-		if i := strings.IndexFunc(cfg.Token, func(r rune) bool { return r < ' ' || r > '~' }); i >= 0 {
-			r, _ := utf8.DecodeRuneInString(cfg.Token[i:])
-			return nil, kv.Errorf(kv.InvalidArgument, "client: invalid character %U at position %d of the token", r, i+1)
-		}
-		s := new(session)
+		s := &session{loadToken: cfg.LoadToken, loginLock: make(chan struct{}, 1)}
 		s.setToken(cfg.Token)
 		return s, nil
 	}
 	return nil, nil
+}
+
+func checkToken(token string) error {
+	if strings.HasPrefix(token, kv.TokenPrefix) {
+		if _, err := kv.ParseSecretToken(token); err != nil {
+			return err
+		}
+	}
+	// gRPC and HTTP accept only the characters from space to ~ in a header.
+	if i := strings.IndexFunc(token, func(r rune) bool { return r < ' ' || r > '~' }); i >= 0 {
+		r, _ := utf8.DecodeRuneInString(token[i:])
+		return kv.Errorf(kv.InvalidArgument, "client: invalid character %U at position %d of the token", r, i+1)
+	}
+	return nil
 }
 
 func (s *session) setToken(token string) {
@@ -120,6 +128,25 @@ func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string
 	return nil
 }
 
+// replaceToken calls [Config.LoadToken], and reports whether the session now has another token than the metadata had.
+func (s *session) replaceToken(ctx context.Context, had *map[string]string) bool {
+	select {
+	case s.loginLock <- struct{}{}:
+		defer func() { <-s.loginLock }()
+	case <-ctx.Done():
+		return false
+	}
+	if s.metadata.Load() != had {
+		return true
+	}
+	token := s.loadToken()
+	if token == "" || token == (*had)[rpctypes.TokenFieldNameGRPC] || checkToken(token) != nil {
+		return false
+	}
+	s.setToken(token)
+	return true
+}
+
 // maxLogins is the maximum number of logins per call. Each change of a user or role can invalidate
 // the new token, so without this limit a call might never end.
 const maxLogins = 5
@@ -128,11 +155,14 @@ const maxLogins = 5
 // that the failed call has sent. retryAfterLogin returns true if the call must be repeated.
 // Otherwise it returns the error for the caller.
 func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, had *map[string]string, err error) (again bool, failed error) {
+	rejected := errors.Is(err, kv.ErrInvalidAuthToken) || errors.Is(err, kv.ErrPermissionDenied)
 	switch {
 	case s == nil:
 		return false, err
 	case errors.Is(err, kv.ErrAuthOldRevision) && s.user == "":
 		return true, nil // the token is valid, but users changed during the check
+	case s.loadToken != nil && rejected && s.replaceToken(ctx, had):
+		return true, nil
 	case s.user == "":
 		return false, err
 	case errors.Is(err, kv.ErrAuthOldRevision), errors.Is(err, kv.ErrInvalidAuthToken),

@@ -67,6 +67,7 @@ type watch struct {
 	seen         kv.Revision // highest revision that the cluster is known to have reached
 	cluster      uint64      // ID of the cluster that has created the first stream
 	opened       bool        // the first batch was yielded
+	accepted     bool        // the server has created the current stream
 	stopped      bool        // the loop has ended
 	parts        []kv.Event  // fragments of one response
 
@@ -90,6 +91,7 @@ func (f *watch) run(ctx context.Context) error {
 	for tries := 1; ctx.Err() == nil; tries++ {
 		e := c.current.Load()
 		before, shown := f.next, c.session.current()
+		f.accepted = false
 		err := f.runStream(ctx, e)
 		if f.stopped || ctx.Err() != nil {
 			return nil
@@ -97,6 +99,9 @@ func (f *watch) run(ctx context.Context) error {
 		if f.next != before {
 			tries, logins = 0, 0 // the stream has made progress
 			pause.Reset()
+		}
+		if f.accepted && errors.Is(err, kv.ErrInvalidAuthToken) {
+			logins = 0 // a watch without events can outlive any number of tokens
 		}
 		if !resumable(err) {
 			again, failed := c.session.retryAfterLogin(ctx, e, shown, err)
@@ -157,6 +162,7 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 		}
 		answered()
 		if r.Created && !r.Canceled {
+			f.accepted = true
 			if err := f.checkCluster(ctx, r.Header); err != nil {
 				return err
 			}

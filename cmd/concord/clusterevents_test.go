@@ -197,6 +197,13 @@ var clusterEvents = map[string]clusterEvent{
 		w.must(w.node.RevokeAccessToken(w.t.Context(), id))
 		w.write(nextValue)
 	}},
+	"replaced token": {harmless: true, happen: func(w *eventWorld) {
+		id, err := kv.ParseSecretToken(w.token)
+		w.must(nil, err)
+		w.must(nil, os.WriteFile(w.tokenFile(), []byte(createToken(w.t, w.node, time.Hour, "root", 0, "")), 0o600))
+		w.must(w.node.RevokeAccessToken(w.t.Context(), id))
+		w.write(nextValue)
+	}},
 	"changed role": {harmless: true, happen: func(w *eventWorld) {
 		w.must(w.node.AddRole(w.t.Context(), "other"))
 		w.write(nextValue)
@@ -210,6 +217,8 @@ var clusterEvents = map[string]clusterEvent{
 		w.write(nextValue)
 	}},
 }
+
+func (w *eventWorld) tokenFile() string { return filepath.Join(w.dir, "token") }
 
 func (w *eventWorld) keys() []kv.KeyValue {
 	res, _ := w.node.Range(w.t.Context(), kv.Range{Key: []byte{0}, End: []byte{0}, KeysOnly: true}) // the caller tries again
@@ -244,6 +253,7 @@ func newEventWorld(t *testing.T, three bool) *eventWorld {
 	w.must(w.node.GrantRole(ctx, "root", "root"))
 	w.must(w.node.EnableAuth(ctx))
 	w.token = createToken(t, w.node, time.Hour, "root", 0, "")
+	w.must(nil, os.WriteFile(w.tokenFile(), []byte(w.token), 0o600))
 	if three {
 		w.listen(w.three.Node(0), w.three.Node(1), w.node)
 	} else {
@@ -342,6 +352,8 @@ func TestClusterEvents(t *testing.T) {
 				switch {
 				case event.shutOut && strings.Contains(r.out.String(), lastValue):
 					t.Errorf("%s %s has received data with an invalid token", r.name, r.args)
+				case event.harmless && !r.isStream() && strings.Contains(r.out.String(), kv.ErrInvalidAuthToken.Message):
+					t.Errorf("%s %s has used an invalid token: %s", r.name, r.args, r.out.String())
 				case !r.ended() || succeeded:
 				case r.err == nil || r.err.Error() == "":
 					t.Errorf("%s %s has ended without a message", r.name, r.args)

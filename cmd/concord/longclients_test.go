@@ -193,7 +193,10 @@ func (l *longClient) serve(ctx context.Context, w *eventWorld, name string, out 
 		_, err = io.Copy(out, resp.Body)
 		return errors.Join(errors.New("the stream has ended"), err)
 	case l.run != nil:
-		c, err := client.New(client.Config{Endpoints: w.addrs[:1], Token: w.token, LearnMembers: true})
+		c, err := client.New(client.Config{Endpoints: w.addrs[:1], Token: w.token, LearnMembers: true, LoadToken: func() string {
+			token, _ := os.ReadFile(w.tokenFile()) // the client ignores an empty token
+			return string(token)
+		}})
 		if err != nil {
 			return err
 		}
@@ -206,7 +209,7 @@ func (l *longClient) serve(ctx context.Context, w *eventWorld, name string, out 
 		return err
 	}
 	args := strings.Fields(strings.NewReplacer("NAME", name, "SCRIPT", script, "PORT", w.port).Replace(l.args))
-	args = slices.Insert(args, len(strings.Fields(l.name)), "--endpoints", w.addrs[0], "--token", w.token, "--timeout", "10m")
+	args = slices.Insert(args, len(strings.Fields(l.name)), "--endpoints", w.addrs[0], "--token-file", w.tokenFile(), "--timeout", "10m")
 	var stderr sharedBuffer
 	cmd := exec.CommandContext(ctx, "concord", args...)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, io.MultiWriter(out, &stderr), 5*time.Second

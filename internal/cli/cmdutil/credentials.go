@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/spf13/pflag"
@@ -50,7 +51,7 @@ func (c credentials) resolve() (user, token string, err error) {
 	case c.tokenFile != "" && (c.user != "" || c.token != ""):
 		return "", "", Usagef("--token-file cannot be combined with --user or --token")
 	case c.tokenFile != "":
-		c.token, err = readTokenFile(c.tokenFile)
+		c.token, err = readTokenFile(c.tokenFile, OpenInput)
 	}
 	if strings.HasPrefix(c.token, kv.TokenPrefix) {
 		_, err = ParseAccessToken(c.token)
@@ -65,6 +66,7 @@ func (env *Env) setCredentials(cfg *client.Config) error {
 		given = credentialVariables()
 	}
 	user, token, err := given.resolve()
+	cfg.LoadToken = env.tokenLoader(given.tokenFile)
 	if cfg.Token = token; err == nil && user != "" {
 		cfg.User, cfg.Password, err = env.ReadPassword(user, "CONCORD_PASSWORD", "")
 	}
@@ -90,9 +92,31 @@ func (std Streams) ReadPassword(user, variable, suffix string) (name, password s
 	return name, password, err
 }
 
+// tokenLoader returns the function for [client.Config.LoadToken], or nil if path is no file that can be read again.
+func (env *Env) tokenLoader(path string) func() string {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	open := func(path string) (io.Reader, func() error, error) { // with OpenInput, a signal would end the holder of a lock
+		f, err := os.Open(path)
+		return f, f.Close, err
+	}
+	var reported atomic.Value // the last problem
+	return func() string {
+		token, err := readTokenFile(path, open)
+		if err == nil && strings.HasPrefix(token, kv.TokenPrefix) {
+			_, err = ParseAccessToken(token)
+		}
+		if problem := fmt.Sprint(err); reported.Swap(problem) != problem && err != nil {
+			fmt.Fprintf(env.Err, "warning: the command keeps its old token: %s\n", problem)
+		}
+		return token
+	}
+}
+
 // readTokenFile returns the first line of a file. It fails if other users can read the file.
-func readTokenFile(path string) (string, error) {
-	f, closeFile, err := OpenInput(path)
+func readTokenFile(path string, open func(string) (io.Reader, func() error, error)) (string, error) {
+	f, closeFile, err := open(path)
 	if err != nil {
 		return "", fmt.Errorf("read token file: %w", err)
 	}

@@ -96,7 +96,9 @@ func (env *Env) ClientConfig() (cfg client.Config, err error) {
 			return cfg, err
 		}
 		p.Endpoints = splitEndpoints(env.Endpoints) // see ForEndpoint
-		return env.ProfileConfig(p, password)
+		cfg, err = env.ProfileConfig(p, password)
+		cfg.LoadToken = env.tokenLoader(env.credentials.tokenFile)
+		return cfg, err
 	}
 	if cfg, err = env.baseConfig(splitEndpoints(env.Endpoints)); err != nil {
 		return cfg, err
