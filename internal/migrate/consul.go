@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"sort"
@@ -23,6 +25,29 @@ type ConsulRequest struct {
 	Address       *url.URL
 	Token, Prefix string
 	Transport     http.RoundTripper
+}
+
+// ConsulURL parses the address of an agent. secure selects HTTPS for an address without a scheme. The default port is
+// that of an agent, except after https://, which usually leads to a proxy.
+func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
+	if ip, err := netip.ParseAddr(address); err == nil && ip.Is6() {
+		address = "[" + address + "]"
+	}
+	hasScheme := strings.Contains(address, "://")
+	if !hasScheme {
+		address = "http://" + address
+	}
+	u, err := url.Parse(address)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.RawQuery+u.Fragment != "" {
+		return nil, false
+	}
+	if u.Port() == "" && u.Scheme == "http" {
+		u.Host = net.JoinHostPort(u.Hostname(), "8500")
+	}
+	if secure && !hasScheme {
+		u.Scheme = "https"
+	}
+	return u, true
 }
 
 // Consul is a [Source] with the keys of Consul at one index, in memory.

@@ -25,8 +25,9 @@ import (
 )
 
 const importConsulHelp = `Copy the keys of a running Consul into a running cluster. ADDRESS is the HTTP address of an
-agent. The command reads all keys at one index, writes only those that are different, and
-deletes nothing. Run it again after an interruption, or to update the copy.
+agent; the default port is 8500, or 443 after https://. The command reads all keys at one
+index, writes only those that are different, and deletes nothing. Run it again after an
+interruption, or to update the copy.
 
 These are not copied: flags and sessions of keys, which the command lists, and services, ACLs
 and the keys of other datacenters. Consul omits the keys that the token cannot read.
@@ -95,15 +96,9 @@ func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, e
 }
 
 func consulURL(address string) (*url.URL, error) {
-	if !strings.Contains(address, "://") {
-		scheme := "http://"
-		if secure, _ := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL")); secure {
-			scheme = "https://"
-		}
-		address = scheme + address
-	}
-	u, err := url.Parse(address)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.RawQuery+u.Fragment != "" {
+	secure, _ := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL"))
+	u, ok := migrate.ConsulURL(address, secure)
+	if !ok {
 		return nil, cmdutil.Usage(errors.New("invalid argument ADDRESS"), "Specify HOST:PORT, http://HOST:PORT or https://HOST:PORT.")
 	}
 	return u, nil
