@@ -36,6 +36,8 @@ func isSelecting(command, flag string) bool {
 	switch {
 	case command == "apply" && flag == "name": // it selects the keys to prune
 		return true
+	case command == "template" && (flag == "check" || flag == "reload"): // the user expects both commands to run
+		return true
 	case command == "serve": // the Helm chart lets an operator replace a setting with a second flag
 		return flag == "config"
 	}

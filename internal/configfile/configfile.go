@@ -70,7 +70,7 @@ func FormatOf(path string) (Format, error) {
 // Document is a part of a file. Only YAML and .properties files can have several.
 type Document struct {
 	File
-	// Line is the number of its first line.
+	// Line is the number of its first line, or 0 for a directory.
 	Line int
 }
 

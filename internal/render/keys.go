@@ -1,10 +1,10 @@
 package render
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/concord-kv/concord/kv"
@@ -30,29 +30,17 @@ func (e *execution) readPath(path string, read func(context.Context, string) ([]
 			keys, path, err = other, short, otherErr
 		}
 	}
-	if len(keys) == 0 && err == nil {
-		e.template.warnOfDatacenter(strings.TrimSuffix(path, "/"))
-	}
 	return keys, path, err
 }
 
-// datacenter matches the end of a path with which consul-template selects a datacenter.
-var datacenter = regexp.MustCompile(`@[\w-]+$`)
-
-func (t *Template) warnOfDatacenter(path string) {
-	if suffix := datacenter.FindString(path); suffix != "" && t.Warn != nil && !t.warned {
-		t.warned = true
-		t.Warn(fmt.Sprintf("%q has no keys, and %s is a part of the name; if it means a datacenter of Consul, remove it", path, suffix))
-	}
-}
-
 func (e *execution) value(path string) (value string, exists bool, err error) {
+	path, elsewhere := e.template.cutDatacenter(path)
 	if path == "" || path == "/" {
 		return "", false, nil
 	}
 	keys, _, err := e.readPath(path, e.snapshot.Key)
 	if err != nil || len(keys) == 0 {
-		return "", false, err
+		return "", false, cmp.Or(err, elsewhere)
 	}
 	return string(keys[0].Value), true, nil
 }
@@ -85,10 +73,14 @@ func allLevels(name string) bool { return name != "" && !strings.HasSuffix(name,
 
 // list returns a function that lists a directory. If required is true, an empty result is an error.
 func (e *execution) list(selects func(name string) bool, required bool) func(string) ([]*pair, error) {
-	return func(dir string) ([]*pair, error) {
+	return func(argument string) ([]*pair, error) {
 		pairs := []*pair{}
-		if dir != "" {
+		dir, elsewhere := e.template.cutDatacenter(argument)
+		if argument != "" {
 			keys, prefix, err := e.readPath(strings.TrimSuffix(dir, "/")+"/", e.snapshot.Prefix)
+			if err == nil && len(keys) == 0 {
+				err = elsewhere
+			}
 			if err != nil {
 				return nil, err
 			}
@@ -102,7 +94,7 @@ func (e *execution) list(selects func(name string) bool, required bool) func(str
 			}
 		}
 		if required && len(pairs) == 0 {
-			return nil, &kv.Error{Code: kv.NotFound, Message: fmt.Sprintf("%q contains no keys", dir), Err: kv.ErrKeyNotFound}
+			return nil, &kv.Error{Code: kv.NotFound, Message: fmt.Sprintf("%q contains no keys", argument), Err: kv.ErrKeyNotFound}
 		}
 		return pairs, nil
 	}

@@ -31,9 +31,8 @@ var errLargeOutput = fmt.Errorf("the output has more than %d MiB", maxOutputByte
 
 // Template is a parsed template. It is not safe for concurrent use.
 type Template struct {
-	// Warn, if not nil, receives at most one warning about a name that consul-template reads differently.
-	Warn   func(text string)
-	warned bool
+	// Datacenter is the name that selects this cluster in an argument such as "app/port@dc1". It can be empty.
+	Datacenter string
 
 	parsed *template.Template
 	hosts  hostCache

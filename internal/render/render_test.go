@@ -111,7 +111,7 @@ func TestErrors(t *testing.T) {
 	s := exampleStore(t)
 	for action, want := range map[string]string{
 		`key "none"`: `the key "none" does not exist`, `key ""`: "does not exist", `safeLs "ssh/none"`: "contains no keys",
-		`service "web@dc2"`: "no datacenters", `service "web|pasing"`: "invalid state", `service ""`: "invalid service name",
+		`service "web@dc2"`: "--datacenter dc2", `service "web|pasing"`: "invalid state", `service ""`: "invalid service name",
 		`tree "binary" | explode | toJSON`: "not in UTF-8", `tree "binary" | toTOML`: "not in UTF-8", `parseJSON "\"\\ud800\""`: "incomplete character",
 		`parseJSON "1 2"`: "invalid character", `mustEnv "NO_SUCH_VARIABLE"`: "not set",
 		`divide 0 1`: "division by zero", `multiply 4 9223372036854775807`: "more than 64 bits", `add "1" 1`: "parseInt",
@@ -124,6 +124,40 @@ func TestErrors(t *testing.T) {
 		if got, err := renderText(t.Context(), s, "\n{{"+action+"}}"); got != "" || err == nil || !strings.Contains(err.Error(), want) ||
 			!strings.HasPrefix(err.Error(), "t:2:") {
 			t.Errorf("%s: got %.100q, %.200v; want the line and %q", action, got, err, want)
+		}
+	}
+}
+
+// A datacenter or a namespace never leads to a default or an empty list.
+func TestDatacenters(t *testing.T) {
+	s := exampleStore(t)
+	put(t, s, "users/ann@host", "1", "hosts@lan/a", "2")
+	for _, c := range []struct{ datacenter, action, want, wantErr string }{
+		{"dc1", `key "site/domain@dc1"`, "example.com", ""},
+		{"dc1", `keyOrDefault "/site/domain@DC1" "x"`, "example.com", ""},
+		{"dc1", `keyOrDefault "users/bob@host@dc1" "x"`, "x", ""},
+		{"dc1", `keyExists "site/domain@dc1"`, "true", ""},
+		{"dc1", `len (ls "app/db@dc1")}} {{len (tree "app/@dc1")}} {{len (tree "@dc1")`, "2 3 1", ""},
+		{"dc1", `len (service "canary.web@dc1")}} {{len (service "web@dc1|any")}} {{len (services "@dc1")`, "1 3 3", ""},
+		{"", `key "users/ann@host"}} {{len (ls "hosts@lan")}} {{keyOrDefault "bob@example.com" "x"`, "1 1 x", ""},
+		{"", `keyOrDefault "site/domain@dc1" "x"`, "", "specify --datacenter dc1"},
+		{"", `keyExists "site/domain@"`, "", "is empty"},
+		{"", `keyOrDefault "site/domain?ns=a" "x"`, "", "no namespaces"},
+		{"dc1", `ls "app?partition=a@dc1"`, "", "no namespaces"},
+		{"dc1", `service "web@dc1~_agent"`, "", "distances"},
+		{"dc1", `keyExists "site/domain@dc2"`, "", "another datacenter"},
+		{"dc1", `tree "app@dc2"`, "", "another datacenter"},
+		{"dc1", `service "web@dc2"`, "", "another datacenter"},
+		{"dc1", `services "@dc2"`, "", "another datacenter"},
+	} {
+		parsed, err := Parse("t", []byte("{{"+c.action+"}}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		parsed.Datacenter = c.datacenter
+		got, err := parsed.Render(t.Context(), follow.NewSnapshot(s))
+		if string(got) != c.want || (err != nil) != (c.wantErr != "") || !strings.Contains(fmt.Sprint(err), c.wantErr) {
+			t.Errorf("%s in %q: got %q, %v; want %q, %q", c.action, c.datacenter, got, err, c.want, c.wantErr)
 		}
 	}
 }

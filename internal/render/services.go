@@ -58,20 +58,23 @@ var (
 	notInGroupName  = regexp.MustCompile(`[^\w-]`)
 )
 
-// query is the argument of the function service: [TAG.]NAME[|STATE,STATE].
+// query is the argument of the function service: [TAG.]NAME[@DATACENTER][|STATE,STATE].
 type query struct {
 	name   string
 	tags   []string
 	states []string
 }
 
-func parseQuery(text string) (q query, err error) {
+func (t *Template) parseQuery(text string) (q query, err error) {
 	text, states, _ := strings.Cut(text, "|")
+	if text, err = t.cutDatacenter(text); err != nil {
+		return q, err
+	}
 	if dot := strings.LastIndexByte(text, '.'); dot >= 0 {
 		q.tags, text = []string{text[:dot]}, text[dot+1:]
 	}
-	if strings.ContainsAny(text, "@?~") {
-		return q, errNoDatacenters
+	if strings.ContainsAny(text, "?~") {
+		return q, errNoScopes
 	}
 	for state := range strings.SplitSeq(cmp.Or(states, passing), ",") {
 		if state = strings.TrimSpace(state); !slices.Contains(filters, state) {
@@ -83,10 +86,8 @@ func parseQuery(text string) (q query, err error) {
 	return q, err
 }
 
-var errNoDatacenters = errors.New("a cluster has no datacenters, namespaces or distances; remove the part that starts with @, ? or ~")
-
 func (e *execution) service(arguments ...string) ([]*instance, error) {
-	q, err := parseQuery(strings.Join(arguments, "|"))
+	q, err := e.template.parseQuery(strings.Join(arguments, "|"))
 	if err != nil {
 		return nil, err
 	}
@@ -144,8 +145,8 @@ func (e *execution) readServices(prefix string) ([]string, error) {
 }
 
 func (e *execution) allServices(arguments ...string) ([]*summary, error) {
-	if strings.Join(arguments, "") != "" {
-		return nil, errNoDatacenters
+	if rest, err := e.template.cutDatacenter(strings.Join(arguments, "")); err != nil || rest != "" {
+		return nil, cmp.Or(err, errors.New("the only argument is @DATACENTER"))
 	}
 	names, err := e.readServices(service.Prefix)
 	all := []*summary{}

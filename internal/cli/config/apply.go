@@ -29,8 +29,9 @@ the name of the key contains the names of all levels, joined with /. Values are 
 written, for example "no" or "0644". A list is stored as JSON. The keys have no lease or TTL
 afterwards. See docs/CONFIGURATION.md for details.
 
-Repeat -f to merge several inputs. If they contain the same key, the later input wins. If a
-YAML or .properties file has several documents, select one or more with --document.
+Repeat -f to merge several inputs. If they contain the same name, the later input wins, also
+if one has db.host and the other db: {host: ...}. If a YAML or .properties file has several
+documents, select one or more with --document.
 
 With --prune, the command also deletes keys that the files do not contain. It deletes only
 keys that an earlier apply with the same --name and --prefix created, that no other client

@@ -101,7 +101,11 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		for i := range res.KVs {
 			k := &res.KVs[i]
 			if len(k.Key) == len(r.Prefix) {
-				return namelessError(k)
+				if !isFolder(k) {
+					return namelessError(k)
+				}
+				fmt.Fprintf(printer.Err, "note: the empty key %s is equal to the prefix, and is omitted\n", cmdutil.Printable(k.Key))
+				continue
 			}
 			if k.Lease != 0 || k.Expires != 0 {
 				temporary++
@@ -136,11 +140,8 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 
 // namelessError returns the error for a key that is equal to the prefix.
 func namelessError(k *kv.KeyValue) error {
-	hint := "Use a shorter --prefix, or the format jsonl."
-	if len(k.Value) == 0 && bytes.HasSuffix(k.Key, []byte("/")) {
-		hint += " If the key is only a folder of Consul, delete it; the keys below it remain: concord del " + cmdutil.ShellQuote(string(k.Key))
-	}
-	return cmdutil.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", cmdutil.Printable(k.Key)), hint)
+	return cmdutil.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", cmdutil.Printable(k.Key)),
+		"Use a shorter --prefix, or the format jsonl.")
 }
 
 func lossError(err error) error {

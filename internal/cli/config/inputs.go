@@ -65,7 +65,8 @@ func (in *inputs) read(std cmdutil.Streams) ([]configfile.Entry, error) {
 			for _, warning := range d.Warnings {
 				fmt.Fprintf(std.Err, "warning: %s: %s\n", path, warning)
 			}
-			all, values = append(all, configfile.Layer{Name: path, Entries: d.Entries}), values+len(d.Entries)
+			all = append(all, configfile.Layer{Name: path, Entries: d.Entries, Directory: d.Line == 0})
+			values += len(d.Entries)
 		}
 		if values == 0 {
 			return nil, cmdutil.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
@@ -77,9 +78,12 @@ func (in *inputs) read(std cmdutil.Streams) ([]configfile.Entry, error) {
 			return nil, cmdutil.Usagef("--document %s selects no document; nothing was done", cmdutil.ShellQuote(d))
 		}
 	}
-	merged, warnings := configfile.Merge(all...)
-	for _, warning := range warnings {
-		fmt.Fprintf(std.Err, "warning: %s\n", warning)
+	merged, notes, err := configfile.Merge(all...)
+	if err != nil {
+		return nil, cmdutil.Usage(err, "Write the name in the same form in all inputs. Nothing was written.")
+	}
+	for _, note := range notes {
+		fmt.Fprintf(std.Err, "note: %s\n", note)
 	}
 	return merged, nil
 }

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ func (e *readError) Unwrap() error { return e.error }
 // read returns the keys of all prefixes at one revision, those of a later prefix last. The Source of an entry
 // is its complete key. A prefix can be empty, but not all of them.
 func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, _ error) {
+	var all []configfile.Layer
 	err := r.keys.Read(ctx, func(s *follow.Snapshot) error {
 		r.emptyPrefixes = nil
 		for _, prefix := range r.prefixes {
@@ -26,21 +28,22 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 			if err != nil {
 				return &readError{err}
 			}
-			if len(keys) == 0 {
-				r.emptyPrefixes = append(r.emptyPrefixes, prefix)
-			}
-			own := map[string]bool{}
-			var layer []configfile.Entry
+			layer := configfile.Layer{Name: prefix, Directory: true}
 			for _, k := range cmdutil.WithoutReserved(slices.Clone(keys), []byte(prefix)) {
-				if name := string(k.Key[len(prefix):]); name != "" {
-					own[name], layer = true, append(layer, configfile.Entry{Key: name, Value: k.Value, Source: string(k.Key)})
+				if name := string(k.Key[len(prefix):]); name != "" && !isFolder(&k) {
+					layer.Entries = append(layer.Entries, configfile.Entry{Key: name, Value: k.Value, Source: string(k.Key)})
 				}
 			}
-			entries = append(slices.DeleteFunc(entries, func(e configfile.Entry) bool { return own[e.Key] }), layer...)
+			if all = append(all, layer); len(layer.Entries) == 0 {
+				r.emptyPrefixes = append(r.emptyPrefixes, prefix)
+			}
 		}
 		revision = s.Revision()
 		return nil
 	})
+	if err == nil {
+		entries, err = r.merge(all)
+	}
 	if err == nil && len(entries) == 0 {
 		var names []string
 		for _, prefix := range r.prefixes {
@@ -50,6 +53,25 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 	}
 	return entries, revision, err
 }
+
+// merge lets a file replace a directory of an earlier prefix, and the reverse. The variables TLS and TLS_CERT can both exist.
+func (r *runner) merge(all []configfile.Layer) (entries []configfile.Entry, err error) {
+	if r.files != "" {
+		entries, _, err = configfile.Merge(all...)
+		return entries, err
+	}
+	for _, layer := range all {
+		own := map[string]bool{}
+		for _, e := range layer.Entries {
+			own[e.Key] = true
+		}
+		entries = append(slices.DeleteFunc(entries, func(e configfile.Entry) bool { return own[e.Key] }), layer.Entries...)
+	}
+	return entries, nil
+}
+
+// isFolder reports whether a key is a folder of Consul, which only groups other keys.
+func isFolder(k *kv.KeyValue) bool { return len(k.Value) == 0 && bytes.HasSuffix(k.Key, []byte("/")) }
 
 // prefixOf returns the prefix of an entry from [runner.read].
 func prefixOf(e configfile.Entry) string { return strings.TrimSuffix(e.Source, e.Key) }

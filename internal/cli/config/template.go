@@ -40,7 +40,7 @@ With --once or --dry-run, the exit code is 3 if a key is missing, and 1 if the c
 reload fails.`
 
 type templateOptions struct {
-	check, reload             string
+	check, reload, datacenter string
 	access                    accessFlags
 	once, dryRun              bool
 	wait, maxWait, runTimeout time.Duration
@@ -59,6 +59,7 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&opts.check, "check", "", "shell command that must accept the new file; {} stands for its path")
 	flags.StringVar(&opts.reload, "reload", "", "shell command to run after FILE was replaced")
+	flags.StringVar(&opts.datacenter, "datacenter", "", "name that means this cluster in the template, as dc1 in \"app/port@dc1\"")
 	opts.access.addFlags(flags, "FILE", "those of the existing file, or 0644")
 	flags.BoolVar(&opts.once, "once", false, "render the template once, and exit")
 	flags.BoolVar(&opts.dryRun, "dry-run", false, "print the output once and run --check, but do not change FILE or run --reload")
@@ -67,7 +68,7 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.DurationVar(&opts.runTimeout, "command-timeout", 30*time.Second, "time limit of --check and --reload; 0 means no limit")
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := cmdutil.CheckFlagsNotEmpty(flags, "check", "reload", "mode", "owner"); err != nil {
+		if err := cmdutil.CheckFlagsNotEmpty(flags, "check", "reload", "datacenter", "mode", "owner"); err != nil {
 			return err
 		}
 		if err := cmdutil.CheckNotEmpty("TEMPLATE or FILE", args); err != nil {
@@ -130,7 +131,7 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	if r.template, err = render.Parse(source, data); err != nil {
 		return nil, cmdutil.Usage(err, "Correct the template. docs/CONFIGURATION.md lists the functions.")
 	}
-	r.template.Warn = func(text string) { fmt.Fprintf(env.Err, "warning: %s\n", text) }
+	r.template.Datacenter = o.datacenter
 	return r, nil
 }
 

@@ -61,7 +61,14 @@ func (r *renderer) preview(ctx context.Context, output []byte) error {
 	if _, err := r.env.Out.Write(output); err != nil || r.check == "" {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(r.file.Path), ".concord-*.tmp")
+	var target string
+	if r.file.Path != "" {
+		var err error
+		if target, _, err = r.file.Target(); err != nil {
+			return err
+		}
+	}
+	f, err := os.CreateTemp(filepath.Dir(target), ".concord-*.tmp")
 	if err != nil {
 		return err
 	}

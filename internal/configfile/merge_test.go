@@ -1,0 +1,50 @@
+package configfile
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestMerge(t *testing.T) {
+	// Layers are separated by |. A name without = is null.
+	for input, want := range map[string]string{
+		"a.b=1 a/b=2 a=3":              "a.b=1 a/b=2 a=3",
+		"a.b=1 a/b=2 a=3 | a/b=4":      "a.b=1 a/b=4 a=3",
+		"a/b=1 | a.b=2 | a.b=3":        "a/b=3",
+		"a.b.c=1 | a/b.c=2":            "a.b.c=2",
+		"a/b=1 | a.b":                  "a/b=",
+		"a/b=1 | a.b=2 a/b=3":          "error",
+		"a.b.c=1 a/b/c=2 | a.b/c=3":    "error",
+		"a/b=1 a/c/d=2 ab=3 | a=4":     "ab=3 a=4",
+		"a=1 | a/b=2":                  "a/b=2",
+		"a/b=1 | a=2 | a/c=3":          "a/c=3",
+		"a/b/c=1 | a.b=2":              "a.b=2",
+		"a.b=1 | a/b/c=2":              "a/b/c=2",
+		"a.b=1 | a.b.c=2":              "a.b=1 a.b.c=2",
+		"a | a/b=1":                    "a/b=1",
+		"a/b=1 | a":                    "a/b=1",
+		"a/b=1 | a=2 | a":              "a=",
+		"a[0]=1 a[1]=2 | a[0]=3":       "a[0]=3",
+		"a[0]=1 a[1]=2 | a[1]=3":       "a[0]=1 a[1]=3",
+		"a/b=[1] | a.b[0].c=2":         "a.b[0].c=2",
+		"a.b[0].c=1 a.b[x]=2 | a/b=[]": "a.b[x]=2 a/b=[]",
+	} {
+		var layers []Layer
+		for layer := range strings.SplitSeq(input, "|") {
+			var entries []Entry
+			for entry := range strings.FieldsSeq(layer) {
+				key, value, hasValue := strings.Cut(entry, "=")
+				entries = append(entries, Entry{Key: key, Value: []byte(value), Null: !hasValue})
+			}
+			layers = append(layers, Layer{Entries: entries})
+		}
+		merged, _, err := Merge(layers...)
+		got := strings.ReplaceAll(text(merged), ";", " ")
+		if err != nil {
+			got = "error"
+		}
+		if strings.Join(strings.Fields(got), " ") != want {
+			t.Errorf("%s: got %s and the error %v, want %s", input, got, err, want)
+		}
+	}
+}
