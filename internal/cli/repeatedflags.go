@@ -39,7 +39,7 @@ func isSelecting(command, flag string) bool {
 	case command == "template" && (flag == "check" || flag == "reload"): // the user expects both commands to run
 		return true
 	case command == "serve": // the Helm chart lets an operator replace a setting with a second flag
-		return flag == "config"
+		return flag == "config" || flag == "backup-to"
 	}
 	return slices.Contains(selectingFlags, flag)
 }
