@@ -3,7 +3,6 @@ package coord
 import (
 	"context"
 	"iter"
-	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/pager"
@@ -66,6 +65,9 @@ func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 		return err
 	}
 	err = l.each(ctx, jobKeys, func(entry string, k kv.KeyValue) bool {
+		if !l.queue.isJob(ctx, &k) {
+			return true
+		}
 		j := newJobInfo(entry, k, JobWaiting)
 		if claim, ok := claims[entry]; ok && claim.Lease != 0 {
 			j.State = JobRunning
@@ -79,8 +81,8 @@ func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 	}
 	var dead JobInfo // its reason is in the next key
 	err = l.each(ctx, deadKeys, func(entry string, k kv.KeyValue) bool {
-		if owner, isReason := strings.CutSuffix(entry, reasonSuffix); isReason {
-			if owner == dead.entry {
+		if !isEntry(entry) {
+			if entry == dead.entry+reasonSuffix {
 				dead.Reason = string(k.Value)
 			}
 			return true

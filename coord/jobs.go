@@ -4,13 +4,14 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
+	"math"
 	random "math/rand/v2"
 	"slices"
-	"strconv"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -25,38 +26,30 @@ type Queue struct {
 	store kv.Store
 	name  string
 	opts  options
+
+	foreignKey sync.Once // logs the first key that [OnlyAddedJobs] excludes
 }
 
-// NewQueue returns the queue with the given name. The options [TTL], [RetryDelay], [MaxAttempts] and [Logger] have an
-// effect on the workers of this Queue. The TTL determines how long a job of a crashed worker waits until another worker receives it.
+// NewQueue returns the queue with the given name. The options [TTL], [RetryDelay], [MaxAttempts], [OnlyAddedJobs] and [Logger]
+// have an effect. The TTL determines how long a job of a crashed worker waits until another worker receives it.
 func NewQueue(s kv.Store, name string, opts ...Option) *Queue {
 	return &Queue{store: s, name: name, opts: newOptions(opts)}
 }
-
-// A job is stored in the key NAME/jobs/ENTRY. To claim the job, a worker creates the key
-// NAME/claims/ENTRY with a lease. ENTRY has the form TIME-ID-DELIVERIES. TIME is the time at which
-// the job was added or its delay ends, ID is the job ID, and DELIVERIES is the number of earlier
-// deliveries. Idle workers wait for the lock NAME/waiting. A dead letter has the keys NAME/dead/ENTRY
-// and NAME/dead/ENTRY/reason.
-const (
-	jobKeys      = "/jobs/"
-	claimKeys    = "/claims/"
-	waiterLock   = "/waiting"
-	deadKeys     = "/dead/"
-	reasonSuffix = "/reason"
-)
 
 // Job is a job that this process must execute. Call [Job.Done] or [Job.Return] at its end.
 type Job struct {
 	// ID identifies the job. It does not change when the job is delivered again.
 	ID   string
 	Data []byte
-	// Attempt is the number of deliveries of the job, including this one.
+	// Attempt is the number of deliveries of the job, including this one. With [RetryDelay] or [MaxAttempts], it omits
+	// the deliveries that failed because [Queue.Work] was stopped.
 	Attempt int64
 
 	queue *Queue
 	entry string
 	lock  *Lock
+	// abandoned is true if the previous worker has neither finished nor returned the job.
+	abandoned bool
 }
 
 // Add adds a job and returns its ID. If the error matches [kv.ErrUnavailable], the job may or may not
@@ -70,25 +63,34 @@ func (q *Queue) Add(ctx context.Context, data []byte) (id string, err error) {
 	return id, err
 }
 
-func newEntry(at time.Time, id string, deliveries int64) string {
-	return fmt.Sprintf("%016x-%s-%d", at.UnixNano(), strings.ReplaceAll(id, "-", "_"), deliveries)
+// Len returns the number of jobs in the queue, including running and delayed jobs, but no dead letters. It reads the
+// keys of all jobs.
+func (q *Queue) Len(ctx context.Context) (int64, error) { return q.count(ctx, math.MaxInt64) }
+
+// IsEmpty reports whether [Queue.Len] is 0. It reads only the first keys of a long queue.
+func (q *Queue) IsEmpty(ctx context.Context) (bool, error) {
+	n, err := q.count(ctx, 1)
+	return n == 0 && err == nil, err
 }
 
-// parseEntry is the inverse of newEntry. Another program can have created an entry of any form.
-func parseEntry(entry string) (id string, deliveries int64) {
-	parts := strings.Split(entry, "-")
-	if len(parts) != 3 {
-		return entry, 0
+// count counts the jobs until it has found enough.
+func (q *Queue) count(ctx context.Context, enough int64) (n int64, _ error) {
+	r := pager.Prefix(q.name + jobKeys)
+	r.KeysOnly = true
+	for page, err := range pager.Pages(ctx, q.store, r) {
+		if err != nil {
+			return 0, err
+		}
+		for i := range page.KVs {
+			if q.isJob(ctx, &page.KVs[i]) {
+				n++
+			}
+		}
+		if n >= enough {
+			break
+		}
 	}
-	deliveries, _ = strconv.ParseInt(parts[2], 10, 64)
-	return parts[1], deliveries
-}
-
-// Len returns the number of jobs in the queue, including running and delayed jobs, but no dead letters.
-func (q *Queue) Len(ctx context.Context) (int64, error) {
-	prefix := []byte(q.name + jobKeys)
-	res, err := q.store.Range(ctx, kv.Range{Key: prefix, End: kv.Prefix(prefix), CountOnly: true})
-	return res.Count, err
+	return n, nil
 }
 
 // Work calls the function do for one job after another, until ctx ends. If the function returns
@@ -124,10 +126,15 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 	defer func() { _ = j.lock.Release(ctx) }() // also after a panic; if this fails, the lease expires
 	work, cancel := joined(context.WithValue(ctx, lockInContext{}, j.lock), j.lock.ctx)
 	defer cancel()
-	if err := do(work, j); err != nil {
-		return j.fail(ctx, err)
+	ending, cancel := withGrace(ctx, cleanupTimeout) // a job whose end is not stored counts as a crash
+	defer cancel()
+	if ctx.Err() != nil {
+		return j.requeue(ending, j.Attempt-1, 0, "")
 	}
-	return j.Done(ctx)
+	if err := do(work, j); err != nil {
+		return j.fail(ending, err, ctx.Err() != nil)
+	}
+	return j.Done(ending)
 }
 
 // Next waits for a job. ctx limits only the wait.
@@ -183,7 +190,7 @@ func (q *Queue) claim(ctx context.Context) (j *Job, at kv.Revision, err error) {
 		if at == 0 {
 			at = res.Revision
 		}
-		free, next := unclaimed(res.Ops[0].Range, res.Ops[1].Range, len(jobs), len(claims))
+		free, next := q.unclaimed(ctx, res.Ops[0].Range, res.Ops[1].Range)
 		conflicts := 0
 		for i := 0; i < len(free); i++ {
 			if j, err := q.tryClaim(ctx, free[i]); j != nil || err != nil {
@@ -204,8 +211,9 @@ func (q *Queue) claim(ctx context.Context) (j *Job, at kv.Revision, err error) {
 }
 
 // unclaimed returns the entries in a page of jobs that have no claim, and the start of the next page, or "" at the end of the
-// queue. The page of claims starts at the same entry. The numbers are the lengths of the prefixes of the keys.
-func unclaimed(jobs, claims *kv.RangeResult, jobPrefix, claimPrefix int) (free []string, next string) {
+// queue. The page of claims starts at the same entry.
+func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
+	jobPrefix, claimPrefix := len(q.name)+len(jobKeys), len(q.name)+len(claimKeys)
 	claimed, lastClaim := map[string]bool{}, ""
 	for _, k := range claims.KVs {
 		lastClaim = string(k.Key[claimPrefix:])
@@ -216,19 +224,27 @@ func unclaimed(jobs, claims *kv.RangeResult, jobPrefix, claimPrefix int) (free [
 		if claims.More && entry > lastClaim { // the page of claims ends earlier if a client has deleted claimed jobs
 			return free, entry
 		}
-		if !claimed[entry] {
+		if !claimed[entry] && q.isJob(ctx, &k) {
 			free = append(free, entry)
 		}
-		if jobs.More {
+		if parent, _, nested := strings.Cut(entry, "/"); jobs.More && nested { // skip the other keys of a nested queue
+			next = string(kv.Prefix([]byte(parent + "/")))
+		} else if jobs.More {
 			next = entry + "\x00"
 		}
 	}
 	return free, next
 }
 
+// claimGrace is how long a worker that stops waits for the response to its claim. A claim that it abandons counts as a crash.
+const claimGrace = time.Second
+
 // tryClaim claims a job. It returns nil if another worker has claimed or finished the job, or if the
 // job has no attempt left.
 func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
 	o := q.opts
 	o.lease = nil
 	l, err := newLock(ctx, q.store, &o, func(kv.LeaseID) string { return q.name + claimKeys + entry })
@@ -236,13 +252,15 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 		return nil, err
 	}
 	j := &Job{queue: q, entry: entry, lock: l}
-	err = l.create(ctx, func() error { return j.claim(ctx) })
+	claiming, cancel := withGrace(ctx, claimGrace)
+	defer cancel()
+	err = l.create(claiming, func() error { return j.claim(claiming) })
 	if err != nil || l.place.created == 0 {
 		_ = l.Release(ctx) // if this fails, the lease expires
 		return nil, err
 	}
-	if o.retries.isLast(j.Attempt - 1) {
-		return nil, j.moveToDead(ctx, j.Attempt-1, "the worker of the last attempt has crashed or lost its connection")
+	if j.abandoned && o.retries.isLast(j.Attempt-1) {
+		return nil, j.moveToDead(claiming, j.Attempt-1, "the worker of the last attempt has crashed or lost its connection")
 	}
 	l.startGuard()
 	return j, nil
@@ -284,6 +302,7 @@ func (j *Job) claim(ctx context.Context) error {
 	}
 	id, earlier := parseEntry(j.entry)
 	j.ID, j.Data, j.Attempt = id, found[0].Value, earlier+found[0].Version-1
+	j.abandoned = found[0].Version > 2
 	return nil
 }
 

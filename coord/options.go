@@ -18,7 +18,8 @@ type options struct {
 	info  any
 	log   *slog.Logger
 
-	retries retryPolicy
+	retries   retryPolicy
+	onlyAdded bool
 }
 
 func newOptions(opts []Option) options {

@@ -71,13 +71,13 @@ func (j *Job) Return(ctx context.Context) error {
 }
 
 // fail ends a job for which the function of [Queue.Work] has returned the error cause. It returns an error if the worker
-// should pause.
-func (j *Job) fail(ctx context.Context, cause error) error {
+// should pause. stopped is true if the context of Work has ended.
+func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	p := &j.queue.opts.retries
 	switch {
-	case ctx.Err() != nil && p.maxAttempts > 0: // the worker stops, so the attempt does not count
+	case stopped && (p.hasDelay || p.maxAttempts > 0): // see Job.Attempt
 		return errors.Join(cause, j.requeue(ctx, j.Attempt-1, 0, ""))
-	case ctx.Err() != nil, p.first == 0 && !p.isLast(j.Attempt):
+	case stopped, p.first == 0 && !p.isLast(j.Attempt):
 		return errors.Join(cause, j.requeue(ctx, j.Attempt, 0, ""))
 	case p.isLast(j.Attempt):
 		if err := j.moveToDead(ctx, j.Attempt, cause.Error()); err != nil {

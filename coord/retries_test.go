@@ -124,3 +124,93 @@ func TestJobBehindManyClaims(t *testing.T) {
 		}
 	})
 }
+
+func TestQueueIgnoresForeignKeys(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s, ctx := c.Node(0), t.Context()
+		var nested []*Queue
+		for _, name := range []string{"q/jobs", "q/jobs/0", "q/dead", "q/claims"} {
+			nested = append(nested, NewQueue(s, name))
+			for range claimPage + 1 {
+				_, err := nested[len(nested)-1].Add(ctx, []byte(name))
+				wantError(t, "Add", err, nil)
+			}
+		}
+		lock := mustAcquire(t, s, "q/jobs")
+		defer mustRelease(t, lock)
+		for _, key := range []string{"q/dead/a", "q/dead/a-b-1", "q/jobs/a/b"} {
+			_, err := kv.Put(ctx, s, key, "foreign")
+			wantError(t, "Put", err, nil)
+		}
+		for _, opts := range [][]Option{nil, {OnlyAddedJobs()}} {
+			q := quietQueue(t, s, "good", opts...)
+			wantJobs(t, q, "good waiting 0")
+			if got := workFor(t, q, time.Second); len(got) != 1 || len(got["good"]) != 1 {
+				t.Errorf("got the deliveries %v, want only good", got)
+			}
+			if empty, err := q.IsEmpty(ctx); !empty {
+				t.Errorf("the queue is not empty (%v)", err)
+			}
+			_, err := kv.Put(ctx, s, "q/jobs/a", "foreign")
+			wantError(t, "Put", err, nil)
+		}
+		for _, q := range nested {
+			if n, err := q.Len(ctx); n != claimPage+1 {
+				t.Errorf("%s: got %d jobs (%v), want %d", q.name, n, err, claimPage+1)
+			}
+		}
+		wantError(t, "lock", lock.Context().Err(), nil)
+	})
+}
+
+func TestStopOfWorkerWithoutLimit(t *testing.T) {
+	for want, opts := range map[string][]Option{"good waiting 1": nil, "good waiting 0": {RetryDelay(0, 0)}} {
+		onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+			q := quietQueue(t, c.Node(0), "good", opts...)
+			ctx, stop := context.WithCancel(t.Context())
+			wantError(t, "Work", q.Work(ctx, func(context.Context, *Job) error { stop(); return context.Canceled }), context.Canceled)
+			wantJobs(t, q, want)
+			if got := workFor(t, quietQueue(t, c.Node(0), "", MaxAttempts(1)), time.Second); len(got["good"]) != 1 {
+				t.Errorf("got the deliveries %v, want one", got)
+			}
+		})
+	}
+}
+
+// interruptedWrite stops a worker during its nth write. The store executes only the first write, which is the claim, in time.
+type interruptedWrite struct {
+	kv.Store
+	n    int
+	stop func()
+	seen int
+}
+
+func (s *interruptedWrite) Txn(ctx context.Context, t kv.Txn) (res kv.TxnResult, err error) {
+	if !t.ReadOnly() {
+		s.seen++
+	}
+	if t.ReadOnly() || s.seen != s.n {
+		return s.Store.Txn(ctx, t)
+	}
+	if s.n == 1 {
+		res, err = s.Store.Txn(ctx, t)
+	}
+	s.stop()
+	time.Sleep(time.Millisecond)
+	if ctx.Err() != nil || s.n == 1 {
+		return res, errors.Join(err, ctx.Err())
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func TestStopDuringWriteIsNoCrash(t *testing.T) {
+	for n, want := range map[int]string{1: "good waiting 0", 2: ""} {
+		onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+			q := quietQueue(t, c.Node(0), "good")
+			ctx, stop := context.WithCancel(t.Context())
+			worker := quietQueue(t, &interruptedWrite{Store: c.Node(0), n: n, stop: stop}, "", MaxAttempts(1))
+			wantError(t, "Work", worker.Work(ctx, func(context.Context, *Job) error { return nil }), context.Canceled)
+			wantJobs(t, q, want)
+		})
+	}
+}

@@ -1,0 +1,71 @@
+package coord
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// A job is stored in the key NAME/jobs/ENTRY. To claim the job, a worker creates the key
+// NAME/claims/ENTRY with a lease. ENTRY has the form TIME-ID-DELIVERIES. TIME is the time at which
+// the job was added or its delay ends, ID is the job ID, and DELIVERIES is the number of earlier
+// deliveries. Idle workers wait for the lock NAME/waiting. A dead letter has the keys NAME/dead/ENTRY
+// and NAME/dead/ENTRY/reason.
+const (
+	jobKeys      = "/jobs/"
+	claimKeys    = "/claims/"
+	waiterLock   = "/waiting"
+	deadKeys     = "/dead/"
+	reasonSuffix = "/reason"
+)
+
+// OnlyAddedJobs makes a [Queue] ignore, with a warning, the keys that do not have the form that [Queue.Add] writes. Without
+// this option, each key NAME/jobs/X is a job, unless X contains a slash or the key belongs to a lock.
+func OnlyAddedJobs() Option { return func(o *options) { o.onlyAdded = true } }
+
+func newEntry(at time.Time, id string, deliveries int64) string {
+	return fmt.Sprintf("%016x-%s-%d", uint64(at.UnixNano()), strings.ReplaceAll(id, "-", "_"), deliveries)
+}
+
+// parseEntry is the inverse of newEntry. Another program can have created an entry of any form.
+func parseEntry(entry string) (id string, deliveries int64) {
+	parts := strings.Split(entry, "-")
+	if len(parts) != 3 {
+		return entry, 0
+	}
+	deliveries, _ = strconv.ParseInt(parts[2], 10, 64)
+	return parts[1], deliveries
+}
+
+// isEntry reports whether text has the form of a result of newEntry.
+func isEntry(text string) bool {
+	parts := strings.Split(text, "-")
+	if len(parts) != 3 || len(parts[0]) != 16 || strings.Contains(parts[1], "/") {
+		return false
+	}
+	_, badTime := strconv.ParseUint(parts[0], 16, 64)
+	_, badCount := strconv.ParseUint(parts[2], 10, 63)
+	return badTime == nil && badCount == nil
+}
+
+// isJob reports whether k, a key with the prefix NAME/jobs/, is a job of this queue. The prefix also contains the keys of a
+// queue or lock with a name such as NAME/jobs.
+func (q *Queue) isJob(ctx context.Context, k *kv.KeyValue) bool {
+	entry := string(k.Key[len(q.name)+len(jobKeys):])
+	if isEntry(entry) {
+		return true
+	}
+	if _, isLock := lockOf(k); isLock || strings.Contains(entry, "/") {
+		return false
+	}
+	if q.opts.onlyAdded {
+		q.foreignKey.Do(func() {
+			q.opts.log.WarnContext(ctx, "ignoring keys that were not added as jobs", "queue", q.name, "first", string(k.Key))
+		})
+	}
+	return !q.opts.onlyAdded
+}
