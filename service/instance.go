@@ -56,7 +56,7 @@ type Instance struct {
 	// Address is an IP address or a host name.
 	Address string `json:"address"`
 	Port    int    `json:"port"`
-	// Tags contains texts without commas by which clients select instances. Tags are case-insensitive.
+	// Tags contains texts by which clients select instances. Tags are case-insensitive.
 	Tags []string `json:"tags,omitempty"`
 	// Meta contains any further information for clients.
 	Meta map[string]string `json:"meta,omitempty"`
@@ -92,15 +92,16 @@ type storedInstance struct {
 	Tags    []string          `json:"tags,omitempty"`
 	Meta    map[string]string `json:"meta,omitempty"`
 	Weight  int               `json:"weight,omitempty"`
-	// AllTags replaces Tags if a tag contains a space. Clients of the first release ignore an instance with such a tag in Tags.
+	// AllTags replaces Tags if a tag contains a space or a comma. Clients of the first release ignore an instance with
+	// such a tag in Tags.
 	AllTags []string `json:"all_tags,omitempty"`
 }
 
 // Value returns the JSON that the key of the instance contains.
 func (in Instance) Value() []byte {
 	stored := storedInstance{Address: in.Address, Port: in.Port, Tags: in.Tags, Meta: in.Meta}
-	if slices.ContainsFunc(in.Tags, hasSpace) {
-		stored.Tags, stored.AllTags = slices.DeleteFunc(slices.Clone(in.Tags), hasSpace), in.Tags
+	if slices.ContainsFunc(in.Tags, isExtendedTag) {
+		stored.Tags, stored.AllTags = slices.DeleteFunc(slices.Clone(in.Tags), isExtendedTag), in.Tags
 	}
 	if in.Weight != 1 {
 		stored.Weight = in.Weight
@@ -150,9 +151,9 @@ func (in *Instance) validateValue() (err error) {
 	}
 	in.Weight = max(in.Weight, 1)
 	for _, tag := range in.Tags {
-		forbidden := func(r rune) bool { return r == ',' || !unicode.IsPrint(r) }
+		forbidden := func(r rune) bool { return !unicode.IsPrint(r) }
 		if tag == "" || strings.TrimSpace(tag) != tag || !utf8.ValidString(tag) || strings.ContainsFunc(tag, forbidden) {
-			return invalidf("invalid tag %s: must be printable text without commas, and not start or end with a space", quote(tag))
+			return invalidf("invalid tag %s: must be printable text, and not start or end with a space", quote(tag))
 		}
 	}
 	for name, value := range in.Meta { // the order does not matter: each invalid entry is an error

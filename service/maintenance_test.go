@@ -132,14 +132,14 @@ func TestSlashesAndSpaces(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		s := c.Node(0)
 		for _, id := range []string{"a", "a/health", "a/maintenance/health", "a/retained"} {
-			register(t, s, service.Instance{Service: "web", ID: id, Address: "10.0.0.1", Port: 1, Tags: []string{"a || b", "c"}})
+			register(t, s, service.Instance{Service: "web", ID: id, Address: "10.0.0.1", Port: 1, Tags: []string{"a || b", "c", "d,e"}})
 		}
 		must(t, service.Disable(t.Context(), s, "web", "a/retained", ""))
 		_, err := kv.Put(t.Context(), s, service.Prefix+"web/a/b", web(1).Value())
 		must(t, err)
 		after(time.Minute)
 		expect(t, s, "with slashes", "a a/health a/maintenance/health")
-		if got := lookup(t, s); len(got.Healthy("A || B", "c")) != 3 || len(got.Invalid) != 1 {
+		if got := lookup(t, s); len(got.Healthy("A || B", "c", "d,e")) != 3 || len(got.Invalid) != 1 {
 			t.Errorf("got %+v, want three instances with both tags, and the key with the plain slash as invalid", got)
 		}
 		k, err := kv.Get(t.Context(), s, service.Prefix+"web/a%2Fhealth", kv.Strong)

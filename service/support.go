@@ -16,15 +16,15 @@ func (in Instance) extension() string {
 	switch c := in.Check; {
 	case strings.Contains(in.ID, "/"):
 		return "instance IDs with a slash"
-	case slices.ContainsFunc(in.Tags, hasSpace):
-		return "tags with spaces"
+	case slices.ContainsFunc(in.Tags, isExtendedTag):
+		return "tags with spaces or commas"
 	case c != nil && c.Method+c.Headers+c.CACert+c.ServerName != "":
 		return "health checks with a method, headers, a CA certificate or a server name"
 	}
 	return ""
 }
 
-func hasSpace(tag string) bool { return strings.Contains(tag, " ") }
+func isExtendedTag(tag string) bool { return strings.ContainsAny(tag, " ,") }
 
 // requireSupport returns an error if a member runs a program below extendedLevel.
 func requireSupport(ctx context.Context, s kv.KV, feature string) error {

@@ -41,7 +41,7 @@ func newServiceListCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord service ls\n  concord service ls web --tag v2 -o text", Aliases: []string{"list"},
 		Args: cobra.MaximumNArgs(1),
 	}
-	cmd.Flags().StringSliceVar(&opts.tags, "tag", nil, "list only the instances with this tag; can be repeated")
+	cmd.Flags().Var(tagList{&opts.tags, std.Err}, "tag", "list only the instances with this tag; can be repeated")
 	cmd.Flags().BoolVar(&opts.all, "all", false, "also list the instances that are disabled or not healthy")
 	cmd.Flags().StringVar(&opts.consistency, "consistency", "strong", "strong, leader or eventual; eventual also works without a quorum")
 	formats := []string{"table", wire.FormatJSON, wire.FormatText, wire.FormatHosts, wire.FormatPrometheus}
@@ -89,7 +89,7 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 	var rows [][]string
 	for _, in := range selected[0].Instances {
 		rows = append(rows,
-			[]string{in.ID, in.HostPort(), instanceState(&in), cmdutil.OrDash(strings.Join(in.Tags, ",")), cmdutil.OrDash(in.Reason)})
+			[]string{in.ID, in.HostPort(), instanceState(&in), cmdutil.OrDash(joinTags(in.Tags)), cmdutil.OrDash(in.Reason)})
 	}
 	for _, in := range selected[0].Stopped {
 		rows = append(rows, []string{in.ID, "-", "disabled", "-", in.Reason + " (not registered)"})
@@ -135,7 +135,7 @@ func serviceRows(services []service.Service) (rows [][]string) {
 		if len(s.Instances) > 0 {
 			rows = append(rows, []string{
 				s.Name, strconv.Itoa(counts[service.Up]), strconv.Itoa(counts[service.Unknown]), strconv.Itoa(counts[service.Down]),
-				cmdutil.OrDash(strings.Join(slices.Sorted(maps.Keys(tags)), ",")),
+				cmdutil.OrDash(joinTags(slices.Sorted(maps.Keys(tags)))),
 			})
 		}
 	}
@@ -172,7 +172,7 @@ func newServiceWatchCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "watch NAME", Short: "Print the changes of the instances of a service", Long: serviceWatchHelp,
 		Example: "  concord service watch web", Args: cobra.ExactArgs(1),
 	}
-	cmd.Flags().StringSliceVar(&tags, "tag", nil, "print only the instances with this tag; can be repeated")
+	cmd.Flags().Var(tagList{&tags, std.Err}, "tag", "print only the instances with this tag; can be repeated")
 	return env.Command(cmd, []string{"value", "jsonl"}, func(ctx context.Context, args []string) error {
 		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 			if _, err := service.Lookup(ctx, s, args[0]); err != nil { // fails if no member responds; Watch would wait instead

@@ -49,7 +49,7 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 		Long: serviceRunHelp, Example: "  concord service run web --port 8080 --tag v2 --ttl 10s -- ./web",
 		Args: cobra.ArbitraryArgs,
 	}
-	opts.add(cmd.Flags())
+	opts.add(cmd.Flags(), std.Err)
 	cmd.Flags().Var(&opts.ttl, "ttl", "time after which the instance disappears if this machine fails")
 	cmd.Flags().DurationVar(&drain, "drain", 100*time.Millisecond, "time between the deregistration and the signal that stops the program")
 	env.AddConnectionFlags(cmd)

@@ -39,13 +39,14 @@ type instanceOptions struct {
 	ttl      cmdutil.TTL
 }
 
-func (o *instanceOptions) add(flags *pflag.FlagSet) {
+func (o *instanceOptions) add(flags *pflag.FlagSet, stderr io.Writer) {
 	in := &o.instance
 	flags.IntVar(&in.Port, "port", 0, "port of the instance (required)")
 	flags.StringVar(&in.Address, "address", "",
 		"IP address or host name of the instance (default: the address from which this machine connects to the members)")
 	flags.StringVar(&in.ID, "id", "", "ID of the instance (default ADDRESS:PORT)")
-	flags.StringSliceVar(&in.Tags, "tag", nil, "tag by which clients can select the instance; can be repeated")
+	flags.Var(tagList{&in.Tags, stderr}, "tag",
+		`tag by which clients can select the instance; can be repeated. A comma separates tags, except in brackets or quotes, and as '\,'`)
 	flags.StringArrayVar(&o.meta, "meta", nil, "metadata for clients, as NAME=VALUE; can be repeated")
 	flags.IntVar(&in.Weight, "weight", 1, "relative share of the requests that the instance should receive")
 	o.check.add(flags)
@@ -151,7 +152,7 @@ func newServiceRegisterCommand(std cmdutil.Streams) *cobra.Command {
 			"  concord service register web --port 8080 --tag v2 --keep-alive",
 		Args: cobra.ExactArgs(1),
 	}
-	opts.add(cmd.Flags())
+	opts.add(cmd.Flags(), std.Err)
 	cmd.Flags().Var(&opts.ttl, "ttl", "time after which the instance disappears without a renewal (default 10s, or with --check no TTL)")
 	cmd.Flags().BoolVar(&keepAlive, "keep-alive", false, "renew the TTL until the command is interrupted")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
