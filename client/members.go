@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -27,6 +28,20 @@ const membersInterval, membersRetry = 30 * time.Second, 500 * time.Millisecond
 
 // endpoints returns the configured endpoints, followed by the learned ones. The caller must not change the result.
 func (c *Client) endpoints() []*endpoint { return *c.all.Load() }
+
+// LearnedEndpoints returns the addresses that the client has found with [Config.LearnMembers]. The first search starts after
+// the first response; LearnedEndpoints waits for the end of this search or of ctx.
+func (c *Client) LearnedEndpoints(ctx context.Context) (addresses []string) {
+	for c.members != nil && !c.members.started.Load() {
+		if !retry.Sleep(ctx, time.Millisecond) {
+			break
+		}
+	}
+	for _, e := range c.endpoints()[len(c.cfg.Endpoints):] {
+		addresses = append(addresses, e.address)
+	}
+	return addresses
+}
 
 // moveOn selects the endpoint after failed, unless another call has already selected another one.
 func (c *Client) moveOn(failed *endpoint) {
@@ -43,6 +58,7 @@ type memberFinder struct {
 	cluster atomic.Uint64 // ID in the last response
 	changed chan struct{} // cluster has changed
 	mu      sync.Mutex    // guards the replacement of Client.all
+	started atomic.Bool   // the first call of refresh has ended
 
 	// Owned by run. origin is a configured endpoint that leads directly to a member of the cluster, or nil.
 	origin         *endpoint
@@ -72,7 +88,9 @@ func (f *memberFinder) run(ctx context.Context) {
 		case <-f.changed:
 		case <-next:
 		}
-		if f.refresh(ctx) {
+		complete := f.refresh(ctx)
+		f.started.Store(true)
+		if complete {
 			next, pause = time.After(membersInterval), membersRetry
 		} else {
 			next, pause = time.After(pause), min(2*pause, membersInterval)

@@ -98,6 +98,9 @@ func TestLearnMembers(t *testing.T) {
 			if err := read(time.Minute); err != nil {
 				t.Fatal(err)
 			}
+			if got := cl.LearnedEndpoints(t.Context()); (len(got) == 1) != c.learns {
+				t.Errorf("got the learned endpoints %q, want the second member: %t", got, c.learns)
+			}
 			poll.Until(t, "the client has examined the members", func() bool {
 				_, err := cl.Status(t.Context(), map[bool]string{false: "http://", true: "https://"}[c.useTLS]+addrs[1])
 				return err == nil || c.proxied && lists.Load() > 0 || c.foreign && lists.Load() > 1

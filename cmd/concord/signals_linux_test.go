@@ -225,7 +225,7 @@ func (c *invocation) startJob() {
 	c.check(os.WriteFile(filepath.Join(c.cmd.Dir, "job"), []byte(jobScript), 0o600))
 	c.put("1")
 	if slices.Contains(c.cmd.Args, "queue") {
-		_, err := kv.Put(c.t.Context(), c.server.node, c.name+"/jobs/1", "")
+		_, err := kv.Put(c.t.Context(), c.server.node, c.name+"/jobs/0000000000000001-A-0", "")
 		c.check(err)
 	}
 	c.start()

@@ -2,10 +2,16 @@ package cmdutil
 
 import (
 	"cmp"
+	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/profile"
 )
 
@@ -48,6 +54,35 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		set("CONCORD_USER", c.user)
 	}
 	return variables
+}
+
+// membersVariable has the form ENDPOINTS;LEARNED. The learned addresses are not part of CONCORD_ENDPOINTS, because a command
+// such as defrag acts on each of its endpoints.
+const membersVariable = "CONCORD_LOCK_MEMBERS"
+
+// anyMember lists the commands that use membersVariable.
+var anyMember = []string{"del", "get", "ls", "put", "queue add", "queue ls", "queue retry", "txn"}
+
+// learnWait limits the delay of a program's start if a member does not respond.
+const learnWait = 300 * time.Millisecond
+
+// MembersVariable returns the environment variable that gives a child process the members that c has learned.
+func (env *Env) MembersVariable(ctx context.Context, c *client.Client) string {
+	wait := learnWait
+	if len(c.Endpoints()) > 1 { // the child already survives the failure of a member
+		wait = 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	return membersVariable + "=" + env.Endpoints + ";" + strings.Join(c.LearnedEndpoints(ctx), ",")
+}
+
+// inheritMembers adds the members that the parent process has learned from the same endpoints.
+func (env *Env) inheritMembers(cmd *cobra.Command) {
+	learned, same := strings.CutPrefix(os.Getenv(membersVariable), env.Endpoints+";")
+	if same && learned != "" && slices.Contains(anyMember, commandName(cmd)) {
+		env.Endpoints += "," + learned
+	}
 }
 
 // absolute returns a path that remains valid if the child process changes its directory.

@@ -33,3 +33,16 @@ func TestConnectionVariables(t *testing.T) {
 		}
 	}
 }
+
+func TestInheritMembers(t *testing.T) {
+	t.Setenv(membersVariable, "a:1;b:1,c:1")
+	for _, c := range [][3]string{{"put", "a:1", "a:1,b:1,c:1"}, {"put", "d:1", "d:1"}, {"defrag", "a:1", "a:1"}} {
+		t.Setenv("CONCORD_ENDPOINTS", c[1])
+		env, cmd := NewEnv(Streams{}), &cobra.Command{Use: c[0]}
+		env.AddConnectionFlags(cmd)
+		cmd.PreRun(cmd, nil)
+		if env.Endpoints != c[2] {
+			t.Errorf("%s with the endpoint %s: got %s, want %s", c[0], c[1], env.Endpoints, c[2])
+		}
+	}
+}

@@ -108,6 +108,7 @@ func (env *Env) selectProfile(cmd *cobra.Command, _ []string) {
 		}
 		cmd.Annotations[profileAnnotation] = p.Name
 	}
+	env.inheritMembers(cmd)
 }
 
 func completeProfile(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {

@@ -59,7 +59,7 @@ func runForEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.R
 		return nil // the loop over the events ends
 	case err != nil:
 		return fmt.Errorf("start the command of --exec: %w", err)
-	case isBrokenPipe(std.Out):
+	case cmdutil.IsBrokenPipe(std.Out):
 		_, err = fmt.Fprintln(std.Out) // ends this process with SIGPIPE, like a watch that prints the changes
 		return err
 	case status.Code != 0:

@@ -78,7 +78,7 @@ func NewElectCommand(std cmdutil.Streams) *cobra.Command {
 			if opts.watch {
 				return watchElection(ctx, &env.Printer, e, name, int64(opts.limit))
 			}
-			return lead(ctx, env, e, &opts, name, program)
+			return lead(ctx, env, c, e, &opts, name, program)
 		})
 	})
 }
@@ -87,7 +87,10 @@ const campaignPause = time.Second
 
 // lead runs the user's program while this process is the leader. If the leadership is lost, lead
 // campaigns again and restarts the program. It returns when the program exits by itself.
-func lead(ctx context.Context, env *cmdutil.Env, e *coord.Election, opts *electOptions, name string, program []string) error {
+func lead(
+	ctx context.Context, env *cmdutil.Env, c *client.Client, e *coord.Election, opts *electOptions,
+	name string, program []string,
+) error {
 	what := "election " + cmdutil.Printable([]byte(name))
 	for {
 		l, err := e.Campaign(ctx, opts.value)
@@ -95,7 +98,7 @@ func lead(ctx context.Context, env *cmdutil.Env, e *coord.Election, opts *electO
 			return cmdutil.Exit(exitInterrupted)
 		}
 		if err == nil {
-			h := &holder{env: env, what: what, lock: l, options: &opts.programOptions}
+			h := &holder{env: env, client: c, what: what, lock: l, options: &opts.programOptions}
 			if len(program) == 0 {
 				result := electResult{lockResult{name, l.Key(), int64(l.Token()), l.Lease().ID().String()}, opts.value}
 				return h.untilInterrupted(ctx, result, l.Key())

@@ -1,6 +1,7 @@
 package locks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
@@ -47,15 +49,22 @@ type programInfo struct {
 // holder runs a program while this process holds a lock.
 type holder struct {
 	env     *cmdutil.Env
+	client  *client.Client
 	what    string // the lock or election, for messages
 	lock    *coord.Lock
 	options *programOptions
+	kept    string // for messages; default "the lock is held"
+	// notStarted, if not nil, is called before the release of the lock if the program was not started.
+	notStarted func()
 }
 
 // run runs the program, and releases the lock after the whole process group of the program has ended.
 // It returns an error that wraps [coord.ErrLost] if the lock was lost.
 func (h *holder) run(ctx context.Context, program []string) error {
 	status, err := h.runCommand(h.command(program[0], program[1:]...), childprocess.Options{Interrupted: ctx, Reloads: true})
+	if err != nil && h.notStarted != nil {
+		h.notStarted()
+	}
 	if lost := h.end(ctx); lost != nil {
 		return lost
 	}
@@ -66,8 +75,8 @@ func (h *holder) run(ctx context.Context, program []string) error {
 func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess.Status, error) {
 	program := cmd.Args[0]
 	o.Deadline, o.WholeGroup, o.OnRemaining = h.killTime, true, func() {
-		fmt.Fprintf(h.env.Err,
-			"%s: %s has ended, but processes that it started are still running; the lock is held until they end\n", h.what, program)
+		fmt.Fprintf(h.env.Err, "%s: %s has ended, but processes that it started are still running; %s until they end\n",
+			h.what, program, cmp.Or(h.kept, "the lock is held"))
 	}
 	defer h.awaitLoss()
 	return childprocess.Run(h.lock.Context(), cmd, o)
@@ -146,6 +155,7 @@ func (h *holder) runOnLost(ctx context.Context) {
 func (h *holder) command(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
 	cmd.Env = append(os.Environ(), h.env.ConnectionVariables()...)
+	cmd.Env = append(cmd.Env, h.env.MembersVariable(h.lock.Context(), h.client))
 	cmd.Env = append(cmd.Env, lockVariable+"="+h.lock.Key(), fenceVariable+"="+strconv.FormatInt(int64(h.lock.Token()), 10))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = h.env.In, h.env.Out, h.env.Err
 	return cmd

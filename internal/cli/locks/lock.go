@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -30,7 +29,8 @@ Only a normal exit of the program leaves its daemons running.
 
 With --once-per 24h, the program runs on only one of the machines whose cron starts the
 command. The others print the reason and exit with 0. A run that fails also counts for its
-period. The key NAME.once-per stores the last run; delete it to permit another run.
+period, but a program that cannot start does not. The key NAME.once-per stores the last
+run; delete it to permit another run.
 
 Without PROGRAM, the command prints the key of the lock and holds the lock until it is
 interrupted.
@@ -130,7 +130,7 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 		if err := checkConnection(ctx, c, name); err != nil {
 			return err
 		}
-		h := &holder{env: env, what: "lock " + cmdutil.Printable([]byte(name)), options: &opts.programOptions}
+		h := &holder{env: env, client: c, what: "lock " + cmdutil.Printable([]byte(name)), options: &opts.programOptions}
 		acquire := func() (err error) {
 			if h.lock, err = acquireLock(ctx, env.Streams, c, opts, name, program); err != nil {
 				return fmt.Errorf("%s: %w", h.what, err)
@@ -148,25 +148,6 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 		}
 		return h.run(ctx, program)
 	})
-}
-
-// runIfDue runs the program unless it has run in the current period. The function acquire sets h.lock.
-func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquire func() error, program []string) error {
-	if _, due, err := plan.isDue(ctx, s, h.env.Err, h.what); !due { // does not wait for the machine that runs the program
-		return err
-	}
-	if err := acquire(); err != nil {
-		return err
-	}
-	last, due, err := plan.isDue(ctx, s, h.env.Err, h.what)
-	// A machine that cannot start the program leaves the period to the other machines. h.run reports the error.
-	if _, missing := exec.LookPath(program[0]); due && (missing == nil || errors.Is(missing, exec.ErrDot)) {
-		err = plan.record(ctx, coord.Fenced(s, h.lock), last)
-	}
-	if !due || err != nil {
-		return errors.Join(err, h.end(ctx))
-	}
-	return h.run(ctx, program)
 }
 
 type lockResult struct {

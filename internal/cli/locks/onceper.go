@@ -5,11 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"time"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -17,11 +18,12 @@ import (
 type schedule struct {
 	// key stores the last run. It is not below NAME/, because etcd clients take each key there for a holder of the lock.
 	key    string
+	lock   string
 	period time.Duration
 }
 
 func newSchedule(name string, period time.Duration) schedule {
-	return schedule{name + ".once-per", period}
+	return schedule{name + ".once-per", name, period}
 }
 
 // lastRun is the value of the key of a schedule. Its times are those of the machine that ran the program. Cron starts a program
@@ -52,8 +54,8 @@ func (s schedule) next(last lastRun, now time.Time) lastRun {
 	return run
 }
 
-// isDue reads the last run, and reports whether the program may run now. Otherwise it prints the reason.
-func (s schedule) isDue(ctx context.Context, store kv.KV, stderr io.Writer, what string) (last lastRun, due bool, err error) {
+// isDue reads the last run, and reports whether the program may run now.
+func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due bool, err error) {
 	k, err := kv.Get(ctx, store, s.key, kv.Strong)
 	switch {
 	case errors.Is(err, kv.ErrKeyNotFound):
@@ -63,22 +65,80 @@ func (s schedule) isDue(ctx context.Context, store kv.KV, stderr io.Writer, what
 	case json.Unmarshal(k.Value, &last) != nil || last.Period.IsZero():
 		return last, false, cmdutil.WithHint(fmt.Errorf("the key %s does not contain a run of --once-per", cmdutil.Printable(k.Key)),
 			"Use another name for the lock, or delete the key.")
-	case !time.Now().Before(s.earliest(last)):
-		return last, true, nil
 	}
-	fmt.Fprintf(stderr, "%s: skipped, because %s started the program at %s; the next run is possible at %s\n", what,
-		cmdutil.OrDash(cmdutil.ReplaceUnprintable(last.Host)), last.Started.Local().Format(time.DateTime),
-		s.earliest(last).Local().Format(time.DateTime))
-	return last, false, nil
+	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// record stores that a run starts now. The key expires with its period, so that a clock that is far ahead cannot prevent later runs.
-func (s schedule) record(ctx context.Context, fenced kv.KV, last lastRun) error {
-	run := s.next(last, time.Now().UTC())
-	run.Host, _ = os.Hostname() // empty if unknown
-	value, _ := json.Marshal(run)
-	_, err := kv.Put(ctx, fenced, s.key, value, kv.WithTTL(min(run.Period.Sub(run.Started)+s.period, kv.MaxTTL)))
+// startTime is the time in which the holder of the lock withdraws its run if the program cannot start.
+const startTime = time.Second
+
+// mayBeDue is like isDue for a client that does not hold the lock.
+func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, due bool, err error) {
+	if last, due, err = s.isDue(ctx, store); due || err != nil {
+		return last, due, err
+	}
+	holders, err := store.Range(ctx, kv.Range{Key: []byte(s.lock + "/"), End: kv.Prefix([]byte(s.lock + "/")), CountOnly: true})
+	if err != nil {
+		return last, false, err
+	}
+	if holders.Count > 0 && !retry.Sleep(ctx, min(startTime, s.period/10)) {
+		return last, false, cmdutil.Exit(exitInterrupted)
+	}
+	return s.isDue(ctx, store)
+}
+
+// store makes run the last run. The key expires with its period, so that a clock that is far ahead cannot prevent later runs.
+func (s schedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
+	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
+		_, err = kv.Delete(ctx, fenced, s.key)
+	} else {
+		value, _ := json.Marshal(run) // never fails for these times
+		_, err = kv.Put(ctx, fenced, s.key, value, kv.WithTTL(min(ttl, kv.MaxTTL)))
+	}
 	return s.explain(err)
+}
+
+// runIfDue runs the program unless it has run in the current period. The function acquire sets h.lock.
+func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquire func() error, program []string) error {
+	last, due, err := plan.mayBeDue(ctx, s) // does not wait for the machine that runs the program
+	if due {
+		if err := acquire(); err != nil {
+			return err
+		}
+		if last, due, err = plan.isDue(ctx, s); due {
+			return h.recordAndRun(ctx, coord.Fenced(s, h.lock), plan, last, program)
+		}
+		err = errors.Join(err, h.end(ctx))
+	}
+	if err == nil {
+		fmt.Fprintf(h.env.Err, "%s: skipped, because %s started the program at %s; the next run is possible at %s\n", h.what,
+			cmdutil.OrDash(cmdutil.ReplaceUnprintable(last.Host)), last.Started.Local().Format(time.DateTime),
+			plan.earliest(last).Local().Format(time.DateTime))
+	}
+	return err
+}
+
+// recordAndRun stores the run before it starts the program, so that a crash cannot cause a second run. If the program does
+// not start, it restores the last run, which leaves the period to the other machines.
+func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan schedule, last lastRun, program []string) error {
+	uninterrupted := context.WithoutCancel(ctx)
+	h.notStarted = func() {
+		limited, cancel := context.WithTimeout(uninterrupted, releaseTimeout)
+		defer cancel()
+		if err := plan.store(limited, fenced, last); err != nil {
+			fmt.Fprintf(h.env.Err, "%s: the program has not run, but the period may be used up; delete the key %s to permit a run: %v\n",
+				h.what, cmdutil.ShellQuote(plan.key), err)
+		}
+	}
+	run := plan.next(last, time.Now().UTC())
+	run.Host, _ = os.Hostname() // empty if unknown
+	if err := plan.store(ctx, fenced, run); err != nil {
+		if retry.Temporary(err) || ctx.Err() != nil { // the outcome is unknown
+			h.notStarted()
+		}
+		return errors.Join(err, h.end(ctx))
+	}
+	return h.run(ctx, program)
 }
 
 func (s schedule) explain(err error) error {

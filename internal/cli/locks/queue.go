@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,7 +33,12 @@ func withQueue(ctx context.Context, env *cmdutil.Env, name string, f func(contex
 	if err := cmdutil.CheckKey("name", name); err != nil {
 		return err
 	}
-	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return f(ctx, coord.NewQueue(s, name)) })
+	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return f(ctx, newQueue(env.Streams, s, name)) })
+}
+
+func newQueue(std cmdutil.Streams, s kv.Store, name string, opts ...coord.Option) *coord.Queue {
+	log, _, _ := daemon.NewLogger(std, "info", "text") // the level and the format are valid
+	return coord.NewQueue(s, name, append(opts, coord.OnlyAddedJobs(), coord.Logger(log))...)
 }
 
 func newQueueAddCommand(std cmdutil.Streams) *cobra.Command {

@@ -7,16 +7,17 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/retry"
-	"github.com/concord-kv/concord/kv"
 )
 
 const queueWorkHelp = `Run a program for one job of the queue NAME after another. The program receives the data of the
@@ -37,7 +38,8 @@ with its exit code. If the program has not finished its job, the job returns to 
 Additional exit codes:
   5    no member responds at the start
   126  the program cannot be executed; the job stays in the queue
-  127  the program was not found; the job stays in the queue`
+  127  the program was not found; the job stays in the queue
+  141  the program has failed, and the output is a closed pipe; the job stays in the queue`
 
 // worker runs a program for each job of a queue.
 type worker struct {
@@ -49,7 +51,9 @@ type worker struct {
 	maxAttempts     cmdutil.NonNegative
 	untilEmpty      bool
 
-	stop context.CancelFunc
+	client  *client.Client
+	stop    context.CancelFunc
+	emptied atomic.Bool // --until-empty has stopped the worker
 	// status and startErr are the result of the program during which the worker was stopped.
 	status   childprocess.Status
 	startErr error
@@ -85,18 +89,18 @@ func newQueueWorkCommand(std cmdutil.Streams) *cobra.Command {
 		if err := (&programOptions{ttl: w.ttl}).check(); err != nil {
 			return err
 		}
-		return w.env.WithStore(cmd.Context(), w.run)
+		return w.env.WithClient(cmd.Context(), w.run)
 	}
 	return cmd
 }
 
-func (w *worker) run(ctx context.Context, s kv.Store) error {
+func (w *worker) run(ctx context.Context, s *client.Client) error {
+	w.client = s
 	if err := checkConnection(ctx, s, w.name); err != nil {
 		return err
 	}
 	childprocess.Prepare()
-	log, _, _ := daemon.NewLogger(w.env.Streams, "info", "text") // the level and the format are valid
-	q := coord.NewQueue(s, w.name, coord.TTL(time.Duration(w.ttl)), coord.Logger(log),
+	q := newQueue(w.env.Streams, s, w.name, coord.TTL(time.Duration(w.ttl)),
 		coord.RetryDelay(w.delay, w.maxDelay), coord.MaxAttempts(int(w.maxAttempts)))
 	defer cmdutil.ReportOutages(ctx, w.env.Err, s, []byte(w.name+"/"))()
 	var polling sync.WaitGroup
@@ -109,6 +113,9 @@ func (w *worker) run(ctx context.Context, s kv.Store) error {
 	if err := q.Work(working, w.runJob); working.Err() == nil {
 		return fmt.Errorf("queue %s: %w", cmdutil.Printable([]byte(w.name)), err)
 	}
+	if w.emptied.Load() && ctx.Err() == nil { // a job that was added in the meantime stays in the queue
+		return nil
+	}
 	return cmdutil.ProgramResult(ctx, w.env.Streams, w.program[0], w.status, w.startErr)
 }
 
@@ -116,7 +123,8 @@ const emptyPoll = 200 * time.Millisecond
 
 func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 	for retry.Sleep(ctx, emptyPoll) {
-		if n, err := q.Len(ctx); err == nil && n == 0 { // the worker reports errors
+		if empty, _ := q.IsEmpty(ctx); empty { // the worker reports errors
+			w.emptied.Store(true)
 			w.stop()
 		}
 	}
@@ -125,7 +133,7 @@ func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
 	input, output, err := os.Pipe()
 	if err != nil {
-		return err
+		return w.stopWith(childprocess.Status{Code: exitCannotExecute}, err)
 	}
 	var writing sync.WaitGroup
 	writing.Go(func() {
@@ -135,21 +143,39 @@ func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
 	defer writing.Wait()
 	defer output.Close() // ends the write if a daemon of the program has inherited the pipe
 	defer input.Close()
-	h := &holder{env: w.env, what: "job " + cmdutil.Printable([]byte(j.ID)), lock: j.Lock()}
+	h := &holder{env: w.env, client: w.client, lock: j.Lock()}
+	h.what, h.kept = "job "+cmdutil.Printable([]byte(j.ID)), "the worker keeps the job"
 	cmd := h.command(w.program[0], w.program[1:]...)
 	cmd.Stdin, cmd.Env = input, append(cmd.Env, "CONCORD_JOB_ID="+j.ID, "CONCORD_JOB_ATTEMPT="+strconv.FormatInt(j.Attempt, 10))
 	status, err := h.runCommand(cmd, childprocess.Options{Interrupted: ctx, BeforeStop: w.stop})
-	if lost := context.Cause(j.Lock().Context()); lost != nil {
-		return fmt.Errorf("%s: %w", h.what, lost)
+	switch {
+	case j.Lock().Context().Err() != nil:
+		return fmt.Errorf("%s: this worker has lost the job, so another worker can receive it", h.what)
+	case err != nil: // the next job would have the same result
+		return w.stopWith(status, err)
+	case status.Code == 0:
+		return nil
+	case cmdutil.IsBrokenPipe(w.env.Out), cmdutil.IsBrokenPipe(w.env.Err):
+		return w.stopWith(childprocess.Status{Code: 128 + int(syscall.SIGPIPE)}, nil)
+	case status.Code > 128:
+		retry.Sleep(ctx, signalWait)
 	}
-	if err != nil { // the next job would have the same result
-		w.stop()
+	if ctx.Err() != nil {
+		return w.stopWith(status, nil)
 	}
-	if ctx.Err() != nil || err != nil {
-		w.status, w.startErr = status, err
-	}
-	if err == nil && status.Code != 0 {
-		err = fmt.Errorf("exit code %d", status.Code)
-	}
-	return err
+	return fmt.Errorf("exit code %d", status.Code)
+}
+
+// signalWait is how long a worker whose program has ended by a signal waits for its own signal. A service manager such as
+// systemd sends SIGTERM to both processes.
+const signalWait = 200 * time.Millisecond
+
+const exitCannotExecute = 126
+
+// stopWith ends the worker with the result of the program. It returns an error, so that the job returns to the queue; the
+// attempt does not count.
+func (w *worker) stopWith(status childprocess.Status, startErr error) error {
+	w.stop()
+	w.status, w.startErr = status, startErr
+	return errors.New("the worker stops")
 }

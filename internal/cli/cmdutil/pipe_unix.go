@@ -1,6 +1,6 @@
 //go:build unix
 
-package keys
+package cmdutil
 
 import (
 	"io"
@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isBrokenPipe reports whether w is a pipe whose read end is closed, as after head has exited in "| head".
-func isBrokenPipe(w io.Writer) bool {
+// IsBrokenPipe reports whether w is a pipe whose read end is closed, as after head has exited in "| head".
+func IsBrokenPipe(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	if !ok {
 		return false
