@@ -94,6 +94,7 @@ var longClients = []longClient{
 	{name: "lock", kind: ownsKey, args: "lock NAME --ttl 1h"},
 	{name: "elect", kind: ownsKey, args: "elect NAME --ttl 1h"},
 	{name: "service run", kind: ownsKey, args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 --ttl 3s -- sh SCRIPT"},
+	{name: "service register", kind: ownsKey, args: "service register NAME --address 127.0.0.1 --port PORT --ttl 3s --keep-alive"},
 	{name: "lease keep-alive", kind: showsStatus, args: "lease keep-alive 77"},
 	{name: "top", kind: showsStatus, args: "top --interval 300ms -o json"},
 	{name: "GET /v1/watch", args: "/v1/watch?key=app/k&initial"},
@@ -167,10 +168,10 @@ var longClients = []longClient{
 var (
 	shortCommands = strings.Split("alarm ,apply,auth ,backup ,can,cluster ,compact,del,du,dump,edit,find,get,import ,lease grant,"+
 		"lease ls,lease revoke,lease ttl,load,lock break,lock ls,log-level,ls,put,role ,service deregister,service disable,service enable,"+
-		"service ls,service register,token ,txn,user ,audit,bench,blame,diff,history,login,purge,queue add,queue ls,queue retry,undo", ",")
+		"service ls,token ,txn,user ,audit,bench,blame,diff,history,login,purge,queue add,queue ls,queue retry,undo", ",")
 	shortFunctions = strings.Fields(`coord.Barrier.Hold coord.Barrier.Release coord.Counter. coord.FromContext coord.Election.Proclaim
 		coord.Election.Resign coord.Election.Leader coord.Queue.Add coord.Queue.Len coord.Queue.Jobs coord.Queue.Retry coord.Job. coord.Lease.Close coord.List coord.Break
-		coord.LockInfo.Break coord.Lock.Release config.Update service.Lookup service.List service.Disable service.Enable service.Put
+		coord.Queue.IsEmpty coord.LockInfo.Break coord.Lock.Release config.Update service.Lookup service.List service.Disable service.Enable service.Put
 		service.DryRun service.Deregister service.Registration.`)
 )
 
@@ -269,6 +270,14 @@ func TestLongClientsAreComplete(t *testing.T) {
 	root := cli.NewRootCommand(cmdutil.Streams{})
 	for _, name := range clientCommands(root) {
 		cmd, _, _ := root.Find(strings.Fields(name))
+		for _, flag := range []string{"keep-alive", "watch", "follow"} {
+			if cmd.Flags().Set(flag, "true") == nil && !cmdutil.IsLongRunning(cmd) {
+				t.Errorf("the command %q does not learn the members with --%s", name, flag)
+			}
+		}
+		if name == "import etcd" { // it needs a second cluster, and has its own tests
+			continue
+		}
 		if tested := slices.Contains(long, name); tested != cmdutil.IsLongRunning(cmd) || !tested && !isShort(name, shortCommands) {
 			t.Errorf("add the command %q to shortCommands, or to longClients and to longRunning in package cmdutil", name)
 		}
