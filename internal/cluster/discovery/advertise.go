@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 )
 
 // Advertise returns the addresses, as HOST:PORT, at which other processes can reach a
@@ -18,9 +19,44 @@ import (
 //     two members must not have the same address.
 //   - If that route leads through the NAT of a hypervisor, which gives all its virtual machines the same
 //     address, the addresses of the other Ethernet interfaces are returned instead, if there are any.
+//   - Addresses of container bridges, such as docker0, are returned only if there are no others.
 //   - Loopback addresses are returned only if there are no others.
 func Advertise(addr string) ([]string, error) {
 	return advertise(addr, hostNetwork{reachableInterfaces, outgoing})
+}
+
+// AdvertiseAll is like [Advertise], but appends the addresses of the other networks of this machine. It is
+// for a member that does not know in which network the other members will be.
+func AdvertiseAll(addr string) ([]string, error) {
+	all, err := Advertise(addr)
+	others, _ := advertise(addr, hostNetwork{reachableInterfaces, func() []netip.Addr { return nil }}) // the error is the same
+	for _, other := range others {
+		if len(all) < MaxAddrs && !slices.Contains(all, other) {
+			all = append(all, other)
+		}
+	}
+	return all, err
+}
+
+// AdvertiseTo is like [Advertise], but uses the route to peer, which is IP:PORT, instead of the default route.
+// It uses the default route if there is no route to peer.
+func AdvertiseTo(addr, peer string) ([]string, error) {
+	if source := sourceAddrs(peer); len(source) > 0 && !source[0].IsLoopback() {
+		addrs, err := advertise(addr, hostNetwork{reachableInterfaces, func() []netip.Addr { return source }})
+		if len(addrs) > 0 {
+			return addrs, err
+		}
+	}
+	return Advertise(addr)
+}
+
+// isContainerDevice reports whether a container engine, a hypervisor or Kubernetes has created a device for its
+// guests. The addresses of such devices are often the same on all machines.
+func isContainerDevice(name string) bool {
+	const prefixes = "docker podman nerdctl cni cbr virbr lxcbr lxdbr incusbr mpqemubr vmnet flannel cilium_ kube- nodelocaldns"
+	network, ok := strings.CutPrefix(name, "br-") // Docker appends 12 digits of the ID of the network
+	return ok && len(network) == 12 && strings.Trim(network, "0123456789abcdef") == "" ||
+		slices.ContainsFunc(strings.Fields(prefixes), func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
 // hostNetwork provides the network addresses of this machine. Tests replace it.
@@ -62,7 +98,7 @@ func advertise(addr string, network hostNetwork) ([]string, error) {
 
 // selectAddrs returns the addresses at which other processes can reach this machine, best first.
 func selectAddrs(list []iface, outgoing []netip.Addr) []netip.Addr {
-	var found, loopback []netip.Addr
+	var found, bridges, loopback []netip.Addr
 	for _, i := range list {
 		if i.Flags&net.FlagUp == 0 {
 			continue
@@ -72,10 +108,16 @@ func selectAddrs(list []iface, outgoing []netip.Addr) []netip.Addr {
 			switch {
 			case ip.IsLoopback():
 				loopback = append(loopback, ip)
-			case ip.IsGlobalUnicast() && ip.Zone() == "" && !slices.Contains(found, ip): // includes private addresses
+			case !ip.IsGlobalUnicast() || ip.Zone() != "" || slices.Contains(found, ip): // private addresses are global
+			case isContainerDevice(i.Name) && !slices.Contains(outgoing, ip):
+				bridges = append(bridges, ip)
+			default:
 				found = append(found, ip)
 			}
 		}
+	}
+	if len(found) == 0 {
+		found = bridges
 	}
 	if len(found) == 0 {
 		found = loopback
@@ -120,13 +162,20 @@ func interfaces() ([]iface, error) {
 	return out, nil
 }
 
-// outgoing returns the source addresses that this machine uses for packets to the internet. To find
-// them, it connects UDP sockets to addresses that are reserved for documentation (RFC 5737, RFC
-// 3849). Connecting a UDP socket sends no packet.
-func outgoing() []netip.Addr {
+// outgoing returns the source addresses that this machine uses for packets to the internet. The
+// destinations are reserved for documentation (RFC 5737, RFC 3849).
+func outgoing() []netip.Addr { return sourceAddrs("198.51.100.1:9", "[2001:db8::1]:9") }
+
+// sourceAddrs returns the source addresses of packets to the destinations, which are IP:PORT. To find
+// them, it connects UDP sockets, which sends no packet.
+func sourceAddrs(destinations ...string) []netip.Addr {
 	var out []netip.Addr
-	for _, dest := range []string{"198.51.100.1:9", "[2001:db8::1]:9"} {
-		conn, err := net.Dial("udp", dest)
+	for _, dest := range destinations {
+		to, err := netip.ParseAddrPort(dest)
+		if err != nil {
+			continue
+		}
+		conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
 		if err != nil {
 			continue // no route
 		}
