@@ -1,6 +1,7 @@
 package cmdutil
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -153,6 +154,9 @@ func errorText(err error) string {
 	}
 	for _, h := range hints {
 		trim(h.is)
+	}
+	if errors.Is(err, context.Canceled) { // only a signal cancels the context of a command
+		text = strings.ReplaceAll(text, context.Canceled.Error(), "interrupted by a signal")
 	}
 	return strings.Join(strings.Fields(text), " ")
 }

@@ -81,3 +81,11 @@ func TestErrorText(t *testing.T) {
 		}
 	}
 }
+
+func TestInterruptedCommand(t *testing.T) {
+	var out strings.Builder
+	Report(&out, fmt.Errorf("wait: %w", context.Canceled))
+	if out.String() != "concord: wait: interrupted by a signal\n" {
+		t.Errorf("got %q", out.String())
+	}
+}
