@@ -1992,11 +1992,11 @@ components:
         free_bytes: {type: integer, description: The free space of the disk; -1 if unknown.}
     Identity:
       type: object
-      required: [cluster_id, name, unix_time]
+      required: [cluster_id, name, unix_time_ms]
       properties:
         cluster_id: {type: string}
         name: {type: string, description: The name of the cluster; may be empty.}
-        unix_time: {type: integer, description: 'The wall clock of the member, in seconds since 1970.'}
+        unix_time_ms: {type: integer, description: 'The wall clock of the member, in milliseconds since 1970.'}
         authorities: {type: string, description: 'The certificates of the authorities as PEM, if the member signs its own certificate.'}
         pin: {type: string, description: 'The SHA-256 of the public key of the authority that signs, in hexadecimal.'}
         authority_expires: {type: integer, description: 'The end of the validity of that authority, in seconds since 1970.'}
@@ -2009,6 +2009,7 @@ components:
         name: {type: string, description: The name of the new member.}
         unix_time: {type: integer, description: 'The wall clock of the machine, in seconds since 1970.'}
         root_token_sha256: {type: string, description: 'The SHA-256 of a new access token, which gets the role root.'}
+        peer_addrs: {type: array, items: {type: string}, description: The peer addresses of the new member. One of them must accept a TCP connection.}
     JoinResponse:
       type: object
       required: [name, secrets, authorities, authority_key, members, settings]

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -30,4 +31,44 @@ func TestInitPrintsTokenToTerminal(t *testing.T) {
 		}
 	}
 	t.Error("the command has printed no join token")
+}
+
+// TestJoinWithSeveralNetworks uses machines whose default route leads to a network that they do not share, and
+// which have the same address on a container bridge.
+func TestJoinWithSeveralNetworks(t *testing.T) {
+	s := newSite(t)
+	hub, err := cluster.NewNamespace("hub")
+	if err != nil {
+		t.Log(err) // it needs root
+		return
+	}
+	t.Cleanup(func() { s.check(hub.Delete()) })
+	network, err := cluster.NewNetwork(hub, 3, 1)
+	t.Cleanup(func() { s.check(network.Close()) })
+	s.check(err)
+	var machines []*siteMachine
+	for i, host := range network.Hosts {
+		for command := range strings.SplitSeq(fmt.Sprintf("link add docker0 up type bridge,addr add 172.17.0.1/16 dev docker0,"+
+			"link add pub0 up type veth peer name pub1,link set pub1 up,addr add 192.168.7%d.5/24 dev pub0,"+
+			"route add default via 192.168.7%[1]d.1", i), ",") {
+			s.check(host.IP(command))
+		}
+		own := *s
+		own.network = host
+		machines = append(machines, own.machine(fmt.Sprint("n", i+1)))
+	}
+	n1, n2, n3 := machines[0], machines[1], machines[2]
+	n1.start([]string{"init", "--start", "n1", "--name", "n1"}).await("Started n1")
+	token := n1.root(0, "", "cluster", "invite", "--machines", "2")
+	join := func(m *siteMachine, flags ...string) []string {
+		return append([]string{"join", token, "--dir", m.name, "--name", m.name}, flags...)
+	}
+	n2.run(2, "127.0.0.1:2380.*not used.*--peer-addr "+cluster.Addr(0, 1), "", join(n2, "--peer-addr", "127.0.0.1:2380")...)
+	n2.run(1, "does not have the address 10.77.0.99", "", join(n2, "--client-addr", "10.77.0.99:2379")...)
+	n2.start(join(n2)).await("--client-addr " + cluster.Addr(0, 0)).await("n2 joined")
+	n3.start(join(n3)).await("n3 joined concord: 3 of 3 voters")
+	members := n3.root(0, "", "cluster", "members")
+	if strings.Contains(members, "172.17.") || strings.Contains(members, "192.168.71.") || strings.Contains(members, "192.168.72.") {
+		t.Errorf("a machine advertises an address that the others cannot reach:\n%s", members)
+	}
 }

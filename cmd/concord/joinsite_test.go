@@ -21,6 +21,7 @@ import (
 type site struct {
 	*testing.T
 	dir, program string
+	network      cluster.Namespace // of all commands; empty for that of the test
 }
 
 type siteMachine struct {
@@ -62,10 +63,14 @@ func (s *site) command(ctx context.Context, args ...string) *exec.Cmd {
 		"PATH=" + os.Getenv("PATH"), raceOptions + "=" + os.Getenv(raceOptions), profile.DirVariable + "=" + filepath.Join(s.dir, "profiles"),
 		"CONCORD_NO_MULTICAST=true", "CONCORD_DNS_ADDR=off", "CONCORD_GOSSIP_ADDR=127.0.0.1:0",
 	}
-	for strings.HasPrefix(args[0], "CONCORD_") {
+	for strings.Contains(args[0], "=") {
 		env, args = append(env, args[0]), args[1:]
 	}
 	cmd := exec.CommandContext(ctx, s.program, args...)
+	if s.network != "" {
+		cmd = exec.CommandContext(ctx, "ip", append([]string{"netns", "exec", string(s.network), s.program}, args...)...)
+		env = append(env, "CONCORD_GOSSIP_ADDR=")
+	}
 	cmd.Dir, cmd.Env = s.dir, env
 	return cmd
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -59,7 +60,12 @@ func (s *tokenSite) token(uses int, role string, change func(*invitation.Token))
 }
 
 func (s *tokenSite) join(token *invitation.Token) error {
-	r, err := setup.Join(s.Context(), token, "new", kv.NewSecretToken())
+	return s.joinAs(token, "new")
+}
+
+func (s *tokenSite) joinAs(token *invitation.Token, name string, peerAddrs ...string) error {
+	joiner := setup.Joiner{Name: name, RootToken: kv.NewSecretToken(), PeerAddrs: func(string) []string { return peerAddrs }}
+	r, err := joiner.Join(s.Context(), token)
 	if err == nil && (r.Secrets == "" || r.AuthorityKey == "") {
 		return errors.New("the response contains no keys")
 	}
@@ -106,10 +112,16 @@ func TestJoinTokenIsRejected(t *testing.T) {
 	s.rejects("altered", s.join(&altered), "used up or was revoked.*invite")
 	expired := s.token(1, kv.RootName, func(t *invitation.Token) { t.Expires = time.Now().Add(-time.Minute) })
 	s.rejects("expired by the wall clock", s.join(expired), "expired at.*invite")
+	before := time.Now()
+	short, err := invitation.ParseToken(s.root(0, "", "cluster", "invite", "--ttl", "1s"))
+	if err != nil || short.Expires.After(time.Now().Add(time.Second)) || short.Expires.Before(before.Add(999*time.Millisecond)) {
+		t.Errorf("a token with --ttl 1s from %v expires at %v: %v", before, short.Expires, err)
+	}
 	s.rejects("entry without the role root", s.join(s.token(1, kv.AuthAdminRole, nil)), "used up or was revoked")
 	revoked := s.token(2, kv.RootName, nil)
 	s.run(0, "had 2 of 2 uses left", revoked.Encode(), "token", "revoke", "-", "--profile", s.home)
 	s.rejects("revoked", s.join(revoked), "used up or was revoked")
+	s.machine("n2").failToJoin(6, "was revoked.*cluster invite", revoked.Encode())
 	s.root(6, "", "cluster", "invite", "--token", s.root(0, "", "token", "create", "--role", kv.AuthAdminRole))
 
 	web := &http.Client{Transport: &http.Transport{TLSClientConfig: certs.Pin(valid.Pin).Client()}}
@@ -164,6 +176,34 @@ func TestJoinRace(t *testing.T) {
 			t.Fatalf("%d machines have received the keys, want 2", joined.Load())
 		}
 	}
+}
+
+func TestJoinWithSameName(t *testing.T) {
+	s := newTokenSite(t)
+	token := s.token(4, kv.RootName, nil)
+	var machines sync.WaitGroup
+	winners := make(chan string, 3)
+	for range cap(winners) {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		s.check(err)
+		defer l.Close()
+		machines.Go(func() {
+			if err := s.joinAs(token, "twin", l.Addr().String()); err == nil {
+				winners <- l.Addr().String()
+			} else {
+				s.rejects("second machine", err, "another machine has received the name twin.*--name")
+			}
+		})
+	}
+	machines.Wait()
+	if len(winners) != 1 {
+		t.Fatalf("%d machines have received the same name, want 1", len(winners))
+	}
+	closed := loopback.For(t)
+	s.rejects("closed peer port", s.joinAs(token, "other", closed), "not used.*cannot connect to the new machine.*"+closed+".*--peer-addr")
+	s.rejects("address of a member", s.joinAs(token, "other", s.peers), "n1 already has the peer address "+s.peers+".*--peer-addr")
+	s.check(s.joinAs(token, "twin", <-winners)) // the same machine, after a lost response
+	s.run(0, "had 2 of 4 uses left", token.Encode(), "token", "revoke", "-", "--profile", s.home)
 }
 
 func TestJoinAddresses(t *testing.T) {

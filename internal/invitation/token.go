@@ -37,7 +37,7 @@ type Token struct {
 	Target
 	// PeerAddrs contains peer addresses of members.
 	PeerAddrs []string
-	Expires   time.Time // in whole seconds
+	Expires   time.Time // in whole milliseconds
 	Uses      int
 
 	secret [32]byte
@@ -53,7 +53,7 @@ func NewToken(t Target, peerAddrs []string, expires time.Time, uses int) Token {
 // Encode returns the text of the token.
 func (t *Token) Encode() string {
 	b := append(appendAddrs(t.append(nil), t.PeerAddrs), t.secret[:]...)
-	return joinFormat.encode(append(binary.BigEndian.AppendUint64(b, uint64(t.Expires.Unix())), byte(t.Uses)))
+	return joinFormat.encode(append(binary.BigEndian.AppendUint64(b, uint64(t.Expires.UnixMilli())), byte(t.Uses)))
 }
 
 // ParseToken decodes a join token. An error does not contain the text.
@@ -64,8 +64,8 @@ func ParseToken(text string) (Token, error) {
 	}
 	t := Token{Target: r.target(), PeerAddrs: r.addrs(), secret: [32]byte(r.bytes(32))}
 	expires := r.uint64()
-	t.Expires, t.Uses = time.Unix(int64(expires), 0), r.byte()
-	if !r.complete() || t.Uses < 1 || t.Uses > MaxUses || expires > 1<<37 || t.Encode() != text {
+	t.Expires, t.Uses = time.UnixMilli(int64(expires)), r.byte()
+	if !r.complete() || t.Uses < 1 || t.Uses > MaxUses || expires > 1<<47 || t.Encode() != text {
 		return Token{}, joinFormat.invalid("it contains an invalid field")
 	}
 	return t, nil

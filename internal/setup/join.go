@@ -4,10 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,26 +22,47 @@ const (
 	requestTimeout = 15 * time.Second
 )
 
-// Join exchanges a join token for the keys of its cluster. name is the name of the new member, and rootToken
-// an access token that gets the role root. Only a server with a certificate of the pinned authority
-// receives the join token.
-func Join(ctx context.Context, token *invitation.Token, name, rootToken string) (*wire.JoinResponse, error) {
-	id, err := kv.ParseSecretToken(rootToken)
+// Joiner is a machine that wants to become a member.
+type Joiner struct {
+	// Name is the name of the new member, and RootToken an access token that gets the role root.
+	Name, RootToken string
+	// Listeners contains the open ports of the new member.
+	Listeners []net.Listener
+	// PeerAddrs returns the addresses that the member advertises if it reaches the cluster at seed.
+	PeerAddrs func(seed string) []string
+}
+
+// Joined is the response of a member, with the addresses at which this machine has reached the cluster.
+type Joined struct {
+	*wire.JoinResponse
+	// Endpoint is a client address, and Seed a peer address as IP:PORT.
+	Endpoint, Seed string
+}
+
+// Join exchanges a join token for the keys of its cluster. Only a server with a certificate of the pinned
+// authority receives the join token.
+func (j *Joiner) Join(ctx context.Context, token *invitation.Token) (*Joined, error) {
+	id, err := kv.ParseSecretToken(j.RootToken)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkPorts(ctx, token); err != nil {
+	seed, endpoints, err := j.findCluster(ctx, token)
+	if err != nil {
 		return nil, err
 	}
-	request := wire.JoinRequest{Token: token.Encode(), Name: name, RootToken: wire.FromTokenID(id)}
+	request := wire.JoinRequest{Token: token.Encode(), Name: j.Name, RootToken: wire.FromTokenID(id)}
+	request.PeerAddrs = j.PeerAddrs(seed.remote.String())
+	if err := checkNotLoopback(request.PeerAddrs, &seed); err != nil {
+		return nil, err
+	}
 	var reasons []string
 	var best error
-	for _, addr := range token.Endpoints {
+	for _, addr := range endpoints {
 		request.Time = time.Now().Unix()
 		response, err := send(ctx, addr, token.Pin, &request)
 		switch code := kv.CodeOf(err); {
 		case err == nil:
-			return response, nil
+			return &Joined{response, addr, seed.remote.String()}, nil
 		case errors.Is(err, kv.ErrUnavailable), ctx.Err() != nil: // the next address would consume another use
 			return nil, kv.WithNextStep(kv.Errorf(kv.Unavailable, "the request was sent, but no keys have arrived: %v", err),
 				"repeat the command; if the token is used up, run 'concord cluster invite' on a member for a new one")
@@ -93,45 +112,4 @@ func send(ctx context.Context, addr string, pin certs.Pin, request *wire.JoinReq
 		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "the member has an older version"), "upgrade the members")
 	}
 	return response, err
-}
-
-// checkPorts returns an error unless this machine can connect to the peer port of a member. Without that, the
-// new member could not join.
-func checkPorts(ctx context.Context, token *invitation.Token) error {
-	peers := connect(ctx, token.PeerAddrs)
-	if peers == nil || ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if clients := connect(ctx, token.Endpoints); clients != nil {
-		return kv.WithNextStep(kv.Errorf(kv.Unavailable, "cannot connect to any member, and the token was not used: %v; %v", clients, peers),
-			"check that a member runs, open these TCP ports in the firewall, and repeat the command")
-	}
-	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "cannot connect to the peer port of a member, and the token was not used: %v", peers),
-		"open this TCP port in the firewall, in both directions, and repeat the command")
-}
-
-// connect returns nil if one of the addresses accepts a connection.
-func connect(ctx context.Context, addrs []string) error {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	var open atomic.Bool
-	var attempts sync.WaitGroup
-	reasons := make([]string, len(addrs))
-	for i, addr := range addrs {
-		attempts.Go(func() {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-			if err != nil {
-				reasons[i] = err.Error()
-				return
-			}
-			open.Store(true)
-			cancel()
-			_ = conn.Close() // nothing was sent
-		})
-	}
-	attempts.Wait()
-	if open.Load() {
-		return nil
-	}
-	return fmt.Errorf("%s", strings.Join(reasons, "; "))
 }

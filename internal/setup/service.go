@@ -30,10 +30,16 @@ func CheckService(ctx context.Context) error {
 	return err
 }
 
-// StartService enables the service, and starts it unless it runs. It does not wait for the member.
-func StartService(ctx context.Context) error {
+// StartService enables the service, and starts it unless it runs. It does not wait for the member. If
+// restart is true, a running member is stopped first.
+func StartService(ctx context.Context, restart bool) error {
 	if _, err := systemctl(ctx, "enable"); err != nil {
 		return err
+	}
+	if restart { // waits, so that the caller does not ask the old process for its state
+		if _, err := systemctl(ctx, "stop"); err != nil {
+			return err
+		}
 	}
 	verb := "start"
 	if ServiceFailure(ctx) != nil {

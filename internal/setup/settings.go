@@ -33,7 +33,8 @@ const newSettingsFile = `# Settings of the member. 'concord serve --help' descri
 # After a change, stop the member and repeat the command that has started it.
 `
 
-func (l Layout) writeSettings(changes Settings) error {
+// WriteSettings changes the settings file, or creates it.
+func (l Layout) WriteSettings(changes Settings) error {
 	text, err := l.editedSettings(changes)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -149,7 +150,7 @@ func (l Layout) Finish(s *State) error {
 	if err := l.writeKeys(&p.Keys); err != nil {
 		return err
 	}
-	if err := l.writeSettings(p.Settings); err != nil {
+	if err := l.WriteSettings(p.Settings); err != nil {
 		return err
 	}
 	if err := l.MakeDir(l.DataDir(p.DataDir, s.Cluster, p.Member)); err != nil {
@@ -167,6 +168,20 @@ func (l Layout) Finish(s *State) error {
 	}
 	s.Pending = nil
 	return l.SaveState(s)
+}
+
+// MoveProfile replaces an endpoint in the profile of the machine, if the operator has kept that profile.
+func (l Layout) MoveProfile(cluster, from, to string) error {
+	p, err := profile.Load(l.ProfileFile(cluster))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	others := slices.DeleteFunc(p.Endpoints, func(addr string) bool { return addr == from || addr == to })
+	p.Endpoints = append([]string{to}, others...)
+	return p.Save()
 }
 
 func (l Layout) writeKeys(k *Keys) error {

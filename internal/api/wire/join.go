@@ -17,7 +17,7 @@ var GetIdentity = Endpoint[None, Identity]{
 type Identity struct {
 	Cluster          string `json:"cluster_id"`
 	Name             string `json:"name" doc:"The name of the cluster; may be empty."`
-	Time             int64  `json:"unix_time" doc:"The wall clock of the member, in seconds since 1970."`
+	Time             int64  `json:"unix_time_ms" doc:"The wall clock of the member, in milliseconds since 1970."`
 	Authorities      string `json:"authorities,omitempty" doc:"The certificates of the authorities as PEM, if the member signs its own certificate."`
 	Pin              string `json:"pin,omitempty" doc:"The SHA-256 of the public key of the authority that signs, in hexadecimal."`
 	AuthorityExpires int64  `json:"authority_expires,omitempty" doc:"The end of the validity of that authority, in seconds since 1970."`
@@ -34,10 +34,11 @@ member. A successful request consumes one use of the token.`,
 
 // JoinRequest is the request of a machine that wants to become a member.
 type JoinRequest struct {
-	Token     string `json:"token"`
-	Name      string `json:"name" doc:"The name of the new member."`
-	Time      int64  `json:"unix_time" doc:"The wall clock of the machine, in seconds since 1970."`
-	RootToken string `json:"root_token_sha256" doc:"The SHA-256 of a new access token, which gets the role root."`
+	Token     string   `json:"token"`
+	Name      string   `json:"name" doc:"The name of the new member."`
+	Time      int64    `json:"unix_time" doc:"The wall clock of the machine, in seconds since 1970."`
+	RootToken string   `json:"root_token_sha256" doc:"The SHA-256 of a new access token, which gets the role root."`
+	PeerAddrs []string `json:"peer_addrs,omitempty" doc:"The peer addresses of the new member. One of them must accept a TCP connection."`
 }
 
 // JoinResponse contains everything that a new member needs.

@@ -27,7 +27,7 @@ const authorityWarning = 365 * 24 * time.Hour
 func AuthorityNotes(ctx context.Context, c *client.Client) []string {
 	id, err := Identity(ctx, c)
 	ends := time.Unix(id.AuthorityExpires, 0)
-	if err != nil || id.AuthorityExpires == 0 || ends.Sub(time.Unix(id.Time, 0)) > authorityWarning {
+	if err != nil || id.AuthorityExpires == 0 || ends.Sub(time.UnixMilli(id.Time)) > authorityWarning {
 		return nil
 	}
 	return []string{fmt.Sprintf("the certificate authority expires on %s, and clients then cannot connect; "+
@@ -35,27 +35,29 @@ func AuthorityNotes(ctx context.Context, c *client.Client) []string {
 }
 
 // Target returns the part of a join token or login code that describes the cluster with the identity id, and
-// the peer addresses of its members.
-func Target(ctx context.Context, c *client.Client, id *wire.Identity) (t invitation.Target, peers []string, err error) {
+// the members.
+func Target(ctx context.Context, c *client.Client, id *wire.Identity) (t invitation.Target, members []kv.Member, err error) {
 	cluster, err := strconv.ParseUint(id.Cluster, 16, 64)
 	pin, pinErr := hex.DecodeString(id.Pin)
 	if err != nil || pinErr != nil || len(pin) != len(t.Pin) {
 		return t, nil, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "a login code requires members with the setting tls-authority"),
 			"create a token without --login, and run 'concord login' with --endpoints, --tls-ca and --token-file")
 	}
-	members, err := c.ClusterMembers(ctx)
-	t = invitation.Target{Cluster: kv.ClusterID(cluster), Pin: [len(t.Pin)]byte(pin)}
-	// The first address of each member precedes all second addresses, because a text may not have room for all.
+	members, err = c.ClusterMembers(ctx)
+	endpoints := Interleave(members, func(m kv.Member) []string { return m.ClientAddrs })
+	return invitation.Target{Cluster: kv.ClusterID(cluster), Pin: [len(t.Pin)]byte(pin), Endpoints: endpoints}, members, err
+}
+
+// Interleave returns the first address of each member, then all second addresses, and so on. A join token or login
+// code may not have room for all.
+func Interleave(members []kv.Member, addrsOf func(kv.Member) []string) (all []string) {
 	for rank, more := 0, true; more; rank++ {
 		more = false
 		for _, m := range members {
-			if rank < len(m.ClientAddrs) {
-				t.Endpoints, more = append(t.Endpoints, m.ClientAddrs[rank]), true
-			}
-			if rank < len(m.PeerAddrs) {
-				peers, more = append(peers, m.PeerAddrs[rank]), true
+			if addrs := addrsOf(m); rank < len(addrs) {
+				all, more = append(all, addrs[rank]), true
 			}
 		}
 	}
-	return t, peers, err
+	return all
 }

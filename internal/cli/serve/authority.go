@@ -94,6 +94,23 @@ func machineAddrs() (all []netip.Addr) {
 	return all
 }
 
+// joinedPeerAddrs returns the peer addresses of a member with the setting join-only. 'concord join' writes the
+// address at which it has reached the cluster as the first seed, and the member advertises its own address on the
+// route to that seed. The first member has no seeds, and advertises all its networks. The result is not saved,
+// because addresses can change.
+func (s *serveSettings) joinedPeerAddrs(seeds []string) (addrs []string) {
+	switch { // the start of the member reports errors
+	case len(s.Cluster.Advertise) > 0:
+		addrs = s.Cluster.Advertise
+	case strings.HasSuffix(s.Peers.Addr, ":0"): // the port is not known yet
+	case len(seeds) > 0:
+		addrs, _ = discovery.AdvertiseTo(s.Peers.Addr, seeds[0])
+	default:
+		addrs, _ = discovery.AdvertiseAll(s.Peers.Addr)
+	}
+	return addrs
+}
+
 // lookupTimeout limits the time for which the start of a member waits for DNS.
 const lookupTimeout = 2 * time.Second
 
@@ -101,8 +118,14 @@ const lookupTimeout = 2 * time.Second
 // address against the certificate, so the addresses must be in the certificate of --tls-cert.
 func (s *serveSettings) defaultAdvertise(ctx context.Context, listen net.Addr, secure *tls.Config, log *slog.Logger) []string {
 	addrs, err := discovery.Advertise(listen.String())
-	if s.TLS.Cert == "" || err != nil {
+	if s.Cluster.JoinOnly && len(s.Cluster.Join) > 0 {
+		addrs, err = discovery.AdvertiseTo(listen.String(), s.Cluster.Join[0])
+	}
+	if err != nil || len(addrs) == 0 {
 		return []string{listen.String()}
+	}
+	if s.TLS.Cert == "" {
+		return addrs
 	}
 	cert, err := secure.GetCertificate(new(tls.ClientHelloInfo))
 	if err != nil || cert.Leaf == nil {

@@ -126,7 +126,7 @@ func (m *machine) continueCluster(ctx context.Context, state *setup.State, file 
 				"if other members run, repeat the command without --restore to join them; to restore again, delete "+m.StateFile())
 		}
 	}
-	return m.checkSameFlags()
+	return nil
 }
 
 // createData creates the data of a cluster with one voter and with authentication, and saves the cluster ID.
@@ -195,34 +195,44 @@ func enableAuth(ctx context.Context, node *concord.Node, token string) error {
 func (m *machine) reportFirst(ctx context.Context, state *setup.State, member *started) error {
 	out, health, missing := m.std.Out, member.status.Health, recommendedMembers-len(member.status.Members)
 	if health.Voters > 1 {
-		_, err := fmt.Fprintf(out, "Started %s. Cluster %s: %s.\n", member.self.Name, state.Cluster, health.Summary)
+		_, err := fmt.Fprintf(out, "Started %s. Cluster %s: %s.\n%s", member.self.Name, state.Cluster, health.Summary, m.consoleText(member))
 		return err
 	}
 	fmt.Fprintf(out, "Started %s. Cluster %s has 1 of %d voters and survives no failure.\n",
 		member.self.Name, state.Cluster, recommendedMembers)
-	fmt.Fprintf(out, "Open %s, between the machines.\n", portsText(member.settings))
+	fmt.Fprintf(out, "%sOpen %s, between the machines.\n", m.consoleText(member), portsText(member.settings))
 	if missing < 1 {
 		return nil
 	}
 	if !cmdutil.IsTerminal(out) {
-		_, err := fmt.Fprintf(out, "To add machines, run: %sconcord cluster invite --machines %d\n", m.sudo(), missing)
+		_, err := fmt.Fprintf(out, "To add machines, run: %s\n", m.command(fmt.Sprint("cluster invite --machines ", missing)))
 		return err
 	}
 	token, err := invite(ctx, member.client, missing, defaultInviteTTL)
 	if err != nil {
 		return fmt.Errorf("create a join token: %w", err)
 	}
-	command := m.sudo() + "concord join "
+	command := "sudo concord join "
 	if !m.Service {
-		command += "--dir " + cmdutil.ShellQuote(filepath.Base(m.Dir)) + " "
+		command = "concord join --dir " + cmdutil.ShellQuote(filepath.Base(m.Dir)) + " "
 	}
 	_, err = fmt.Fprintf(out, "Run this on %s within 1 hour:\n\n  %s%s\n\n", machinesText(missing, "more "), command, token.Encode())
 	return err
 }
 
-func (m *machine) sudo() string {
-	if m.Service {
-		return "sudo "
+// consoleText returns the lines that explain how to open the web console, or "" if the member has none.
+func (m *machine) consoleText(member *started) string {
+	if member.settings.Web.NoConsole || len(member.self.ClientAddrs) == 0 {
+		return ""
 	}
-	return ""
+	return fmt.Sprintf("Web console: https://%s/ (the browser warns, because the cluster has its own certificate authority)\n"+
+		"To log in there, paste the output of: %s\n", member.self.ClientAddrs[0], m.command("token create --role root --ttl 12h"))
+}
+
+// command returns a command line of concord that uses the profile of the machine.
+func (m *machine) command(args string) string {
+	if m.Service {
+		return "sudo concord " + args
+	}
+	return "concord " + args + " --profile " + cmdutil.ShellQuote(m.Dir)
 }

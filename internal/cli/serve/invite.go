@@ -3,6 +3,8 @@ package serve
 import (
 	"context"
 	"fmt"
+	"net"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -47,8 +49,8 @@ func NewInviteCommand(std cmdutil.Streams) *cobra.Command {
 				fmt.Fprintf(env.Err, "Run 'sudo concord join TOKEN' on %s within %s, with this token:\n",
 					machinesText(*machines, ""), kv.FormatDuration(*ttl))
 			}
-			text := token.Encode()
-			return env.PrintValue(map[string]any{"token": text, "machines": token.Uses, "expires": token.Expires.UTC()}, text)
+			text, expires := token.Encode(), token.Expires.UTC().Truncate(time.Second)
+			return env.PrintValue(map[string]any{"token": text, "machines": token.Uses, "expires": expires}, text)
 		})
 	})
 }
@@ -71,11 +73,14 @@ func invite(ctx context.Context, c *client.Client, uses int, ttl time.Duration) 
 			"to add a member, copy the settings, the secret and the certificates of a member to the machine, and start it with --join; "+
 				"its certificate must contain its name. SECURE.md describes how to convert a cluster")
 	}
-	target, peers, err := cmdutil.Target(ctx, c, &id)
+	target, members, err := cmdutil.Target(ctx, c, &id)
 	if err != nil {
 		return token, err
 	}
-	token = invitation.NewToken(target, peers, time.Unix(id.Time, 0).Add(ttl+time.Second).Truncate(time.Second), uses)
+	others := cmdutil.Interleave(members, func(m kv.Member) []string { return otherEndpoints(m.ClientAddrs, m.PeerAddrs) })
+	target.Endpoints = append(target.Endpoints, others...)
+	peers := cmdutil.Interleave(members, func(m kv.Member) []string { return m.PeerAddrs })
+	token = invitation.NewToken(target, peers, time.UnixMilli(id.Time).Add(ttl), uses)
 	if token, err = invitation.ParseToken(token.Encode()); err != nil {
 		return token, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the members have published no usable addresses"),
 			"'concord cluster members' shows the addresses; try again when all members have started")
@@ -89,4 +94,15 @@ func invite(ctx context.Context, c *client.Client, uses int, ttl time.Duration) 
 		}
 	}
 	return token, nil
+}
+
+// otherEndpoints returns the client port of a member in those networks in which it advertises only a peer address.
+// A machine that joins may reach no other network.
+func otherEndpoints(clientAddrs, peerAddrs []string) (others []string) {
+	for _, peer := range peerAddrs {
+		if host, _, err := net.SplitHostPort(peer); err == nil && !isLoopback(host) && len(clientAddrs) > 0 {
+			others = append(others, net.JoinHostPort(host, portOf(clientAddrs[0])))
+		}
+	}
+	return slices.DeleteFunc(others, func(addr string) bool { return slices.Contains(clientAddrs, addr) })
 }

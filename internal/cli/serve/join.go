@@ -3,11 +3,11 @@ package serve
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/profile"
@@ -24,7 +24,8 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 			"The command verifies the cluster, receives its keys, edits /etc/concord/concord.yaml, saves\n" +
 			"a profile for root, and starts the service. With --dir, all files are in that directory,\n" +
 			"and the member runs in the foreground.\n\n" +
-			"The command can be repeated, also after the token has expired. It then starts the member.",
+			"The command can be repeated, also after the token has expired. It then starts the member,\n" +
+			"and saves new values of --peer-addr, --client-addr and --host.",
 		Example: "  sudo concord join " + invitation.JoinPrefix + "…\n  concord join --dir member - < token",
 	}
 	f := cmd.Flags()
@@ -67,8 +68,6 @@ func (m *machine) join(ctx context.Context, token *invitation.Token) error {
 		err = kv.WithNextStep(kv.Errorf(kv.Exists, "this machine belongs to another cluster, %s with the ID %s; nothing was changed",
 			state.Cluster, state.ClusterID), fmt.Sprintf("if that member is not needed any more, stop it, and move away its data, %s, %s and %s",
 			m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster)))
-	case state.Pending == nil:
-		err = m.checkSameFlags()
 	}
 	if err != nil {
 		return err
@@ -101,20 +100,21 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	}
 	defer p.close()
 	rootToken := kv.NewSecretToken()
-	r, err := setup.Join(ctx, token, p.Name, rootToken)
+	joiner := setup.Joiner{
+		Name: p.Name, RootToken: rootToken, Listeners: p.listeners,
+		PeerAddrs: func(seed string) []string { return p.joinedPeerAddrs([]string{seed}) },
+	}
+	r, err := joiner.Join(ctx, token)
 	if kv.CodeOf(err) == kv.Unauthenticated { // the usual hint for this code is about credentials
 		return nil, cmdutil.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
 	}
 	if err != nil {
 		return nil, err
 	}
-	var others []kv.Member
-	for i := range r.Members {
-		others = append(others, wire.ToMember(&r.Members[i]))
-	}
+	m.noteOtherAddress(r)
 	p.Cluster.Name = r.Name
 	keys := setup.Keys{Secrets: r.Secrets, Authorities: r.Authorities, AuthorityKey: r.AuthorityKey}
-	state := &setup.State{Cluster: r.Name, ClusterID: token.Cluster.String(), Pending: m.pending(p, keys, rootToken, others)}
+	state := &setup.State{Cluster: r.Name, ClusterID: token.Cluster.String(), Pending: m.pending(p, keys, rootToken, r)}
 	for _, name := range sharedSettings {
 		if value := r.Settings[name]; value != "" {
 			state.Pending.Settings = state.Pending.Settings.Set(name, value)
@@ -131,4 +131,15 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 			"One use of the token is consumed. Remove the cause, and run 'concord cluster invite' on a member for a new token.")
 	}
 	return state, nil
+}
+
+// noteOtherAddress prints a note if this machine has reached a member only at an address that it does not advertise.
+func (m *machine) noteOtherAddress(r *setup.Joined) {
+	for _, other := range r.Members {
+		if slices.Contains(otherEndpoints(other.ClientAddrs, other.PeerAddrs), r.Endpoint) {
+			fmt.Fprintf(m.std.Err, "Note: %s advertises the client address %s, which this machine cannot reach. If clients cannot reach it "+
+				"either, repeat the command on %[1]s with --client-addr %[3]s\n",
+				cmdutil.ReplaceUnprintable(other.Name), strings.Join(other.ClientAddrs, ", "), r.Endpoint)
+		}
+	}
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/setup"
-	"github.com/concord-kv/concord/kv"
 )
 
 const defaultClientAddr = "0.0.0.0:2379"
@@ -78,21 +77,6 @@ func (m *machine) flagText(name string) string {
 	return value.String()
 }
 
-// checkSameFlags rejects a repeated command whose flags differ from the saved settings. It would ignore them.
-func (m *machine) checkSameFlags() error {
-	saved, err := readSettings(m.SettingsFile(), settingKeys(new(serveSettings)))
-	if err != nil {
-		return err
-	}
-	for flag, name := range machineFlags {
-		if m.flags.Changed(flag) && flag != "data-dir" && m.flagText(flag) != saved[name] {
-			return cmdutil.Usage(fmt.Errorf("this machine is already set up, with another value of --%s; nothing was changed", flag),
-				fmt.Sprintf("Repeat the command without the flag. The value is the setting %s in %s.", name, m.SettingsFile()))
-		}
-	}
-	return nil
-}
-
 // plan contains the checked settings of a new member.
 type plan struct {
 	serveSettings
@@ -108,6 +92,9 @@ func (p *plan) close() {
 
 // plan makes all checks that need no other machine, and changes nothing. The caller must close the result.
 func (m *machine) plan(ctx context.Context) (p *plan, err error) {
+	if err := m.checkAddressFlags(); err != nil {
+		return nil, err
+	}
 	p = new(plan)
 	if p.serveSettings, err = m.settings(true); err != nil {
 		return nil, err
@@ -124,11 +111,10 @@ func (m *machine) plan(ctx context.Context) (p *plan, err error) {
 		}
 	}
 	for _, port := range [][2]string{{"--client-addr", p.ClientAddr}, {"--peer-addr", p.Peers.Addr}} {
-		l, err := net.Listen("tcp", port[1])
+		l, err := listen(port[0], port[1])
 		if err != nil {
 			p.close()
-			return nil, kv.WithNextStep(fmt.Errorf("%s: %w", port[0], err),
-				"stop the process that uses the port, such as etcd or the service concord, or specify another "+port[0])
+			return nil, err
 		}
 		p.listeners = append(p.listeners, l)
 	}
@@ -172,8 +158,8 @@ func (m *machine) completeSettings(s *serveSettings) (err error) {
 	return future.check()
 }
 
-// pending returns the content of the files of the member. others contains the members of an existing cluster.
-func (m *machine) pending(p *plan, keys setup.Keys, token string, others []kv.Member) *setup.Pending {
+// pending returns the content of the files of the member. joined is nil for the first member.
+func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.Joined) *setup.Pending {
 	changes := setup.Settings{}.Set("env", "prod").Set("cluster", p.Cluster.Name).Set("name", p.Name)
 	changes = append(changes, m.KeySettings()...).Set("tls-hosts", p.TLS.Hosts...).Set("client-addr", p.ClientAddr)
 	if p.Peers.Addr != defaultPeerAddr || m.flags.Changed("peer-addr") {
@@ -187,8 +173,11 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, others []kv.Me
 		changes = changes.Set(name)
 	}
 	seeds, endpoints := slices.Clone(p.Cluster.Join), []string{localEndpoint(p.ClientAddr)}
-	for _, other := range others {
-		seeds, endpoints = append(seeds, other.PeerAddrs...), append(endpoints, other.ClientAddrs...)
+	if joined != nil {
+		seeds, endpoints = slices.Insert(seeds, 0, joined.Seed), append(endpoints, joined.Endpoint) // see joinedPeerAddrs
+		for _, other := range joined.Members {
+			seeds, endpoints = append(seeds, other.PeerAddrs...), append(endpoints, other.ClientAddrs...)
+		}
 	}
 	changes = changes.Set("join-only", "true").Set("join", unique(seeds)...)
 	return &setup.Pending{Keys: keys, Settings: changes, Member: p.Name, DataDir: p.DataDir, Token: token, Endpoints: unique(endpoints)}
@@ -215,7 +204,6 @@ func unique(items []string) (out []string) {
 
 // portsText lists the ports on which a member with these settings listens for other machines.
 func portsText(s *serveSettings) string {
-	port := func(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
-	gossip := port(cmp.Or(s.Cluster.GossipAddr, fmt.Sprint(discovery.DefaultGossipPort)))
-	return fmt.Sprintf("TCP %s, %s and %s, and UDP %[3]s", port(s.ClientAddr), port(cmp.Or(s.Peers.Addr, defaultPeerAddr)), gossip)
+	gossip := portOf(cmp.Or(s.Cluster.GossipAddr, fmt.Sprint(discovery.DefaultGossipPort)))
+	return fmt.Sprintf("TCP %s, %s and %s, and UDP %[3]s", portOf(s.ClientAddr), portOf(cmp.Or(s.Peers.Addr, defaultPeerAddr)), gossip)
 }

@@ -1,11 +1,13 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -42,12 +44,17 @@ func (m *machine) start(ctx context.Context, state *setup.State, report func(con
 			return cmdutil.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
 		}
 	}
+	changed, err := m.saveChangedFlags(state.Cluster)
+	if err != nil {
+		return err
+	}
 	s, err := m.settings(false)
 	if err != nil {
 		return err
 	}
+	s.Peers.Addr = cmp.Or(s.Peers.Addr, defaultPeerAddr)
 	if m.Service {
-		if err := setup.StartService(ctx); err != nil {
+		if err := setup.StartService(ctx, changed); err != nil {
 			return err
 		}
 		return m.await(ctx, state, &s, report)
@@ -107,14 +114,20 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *serveSetting
 			}
 		}
 		if time.Now().After(deadline) {
-			return kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member was started, but is not ready after %v: %v", startTimeout, err),
-				"open "+portsText(s)+" in both directions, and check that a majority of the members runs; the member keeps trying")
+			return notReady(s, err)
 		}
 	}
 	for deadline := time.Now().Add(voteTimeout); member.getsVote(ctx) && time.Now().Before(deadline) && retry.Sleep(ctx, pollInterval); {
 		_ = member.update(ctx) // after an error, the earlier status is reported
 	}
 	return report(ctx, member)
+}
+
+func notReady(s *serveSettings, cause error) error {
+	addrs := strings.Join(s.joinedPeerAddrs(s.Cluster.Join), ", ")
+	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member was started with the peer address %s, but is not ready after %v: %v",
+		addrs, startTimeout, cause), "open "+portsText(s)+" in both directions, and check that a majority of the members runs; "+
+		"the member keeps trying. If the other members cannot reach that address, repeat the command with --peer-addr")
 }
 
 // update requests the status. It returns an error unless the member has a leader.

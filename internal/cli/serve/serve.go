@@ -120,6 +120,9 @@ func (p *memberProcess) run(ctx context.Context, s serveSettings) (again bool, e
 		return false, err
 	}
 	defer endTraces()
+	if s.Cluster.JoinOnly {
+		s.Cluster.Advertise = s.joinedPeerAddrs(s.Cluster.Join)
+	}
 	opts, err := s.nodeOptions(p.log)
 	if err != nil {
 		return false, err

@@ -54,7 +54,8 @@ func (c *Config) identity(context.Context, *wire.None) (wire.Identity, error) {
 	if err != nil {
 		return wire.Identity{}, c.keysError(err)
 	}
-	out := wire.Identity{Cluster: c.Cluster.Status().Cluster.String(), Name: keys.Cluster, Time: time.Now().Unix(), NoJoin: keys.Refusal}
+	out := wire.Identity{Cluster: c.Cluster.Status().Cluster.String(), Name: keys.Cluster, NoJoin: keys.Refusal}
+	out.Time = time.Now().UnixMilli()
 	if keys.Authorities == "" {
 		return out, nil
 	}
@@ -94,7 +95,15 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 	if err != nil {
 		return out, err
 	}
+	if err := checkPeerAddrs(ctx, body, members); err != nil {
+		return out, err
+	}
+	release, err := c.reserveName(ctx, body)
+	if err != nil {
+		return out, err
+	}
 	if err := c.consume(ctx, unused); err != nil {
+		release()
 		return out, err
 	}
 	if err := c.addRootToken(ctx, rootToken, body.Name); err != nil {

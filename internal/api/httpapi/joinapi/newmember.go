@@ -1,0 +1,101 @@
+package joinapi
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// dialTimeout permits one retransmission of a lost packet.
+	dialTimeout = 2 * time.Second
+	// maxPeerAddrs is the number of addresses that a member can publish.
+	maxPeerAddrs = 8
+	// reservationTTL is the time in which a machine with the keys must start its member.
+	reservationTTL = time.Minute
+)
+
+// checkPeerAddrs returns an error if the cluster would reject the new member, or could not send it the log.
+// The caller has verified the join token, so strangers cannot make the member open connections.
+func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Member) error {
+	const otherAddr = "repeat the command with --peer-addr and an address of this machine that the members can reach"
+	if len(r.PeerAddrs) > maxPeerAddrs {
+		return kv.Errorf(kv.InvalidArgument, "a member can have at most %d peer addresses", maxPeerAddrs)
+	}
+	for _, m := range members {
+		at := slices.IndexFunc(r.PeerAddrs, func(addr string) bool { return slices.Contains(m.PeerAddrs, addr) })
+		if at >= 0 && m.Name != r.Name && m.Name != "" {
+			return kv.WithNextStep(kv.Errorf(kv.Exists, "the member %s already has the peer address %s", m.Name, r.PeerAddrs[at]),
+				"to replace that member, add --name "+m.Name+"; otherwise "+otherAddr)
+		}
+	}
+	if len(r.PeerAddrs) == 0 {
+		return nil
+	}
+	if err := connectAny(ctx, r.PeerAddrs); err != nil {
+		return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the member cannot connect to the new machine at its peer address: %v", err),
+			"open this TCP port in the firewall of the new machine, or "+otherAddr+"; behind NAT, set peer-advertise in the settings")
+	}
+	return nil
+}
+
+// connectAny returns nil if one of the addresses accepts a connection.
+func connectAny(ctx context.Context, addrs []string) error {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	results := make(chan error, len(addrs))
+	for _, addr := range addrs {
+		go func() {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+			if err == nil {
+				_ = conn.Close() // nothing was sent
+				cancel()
+			}
+			results <- err
+		}()
+	}
+	var reasons []string
+	for range addrs {
+		if err := <-results; err != nil {
+			reasons = append(reasons, err.Error())
+		}
+	}
+	if len(reasons) < len(addrs) {
+		return nil
+	}
+	return errors.New(strings.Join(reasons, ", "))
+}
+
+// reserveName rejects a second machine with the same name, until the first one is in the member list. The
+// reservation is an access token without permissions, because the names of tokens are unique in the cluster.
+// Its ID depends on the peer addresses, so the same machine can repeat its request.
+func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest) (release func(), err error) {
+	tokens := c.Capabilities.AccessTokens
+	own := kv.NewAccessToken{Name: "joining-" + r.Name, TTL: reservationTTL}
+	own.ID = sha256.Sum256([]byte(own.Name + "\n" + strings.Join(r.PeerAddrs, ",")))
+	own.ID[0] ^= 1 // no known text has this hash, so nobody can log in with the token
+	if _, _, err = tokens.CreateToken(ctx, own); err == nil {
+		return func() { _, _ = tokens.RevokeAccessToken(ctx, own.ID) }, nil // otherwise it expires
+	}
+	var all []kv.AccessToken
+	if errors.Is(err, kv.ErrTokenExists) {
+		all, _, err = tokens.AccessTokens(ctx)
+	}
+	switch {
+	case kv.CodeOf(err) == kv.Unavailable:
+		return nil, errNoMajority
+	case err != nil:
+		return nil, err
+	case slices.ContainsFunc(all, func(t kv.AccessToken) bool { return t.Name == own.Name && t.ID != own.ID }):
+		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "another machine has received the name %s within the last minute", r.Name),
+			"repeat the command with --name and another name; to replace that machine, repeat the command after a minute")
+	}
+	return func() {}, nil
+}
