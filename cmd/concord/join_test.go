@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/test/loopback"
 	"github.com/concord-kv/concord/test/poll"
 )
 
@@ -20,7 +21,7 @@ import (
 func TestJoinedCluster(t *testing.T) {
 	s := newSite(t)
 	n1, n2, n3, n4 := s.machine("n1"), s.machine("n2"), s.machine("n3"), s.machine("n4")
-	n1.start(n1.initArgs()).await("has 1 of 3 voters").await("cluster invite --machines 2")
+	n1.start(n1.initArgs()).await("has 1 of 3 voters").await("Web console: https://" + n1.clients).await("cluster invite --machines 2")
 	token := n1.root(0, "on 2 machines within 1h", "cluster", "invite", "--machines", "2")
 	n2.start(n2.joinArgs(token)).await(`n2 joined prod\. It gets a vote when a third member joins`)
 
@@ -47,6 +48,9 @@ func TestJoinedCluster(t *testing.T) {
 
 	n1.process.Kill()
 	s.until("2 of 3 voters", "cluster", "status")
+	s.run(0, "connect-to = .*("+n2.clients+"|"+n3.clients+")", "", "profile", "export", "curl")
+	s.run(2, "missing argument MEMBER", "", "cluster", "leave")
+	s.run(3, "0 members have the name or ID n9", "", "cluster", "leave", "n9")
 	second := n2.root(0, "", "cluster", "invite", "--machines", "2", "--timeout", "1m")
 	n4.start(n4.joinArgs(second)).await("n4 joined prod as a learner")
 	n4.root(0, "hello", "get", "greeting")
@@ -138,8 +142,14 @@ func TestSetupKeepsOtherClusters(t *testing.T) {
 	c.peers, b.peers = a.peers, c.peers
 	c.failToJoin(4, "--peer-addr.*in use.*Stop the process", token)
 	c.peers = b.peers
+	s.run(2, `concord: --host: .*a b`, "", append(c.joinArgs(token), "--host", "a b")...)
 	c.start(c.joinArgs(token)).await("c joined")
 	s.check(c.process.Terminate())
+	c.clients, c.peers = loopback.For(t), loopback.For(t)
+	c.start(c.joinArgs(token)).await("c joined")
+	s.until(c.peers, "cluster", "members", "--profile", c.home)
+	c.root(0, "has left", "cluster", "leave", "c")
+	c.process.Kill()
 	s.run(4, "has joined the cluster prod", "", c.initArgs()...)
 	if first, second := s.read(a.home, "concord.yaml"), s.read(c.home, "concord.yaml"); !strings.Contains(first, "# mine\nelection-timeout: 1500ms\n") ||
 		!strings.Contains(second, "election-timeout: 1.5s") {
@@ -197,9 +207,16 @@ func TestProfileSelection(t *testing.T) {
 	s.run(2, "", "", "profile", "rm", "n1/setup.json")
 	s.run(0, "^1", "", "get", "app/a")
 
+	other := n1.root(0, "", "token", "create", "--name", "other", "--prefix", "app/", "--allow", "read", "--login")
+	s.run(4, "already has the token web; nothing was saved.*--yes", other, "login")
+	s.run(0, "", "", "put", "app/a", "1")
+	s.run(0, "logged in as other.*replaces the token web", other, "login", "--yes")
+	s.run(0, "logged in as web", code, "login", "--yes")
+
 	s.run(0, "revoked", code, "token", "revoke", "-", "--profile", n1.home)
 	s.run(6, "profile prod: .*concord login", "", "get", "app/a")
 	s.run(6, "profile prod: .*concord login", "", "cluster", "status")
+	s.run(0, "logged in as other.*no longer valid", other, "login")
 }
 
 func TestAuthorityRotation(t *testing.T) {

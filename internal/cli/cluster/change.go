@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -108,10 +110,13 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 			"directory cannot be used again: the member can only join as a new member. The request is\n" +
 			"rejected if the remaining members would have no quorum.\n\n" +
 			"MEMBER is optional. If it is not the name or ID of the member at --endpoints, the request\n" +
-			"is rejected.",
+			"is rejected. With a profile and without --endpoints, MEMBER selects the member.",
 		Example: "  concord cluster leave n3 --endpoints 10.0.0.3:2379",
 		Args:    cobra.MaximumNArgs(1),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if p, _ := env.Profile(); p != nil && !env.HasEndpointsFlag() && len(p.Endpoints) > 1 {
+			return leaveWithProfile(ctx, env, strings.Join(args, ""))
+		}
 		if strings.Contains(env.Endpoints, ",") {
 			return cmdutil.Usagef("invalid value %q for --endpoints: 'concord cluster leave' requires the address of one member", env.Endpoints)
 		}
@@ -120,4 +125,25 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return changeMember(ctx, env, (*client.Client).ClusterLeave, strings.Join(args, ""), "%s has left the cluster")
 	})
+}
+
+// leaveWithProfile sends the request to the member with a name or ID, because a profile contains all members.
+func leaveWithProfile(ctx context.Context, env *cmdutil.Env, member string) error {
+	if member == "" {
+		return cmdutil.Usage(errors.New("missing argument MEMBER: the profile contains several members"),
+			"Run 'concord cluster leave NAME'. 'concord cluster members' lists the names.")
+	}
+	members, err := cmdutil.Call(ctx, env, (*client.Client).ClusterMembers)
+	if err != nil {
+		return err
+	}
+	members = slices.DeleteFunc(members, func(m kv.Member) bool {
+		return m.Name != member && m.ID.String() != member || len(m.ClientAddrs) == 0
+	})
+	if len(members) != 1 {
+		return kv.WithNextStep(kv.Errorf(kv.NotFound, "%d members have the name or ID %s and a client address", len(members), member),
+			"'concord cluster members' lists the members")
+	}
+	single := env.ForEndpoint(strings.Join(members[0].ClientAddrs, ","))
+	return changeMember(ctx, single, (*client.Client).ClusterLeave, member, "%s has left the cluster")
 }

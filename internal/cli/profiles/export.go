@@ -1,13 +1,16 @@
 package profiles
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/profile"
@@ -20,10 +23,11 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 		ValidArgs: []string{"etcdctl", "curl"},
 		Long: "Print a profile for the PROGRAM etcdctl, as shell commands, or for curl, as input of\n" +
 			"'curl -K -'. The output contains the token. The authorities are written to a file beside\n" +
-			"the profile. These programs do not verify the cluster ID.",
+			"the profile. curl receives the address of one member that responds now. These programs\n" +
+			"do not verify the cluster ID.",
 		Example: "  eval \"$(concord profile export etcdctl)\"\n" +
 			"  concord profile export curl | curl -K - https://" + certs.MemberName + "/v1/keys/greeting",
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			format := map[string]func(*profile.Profile, string) (string, error){"etcdctl": etcdctlVariables, "curl": curlConfig}[args[0]]
 			if format == nil {
 				return cmdutil.Usagef("invalid argument PROGRAM %q: must be etcdctl or curl", args[0])
@@ -31,6 +35,9 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 			p, err := load(strings.Join(args[1:], ""))
 			if err != nil {
 				return err
+			}
+			if args[0] == "curl" {
+				p.Endpoints = []string{respondingEndpoint(cmd.Context(), p)}
 			}
 			var authorities string
 			if p.Authorities != "" {
@@ -46,6 +53,35 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		},
 	}
+}
+
+// respondingEndpoint returns the endpoint that responds first, because curl accepts only one. If none responds,
+// it returns the first one.
+func respondingEndpoint(ctx context.Context, p *profile.Profile) string {
+	secure, err := p.TLS()
+	if err != nil || len(p.Endpoints) == 1 {
+		return p.Endpoints[0]
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	responded := make(chan string, len(p.Endpoints)+1)
+	var probes sync.WaitGroup
+	for _, addr := range p.Endpoints {
+		probes.Go(func() {
+			c, err := client.New(client.Config{Endpoints: []string{addr}, LoadTLS: secure, ClusterID: p.ID(), Token: p.Token})
+			if err != nil {
+				return
+			}
+			defer c.Close()
+			if _, err := cmdutil.Identity(ctx, c); err == nil || kv.CodeOf(err) == kv.NotFound { // an older version lacks the route
+				responded <- addr
+				cancel()
+			}
+		})
+	}
+	probes.Wait()
+	responded <- p.Endpoints[0]
+	return <-responded
 }
 
 // authorityFile returns the file to which the authorities of the profile at path are exported.
@@ -92,7 +128,7 @@ func curlConfig(p *profile.Profile, authorities string) (string, error) {
 	}
 	addr := strings.TrimSuffix(strings.TrimPrefix(p.Endpoints[0], "https://"), "/")
 	if _, _, err := net.SplitHostPort(addr); err == nil && p.ServerName != "" {
-		connect = p.ServerName + "::" + addr // a URL with the server name leads to the first endpoint
+		connect = p.ServerName + "::" + addr // a URL with the server name leads to the endpoint
 	}
 	var b strings.Builder
 	for _, v := range [][2]string{{"cacert", authorities}, {"cert", p.Cert}, {"key", p.Key}, {"header", header}, {"connect-to", connect}} {

@@ -31,7 +31,8 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			"The command reads a login code of 'concord token create --login' from a prompt or from\n" +
 			"standard input. --endpoints replaces the addresses in the code. With a flag for TLS or for\n" +
 			"credentials, the command needs no code, and saves the flags. It never saves a password.\n\n" +
-			"The profile has the name of the cluster, or the name or path in --profile.",
+			"The profile has the name of the cluster, or the name or path in --profile. If it already\n" +
+			"has other valid credentials, the command asks before it replaces them; a script needs --yes.",
 		Example: "  concord login\n  concord login --profile staging --endpoints n1:2379 --tls-ca ca.pem --user alice\n" +
 			"  concord login --refresh",
 		Args: func(_ *cobra.Command, args []string) error {
@@ -51,16 +52,16 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		name := cmp.Or(cmd.Flags().Lookup("profile").Value.String(), os.Getenv(profile.Variable))
+		yes, _ := cmd.Flags().GetBool("yes") // the flag exists
 		if *refresh {
-			yes, _ := cmd.Flags().GetBool("yes") // the flag exists
 			return runRefresh(cmd.Context(), env, name, yes)
 		}
-		return runLogin(cmd.Context(), env, name)
+		return runLogin(cmd.Context(), env, name, yes)
 	}
 	return cmd
 }
 
-func runLogin(ctx context.Context, env *cmdutil.Env, name string) error {
+func runLogin(ctx context.Context, env *cmdutil.Env, name string, yes bool) error {
 	p, cfg, err := connection(env)
 	if err != nil {
 		return err
@@ -81,7 +82,11 @@ func runLogin(ctx context.Context, env *cmdutil.Env, name string) error {
 	if p.Path, err = profile.PathOf(p.Name); err != nil {
 		return err
 	}
-	if err := checkReplace(p); err != nil {
+	old, err := replacedProfile(p)
+	if err == nil && old != nil {
+		err = confirmCredentials(ctx, env, old, p, yes)
+	}
+	if err != nil {
 		return err
 	}
 	if err := p.Save(); err != nil {
@@ -164,17 +169,67 @@ func describe(ctx context.Context, c *client.Client, p *profile.Profile) error {
 	return nil
 }
 
-// checkReplace returns an error if the file of p exists and is not a profile of the same cluster.
-func checkReplace(p *profile.Profile) error {
+// replacedProfile returns the profile in the file of p, or nil. It returns an error if that profile belongs to another cluster.
+func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	old, err := profile.Load(p.Path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && old.ID() == p.ID() {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil || old.ID() == p.ID() {
+		return old, err
+	}
+	return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "the profile %s belongs to another cluster; nothing was saved", p.Name),
+		"choose another name with --profile, or remove the old profile with 'concord profile rm "+cmdutil.ShellQuote(p.Name)+"'")
+}
+
+// confirmCredentials asks before p replaces other credentials, because a profile can have the only copy of a
+// token. A token that the cluster rejects is replaced without a question.
+func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile, yes bool) error {
+	if old.Token == p.Token && old.User == p.User && (old.Cert == p.Cert || p.Token+p.User != "") || old.Token+old.User+old.Cert == "" {
 		return nil
 	}
-	if err != nil {
-		return err
+	caller, valid := cmp.Or(summarize(old).Caller, "certificate "+old.Cert), true
+	if id, err := kv.ParseSecretToken(old.Token); err == nil {
+		var name string
+		if name, valid = describeToken(ctx, env, *p, old.Token, id); name != "" {
+			caller = "token " + name
+		}
 	}
-	return kv.WithNextStep(kv.Errorf(kv.Exists, "the profile %s belongs to another cluster; nothing was saved", p.Name),
-		"choose another name with --profile, or remove the old profile with 'concord profile rm "+cmdutil.ShellQuote(p.Name)+"'")
+	switch {
+	case !valid:
+		fmt.Fprintf(env.Err, "The %s of the profile %s is no longer valid, and is replaced.\n", caller, p.Name)
+		return nil
+	case !yes && !env.Interactive():
+		return kv.WithNextStep(kv.Errorf(kv.Exists, "the profile %s already has the %s; nothing was saved", p.Name, caller),
+			"to keep both, choose another name with --profile; to replace it, add --yes")
+	}
+	return env.Confirm(ctx, fmt.Sprintf("This replaces the %s in the profile %s, but does not revoke it. "+
+		"To keep both, choose another name with --profile.", caller, p.Name))
+}
+
+// describeToken asks the cluster of p about another token. If the cluster does not respond, the token counts as valid.
+func describeToken(ctx context.Context, env *cmdutil.Env, p profile.Profile, token string, id kv.TokenID) (name string, valid bool) {
+	p.User, p.Token = "", token
+	cfg, err := env.ProfileConfig(&p, nil)
+	if err != nil {
+		return "", true
+	}
+	c, err := client.New(cfg)
+	if err != nil {
+		return "", true
+	}
+	defer c.Close()
+	name, err = tokenName(ctx, c, id)
+	return name, !errors.Is(err, kv.ErrInvalidAuthToken)
+}
+
+// tokenName returns the name of the token with which c has logged in, or "" if it has none.
+func tokenName(ctx context.Context, c *client.Client, id kv.TokenID) (string, error) {
+	tokens, _, err := c.AccessTokens(ctx)
+	if at := slices.IndexFunc(tokens, func(t kv.AccessToken) bool { return t.ID == id && t.Name != "" }); at >= 0 {
+		return cmdutil.Printable([]byte(tokens[at].Name)), nil
+	}
+	return "", err
 }
 
 func callerName(ctx context.Context, c *client.Client, p *profile.Profile) string {
@@ -189,9 +244,6 @@ func callerName(ctx context.Context, c *client.Client, p *profile.Profile) strin
 	case err != nil:
 		return "an anonymous client"
 	}
-	tokens, _, _ := c.AccessTokens(ctx) // without a quorum, the ID is shown
-	if at := slices.IndexFunc(tokens, func(t kv.AccessToken) bool { return t.ID == id && t.Name != "" }); at >= 0 {
-		return cmdutil.Printable([]byte(tokens[at].Name))
-	}
-	return "token " + id.String()
+	name, _ := tokenName(ctx, c, id) // without a quorum, the ID is shown
+	return cmp.Or(name, "token "+id.String())
 }

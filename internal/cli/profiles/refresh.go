@@ -49,6 +49,9 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 			return err
 		}
 	}
+	if err := confirmCredentials(ctx, env, old, p, yes); err != nil {
+		return err
+	}
 	// An address that no member advertises, such as a public address, remains while it works.
 	cfg.ClusterID = p.ID()
 	p.Endpoints = slices.DeleteFunc(slices.Clone(p.Endpoints), func(addr string) bool {
