@@ -11,6 +11,9 @@ import (
 //
 // A profile contains no password: if the result has a User, set its Password. ClusterID is 0, so that the
 // program also works after the cluster was restored from a backup with its keys.
+//
+// If a command such as 'concord run --profile prod --token-file FILE' has started the program, the result has
+// the credentials of that command instead of those in the profile.
 func LoadProfile(name string) (cfg Config, err error) {
 	if name == "" {
 		if name, err = profile.Default(); err != nil {
@@ -21,6 +24,9 @@ func LoadProfile(name string) (cfg Config, err error) {
 		return cfg, kv.WithNextStep(kv.Errorf(kv.NotFound, "client: this user has no profile"), "create one with 'concord login'")
 	}
 	p, err := profile.Load(name)
+	if err == nil {
+		err = p.InheritCaller()
+	}
 	if err != nil {
 		return cfg, err
 	}

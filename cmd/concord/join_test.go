@@ -207,8 +207,10 @@ func TestProfileSelection(t *testing.T) {
 	s.run(2, "", "", "profile", "rm", "n1/setup.json")
 	s.run(0, "^1", "", "get", "app/a")
 
+	checkChildCredentials(s, n1)
 	other := n1.root(0, "", "token", "create", "--name", "other", "--prefix", "app/", "--allow", "read", "--login")
 	s.run(4, "already has the token web; nothing was saved.*--yes", other, "login")
+	s.run(4, "already has the token web", "", "login", "--refresh", "--token-file", "reader.token")
 	s.run(0, "", "", "put", "app/a", "1")
 	s.run(0, "logged in as other.*replaces the token web", other, "login", "--yes")
 	s.run(0, "logged in as web", code, "login", "--yes")
@@ -217,6 +219,23 @@ func TestProfileSelection(t *testing.T) {
 	s.run(6, "profile prod: .*concord login", "", "get", "app/a")
 	s.run(6, "profile prod: .*concord login", "", "cluster", "status")
 	s.run(0, "logged in as other.*no longer valid", other, "login")
+}
+
+// checkChildCredentials checks that a child process has the credentials of its parent, and not the root token of the profile.
+func checkChildCredentials(s *site, n1 *siteMachine) {
+	token := n1.root(0, "", "token", "create", "--name", "reader", "--prefix", "app/", "--allow", "read")
+	s.check(os.WriteFile(filepath.Join(s.dir, "reader.token"), []byte(token), 0o600))
+	child := func(code int, pattern, flag, script string) {
+		s.Helper()
+		s.run(code, pattern, "", "run", "--prefix", "app/", "--profile", n1.home, flag, "--", "sh", "-c", script)
+	}
+	child(6, "^1.*permission", "--token-file=reader.token", "cd /; concord get app/a && concord put app/a child")
+	child(6, "permission", "--token-file=reader.token", "concord run --prefix app/ --profile ./n1 -- concord put app/a child")
+	child(0, token, "--token-file=reader.token", "concord profile export etcdctl")
+	child(2, "parent command.*--token-file", "--token="+token, "concord put app/a child")
+	s.check(os.WriteFile(filepath.Join(s.dir, "editor"), []byte("concord put app/a child"), 0o600))
+	s.run(1, "permission", "", "EDITOR=sh editor", "edit", "app/a", "--profile", n1.home, "--token-file", "reader.token")
+	child(0, "^1", "--token="+token, "concord get app/a --token-file reader.token")
 }
 
 func TestAuthorityRotation(t *testing.T) {

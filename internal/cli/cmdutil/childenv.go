@@ -17,7 +17,7 @@ import (
 
 // ConnectionVariables returns the environment variables that give a child process the connection flags
 // of this command. They contain no secret: --token and --user NAME:PASSWORD are not passed on. If the
-// command uses a profile, the child receives only that profile.
+// command uses a profile, the child receives that profile, and the flags that replace its credentials.
 func (env *Env) ConnectionVariables() (variables []string) {
 	set := func(name, value string) { variables = append(variables, name+"="+value) }
 	if p, _ := env.Profile(); p != nil {
@@ -27,7 +27,7 @@ func (env *Env) ConnectionVariables() (variables []string) {
 			}
 		}
 		set(profile.Variable, p.Path)
-		return variables
+		return append(variables, env.callerVariables(p)...)
 	}
 	// Without any variable, the child would use a profile.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
@@ -83,6 +83,29 @@ func (env *Env) inheritMembers(cmd *cobra.Command) {
 	if same && learned != "" && slices.Contains(anyMember, commandName(cmd)) {
 		env.Endpoints += "," + learned
 	}
+}
+
+// callerVariables returns the variable with the flags that replace the credentials of p, if there are any.
+func (env *Env) callerVariables(p *profile.Profile) []string {
+	if !env.changed(credentialFlags...) && !env.changed("tls-cert", "tls-key") {
+		return nil // the child inherits the variable of this process
+	}
+	caller, err := p.InheritedCaller()
+	if err != nil {
+		caller = profile.Caller{Profile: p.Path, Login: &profile.Login{Withheld: true}}
+	}
+	if c := env.credentials; c.token != "" || strings.Contains(c.user, ":") {
+		caller.Login = &profile.Login{Withheld: true}
+	} else if env.changed(credentialFlags...) {
+		caller.Login = &profile.Login{User: c.user, TokenFile: absolute(c.tokenFile)}
+	}
+	if cert := absolute(env.clientTLS.cert); env.changed("tls-cert") {
+		caller.Cert = &cert
+	}
+	if key := absolute(env.clientTLS.key); env.changed("tls-key") {
+		caller.Key = &key
+	}
+	return []string{caller.Variable()}
 }
 
 // absolute returns a path that remains valid if the child process changes its directory.

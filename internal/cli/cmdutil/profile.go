@@ -28,7 +28,7 @@ var (
 
 // ClientVariables returns the environment variables of the commands that connect to a cluster.
 func ClientVariables() []string {
-	return append([]string{"CONCORD_PASSWORD", profile.Variable, profile.DirVariable}, connectionVariables...)
+	return append([]string{"CONCORD_PASSWORD", profile.Variable, profile.DirVariable, profile.CallerVariable}, connectionVariables...)
 }
 
 // profileChoice is the value of --profile, and the result of [Env.Profile].
@@ -75,8 +75,14 @@ func (env *Env) Profile() (*profile.Profile, error) {
 	if name, c.err = env.profileName(); c.err != nil || name == "" {
 		return nil, c.err
 	}
-	if c.loaded, c.err = profile.Load(name); c.err == nil && !env.HasEndpointsFlag() {
+	if c.loaded, c.err = profile.Load(name); c.err != nil {
+		return nil, c.err
+	}
+	if !env.HasEndpointsFlag() {
 		env.Endpoints = strings.Join(c.loaded.Endpoints, ",")
+	}
+	if err := c.loaded.InheritCaller(); !env.changed(credentialFlags...) {
+		c.err = err
 	}
 	return c.loaded, c.err
 }

@@ -41,12 +41,12 @@ func NewEditCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckKey("key", args[0]); err != nil {
 			return err
 		}
-		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return runEdit(ctx, &env.Printer, s, args[0]) })
+		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return runEdit(ctx, env, s, args[0]) })
 	})
 }
 
-func runEdit(ctx context.Context, printer *cmdutil.Printer, s kv.Store, key string) error {
-	read := time.Now()
+func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) error {
+	printer, read := &env.Printer, time.Now()
 	old, err := kv.Get(ctx, s, key, kv.Strong)
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 		return err
@@ -64,7 +64,7 @@ func runEdit(ctx context.Context, printer *cmdutil.Printer, s kv.Store, key stri
 	if err != nil {
 		return err
 	}
-	value, err := editFile(ctx, printer.Streams, path, string(old.Value))
+	value, err := editFile(ctx, env, path, string(old.Value))
 	if err == nil && value == string(old.Value) {
 		fmt.Fprintln(printer.Err, "the value has not changed; nothing was written")
 		return os.Remove(path)
@@ -94,7 +94,7 @@ func runEdit(ctx context.Context, printer *cmdutil.Printer, s kv.Store, key stri
 
 // editFile runs the editor and returns the new text. Many editors add a line end to the last line, and
 // some add a byte-order mark; editFile removes both if the old text does not have them.
-func editFile(ctx context.Context, std cmdutil.Streams, path, old string) (string, error) {
+func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, error) {
 	editor := cmp.Or(os.Getenv("VISUAL"), os.Getenv("EDITOR"))
 	var cmd *exec.Cmd
 	switch {
@@ -104,7 +104,8 @@ func editFile(ctx context.Context, std cmdutil.Streams, path, old string) (strin
 	default: // the variable can contain flags; with the trap, only the editor decides what Ctrl-C means
 		cmd = exec.Command("sh", "-c", "trap : INT QUIT; "+cmp.Or(editor, "vi")+` "$1"`, "sh", path)
 	}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = std.In, std.Out, std.Err
+	cmd.Env = append(os.Environ(), env.ProfileVariables()...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = env.In, env.Out, env.Err
 	status, err := childprocess.Run(context.WithoutCancel(ctx), cmd, childprocess.Options{Interrupted: ctx})
 	if err != nil {
 		return "", fmt.Errorf("start the editor: %w", err)

@@ -33,6 +33,9 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 				return cmdutil.Usagef("invalid argument PROGRAM %q: must be etcdctl or curl", args[0])
 			}
 			p, err := load(strings.Join(args[1:], ""))
+			if err == nil {
+				err = p.InheritCaller()
+			}
 			if err != nil {
 				return err
 			}

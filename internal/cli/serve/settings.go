@@ -172,7 +172,7 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 // environment variables.
 var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
 	`AUTHOR|BACKUP_IDENTITY|CONFIG|LOCK|FENCE|SERVICE|SERVICE_ID|SERVICE_ADDRESS|ENDPOINTS|USER|PASSWORD|TOKEN|TOKEN_FILE|SECRET|CLIENT_TLS_[A-Z_]+`,
-	`PROFILE|PROFILE_DIR|COMPARE_PASSWORD|JOB_ID|JOB_ATTEMPT|LOCK_MEMBERS`,
+	`PROFILE|PROFILE_DIR|PROFILE_CALLER|COMPARE_PASSWORD|JOB_ID|JOB_ATTEMPT|LOCK_MEMBERS`,
 	`([A-Z0-9_]+_)?SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?`,
 	`([A-Z0-9_]+_)?PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?`,
 }, "|") + `)$`)

@@ -1,0 +1,35 @@
+package client_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/profile"
+)
+
+func TestLoadProfileInChildProcess(t *testing.T) {
+	dir := t.TempDir()
+	saved := profile.Profile{Path: filepath.Join(dir, "prod.json"), ClusterID: "1", Endpoints: []string{"prod:1"}, Token: "root"}
+	file := filepath.Join(dir, "token")
+	if err := os.WriteFile(file, []byte("reader\r\n"), 0o600); err != nil || saved.Save() != nil {
+		t.Fatal("cannot write the files", err)
+	}
+	t.Setenv(profile.Variable, saved.Path)
+	for want, caller := range map[string]profile.Caller{
+		"/root":   {Profile: filepath.Join(dir, "other.json"), Login: &profile.Login{User: "ann"}},
+		"/reader": {Profile: saved.Path, Login: &profile.Login{TokenFile: file}},
+		"ann/":    {Profile: saved.Path, Login: &profile.Login{User: "ann"}},
+		"/":       {Profile: saved.Path, Login: &profile.Login{}},
+		"error":   {Profile: saved.Path, Login: &profile.Login{Withheld: true}},
+	} {
+		name, value, _ := strings.Cut(caller.Variable(), "=")
+		t.Setenv(name, value)
+		cfg, err := client.LoadProfile("")
+		if got := cfg.User + "/" + cfg.Token; err == nil && got != want || err != nil && want != "error" {
+			t.Errorf("with %s: got %s, %v; want %s", value, got, err, want)
+		}
+	}
+}

@@ -1,0 +1,93 @@
+package profile
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+
+	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// CallerVariable contains a [Caller] as JSON. A command sets it for its child processes.
+const CallerVariable = "CONCORD_PROFILE_CALLER"
+
+// Caller describes the flags with which a command has replaced the credentials of a profile. It contains no secret.
+type Caller struct {
+	// Profile is the path of the profile.
+	Profile string `json:"profile"`
+	// Login replaces the user and the token, unless it is nil.
+	Login *Login `json:"login,omitempty"`
+	// Cert and Key replace the client certificate, unless they are nil.
+	Cert *string `json:"tls_cert,omitempty"`
+	Key  *string `json:"tls_key,omitempty"`
+}
+
+// Login is a user or a token. The zero value is an anonymous client.
+type Login struct {
+	User      string `json:"user,omitempty"`
+	TokenFile string `json:"token_file,omitempty"`
+	// Withheld is true if the command line contained the token or the password.
+	Withheld bool `json:"withheld,omitempty"`
+}
+
+// Variable returns the entry of the environment for c.
+func (c *Caller) Variable() string {
+	data, _ := json.Marshal(c) // the types are valid
+	return CallerVariable + "=" + string(data)
+}
+
+// InheritedCaller returns the replacements that a parent process has made in this profile.
+func (p *Profile) InheritedCaller() (Caller, error) {
+	var c Caller
+	if text := os.Getenv(CallerVariable); text != "" && json.Unmarshal([]byte(text), &c) != nil {
+		return Caller{}, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid value for %s", CallerVariable),
+			"unset the variable; only commands such as 'concord run' set it")
+	}
+	own, _ := os.Stat(p.Path) // SameFile accepts nil
+	other, _ := os.Stat(c.Profile)
+	if c.Profile != p.Path && !os.SameFile(own, other) {
+		c = Caller{}
+	}
+	c.Profile = p.Path
+	return c, nil
+}
+
+// InheritCaller replaces the credentials of p with those of the parent process, so that a child of a command
+// with a restricted token never uses the token of the profile. After an error, p has no user and no token.
+func (p *Profile) InheritCaller() error {
+	c, err := p.InheritedCaller()
+	if c.Cert != nil {
+		p.Cert = *c.Cert
+	}
+	if c.Key != nil {
+		p.Key = *c.Key
+	}
+	if err == nil && c.Login == nil {
+		return nil
+	}
+	p.User, p.Token = "", ""
+	switch {
+	case err != nil:
+		return err
+	case c.Login.Withheld:
+		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument,
+			"the parent command has replaced the credentials of the profile, and passes on no token or password from its command line"),
+			"start the parent command with --token-file, or with --user NAME and CONCORD_PASSWORD")
+	case c.Login.TokenFile == "":
+		p.User = c.Login.User
+		return nil
+	}
+	data, err := readFile(c.Login.TokenFile)
+	if err == nil {
+		p.Token, err = textfile.FirstLine(bytes.NewReader(data), textfile.Content)
+	}
+	if err != nil {
+		return fmt.Errorf("read the token file of the parent command: %w", err)
+	}
+	if p.Token == "" {
+		return kv.Errorf(kv.InvalidArgument, "the token file %s of the parent command is empty", c.Login.TokenFile)
+	}
+	return nil
+}
