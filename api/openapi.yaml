@@ -1900,7 +1900,7 @@ components:
       properties:
         user: {type: string}
         password: {type: string}
-        token: {type: string, description: An access token or a login token.}
+        token: {type: string, description: 'An access token, a login code or a login token.'}
     LoggedIn:
       type: object
       required: [name]

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
@@ -146,6 +147,9 @@ func TestLoginCookie(t *testing.T) {
 	b.expect("GET /v1/auth/self", withCookie, "", 200, `"key":"app/a"`)
 	b.expect("DELETE /v1/login", withCookie, "", 200, "")
 	b.expect("GET /v1/keys/app/a", "Authorization: "+token, "", 200, "1")
+	code := (&invitation.Login{Target: invitation.Target{Cluster: 1, Endpoints: []string{"n1:2379"}}, Token: token}).Encode()
+	b.expect("POST /v1/login", withCookie, `{"token":"`+code[:len(code)-1]+`"}`, 400, "invalid login code")
+	b.expect("POST /v1/login", withCookie, `{"token":"`+code+`"}`, 200, `"token:ci"`)
 	if c := b.expect("POST /v1/login", withCookie+"\nOrigin: https://proxy.example", alice, 200, "").Cookies()[0]; !c.Secure {
 		t.Errorf("got the cookie %v behind a proxy with TLS, want Secure", c)
 	}

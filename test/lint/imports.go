@@ -89,6 +89,7 @@ var mayImport = map[string]string{
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
 	"internal/api/httpapi": "kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
 		"history internal/pasttime internal/spelling internal/textfile",
+	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
 	"client":                       "kv internal/profile internal/api/extension internal/api/wire internal/filter internal/follow internal/pager internal/retry",
 

@@ -42,7 +42,7 @@ type Login struct {
 	_        struct{} `doc:"Either user and password, or token."`
 	User     string   `json:"user,omitempty"`
 	Password string   `json:"password,omitempty"`
-	Token    string   `json:"token,omitempty" doc:"An access token or a login token."`
+	Token    string   `json:"token,omitempty" doc:"An access token, a login code or a login token."`
 }
 
 // LoggedIn names the caller of later requests with the cookie.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -28,6 +29,13 @@ func (a *api) logIn(w http.ResponseWriter, r *httpapi.Request, login *wire.Login
 		return err
 	}
 	token := strings.TrimSpace(login.Token)
+	if strings.HasPrefix(token, invitation.LoginPrefix) {
+		code, err := invitation.ParseLogin(token)
+		if err != nil {
+			return err
+		}
+		token = code.Token
+	}
 	switch auth := a.Capabilities.Auth; {
 	case (token == "") == (login.User == ""):
 		return kv.Errorf(kv.InvalidArgument, "set either the fields user and password, or the field token")
