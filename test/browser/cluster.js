@@ -53,13 +53,7 @@ export class Cluster {
         'serve', '--name', name, '--data-dir', join(cluster.directory, name), '--client-addr', address, '--dns-addr', 'off',
         '--log-level', 'error', ...size > 1 ? ['--peers', peers] : [], ...flags,
       ];
-      const member = { name, address, url: `http://${address}`, log: '', kill: () => kill(member.process) };
-      member.start = () => {
-        member.process = spawn(program, args, { env: cluster.#environment(), stdio: ['ignore', 'ignore', 'pipe'] });
-        member.process.stderr.on('data', (text) => (member.log += text));
-      };
-      member.start();
-      return member;
+      return cluster.#startMember({ name, address, url: `http://${address}` }, args);
     });
     try {
       for (const member of cluster.members) await eventually(() => cluster.api('GET', 'keys?limit=1', undefined, member));
@@ -70,12 +64,37 @@ export class Cluster {
     return cluster;
   }
 
+  /** Starts the cluster prod with its own authority. In shell, --profile "$HOME/n1" has all permissions. */
+  static async init() {
+    const cluster = new Cluster();
+    const [address, peer] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+    const args = [
+      'init', '--start', join(cluster.directory, 'n1'), '--cluster', 'prod', '--name', 'n1', '--client-addr', address, '--peer-addr', peer,
+    ];
+    const variables = { CONCORD_NO_MULTICAST: 'true', CONCORD_DNS_ADDR: 'off', CONCORD_GOSSIP_ADDR: '127.0.0.1:0' };
+    cluster.members = [cluster.#startMember({ name: 'n1', address, url: `https://${address}` }, args, variables)];
+    return cluster;
+  }
+
+  #startMember(fields, args, variables = {}) {
+    const member = { ...fields, log: '', kill: () => kill(member.process) };
+    member.start = () => {
+      member.process = spawn(program, args, { env: { ...this.#environment(), ...variables }, stdio: ['ignore', 'ignore', 'pipe'] });
+      member.process.stderr.on('data', (text) => (member.log += text));
+    };
+    member.start();
+    return member;
+  }
+
   get url() {
     return this.members[0].url;
   }
 
   /** Keeps the settings and the profiles of the user away from the program. */
-  #environment = () => ({ PATH: process.env.PATH, HOME: this.directory, ...this.token && { CONCORD_TOKEN: this.token } });
+  #environment = () => ({
+    PATH: process.env.PATH, HOME: this.directory, CONCORD_PROFILE_DIR: join(this.directory, 'profiles'),
+    ...this.token && { CONCORD_TOKEN: this.token },
+  });
 
   async stop() {
     await Promise.all(this.members.map((member) => member.kill()));

@@ -140,6 +140,7 @@ test('a user operates services, locks, leases, tokens and versions', async (t) =
   for (const value of ['one', 'two', 'three']) revisions.push((await cluster.put('v', value)).revision);
   await visit(page, '#/keys?key=v&tab=history');
   await page.getByLabel(`Compare from revision ${revisions[0]}`).check();
+  await page.reload();
   await see(page.getByLabel('Difference'), 'one');
   await click(page, `Restore revision ${revisions[0]}`);
   await confirm(page, 'Restore 1 key');
@@ -152,6 +153,36 @@ test('a user operates services, locks, leases, tokens and versions', async (t) =
   await click(page, 'Restore flags/old-banner');
   await confirm(page, 'Restore 1 key');
   assert.equal((await cluster.get('flags/old-banner')).value, 'false');
+});
+
+for (const width of [1360, 390]) {
+  test(`the keyboard takes the lines of another client, and the message remains: ${width} pixels`, async (t) => {
+    const cluster = await startCluster(t);
+    await cluster.put('a', 'x\n1\n2\n3\ny');
+    const page = await openPage(t, `${cluster.url}/ui/#/keys?key=a&edit`, { viewport: { width, height: 780 } });
+    await typeInLine(page, 0, ' mine');
+    await typeInLine(page, 4, ' mine');
+    await click(page, 'Review and save');
+    await page.getByLabel('Message').fill('my reason');
+    await cluster.put('a', 'x theirs\n1\n2\n3\ny');
+    await confirm(page, 'Save');
+    await page.getByRole('button', { name: 'Take their lines' }).first().press('Enter');
+    await click(page, 'Review and save');
+    assert.equal(await page.getByLabel('Message').inputValue(), 'my reason');
+    await confirm(page, 'Save');
+    assert.equal((await cluster.get('a')).value, 'x theirs\n1\n2\n3\ny mine');
+  });
+}
+
+test('a search by name finds a key that is permitted alone', async (t) => {
+  const cluster = await startCluster(t);
+  for (const key of ['app/port', 'other/port', 'other/port2']) await cluster.put(key, '1');
+  await cluster.enableAuth();
+  const permissions = [{ access: 'read', prefix: 'app/' }, { access: 'read', key: 'other/port' }];
+  const page = await openPage(t, `${cluster.url}/ui/#/keys?q=PORT`);
+  await logInWithToken(page, (await cluster.api('POST', 'auth/tokens', { name: 'web', permissions })).secret);
+  await see(page, '2 keys');
+  await row(page, 'other/port').waitFor();
 });
 
 test('binary keys and values, and files in UTF-16, keep their bytes', async (t) => {

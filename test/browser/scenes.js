@@ -8,6 +8,7 @@ const config = '#/keys?key=app/checkout/config.json';
 export const scenes = {
   overview: (page) => visit(page, '#/').then(() => see(page, /\d MiB/)),
   'remove-member': (page) => click(page, 'Remove: n3'),
+  terminal: (page) => click(page, 'Set up a terminal'),
   keys: (page) => visit(page, '#/keys').then(() => see(page, 'app/checkout/log-level')),
   key: (page) => visit(page, config).then(() => see(page, 'db-1.internal')),
   yaml: (page) => visit(page, '#/keys?key=app/gateway/routes.yaml').then(() => see(page, 'Public routes')),

@@ -29,6 +29,7 @@ interface Status {
   members: Member[];
   backups?: { destination: string; verified_age_ms: number; upload_age_ms: number; problem: string };
 }
+interface Identity { name: string; authorities?: string }
 interface Alarm { member: string; type: string }
 interface Member {
   id: string; name: string; learner: boolean; client_addrs: string[]; peer_addrs: string[];
@@ -66,7 +67,7 @@ interface Lease { id: string; ttl_ms: number; left_ms: number; key_count: number
 /** A key as the console has read it. The value is missing if it is too large to show. */
 interface Entry { item: Item; value?: Bytes; size: number; readAt: number }
 /** Unsaved text. base is the entry that the user has started from, or null for a new key. */
-interface Draft { base: Entry | null; text: string; name?: string; conflicts?: number }
+interface Draft { base: Entry | null; text: string; name?: string; ttl?: string; message?: string; conflicts?: number }
 
 interface Version { value?: string; value_base64?: string; size?: number; mod_revision: number }
 interface KeyChange { key?: string; key_base64?: string; change: 'create' | 'update' | 'delete'; old?: Version; new?: Version;

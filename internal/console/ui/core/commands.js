@@ -2,7 +2,16 @@
 
 import { urlOf } from './api.js';
 import { hex, invisible, toBytes, toText } from './bytes.js';
-import { ownMember, self } from './session.js';
+import { identity, ownMember, self } from './session.js';
+
+/** Each certificate of a cluster's own authority contains this name. 'concord profile export curl' maps it to a member. */
+const memberOrigin = 'https://member.concord.internal';
+
+/**
+ * Returns the name under which 'concord login' saves the profile of a cluster with its own authority. The commands
+ * name it, so that they cannot reach the cluster of another profile.
+ */
+export const profileName = () => (identity.value?.authorities ? toBytes(identity.value.name) || 'default' : undefined);
 
 /** Returns one argument for the shell. @param {Bytes} bytes */
 export function quote(bytes) {
@@ -24,9 +33,9 @@ function endpoint() {
  * @param {string} command @param {Bytes[]} args @param {Params} flags
  */
 export function concord(command, args = [], flags = {}) {
-  const address = endpoint();
+  const [profile, address] = [profileName(), endpoint()];
   /** @type {Params} */
-  const all = { ...flags, endpoints: ['', '127.0.0.1:2379', 'localhost:2379'].includes(address) ? undefined : address };
+  const all = { ...flags, profile, endpoints: !profile && !['', '127.0.0.1:2379', 'localhost:2379'].includes(address) && address };
   const options = Object.entries(all).flatMap(([name, value]) => {
     if (value === undefined || value === false) return [];
     return value === true ? [`--${name}`] : [value].flat().flatMap((one) => [`--${name}`, String(one)]);
@@ -41,13 +50,14 @@ export function concord(command, args = [], flags = {}) {
  * @param {{params?: Params, json?: unknown, file?: string, header?: string}} request
  */
 export function curl(method, path, { params, json, file, header } = {}) {
-  const words = ['curl'];
+  const profile = profileName();
+  const words = profile ? [`concord profile export curl ${quote(profile)} | curl -K -`] : ['curl'];
   if (method !== 'GET') words.push('-X', method);
-  if (self.value?.auth_enabled) words.push('-H', '"Authorization: Bearer $CONCORD_TOKEN"');
+  if (!profile && self.value?.auth_enabled) words.push('-H', '"Authorization: Bearer $CONCORD_TOKEN"');
   if (header) words.push('-H', quote(toBytes(header)));
   if (json !== undefined) words.push('-d', quote(toBytes(JSON.stringify(json))));
   if (file) words.push('--data-binary', `@${file}`);
-  const url = urlOf(path, params);
+  const url = profile ? urlOf(path, params).replace(urlOf(''), `${memberOrigin}/v1/`) : urlOf(path, params);
   if (url.includes('[')) words.push('-g'); // otherwise old versions expand an IPv6 address
   return [...words, quote(url)].join(' ');
 }

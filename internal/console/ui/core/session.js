@@ -1,6 +1,6 @@
 // The caller and the cluster status, which every view needs.
 
-import { call, get, loginNeeded, statusOf } from './api.js';
+import { call, get, isTemporary, loginNeeded, statusOf } from './api.js';
 import { Store } from './store.js';
 import { sleep, untilVisible } from './wait.js';
 
@@ -9,6 +9,7 @@ const timeoutMillis = 8000;
 
 export const self = new Store(/** @type {Self | undefined} */ (undefined));
 export const status = new Store(/** @type {Status | undefined} */ (undefined));
+export const identity = new Store(/** @type {Identity | undefined} */ (undefined));
 /** The error of the last request for the status. While it is set, the status is outdated. */
 export const outage = new Store(/** @type {unknown} */ (undefined));
 /** Increases when all views must load their data again, for example after a login or the loss of the quorum. */
@@ -22,11 +23,18 @@ export const ownMember = () => status.value?.members.find((member) => member.id 
 
 const circumstances = () => JSON.stringify([self.value, status.value?.cluster_id, consistency(), !outage.value, loginNeeded.value]);
 
+/** Not every program that serves the console has this route. @param {AbortSignal} signal @returns {Promise<Identity>} */
+const readIdentity = (signal) => get('cluster/identity', {}, signal)
+  .catch((error) => (isTemporary(error) || statusOf(error) === 401 ? Promise.reject(error) : { name: '' }));
+
 export async function refreshCluster() {
   const before = self.value && circumstances();
   try {
     const signal = AbortSignal.timeout(timeoutMillis);
-    const [caller, cluster] = await Promise.all([get('auth/self', {}, signal), get('cluster/status', {}, signal)]);
+    const [caller, cluster, known] = await Promise.all([
+      get('auth/self', {}, signal), get('cluster/status', {}, signal), identity.value ?? readIdentity(signal),
+    ]);
+    identity.set(known);
     if (JSON.stringify(caller) !== JSON.stringify(self.value)) self.set(caller);
     status.set(cluster);
     outage.set(undefined);

@@ -2,6 +2,8 @@
 
 import * as cm from '../lib/codemirror.js';
 import { html, useLayoutEffect, useRef } from '../lib/preact.js';
+import { oneColumn } from '../core/screen.js';
+import { useStore } from '../core/store.js';
 import { collapseUnchanged, common, diffConfig, editing, language, mountIn, readOnly } from './extensions.js';
 
 /** @typedef {import('./syntax.js').SyntaxProblem} SyntaxProblem */
@@ -17,27 +19,48 @@ import { collapseUnchanged, common, diffConfig, editing, language, mountIn, read
 
 const languageSlot = new cm.Compartment();
 
+/** @param {string} className @param {string} text @param {(event: MouseEvent) => void} onclick */
+const takeButton = (className, text, onclick) =>
+  Object.assign(document.createElement('button'), { type: 'button', className, textContent: text, title: 'Take their lines', onclick });
+
+/** CodeMirror handles only the event mousedown of this button, which the keyboard does not cause. */
+function takeArrow() {
+  const button = takeButton('cm-take', '→', ({ detail }) => {
+    if (detail === 0) button.dispatchEvent(new MouseEvent('mousedown', { bubbles: true, cancelable: true }));
+  });
+  button.ariaLabel = button.title;
+  return button;
+}
+
+/** Shows the lines of the other version above the own ones. @param {string} theirs */
+const inlineMerge = (theirs) => cm.unifiedMergeView({
+  original: cm.Text.of(theirs.split('\n')), diffConfig, collapseUnchanged,
+  mergeControls: (type, action) => (type === 'reject' ? takeButton('cm-take', 'Take their lines', action) : document.createElement('span')),
+});
+
 /** @param {HTMLElement | null} host @param {CodeProps} props @param {(text: string) => void} onText */
 function create(host, { text, format, label, onText: editable, theirs }, onText) {
   const config = { doc: text, extensions: [common(label), languageSlot.of(language(format)), editable ? editing(onText) : readOnly] };
-  if (theirs === undefined) {
+  if (theirs === undefined || oneColumn.value) {
+    if (theirs !== undefined) config.extensions.push(inlineMerge(theirs));
     const view = new cm.EditorView({ ...config, ...mountIn(host) });
     return { view, destroy: () => view.destroy() };
   }
   const merge = new cm.MergeView({
     a: { doc: theirs, extensions: [common('Current value'), language(format), readOnly] }, b: config,
-    revertControls: 'a-to-b', diffConfig, collapseUnchanged, ...mountIn(host),
+    revertControls: 'a-to-b', renderRevertControl: takeArrow, diffConfig, collapseUnchanged, ...mountIn(host),
   });
   return { view: merge.b, destroy: () => merge.destroy() };
 }
 
-/** Shows text. With onText, the user can change it. With theirs, it stands beside this other version. @param {CodeProps} props */
+/** Shows text. With onText, the user can change it. With theirs, it also shows this other version. @param {CodeProps} props */
 export function Code(props) {
   const { text, format, onText, problem, theirs } = props;
   const host = useRef(/** @type {HTMLElement | null} */ (null));
   const editor = useRef(/** @type {cm.EditorView | null} */ (null));
   const latest = useRef(props);
   const known = useRef(text); // the text in the editor
+  const inline = useStore(oneColumn) && theirs !== undefined;
   latest.current = props;
   useLayoutEffect(() => {
     known.current = text;
@@ -47,7 +70,7 @@ export function Code(props) {
     editor.current = view;
     if (onText && !(document.activeElement instanceof HTMLInputElement)) view.focus();
     return destroy;
-  }, [Boolean(onText), theirs]);
+  }, [Boolean(onText), theirs, inline]);
   useLayoutEffect(() => {
     if (text === known.current) return;
     const changes = cm.diff(known.current, text, diffConfig).map((c) => ({ from: c.fromA, to: c.toA, insert: text.slice(c.fromB, c.toB) }));

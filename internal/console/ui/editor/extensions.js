@@ -25,6 +25,7 @@ const theme = cm.EditorView.theme({
   '&.cm-merge-b .cm-changedLine': { background: 'var(--good-soft)' },
   '&.cm-merge-a .cm-changedLine, .cm-deletedChunk': { background: 'var(--bad-soft)' },
   '.cm-deletedChunk': { padding: '0 12px 0 8px' },
+  '&.cm-editor .cm-deletedChunk .cm-chunkButtons': { position: 'static', padding: '4px 0 2px' },
   '.cm-deletedLine del': { textDecoration: 'none' },
   '&.cm-merge-b .cm-changedText': { background: 'var(--inserted)' },
   '&.cm-merge-a .cm-changedText, &.cm-merge-b .cm-deletedChunk .cm-deletedText': { background: 'var(--deleted)' },
@@ -58,6 +59,16 @@ export const editing = (onText) => [
 export const diffConfig = { scanLimit: 5000, timeout: 500 };
 export const collapseUnchanged = { margin: 3, minSize: 4 };
 
+/** The arrows of the merge view are outside of both editors, where a theme has no effect. */
+const buttonStyle = new CSSStyleSheet();
+buttonStyle.replaceSync(`
+  button.cm-take { font: 500 12px/18px Inter, system-ui, sans-serif; cursor: pointer; }
+  :host :is(.cm-merge-revert, .cm-editor .cm-deletedChunk) button.cm-take {
+    margin: 0; padding: 0 6px; border: 1px solid var(--edge); border-radius: 4px; background: var(--surface); color: var(--text);
+  }
+  :host .cm-merge-revert { width: 28px; }
+  :host .cm-merge-revert button.cm-take { margin-top: 8px; padding: 0; }`);
+
 /**
  * Returns the place for an editor in an element. In a shadow root, CodeMirror needs no style element, which the
  * Content Security Policy forbids.
@@ -66,5 +77,6 @@ export const collapseUnchanged = { margin: 3, minSize: 4 };
 export function mountIn(host) {
   const element = /** @type {HTMLElement} */ (host);
   const root = element.shadowRoot ?? element.attachShadow({ mode: 'open' });
+  if (!root.adoptedStyleSheets.includes(buttonStyle)) root.adoptedStyleSheets = [...root.adoptedStyleSheets, buttonStyle];
   return { root, parent: root };
 }

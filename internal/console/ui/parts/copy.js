@@ -28,12 +28,14 @@ export function CopyButton({ text, label }) {
     </button>`;
 }
 
-/** @param {{line: string | undefined}} props */
-export const Command = ({ line }) => line && html`
+/** @param {{line: string | undefined, label?: string}} props */
+export const Command = ({ line, label = 'Copy the command' }) => line && html`
   <div class="command">
-    <code title=${line}>${line}</code><${CopyButton} text=${line} label="Copy the ${line.split(' ')[0]} command" />
+    <code title=${line}>${line}</code><${CopyButton} text=${line} label=${label} />
   </div>`;
 
 /** Shows the same operation for a terminal. @param {Equivalent} props */
 export const Commands = ({ concord, curl }) => html`
-  <div class="commands" role="group" aria-label="The same in a terminal"><${Command} line=${concord} /><${Command} line=${curl} /></div>`;
+  <div class="commands" role="group" aria-label="The same in a terminal">
+    <${Command} line=${concord} label="Copy the concord command" /><${Command} line=${curl} label="Copy the curl command" />
+  </div>`;

@@ -5,6 +5,7 @@ import { liveState } from '../core/live.js';
 import { useStore } from '../core/store.js';
 import { Commands } from './copy.js';
 import { State } from './notices.js';
+import { TerminalSetup } from './terminal.js';
 
 function LiveState() {
   const state = useStore(liveState);
@@ -17,7 +18,7 @@ function LiveState() {
 export const Page = ({ title, actions, equivalent, fill, children }) => html`
   <header class="page-head"><h1>${title}</h1><${LiveState} /><div class="actions">${actions}</div></header>
   <div class=${fill ? 'page-body fill' : 'page-body stack'} tabindex=${fill ? undefined : 0}>${children}</div>
-  <footer class="page-foot"><${Commands} ...${equivalent} /></footer>`;
+  <footer class="page-foot"><${Commands} ...${equivalent} /><${TerminalSetup} /></footer>`;
 
 /** @param {{title: Children, note?: Children, actions?: Children, children: Children}} props */
 export const Card = ({ title, note, actions, children }) => html`

@@ -25,7 +25,9 @@ function LoginForm() {
         autocomplete=${withToken ? 'off' : 'current-password'} placeholder=${withToken ? 'sk_concord_…' : ''} />
       <${Problem} error=${action.error} />
       <button class="primary" aria-busy=${action.busy}>Log in</button>
-      <p class="muted small">An access token also works while the cluster has no leader. <code>concord token create</code> makes one.</p>
+      <p class="muted small">
+        <code>concord token create</code> makes an access token or a login code. Both also work while the cluster has no leader.
+      </p>
     </form>`;
 }
 

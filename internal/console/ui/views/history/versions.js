@@ -1,9 +1,10 @@
 // The versions of one key, and the difference between any two of them.
 
-import { html, useState } from '../../lib/preact.js';
+import { html } from '../../lib/preact.js';
 import { toField } from '../../core/bytes.js';
 import { useQuery } from '../../core/query.js';
 import { keyScope, mayChange } from '../../core/rights.js';
+import { amend } from '../../core/route.js';
 import { status } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
 import { useDialog } from '../../parts/dialog.js';
@@ -19,7 +20,8 @@ const changeOf = (record) => /** @type {KeyChange} */ (record.changes?.[0]);
 /** Without from, it compares with the state before to. @param {{name: Bytes, from: HistoryRecord | undefined, to: HistoryRecord}} props */
 function Comparison({ name, from, to }) {
   const query = useQuery(async (signal) => {
-    const load = (/** @type {HistoryRecord} */ r) => (isTooLarge(changeOf(r)) ? changeOf(r) : readChange(name, r.revision, signal));
+    const load = (/** @type {HistoryRecord} */ r) =>
+      (r.changes && isTooLarge(changeOf(r)) ? changeOf(r) : readChange(name, r.revision, signal));
     const [first, second] = await Promise.all([from && load(from), load(to)]);
     return first ? { ...toField('key', name), change: 'update', old: first.new, new: second.new,
       omitted: first.omitted ?? second.omitted } : second;
@@ -31,23 +33,29 @@ function Comparison({ name, from, to }) {
     </div>`;
 }
 
-/** @param {{name: Bytes}} props */
-export function Versions({ name }) {
+/** The address can name a revision that is older than the loaded records. @param {HistoryRecord[]} records @param {string} [text] */
+function recordAt(records, text = '') {
+  if (!/^\d+$/.test(text)) return undefined;
+  const revision = Number(text);
+  return records.find((record) => record.revision === revision) ?? { revision, time: '', author: {}, total: 1 };
+}
+
+/** @param {{name: Bytes, picked: {from?: string, to?: string}}} props picked contains the revisions in the address. */
+export function Versions({ name, picked }) {
   const scope = keyScope(name);
   const { query, showOlder } = useRecords(scope);
-  const [picked, setPicked] = useState(/** @type {{from?: HistoryRecord, to?: HistoryRecord}} */ ({}));
   const [dialog, open] = useDialog();
   useStore(status); // advances the ages
   /** @param {import('./data.js').Records} all */
   function list({ records, gaps, more }) {
     if (records.length === 0 && !more) return html`<${Empty} icon="history" title="No recorded changes"><${Gaps} gaps=${gaps} /><//>`;
-    const to = picked.to ?? records[0];
-    const from = picked.from ?? records.find((record) => record.revision < to.revision);
+    const to = recordAt(records, picked.to) ?? records[0];
+    const from = recordAt(records, picked.from) ?? records.find((record) => record.revision < to.revision);
     /** @param {'from' | 'to'} side @param {HistoryRecord} record */
     const radio = (side, record) => html`
       <input type="radio" name=${side} aria-label="Compare ${side} revision ${record.revision}"
         checked=${{ from, to }[side]?.revision === record.revision}
-        onChange=${() => setPicked({ ...picked, to, [side]: record })} />`;
+        onChange=${() => amend({ to: String(to.revision), [side]: String(record.revision) })} />`;
     /** @param {HistoryRecord} record */
     function button(record) {
       const { revision } = record;
@@ -74,7 +82,7 @@ export function Versions({ name }) {
     ];
     return html`
       ${to && html`<${Comparison} ...${{ name, from, to }} />`}
-      <${Table} columns=${columns} rows=${records} id=${(/** @type {HistoryRecord} */ record) => String(record.revision)} />
+      <${Table} kind="versions" columns=${columns} rows=${records} id=${(/** @type {HistoryRecord} */ record) => String(record.revision)} />
       <div class="list-end"><${Gaps} gaps=${gaps} />${more && html`<button onClick=${showOlder}>Show older versions</button>`}</div>`;
   }
   return html`<div class="detail-body" tabindex="0"><${LoadedHistory} query=${query}>${list}<//></div>${dialog}`;

@@ -11,7 +11,7 @@ import { Code, Diff } from '../../editor/lazy.js';
 import { check, formatOf } from '../../editor/syntax.js';
 import { editable } from '../../editor/values.js';
 import { Confirm, Field, useDialog } from '../../parts/dialog.js';
-import { Notice, Problem, toast } from '../../parts/notices.js';
+import { Notice, Problem, State, toast } from '../../parts/notices.js';
 import { useHistoryEnabled } from '../history/data.js';
 import { readEntry, write } from './data.js';
 import { drafts, setDraft } from './drafts.js';
@@ -27,12 +27,14 @@ async function mergeDraft(name) {
   const draft = drafts.value.get(name);
   if (!draft) return;
   const merged = editable(theirs?.value) ? merge(textOf(draft.base), draft.text, textOf(theirs)) : { text: draft.text, conflicts: 1 };
-  setDraft(name, { base: theirs, ...merged });
+  setDraft(name, { ...draft, base: theirs, ...merged });
 }
 
 /** @param {{name: Bytes, draft: Draft, format: Format, onSaved: (entry: Entry) => void, onClose: () => void}} props */
-function Review({ name, draft: { base, text }, format, onSaved, onClose }) {
-  const [message, setMessage] = useState('');
+function Review({ name, draft, format, onSaved, onClose }) {
+  const { base, text } = draft;
+  const message = useStore(drafts).get(name)?.message ?? '';
+  const setMessage = (/** @type {string} */ value) => setDraft(name, { ...drafts.value.get(name) ?? draft, message: value });
   const problem = useQuery(() => check(format, text), []).data;
   const recorded = useHistoryEnabled();
   async function run() {
@@ -86,10 +88,12 @@ function Conflict({ name, draft: { base, conflicts }, entry }) {
   return html`
     <${Notice} tone=${conflicts > 0 ? 'warn' : 'info'}>
       <strong>Nothing is saved yet.</strong> ${conflicts > 0
-        ? `${count(conflicts, 'change')} of another client overlap${conflicts === 1 ? 's' : ''} with yours. An arrow takes their lines.`
+        ? `${count(conflicts, 'change')} of another client overlap${conflicts === 1 ? 's' : ''} with yours. Choose the lines to keep.`
         : 'Another client has changed other lines. Your text now contains both changes.'}
     <//>
-    <div class="merge-head"><span>Current value, revision ${base.item.mod_revision}</span><span>Your text</span></div>`;
+    <div class="merge-head">
+      <${State} tone="bad">Current value, revision ${base.item.mod_revision}<//><${State} tone="good">Your text<//>
+    </div>`;
 }
 
 /**

@@ -76,7 +76,7 @@ function useEntry(name, rev) {
 }
 
 /** @param {{name: Bytes, params: Record<string, Bytes | undefined>}} props */
-export function KeyPane({ name, params: { rev, tab = 'value', edit } }) {
+export function KeyPane({ name, params: { rev, tab = 'value', edit, from, to } }) {
   const { query, onSaved } = useEntry(name, rev);
   const entry = query.data;
   const [dialog, open] = useDialog();
@@ -88,7 +88,7 @@ export function KeyPane({ name, params: { rev, tab = 'value', edit } }) {
   const tabs = [['value', 'Value'], ['history', 'History'], ...managesAuth() ? [['access', 'Readers']] : []]
     .map(([id, label]) => ({ name: label, href: keysLink({ key: name, tab: id !== 'value' && id }), current: id === tab }));
   const content = () => {
-    if (tab === 'history') return html`<${Versions} name=${name} />`;
+    if (tab === 'history') return html`<${Versions} name=${name} picked=${{ from, to }} />`;
     if (tab === 'access') return html`<${Readers} name=${name} />`;
     if (editing) return html`<${Problem} error=${query.error} /><${Editor} ...${{ name, entry, onSaved }} />`;
     return html`<${Loaded} query=${query}>

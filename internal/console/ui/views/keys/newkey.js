@@ -17,9 +17,8 @@ import { keysLink } from './links.js';
 /** @param {{prefix: Bytes}} props */
 export function NewKey({ prefix }) {
   const draft = useStore(drafts).get('') ?? { base: null, text: '' };
-  const { text, name = toText(prefix) ?? '' } = draft;
+  const { text, ttl = '', name = toText(prefix) ?? '' } = draft;
   const key = toBytes(name);
-  const [ttl, setTTL] = useState('');
   const [chosen, setFormat] = useState(/** @type {Format | undefined} */ (undefined));
   const format = chosen ?? formatOf(key, text);
   const problem = useProblem(format, text);
@@ -46,13 +45,14 @@ export function NewKey({ prefix }) {
       <div class="new-key">
         <${Field} label="Name" hint="slashes make folders" class="mono" required placeholder="app/config.json" value=${name}
           onValue=${(/** @type {string} */ value) => setDraft('', { ...draft, name: value })} />
-        <${Field} label="Delete after" hint="optional" placeholder="30m" value=${ttl} onValue=${setTTL} />
+        <${Field} label="Delete after" hint="optional" placeholder="30m" value=${ttl}
+          onValue=${(/** @type {string} */ value) => setDraft('', { ...draft, ttl: value })} />
       </div>
       ${forbidden && html`<${Notice} tone="warn">You may not change a key with this name.<//>`}
       ${name !== name.trim() && html`<${Notice} tone="warn">The name starts or ends with a space.<//>`}
       <${Problem} error=${action.error} />
       <${Code} key="code" label="Value of the new key" ...${{ text, format, problem }}
-        onText=${(/** @type {string} */ value) => setDraft('', { base: null, name, text: value })} />
+        onText=${(/** @type {string} */ value) => setDraft('', { ...draft, name, text: value })} />
       <div class="code-bar">
         <${Validity} ...${{ format, problem, text }} onFormat=${setFormat} />
         ${text !== '' && html`<button type="button" onClick=${() => setDraft('', { ...draft, text: '' })}>Clear</button>`}

@@ -92,9 +92,14 @@ export function Results({ params, selected }) {
     [where, prefixes, rev], { costly: true });
   useLayoutEffect(() => void (limit > pageKeys && query.reload()), [limit]);
   useLive(query, (key) => key.startsWith(within ?? ''));
+  // The member searches only prefixes, and a permission for a single key covers none.
+  const singles = within ? [] : readableScopes().filter((scope) => !scope.prefix).map((scope) => scope.name);
+  const byName = (params.mode ?? 'name') === 'name';
+  const matchesName = (/** @type {Bytes} */ name) => byName && show(name).toLowerCase().includes(show(params.q ?? '').toLowerCase());
   /** @param {KeyList[]} lists */
   function results(lists) {
-    const rows = lists.flatMap((list) => list.keys).map(nameOf).map((name) => ({ kind: 'key', name, label: show(name), depth: 0 }));
+    const names = [...lists.flatMap((list) => list.keys).map(nameOf), ...singles.filter(matchesName)].sort();
+    const rows = names.map((name) => ({ kind: 'key', name, label: show(name), depth: 0 }));
     const more = lists.some((list) => list.more);
     const hint = lists.find((list) => list.hint)?.hint;
     return html`
@@ -103,6 +108,8 @@ export function Results({ params, selected }) {
         ${within && html`<a href=${keysLink({ within: undefined })}>Search all</a>`}
         ${more && html`<button class="small" onClick=${() => setLimit(limit * 4)}>Show more</button>`}
       </p>
+      ${!byName && singles.length > 0 && html`
+        <p class="list-note">This search omits ${count(singles.length, 'key')} outside of your prefixes.</p>`}
       ${hint && html`<p class="list-note">${sentence(hint)}</p>`}
       ${rows.length > 0 && html`
         <${RowList} label="Results" rows=${rows} selected=${selected}

@@ -2,13 +2,14 @@
 
 import { html, useEffect } from '../../lib/preact.js';
 import { get } from '../../core/api.js';
-import { show } from '../../core/bytes.js';
+import { show, toBytes } from '../../core/bytes.js';
 import { concord, curl } from '../../core/commands.js';
 import { zonedTime } from '../../core/format.js';
 import { useStream } from '../../core/live.js';
 import { useQuery } from '../../core/query.js';
 import { mayChange, mayChangeSomething, prefixScope, readableScopes } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
+import { self } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
 import { useDialog } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
@@ -17,6 +18,7 @@ import { Empty, Loaded, Notice } from '../../parts/notices.js';
 import { ChooseTime } from '../history/choosetime.js';
 import { historyGap } from './data.js';
 import { drafts } from './drafts.js';
+import { putCommands } from './editparts.js';
 import { Folder } from './folder.js';
 import { KeyPane } from './key.js';
 import { keysLink, parentOf } from './links.js';
@@ -29,10 +31,19 @@ import { Tree } from './tree.js';
 
 /** @param {Props['params']} params @param {Bytes} prefix @returns {Equivalent} */
 function commandsOf(params, prefix) {
-  const { key, rev, tab } = params;
+  const { key, rev, tab, from, to } = params;
+  if (params.new !== undefined) {
+    const { name, ttl = '' } = drafts.value.get('') ?? {};
+    return putCommands(name ? toBytes(name) : `${params.prefix ?? ''}NAME`, null, toBytes(ttl.trim()));
+  }
+  if (key && tab === 'history' && from && to) {
+    const revisions = { rev: from, 'to-rev': to };
+    return { concord: concord('diff', [key], revisions), curl: curl('GET', 'history/diff', { params: { key, ...revisions } }) };
+  }
   if (key && tab === 'history') return { concord: concord('history', [key]), curl: curl('GET', 'history', { params: { key } }) };
   if (key && tab === 'access') {
-    return { concord: concord('can', ['USER', 'read', key]), curl: curl('GET', 'auth/readers', { params: { key } }) };
+    const caller = toBytes(self.value?.name || 'USER');
+    return { concord: concord('can', [caller, 'read', key]), curl: curl('GET', 'auth/readers', { params: { key } }) };
   }
   if (key) return { concord: concord('get', [key], { rev }), curl: curl('GET', 'keys', { params: { key, rev } }) };
   if (isSearch(params)) return searchCommands(params);
@@ -82,6 +93,7 @@ function Keys({ params }) {
   const creates = params.new !== undefined;
   const [dialog, open] = useDialog();
   useStream(rev ? [] : roots);
+  useStore(drafts); // the commands for a new key contain its name
   /** @param {string} at */
   const showPast = async (at) => go(link('keys', { key, prefix: params.prefix, at, rev: (await get('revision', { at })).revision }));
   const start = [key ? parentOf(key) : prefix ?? '', ...roots.map((scope) => scope.name)].find((name) => mayChange(prefixScope(name)));
