@@ -15,7 +15,7 @@ import (
 var (
 	acceptOneValue = strings.Split("key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
 		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
-		"cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,template --check,template --reload", ",")
+		"backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,template --check,template --reload", ",")
 	combineValues = []string{"apply --file", "run --prefix"}
 	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr endpoint endpoints env
 		compare-user etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
@@ -47,7 +47,7 @@ func checkRepeatedFlag(t *testing.T, cmd *cobra.Command, f *pflag.Flag) {
 	}
 	err := cmd.Flags().Parse([]string{flag, "first", flag, "second"})
 	// The Helm chart appends the operator's flags to its own, so that they replace them.
-	replacesSetting := cmd.Name() == "serve" && f.Name != "config"
+	replacesSetting := cmd.Name() == "serve" && f.Name != "config" && f.Name != "backup-to"
 	switch {
 	case replacesSetting:
 		if err != nil || f.Value.String() != "second" {
