@@ -13,6 +13,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"google.golang.org/grpc/grpclog"
 
@@ -21,11 +22,15 @@ import (
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/etcd"
 	"github.com/concord-kv/concord/internal/cli/keys"
+	"github.com/concord-kv/concord/internal/pasttime"
 )
 
 // Main runs the command in the arguments of this process, and returns its exit code.
 func Main() int {
 	childprocess.RunGuard()
+	if zone, err := pasttime.Local(); err == nil && zone != time.Local && zone != time.UTC { // a command that needs the zone reports the error
+		time.Local = zone
+	}
 	args := etcd.CommandArgs(os.Args)
 	std, flush := cmdutil.Streams{In: childprocess.Input(os.Stdin), Out: os.Stdout, Err: os.Stderr}, func() {}
 	command := memberCommand(args)

@@ -49,7 +49,12 @@ func Parse(text string, now time.Time, local *time.Location) (Moment, error) {
 }
 
 // Format returns t with its zone, in a form that [Parse] accepts if local is the location of t.
-func Format(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
+func Format(t time.Time) string {
+	if name, offset := t.Zone(); offset != 0 && (strings.EqualFold(name, "UTC") || strings.EqualFold(name, "GMT")) { // TZ=UTC-3
+		return t.Format("2006-01-02 15:04:05 -07:00")
+	}
+	return t.Format("2006-01-02 15:04:05 MST")
+}
 
 func parseAgo(text string) (time.Duration, bool) {
 	if strings.EqualFold(text, "now") {

@@ -100,3 +100,30 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestZoneWithoutFile(t *testing.T) {
+	now := time.Date(2026, 10, 26, 15, 0, 0, 0, time.UTC)
+	for _, c := range []struct{ tz, text, utc, shown string }{
+		{"UTC-3", "14:05", "2026-10-26T11:05:00Z", "2026-10-26 14:05:00 +03:00"},
+		{"<+0545>-5:45", "14:05", "2026-10-26T08:20:00Z", "2026-10-26 14:05:00 +0545"},
+		{"CET-1CEST,M3.5.0,M10.5.0/3", "14:05", "2026-10-26T13:05:00Z", "2026-10-26 14:05:00 CET"},
+		{"CET-1CEST,M3.5.0,M10.5.0/3", "2026-07-01 14:05", "2026-07-01T12:05:00Z", "2026-07-01 14:05:00 CEST"},
+		{":Etc/UTC", "14:05", "2026-10-26T14:05:00Z", "2026-10-26 14:05:00 UTC"},
+	} {
+		zone, err := unloadedZone(c.tz)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, text := range []string{c.text, c.shown} {
+			m, err := Parse(text, now, zone)
+			if err != nil || m.Time.UTC().Format(time.RFC3339) != c.utc || Format(m.Time.In(zone)) != c.shown {
+				t.Errorf("TZ=%s, %s: got %v, %v; want %s", c.tz, text, m.Time, err, c.shown)
+			}
+		}
+	}
+	for _, tz := range []string{"Europe/Pariss", "Etc/GMT+15", "CEST", "CET-1CEST,M3.5.0", "UTC-300", "/no/file"} {
+		if zone, err := unloadedZone(tz); err == nil {
+			t.Errorf("TZ=%s: got the zone %v, want an error", tz, zone)
+		}
+	}
+}

@@ -51,7 +51,7 @@ func (o *sourceOptions) moment() (time.Time, error) {
 	if !o.atSet {
 		return time.Time{}, nil
 	}
-	m, err := pasttime.Parse(o.at, time.Now(), time.Local)
+	m, err := pasttime.ParseLocal(o.at)
 	if err == nil && m.Time.Unix() <= 0 {
 		err = errors.New("must be after 1970")
 	}

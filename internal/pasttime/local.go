@@ -1,0 +1,50 @@
+package pasttime
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+	"time"
+)
+
+// ParseLocal is like [Parse] for the current time and the zone of [Local]. If this zone is unknown, a time that needs
+// it is an error.
+func ParseLocal(text string) (Moment, error) {
+	zone, unknown := Local()
+	m, err := Parse(text, time.Now(), zone)
+	if errors.Is(err, errNoZone) {
+		return m, unknown
+	}
+	return m, err
+}
+
+// Local returns the local time zone, or nil and an error if the variable TZ is invalid. [time.Local] is UTC in this
+// case, and also if TZ contains a POSIX rule such as CET-1CEST,M3.5.0,M10.5.0/3.
+func Local() (*time.Location, error) {
+	if runtime.GOOS == "windows" || time.Local.String() != "UTC" { // Windows does not use TZ
+		return time.Local, nil
+	}
+	return unloadedZone(os.Getenv("TZ"))
+}
+
+// unloadedZone returns the zone for a value of TZ for which package time has found no file.
+func unloadedZone(tz string) (*time.Location, error) {
+	switch strings.TrimPrefix(strings.ToUpper(strings.TrimPrefix(tz, ":")), "ETC/") {
+	case "", "UTC", "GMT", "/ETC/LOCALTIME":
+		return time.UTC, nil
+	}
+	if regexp.MustCompile(`^([A-Za-z]{3,}|<[-+0-9A-Za-z]{3,}>)[-+]?\d`).MatchString(tz) {
+		// Package time evaluates such a rule at the end of a zone file (RFC 8536). This file has no transitions,
+		// and one zone with the name "?", which applies if the rule is invalid.
+		part := "TZif3" + strings.Repeat("\x00", 15+4*4) + "\x00\x00\x00\x01\x00\x00\x00\x02" + "\x00\x00\x00\x00\x00\x00?\x00"
+		zone, err := time.LoadLocationFromTZData(tz, []byte(part+part+"\n"+tz+"\n"))
+		if err == nil && time.Unix(0, 0).In(zone).Format("MST") != "?" {
+			return zone, nil
+		}
+	}
+	return nil, fmt.Errorf("the local time zone is unknown, because TZ=%q is misspelled or the time zone database (tzdata) is not "+
+		"installed; correct this, or add the zone to the time, as in '14:05 +01:00'", tz)
+}
