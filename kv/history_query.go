@@ -70,7 +70,8 @@ type HistoryQuery struct {
 	// [ManageAuth], it can be an IP address.
 	Author string
 	// Own selects the records with the same user and the same stated name as the context of the query (see
-	// [WithCaller] and [WithAuthor]). If both are empty, the address must be the same.
+	// [WithCaller] and [WithAuthor]). If both are empty, the address must be the same. With NoChanges, it also selects
+	// records of keys that the caller may not read.
 	Own bool
 
 	// NoValues omits the values. NoChanges omits [HistoryRecord.Changes] completely.
@@ -168,7 +169,7 @@ type AdminChange struct {
 // HistoryGap is a range of revisions for which a member lacks records.
 type HistoryGap struct {
 	// Series is the series whose records are missing; the other series are not affected. It is 0 for
-	// [GapDisabled], which affects all.
+	// [GapDisabled] and [GapLost], which affect all.
 	Series Series
 	// From and To are inclusive bounds for the revisions of the missing records.
 	From, To Revision
@@ -200,6 +201,8 @@ func (g HistoryGap) String() string {
 		return text + ": before the start of the history"
 	case GapExpired:
 		return text + ": removed by the limit for age or size"
+	case GapLost:
+		return text + ": skipped by the recovery of the cluster, because the lost members may have used them"
 	}
 	return text + ": missing on this member"
 }
@@ -216,11 +219,14 @@ const (
 	// GapMissing: the member was absent, its disk was full or too slow, or a file was damaged. The member copies
 	// these records if another member has them.
 	GapMissing
+	// GapLost: the cluster was recovered from one member and has skipped these revisions. The keys at the revision To
+	// are those of the revision From-1. The lost members may have made other changes in between.
+	GapLost
 )
 
-// String returns disabled, expired or missing.
+// String returns disabled, expired, missing or lost.
 func (r GapReason) String() string {
-	return [...]string{"", "disabled", "expired", "missing"}[min(r, GapMissing)]
+	return [...]string{"", "disabled", "expired", "missing", "lost"}[min(r, GapLost)]
 }
 
 // PastRange is a request to read keys at a revision that can be compacted.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -37,7 +38,7 @@ type Recovered struct {
 //     committed, because they may have been acknowledged to clients.
 //   - Keys, leases, settings, the cluster ID and the member ID do not change.
 //   - If members are removed and now is not zero, the revision increases as with [Plan].Now, because
-//     they may have used higher revisions. Otherwise, the revision and the history do not change.
+//     they may have used higher revisions. Otherwise, the revision and the old revisions do not change.
 //   - All other members are removed and can join only as new members. Data that only the
 //     lost members had is lost.
 //
@@ -186,9 +187,6 @@ func (r *recovery) run() (err error) {
 	if err := r.removeOtherMembers(m, machine.Position{Index: at.Index, Term: at.Term, Now: now}); err != nil {
 		return err
 	}
-	if len(r.done.Removed) > 0 && !r.now.IsZero() {
-		m.AdvanceRevision(Plan{Now: r.now}.firstRevision(m.Status().Revision))
-	}
 	meta, err := replica.BootstrapSnapshot(r.done.Member.ClusterID, []uint64{r.done.Member.ID})
 	if err != nil {
 		return err
@@ -239,6 +237,7 @@ func (r *recovery) replay(m *machine.Machine) (now int64, err error) {
 		r.log.FirstIndex(), r.log.LastIndex(), errors.Join(failed, kv.ErrCorrupt))
 }
 
+// removeOtherMembers also skips the revisions that these members may have used.
 func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) error {
 	self := kv.MemberID(r.done.Member.ID)
 	var changes, first []machine.MemberChange
@@ -258,8 +257,19 @@ func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) e
 		return kv.Errorf(kv.FailedPrecondition, "member %v is not in its own member list: it was removed or has not received any data yet; "+
 			"use the data directory of another member", self)
 	}
-	if err, failed := m.ApplyMembers(at, machine.EncodeMembers(nil, append(first, changes...)...)).(error); failed {
+	old := m.Status().Revision
+	next := old
+	if len(r.done.Removed) > 0 {
+		next = Plan{Now: r.now}.firstRevision(old)
+		m.RecordLoss(next, cmp.Or(r.now, time.Now()))
+	}
+	author := &kv.Author{Interface: kv.InterfaceCluster, Message: "recovery from one member"}
+	change := m.AppendMembersAuthor(machine.EncodeMembers(nil, append(first, changes...)...), nil, author)
+	if err, failed := m.ApplyMembers(at, change).(error); failed {
 		return err
+	}
+	if next > old {
+		m.AdvanceRevision(next)
 	}
 	return nil
 }

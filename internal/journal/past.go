@@ -78,6 +78,9 @@ func (p *pastRange) collect(ctx context.Context) error {
 	p.prune(limit)
 	if p.journal != nil {
 		p.result.Gaps = p.journal.publicGaps(func(g *kv.HistoryGap) bool {
+			if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
+				return false
+			}
 			return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
 		})
 		if err := cmp.Or(p.findChanges(ctx, machine.Main, limit), p.findChanges(ctx, machine.Busy, limit)); err != nil {
@@ -147,12 +150,18 @@ func (p *pastRange) unknown(k *pastKey) kv.Omission {
 			}
 		}
 		return 0
-	case k.state.ModRevision > p.Revision:
+	case k.state.ModRevision > p.Revision, k.state.ModRevision < p.Revision && p.maybeSkipped():
 		return kv.ValueInGap
 	case p.KeysOnly:
 		return 0
 	}
 	return k.omitted
+}
+
+// maybeSkipped reports whether a recovery, a restore or an import may have skipped the revision. A key can then have had
+// a value that this cluster has never seen. The history does not know what has happened before its start.
+func (p *pastRange) maybeSkipped() bool {
+	return slices.ContainsFunc(p.result.Gaps, func(g kv.HistoryGap) bool { return g.Series == 0 && g.From <= p.Revision })
 }
 
 // fillPage adds keys to the result until it is full.

@@ -2,6 +2,7 @@ package journal
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -12,8 +13,22 @@ import (
 func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, error) {
 	return read(j, func(s *snapshot) (kv.Revision, error) {
 		f, found := newFilter(nil, nil), kv.Revision(0)
-		if f.maxWall = t.UnixMilli(); f.maxWall >= s.History.Started {
-			found = s.History.Start
+		f.maxWall = t.UnixMilli()
+		h := s.History
+		if h.Started == 0 && h.Start > 1 {
+			return 0, kv.Errorf(kv.OutOfRange, "%w: it starts with the first change after revision %d", kv.ErrHistoryGap, h.Start)
+		}
+		if f.maxWall >= h.Started {
+			found = h.Start
+		}
+		for _, l := range h.Losses {
+			if f.maxWall >= l.Until {
+				found = max(found, l.Next)
+			} else if f.maxWall > l.Since {
+				err := kv.Errorf(kv.OutOfRange, "%w: the cluster was recovered from one member, and lacks the changes of the lost members "+
+					"from %s until %s", kv.ErrHistoryGap, timeText(l.Since), timeText(l.Until))
+				return 0, kv.WithNextStep(err, fmt.Sprintf("use revision %d, which is the last known state before this period", l.After))
+			}
 		}
 		for _, g := range s.gaps { // the last record of a gap has a known time
 			if g.series != machine.Admin && g.last.Wall <= f.maxWall {
@@ -29,8 +44,7 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision,
 			found = max(found, m.Revision)
 		}
 		if found == 0 {
-			return 0, kv.Errorf(kv.OutOfRange, "%w: it starts at %s, with revision %d",
-				kv.ErrHistoryGap, wallTime(s.History.Started).Format("2006-01-02 15:04:05 MST"), s.History.Start)
+			return 0, kv.Errorf(kv.OutOfRange, "%w: it starts at %s, with revision %d", kv.ErrHistoryGap, timeText(h.Started), h.Start)
 		}
 		for _, g := range s.gaps {
 			if g.series == machine.Main && g.records() > 1 && g.prev.Revision <= found && found < g.last.Revision {
@@ -40,6 +54,8 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision,
 		return found, nil
 	})
 }
+
+func timeText(wall int64) string { return wallTime(wall).Format("2006-01-02 15:04:05 MST") }
 
 // newest returns the mark of the newest record that f selects, or the zero value.
 func (s *snapshot) newest(ctx context.Context, series machine.Series, f *filter) (machine.Mark, error) {

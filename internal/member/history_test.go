@@ -259,3 +259,56 @@ func TestHistoryAfterRecoveryAndRestore(t *testing.T) {
 		}
 	}
 }
+
+// A member that was behind does not know what the others have written.
+func TestSkippedRevisionsAreAGap(t *testing.T) {
+	t.Parallel()
+	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
+	c := newTestCluster(t, 3, fastElections(), withHistory())
+	c.openAll()
+	key := []byte("password")
+	known := ok(c.nodes[0].Put(ctx, string(key), "old")).Revision
+	var saved bytes.Buffer
+	if err := c.nodes[0].Backup(ctx, &saved); err != nil {
+		t.Fatal(err)
+	}
+	c.close(0)
+	time.Sleep(2 * time.Millisecond) // the resolution of the recorded times
+	lost := ok(c.nodes[1].Put(ctx, string(key), "lost")).Revision
+	lostAt := time.Now()
+	c.close(1)
+	c.close(2)
+	time.Sleep(2 * time.Millisecond)
+	recoveredAt := time.Now()
+	next := succeeds[backup.Recovered](t)(backup.Recover(c.dirs[0], recoveredAt)).Status.Revision
+	restored := filepath.Join(t.TempDir(), "data")
+	succeeds[backup.Restored](t)(backup.Restore(restored, &saved, backup.Plan{Bump: 1000}))
+
+	recovered := open(t, c.dirs[0]).History()
+	for reason, h := range map[kv.GapReason]kv.History{kv.GapLost: recovered, kv.GapDisabled: open(t, restored).History()} {
+		got, err := h.RangeAt(ctx, kv.PastRange{Key: key, Revision: lost})
+		if err != nil || len(got.KVs) > 0 || len(got.Unknown) != 1 || len(got.Gaps) != 1 || got.Gaps[0].Reason != reason {
+			t.Errorf("%v: lost revision: %+v, %v", reason, got, err)
+		}
+		if rev, err := h.RevisionAtTime(ctx, lostAt); !errors.Is(err, kv.ErrHistoryGap) {
+			t.Errorf("%v: time of the lost revision: %d, %v", reason, rev, err)
+		}
+		if page, err := h.Records(ctx, kv.HistoryQuery{Revisions: []kv.Revision{lost}}); err != nil || len(page.Gaps) != 1 {
+			t.Errorf("%v: record of the lost revision: %+v, %v", reason, page, err)
+		}
+	}
+	for _, rev := range []kv.Revision{known, next} {
+		if got, err := recovered.RangeAt(ctx, kv.PastRange{Key: key, Revision: rev}); err != nil || len(got.KVs) != 1 || len(got.Gaps) > 0 {
+			t.Errorf("revision %d: %+v, %v", rev, got, err)
+		}
+	}
+	if rev, err := recovered.RevisionAtTime(ctx, time.Now()); err != nil || rev != next {
+		t.Errorf("current revision %d, %v; want %d", rev, err, next)
+	}
+	audit := succeeds[kv.HistoryPage](t)(recovered.Records(ctx, kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Author: "cluster"}))
+	if !slices.ContainsFunc(audit.Records, func(r kv.HistoryRecord) bool {
+		return r.Admin.Action == "member remove" && r.Time.UnixMilli() == recoveredAt.UnixMilli()
+	}) {
+		t.Errorf("the audit lacks the removals at %v: %+v", recoveredAt, audit.Records)
+	}
+}

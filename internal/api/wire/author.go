@@ -11,10 +11,11 @@ import (
 // The headers in which a client describes the author of its changes, over HTTP and gRPC. Their values can be
 // percent-encoded, because gRPC accepts only ASCII.
 const (
-	AuthorHeader   = "concord-author"
-	MessageHeader  = "concord-message"
-	RevertsHeader  = "concord-reverts"
-	RestoresHeader = "concord-restores"
+	AuthorHeader    = "concord-author"
+	MessageHeader   = "concord-message"
+	RevertsHeader   = "concord-reverts"
+	RestoresHeader  = "concord-restores"
+	ContinuesHeader = "concord-continues"
 )
 
 // AuthorHeaders returns the headers for the fields that a client states, or nil.
@@ -35,12 +36,15 @@ func AuthorHeaders(a *kv.Author) map[string]string {
 	if a.Restores > 0 {
 		h[RestoresHeader] = strconv.FormatInt(int64(a.Restores), 10)
 	}
+	if a.Continues > 0 {
+		h[ContinuesHeader] = strconv.FormatInt(int64(a.Continues), 10)
+	}
 	return h
 }
 
 // HasStatedFields reports whether a, which can be nil, has a field that a client sends.
 func HasStatedFields(a *kv.Author) bool {
-	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0)
+	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0)
 }
 
 // StatedAuthor returns the author in the headers of a request. header returns the values of a header. An invalid
@@ -67,7 +71,7 @@ func StatedAuthor(header func(name string) []string) kv.Author {
 	}
 	return kv.Author{
 		Name: text(AuthorHeader, kv.MaxAuthorName), Message: text(MessageHeader, kv.MaxAuthorMessage),
-		Reverts: revision(RevertsHeader), Restores: revision(RestoresHeader),
+		Reverts: revision(RevertsHeader), Restores: revision(RestoresHeader), Continues: revision(ContinuesHeader),
 	}
 }
 

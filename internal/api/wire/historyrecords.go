@@ -78,10 +78,14 @@ type Author struct {
 	Message    string      `json:"message,omitempty"`
 	Reverts    kv.Revision `json:"reverts,omitempty" doc:"The revision that this change undoes, as the client has stated."`
 	Restores   kv.Revision `json:"restores,omitempty" doc:"The revision whose state this change restores, as the client has stated."`
+	Continues  kv.Revision `json:"continues,omitempty" doc:"The first revision of the same undo, as the client has stated."`
 }
 
 func fromAuthor(a *kv.Author) Author {
-	out := Author{User: a.User, StatedName: a.Name, Interface: a.Interface, Message: a.Message, Reverts: a.Reverts, Restores: a.Restores}
+	out := Author{
+		User: a.User, StatedName: a.Name, Interface: a.Interface, Message: a.Message,
+		Reverts: a.Reverts, Restores: a.Restores, Continues: a.Continues,
+	}
 	if a.Address.IsValid() {
 		out.Address = a.Address.String()
 	}
@@ -91,7 +95,8 @@ func fromAuthor(a *kv.Author) Author {
 func (a *Author) toAuthor() kv.Author {
 	address, _ := netip.ParseAddr(a.Address) // the zero value without an address
 	return kv.Author{
-		User: a.User, Name: a.StatedName, Interface: a.Interface, Address: address, Message: a.Message, Reverts: a.Reverts, Restores: a.Restores,
+		User: a.User, Name: a.StatedName, Interface: a.Interface, Address: address, Message: a.Message,
+		Reverts: a.Reverts, Restores: a.Restores, Continues: a.Continues,
 	}
 }
 
@@ -190,7 +195,7 @@ type HistoryGap struct {
 	Since  time.Time   `json:"since,omitzero"`
 	Until  time.Time   `json:"until,omitzero"`
 	Series string      `json:"series,omitempty" doc:"The only series that is affected; default: all."`
-	Reason string      `json:"reason" schema:"enum: [disabled, expired, missing]"`
+	Reason string      `json:"reason" schema:"enum: [disabled, expired, missing, lost]"`
 	Text   string      `json:"text" doc:"A description for people."`
 }
 
@@ -206,7 +211,7 @@ func FromGaps(all []kv.HistoryGap) []HistoryGap {
 func (g *HistoryGap) toGap() kv.HistoryGap {
 	return kv.HistoryGap{
 		From: g.From, To: g.To, Since: g.Since, Until: g.Until, Series: named(g.Series, allSeries...),
-		Reason: cmp.Or(named(g.Reason, kv.GapDisabled, kv.GapExpired), kv.GapMissing),
+		Reason: cmp.Or(named(g.Reason, kv.GapDisabled, kv.GapExpired, kv.GapLost), kv.GapMissing),
 	}
 }
 

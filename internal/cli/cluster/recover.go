@@ -25,7 +25,7 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			"If the directory is not damaged, it keeps its cluster ID and member ID, and all other\n" +
 			"members are removed from the cluster. Never start them again with their old data. They\n" +
 			"can join as new members. They may have used higher revisions, so the revision increases as\n" +
-			"after a restore, and old revisions cannot be read any more.\n\n" +
+			"after a restore. Only the history, if it is on, still contains the old revisions.\n\n" +
 			"If the directory is damaged, it is renamed to DIR.aside-1. The newest valid snapshot and\n" +
 			"the log up to the damage become a new cluster in DIR.\n\n" +
 			"If the cluster still has a quorum, do not use this command for a damaged member. Start it\n" +

@@ -13,7 +13,7 @@ import (
 // that of the caller, and ends with the length of the preceding part (2 bytes, little endian). Each bit
 // in the first byte means that one of the other fields exists.
 //
-//	trailer = bits (1 byte) [interface] [address] [name] [message] [reverts] [restores] length
+//	trailer = bits (1 byte) [interface] [address] [name] [message] [reverts] [restores] [continues] length
 //
 // The state does not depend on the trailer. Only the journal stores it.
 const flagAuthor = 1 << 5
@@ -25,6 +25,7 @@ const (
 	authorMessage
 	authorReverts
 	authorRestores
+	authorContinues
 )
 
 // embeddedAuthor is the author of a command that has neither a caller nor an author trailer.
@@ -89,6 +90,9 @@ func appendAuthor(dst []byte, a *kv.Author) []byte {
 	if a.Restores > 0 {
 		bits, dst = bits|authorRestores, binary.AppendUvarint(dst, uint64(a.Restores))
 	}
+	if a.Continues > 0 {
+		bits, dst = bits|authorContinues, binary.AppendUvarint(dst, uint64(a.Continues))
+	}
 	dst[at] = bits
 	return dst
 }
@@ -143,6 +147,9 @@ func DecodeAuthor(data []byte) (a kv.Author) {
 	}
 	if bits&authorRestores != 0 {
 		a.Restores = kv.Revision(d.atMost(math.MaxInt64, errNegative))
+	}
+	if bits&authorContinues != 0 {
+		a.Continues = kv.Revision(d.atMost(math.MaxInt64, errNegative))
 	}
 	return a
 }

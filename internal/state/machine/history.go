@@ -41,7 +41,19 @@ type History struct {
 	Purges     []Purge
 	PurgeCount uint64
 	Forgotten  kv.Revision
+	// Losses contains an element for each recovery that has removed members, oldest first.
+	Losses []Loss
 }
+
+// Loss is a period in which members that no longer exist may have changed keys. The cluster has skipped from the
+// revision After to the revision Next, which can be equal. Since and Until are wall-clock times in milliseconds.
+type Loss struct {
+	After, Next  kv.Revision
+	Since, Until int64
+}
+
+// maxLosses limits [History.Losses]. Beyond it, the two oldest are merged.
+const maxLosses = 64
 
 // Purge removes the values of a range of keys from the records up to Revision.
 type Purge struct {
@@ -92,13 +104,31 @@ func (m *Machine) EnableHistory() {
 	m.setConfig(&c)
 }
 
-// RestartHistory makes the members discard their journals. A state that was changed outside of the Raft log
-// needs it. Call it before the state is written to a snapshot.
-func (m *Machine) RestartHistory() {
+// restartHistory makes the members discard their journals. A state that was changed outside of the Raft log needs it.
+func (m *Machine) restartHistory() {
 	if h := m.History(); h.Enabled {
 		m.recorder.wall = 0
+		m.shared.history = revisionSamples{} // they would map the time since the backup to earlier revisions
 		m.setHistory(m.newHistory(h.HistorySettings))
 	}
+}
+
+// RecordLoss records that other members may have changed keys between the last entry and now, with the revisions
+// before next. A recovery calls it before it removes these members and calls [Machine.AdvanceRevision].
+func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
+	h := *m.History()
+	if !h.Enabled {
+		return
+	}
+	since := m.recorder.wall
+	m.advanceWall(now.UnixMilli(), 0)
+	h.Started = m.History().Started
+	h.Losses = append(slices.Clone(h.Losses), Loss{m.store.Revision(), next, since, m.recorder.wall})
+	if len(h.Losses) > maxLosses {
+		h.Losses[1].After, h.Losses[1].Since = h.Losses[0].After, h.Losses[0].Since
+		h.Losses = h.Losses[1:]
+	}
+	m.setHistory(&h)
 }
 
 // newHistory returns a history without records, which starts at the current revision.
@@ -227,7 +257,11 @@ func (m *Machine) runHistory(d *decoder) any {
 }
 
 func describeHistory(h *History) string {
-	text := fmt.Sprintf("max age %v, max size %d bytes", h.MaxAge, h.MaxBytes)
+	size, units := h.MaxBytes, []string{" bytes", "KiB", "MiB", "GiB", "TiB"}
+	for size%1024 == 0 && len(units) > 1 {
+		size, units = size/1024, units[1:]
+	}
+	text := fmt.Sprintf("max age %s, max size %d%s", kv.FormatDuration(h.MaxAge), size, units[0])
 	if len(h.Exclude) > 0 {
 		text += ", excluded " + strings.Trim(fmt.Sprintf("%q", h.Exclude), "[]")
 	}
@@ -263,15 +297,22 @@ func (m *Machine) runPurge(d *decoder) any {
 	}
 	m.setHistory(&h)
 	m.applied.hash.mix(hashBytes(p.Key), hashBytes(p.End)^h.PurgeCount)
-	m.audit("history purge", string(p.Key), describeRange(p.Key, p.End))
+	m.audit("history purge", string(p.Key), DescribeRange(p.Key, p.End))
 	return m.headerResult()
 }
 
+// The bits in the first byte of an encoded [History].
+const (
+	storedEnabled = 1 << iota
+	storedLosses
+)
+
 // append encodes h for a snapshot:
 //
-//	history = enabled (1 byte) maxAge maxBytes id start started purgeCount forgotten n prefix… n (key end revision)…
+//	history = bits (1 byte) maxAge maxBytes id start started purgeCount forgotten n prefix… n (key end revision)…
+//	          [n (after next since until)…]
 func (h *History) append(dst []byte) []byte {
-	dst = append(dst, boolByte(h.Enabled))
+	dst = append(dst, boolByte(h.Enabled)*storedEnabled|boolByte(len(h.Losses) > 0)*storedLosses)
 	for _, n := range [...]uint64{
 		milliseconds(h.MaxAge), uint64(h.MaxBytes), h.ID, uint64(h.Start), uint64(h.Started), h.PurgeCount, uint64(h.Forgotten),
 		uint64(len(h.Exclude)),
@@ -284,6 +325,14 @@ func (h *History) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(h.Purges)))
 	for _, p := range h.Purges {
 		dst = binary.AppendUvarint(appendBytes(appendBytes(dst, p.Key), p.End), uint64(p.Revision))
+	}
+	if len(h.Losses) > 0 {
+		dst = binary.AppendUvarint(dst, uint64(len(h.Losses)))
+	}
+	for _, l := range h.Losses {
+		for _, n := range [...]int64{int64(l.After), int64(l.Next), l.Since, l.Until} {
+			dst = binary.AppendUvarint(dst, uint64(n))
+		}
 	}
 	return dst
 }
@@ -299,14 +348,19 @@ func (c *stateSnapshot) writeJournal(s *sectionWriter) {
 }
 
 func (c *stateSnapshot) readJournal(s *sectionReader) {
-	h := new(History)
-	h.Enabled, h.MaxAge, h.MaxBytes = s.byte() == 1, s.duration(), s.int()
+	h, bits := new(History), s.byte()
+	h.Enabled, h.MaxAge, h.MaxBytes = bits&storedEnabled != 0, s.duration(), s.int()
 	h.ID, h.Start, h.Started = s.uint(), kv.Revision(s.int()), s.int()
 	h.PurgeCount, h.Forgotten = s.uint(), kv.Revision(s.int())
 	s.repeat(kv.MaxHistoryExcludes, func() { h.Exclude = append(h.Exclude, string(s.bytes(kv.MaxHistoryPrefix))) })
 	s.repeat(maxPurges, func() {
 		h.Purges = append(h.Purges, Purge{s.bytes(maxKeyBytes), s.bytes(maxKeyBytes), kv.Revision(s.int())})
 	})
+	if bits&storedLosses != 0 {
+		s.repeat(maxLosses, func() {
+			h.Losses = append(h.Losses, Loss{kv.Revision(s.int()), kv.Revision(s.int()), s.int(), s.int()})
+		})
+	}
 	c.config.history, c.wall = h, s.int()
 	for i := range c.last {
 		c.last[i] = Mark{s.uint(), kv.Revision(s.int()), s.int(), kv.Time(s.int())}

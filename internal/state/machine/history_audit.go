@@ -36,7 +36,8 @@ func DecodeAdmin(data []byte) *kv.AdminChange {
 	return &kv.AdminChange{Index: kv.Index(d.uint()), Action: string(d.bytes()), Target: string(d.bytes()), Details: string(d.bytes())}
 }
 
-func describeRange(key, end []byte) string {
+// DescribeRange describes a range of keys for people, as in prefix "app/".
+func DescribeRange(key, end []byte) string {
 	switch {
 	case len(end) == 0:
 		return fmt.Sprintf("key %q", key)
@@ -71,9 +72,9 @@ func (m *Machine) auditAuth(c *auth.Change) {
 	case auth.DeleteRole:
 		m.audit("role delete", c.Role, "")
 	case auth.GrantPermission:
-		m.audit("role grant", c.Role, c.Permission.Access.String()+" "+describeRange(c.Permission.Key, c.Permission.End))
+		m.audit("role grant", c.Role, c.Permission.Access.String()+" "+DescribeRange(c.Permission.Key, c.Permission.End))
 	case auth.RevokePermission:
-		m.audit("role revoke", c.Role, describeRange(c.Permission.Key, c.Permission.End))
+		m.audit("role revoke", c.Role, DescribeRange(c.Permission.Key, c.Permission.End))
 	}
 }
 
@@ -88,7 +89,7 @@ func (m *Machine) auditToken(action string, tables *auth.Tables, id kv.TokenID) 
 		details = append(details, fmt.Sprintf("role %q", role))
 	}
 	for _, p := range t.Permissions {
-		details = append(details, p.Access.String()+" "+describeRange(p.Key, p.End))
+		details = append(details, p.Access.String()+" "+DescribeRange(p.Key, p.End))
 	}
 	if t.Expires != 0 {
 		details = append(details, fmt.Sprintf("TTL %v", t.Expires.Sub(t.Created)))

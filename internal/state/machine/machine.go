@@ -159,12 +159,13 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	c.membership.hash(&m.applied.hash)
 	m.applied.hash.mix(uint64(m.applied.time), uint64(m.store.Revision()))
 	m.applied.hash.bytes(m.AuthTables().Append(nil))
-	m.RestartHistory()
+	m.restartHistory()
 	m.publish()
 }
 
 // AdvanceRevision sets the current revision to rev and compacts all earlier revisions; see
-// [mvcc.Store.AdvanceRevision]. It may only be called after Restore and before Bootstrap.
+// [mvcc.Store.AdvanceRevision]. It may only be called after Restore, and before Bootstrap or after
+// [Machine.RecordLoss], so that the history has a gap.
 func (m *Machine) AdvanceRevision(rev kv.Revision) {
 	m.retainChanges()
 	m.store.AdvanceRevision(rev)

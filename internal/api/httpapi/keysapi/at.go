@@ -32,6 +32,12 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	if !errors.Is(err, kv.ErrHistoryDisabled) && !errors.Is(err, kv.ErrHistoryGap) {
 		return rev, err
 	}
+	if errors.Is(err, kv.ErrHistoryGap) { // the revisions in memory have no exact times, so they must not hide a gap
+		status, failed := a.Capabilities.History.HistoryStatus(ctx)
+		if failed != nil || !status.Started.IsZero() && !at.Time.Before(status.Started) {
+			return 0, err
+		}
+	}
 	rev, notRecent := a.recentRevision(ctx, at.Time)
 	if notRecent != nil && errors.Is(err, kv.ErrHistoryGap) {
 		return 0, err
