@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/kv"
@@ -48,7 +49,7 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 	if err := p.Check(); err != nil {
 		return res, err
 	}
-	for marked := p.mark(ctx); res.Keys < len(p.Changes); {
+	for marked := p.mark(ctx, 0); res.Keys < len(p.Changes); {
 		rest := p.Changes[res.Keys:]
 		batch := rest[:p.batch(rest)]
 		var rev kv.Revision
@@ -56,7 +57,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			break
 		}
 		res.Revisions, res.Keys = append(res.Revisions, rev), res.Keys+len(batch)
-		if err := p.updateRecords(ctx, batch, rev); err != nil {
+		marked = p.mark(ctx, res.Revisions[0])
+		if err := p.updateRecords(marked, batch, rev); err != nil {
 			res.Warning = "a later 'concord apply --prune' may not delete the restored keys: " + err.Error()
 		}
 		if p.Progress != nil {
@@ -72,17 +74,20 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 	return res, err
 }
 
-// mark returns a context whose author states what the undo reverts.
-func (p *Plan) mark(ctx context.Context) context.Context {
+// mark returns a context whose author states what the undo reverts. first is the revision of its first
+// transaction, or 0 for this transaction.
+func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {
 		author = *known
 	} else if kv.CallerOf(ctx) == nil {
 		author.Interface = kv.InterfaceEmbedded
 	}
-	author.Reverts, author.Restores = 0, p.Request.To
-	if len(p.Request.Revisions) == 1 {
-		author.Reverts = p.Request.Revisions[0]
+	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
+	// If the revisions are the transactions of one undo, the last one stands for all.
+	if n := len(p.Records); n > 0 &&
+		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
+		author.Reverts = p.Records[0].Revision
 	}
 	return kv.WithAuthor(ctx, author)
 }

@@ -15,9 +15,10 @@ import (
 // UndoRequest selects the changes to revert: the revisions in Revisions, or all changes of a range of keys after
 // the revision To. The zero value selects the caller's last change.
 //
-// The caller's changes are those with the same user and stated name (see [kv.HistoryQuery.Own]), without
-// heartbeats and lock traffic. A change that the caller has already reverted does not count, and neither does
-// its undo. Repeated undos therefore go further back.
+// The caller's changes are those with the same user and stated name (see [kv.HistoryQuery.Own]). A change that the
+// caller has already reverted does not count, and neither does its undo. Repeated undos therefore go further back. All
+// transactions of an undo are one change. [PlanUndo] refuses a last change that can be lock traffic or has changed no
+// value; the error names the revision to specify instead.
 type UndoRequest struct {
 	// Revisions contains at most [MaxRevisions] revisions, in any order.
 	Revisions []kv.Revision
@@ -120,13 +121,13 @@ func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
 		return nil, err
 	}
 	status, err := s.HistoryStatus(ctx)
-	if err != nil {
+	if err != nil && (r.To == 0 || kv.CodeOf(err) != kv.Unsupported) { // an older member has the revisions in memory
 		return nil, err
 	}
 	if limiter, ok := s.(interface {
 		RequestLimits(context.Context) (kv.Limits, error)
 	}); ok && r.Limits == (kv.Limits{}) {
-		if r.Limits, err = limiter.RequestLimits(ctx); err != nil {
+		if r.Limits, err = limiter.RequestLimits(ctx); err != nil && kv.CodeOf(err) != kv.Unsupported {
 			return nil, err
 		}
 	}

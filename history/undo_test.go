@@ -84,7 +84,7 @@ func TestLastChange(t *testing.T) {
 	alice.write("a=2") // changes nothing
 	alice.write("a=3")
 	byBob := bob.write("b=1")
-	_, err := alice.Put(alice.ctx, "heartbeat", "", kv.WithTTL(time.Hour))
+	_, err := alice.as(client.Config{Author: "service"}).Put(alice.ctx, "heartbeat", "", kv.WithTTL(time.Hour))
 	alice.check(err)
 
 	alice.undo(last)
@@ -104,6 +104,103 @@ func TestLastChange(t *testing.T) {
 	}
 	bob.undo(last)
 	alice.expect("heartbeat=")
+}
+
+func TestLastChangeIsNeverAnOlderOne(t *testing.T) {
+	f := start(t)
+	older := f.write("older=1")
+	_, err := f.Put(f.ctx, "session", "1", kv.WithTTL(time.Hour))
+	f.check(err)
+	f.write("-session")
+	f.undo(last)
+	f.expect("older=1 session=1")
+	f.undo(last)
+	f.expect("older=1")
+
+	refused := func(next string) {
+		t.Helper()
+		if _, err := f.try(last); kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(kv.NextStep(err), next) {
+			t.Fatalf("got %v (%s), want a refusal with %s", err, kv.NextStep(err), next)
+		}
+	}
+	f.write("older=1")
+	refused(fmt.Sprintf("'concord undo %d'", older))
+	lease, err := f.Grant(f.ctx, kv.Grant{TTL: time.Hour})
+	f.check(err)
+	lock, err := f.Put(f.ctx, "lock", "1", kv.WithLease(lease.ID))
+	f.check(err)
+	refused(fmt.Sprintf("'concord undo %d' reverts it; 'concord undo %d'", lock.Revision, older))
+	refused(fmt.Sprintf("'concord undo %d' reverts it", f.write("_concord/x=1")))
+
+	for range 1000 {
+		_, err = f.node.Put(f.ctx, "counter", "1")
+		f.check(err)
+	}
+	f.write("counter=2")
+	f.undo(last)
+	f.expect("counter=1 lock=1 older=1")
+}
+
+func TestLastChangeOfUnreadableKey(t *testing.T) {
+	f := start(t)
+	writer := f.enableAuth()(kv.WriteAccess, "in/")
+	writer.write("in/a=1")
+	if _, err := writer.try(last); kv.CodeOf(err) != kv.PermissionDenied {
+		t.Errorf("got %v, want PermissionDenied", err)
+	}
+}
+
+func TestLastChangeIsAllTransactionsOfAnUndo(t *testing.T) {
+	for name, request := range map[string]func(good, bad kv.Revision) history.UndoRequest{
+		"revision":  func(_, bad kv.Revision) history.UndoRequest { return revisions(bad) },
+		"revisions": func(_, bad kv.Revision) history.UndoRequest { return revisions(bad-1, bad) },
+		"prefix":    func(good, _ kv.Revision) history.UndoRequest { return prefixTo("p/", good) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := start(t)
+			bob := f.as(client.Config{Author: "bob"})
+			f.write("older=1")
+			good := bob.apply("a=1 b=2 c=3 d=4 e=5")
+			bob.write("p/e=5")
+			r, limited := request(good, bob.write("-p/")), history.UndoRequest{Limits: kv.Limits{Ops: 2}}
+			r.Limits = limited.Limits
+			f.equal(len(f.undo(r)), 3)
+			f.expect("older=1 p/a=1 p/b=2 p/c=3 p/d=4 p/e=5")
+
+			p := f.plan(limited)
+			ctx, cancel := context.WithCancel(f.ctx)
+			p.Progress = func(int) { cancel() }
+			if res, err := p.Commit(ctx); !errors.Is(err, context.Canceled) || res.Keys != 2 || len(p.Changes) != 5 {
+				t.Fatalf("got %+v of %d changes and %v, want 2 of 5 and a cancellation", res, len(p.Changes), err)
+			}
+			f.undo(limited)
+			f.expect("older=1")
+			f.undo(last)
+			f.expect("")
+		})
+	}
+}
+
+// oldMember is a client of a member without the routes of the history.
+type oldMember struct{ *client.Client }
+
+func (oldMember) HistoryStatus(context.Context) (kv.HistoryStatus, error) {
+	return kv.HistoryStatus{}, kv.ErrUnsupported
+}
+
+func (oldMember) RequestLimits(context.Context) (kv.Limits, error) {
+	return kv.Limits{}, kv.ErrUnsupported
+}
+
+func TestUndoFromMemoryOfOldMember(t *testing.T) {
+	f := startWithout(t)
+	old := f.write("p/a=1")
+	f.write("-p/")
+	p, err := history.PlanUndo(f.ctx, oldMember{f.Client}, prefixTo("p/", old))
+	f.check(err)
+	_, err = p.Commit(f.ctx)
+	f.check(err)
+	f.expect("p/a=1")
 }
 
 func TestLeasesAndTTLs(t *testing.T) {

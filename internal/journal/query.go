@@ -200,7 +200,7 @@ func (q *query) add(s *scanner, from int) (next int, err error) {
 		out.Admin = machine.DecodeAdmin(r.Admin)
 	} else {
 		err = s.changes(from, func(b *block, _, position int, c *change) error {
-			if q.viewer.MayRead != nil && !q.viewer.MayRead(c.key) {
+			if q.viewer.MayRead != nil && !(q.Own && q.NoChanges) && !q.viewer.MayRead(c.key) {
 				return nil
 			}
 			if matches = true; q.NoChanges {
