@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/url"
 	"strconv"
 	"strings"
@@ -80,7 +81,7 @@ func (c *Client) RequestLimits(ctx context.Context) (kv.Limits, error) {
 // sendHistory calls an endpoint that older members do not have.
 func sendHistory[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], query url.Values, request Q) (A, error) {
 	response, err := sendTo(ctx, c, e, "", query, request)
-	if kv.CodeOf(err) == kv.NotFound { // these endpoints report missing keys as empty lists
+	if kv.CodeOf(err) == kv.NotFound && !errors.Is(err, kv.ErrKeyNotFound) { // the route does not exist
 		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord without a history"),
 			"upgrade all members; then run 'concord cluster history --enable'")
 	}

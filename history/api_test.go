@@ -121,6 +121,7 @@ func TestRoutes(t *testing.T) {
 		{"POST /v1/history/undo", `{"revisions":[2]}`, 409, "UNDO_CONFLICT"},
 		{"POST /v1/history/undo", `{"revisions":[2],"dry_run":true}`, 200, `"refusal":"cannot revert`},
 		{"POST /v1/history/purge", `{}`, 400, "missing"},
+		{"POST /v1/history/purge", `{"key":"p/"}`, 404, "no value was purged"},
 		{"PUT /v1/cluster/history", `{"add_exclude":[{"key":"s/"}]}`, 200, `"exclude":[{"key":"s/"}]`},
 	} {
 		if status, got := f.http(c.request, c.body); status != c.status || !strings.Contains(got, c.want) {

@@ -34,7 +34,7 @@ type History interface {
 	ChangeHistory(ctx context.Context, c HistoryChange) error
 	// Purge removes the values of the keys in a range (see [Range]) from all existing records of all members.
 	// Keys, times and authors remain, and the current keys do not change. The caller needs the right
-	// [ManageCluster]. It returns [ErrHistoryDisabled].
+	// [ManageCluster]. It returns [ErrHistoryDisabled], and [ErrKeyNotFound] if no record of this member has matched.
 	Purge(ctx context.Context, key, end []byte) (PurgeResult, error)
 }
 

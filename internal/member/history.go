@@ -221,5 +221,34 @@ func (h history) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, er
 	if err != nil {
 		return kv.PurgeResult{}, err
 	}
+	// The purge is first, because other members can have records that this member lacks.
+	if err := h.query(ctx, kv.Eventual, func() error { return h.findPurged(ctx, key, end, header.Revision) }); err != nil {
+		return kv.PurgeResult{}, err
+	}
 	return kv.PurgeResult{Header: header, Compacted: n.machine.CompactRevision(), Pending: n.awaitPurge(ctx, n.machine.History())}, nil
+}
+
+// findPurged returns an error unless the journal has a change of a range of keys up to the revision rev.
+func (h history) findPurged(ctx context.Context, key, end []byte, rev kv.Revision) error {
+	result := "no value was purged"
+	for q := (kv.HistoryQuery{Key: key, End: end, MaxRevision: rev, NoChanges: true, Limit: 1}); ; {
+		page, err := h.n.journal.Records(ctx, &q, new(journal.Viewer))
+		if err != nil {
+			return fmt.Errorf("the purge was executed, but it is unknown whether a key has matched: %w", err)
+		}
+		if len(page.Records) > 0 {
+			return nil
+		}
+		for _, g := range page.Gaps {
+			if g.Reason == kv.GapMissing {
+				result = fmt.Sprintf("this member lacks %v; other members purge their matching values", g)
+			}
+		}
+		if q.Continue = page.Continue; q.Continue == "" {
+			break
+		}
+	}
+	text := fmt.Sprintf("the history contains no change of %s; %s", machine.DescribeRange(key, end), result)
+	return kv.WithNextStep(&kv.Error{Code: kv.NotFound, Message: text, Err: kv.ErrKeyNotFound},
+		"check the spelling; to purge all keys that start with a text, select it as a prefix")
 }

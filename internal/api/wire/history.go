@@ -94,7 +94,7 @@ or rev, and without base.`,
 		Method: http.MethodPost, Path: "/v1/history/purge", Right: kv.ManageCluster,
 		Summary: "Remove the old values of keys from the journals of all members.",
 		Description: `Copies remain in backups, in snapshots and the Raft log until these are replaced, and in memory
-until the next compaction.`,
+until the next compaction. If the history contains no change of the keys, the status is 404.`,
 		Example: `{"key": "app/password"}`,
 	}
 	GetHistoryStatus = Endpoint[None, HistoryStatus]{

@@ -23,7 +23,7 @@ type PastTime struct{ time.Time }
 const TimeFormats = "a duration before now, such as 90s or 1d, or a time, such as 14:05, 'yesterday 17:00' or '2026-01-31 12:00'"
 
 func (p *PastTime) Set(text string) error {
-	m, err := pasttime.Parse(text, time.Now(), time.Local)
+	m, err := pasttime.ParseLocal(text)
 	p.Time = m.Time
 	return err
 }
@@ -52,6 +52,25 @@ func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, 
 	return rev, nil
 }
 
+// EndOfSecond returns the last millisecond that is displayed like p, if p has no fraction of a second.
+func (p PastTime) EndOfSecond() time.Time {
+	if p.IsZero() || p.Nanosecond() != 0 {
+		return p.Time
+	}
+	return p.Add(time.Second - time.Millisecond)
+}
+
+// NoteSameSecond prints a note if the history displays changes with the time p that the state at p, which has the
+// revision rev, does not contain yet.
+func (p PastTime) NoteSameSecond(ctx context.Context, c *client.Client, stderr io.Writer, rev kv.Revision) {
+	if p.EndOfSecond().Equal(p.Time) {
+		return
+	}
+	if last, err := c.RevisionAtTime(ctx, p.EndOfSecond()); err == nil && last > rev {
+		fmt.Fprintf(stderr, "note: %v means the start of this second; the state after its changes has the revision %d\n", p, last)
+	}
+}
+
 // AddStateFlags adds the flags --rev and --at, which select the state that a command reads. The command must
 // connect with [Env.WithState].
 func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *NonNegative) {
@@ -71,6 +90,7 @@ func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.
 				return err
 			}
 			fmt.Fprintf(env.Err, "state at %v, revision %d\n", env.at, *rev)
+			env.at.NoteSameSecond(ctx, c, env.Err, *rev)
 		}
 		s := &State{history.NewReader(c), c}
 		if err = f(ctx, s); err != nil && !errors.Is(err, kv.ErrKeyNotFound) {

@@ -82,10 +82,18 @@ func hasLines(value []byte) bool {
 }
 
 func sizeText(value []byte) string {
-	if isText(value) {
-		return fmt.Sprintf("%d lines, %d bytes", 1+bytes.Count(bytes.TrimSuffix(value, []byte("\n")), []byte("\n")), len(value))
+	if isText(value) && len(value) > 0 {
+		return Count(1+bytes.Count(bytes.TrimSuffix(value, []byte("\n")), []byte("\n")), "line") + ", " + Count(len(value), "byte")
 	}
-	return fmt.Sprintf("%d bytes", len(value))
+	return Count(len(value), "byte")
+}
+
+// Count returns a number with a noun that has a regular plural, as in "1 key" or "2 keys".
+func Count(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // differentPart shortens two long values that have a common prefix. It keeps about the last 20

@@ -18,7 +18,8 @@ func TestValueDiff(t *testing.T) {
 		{[]byte("x"), nil, "- k: x\n"},
 		{[]byte("a\nb\n"), nil, "- k: 2 lines, 4 bytes\n"},
 		{[]byte("a\nb\n"), []byte("a\nc\n"), "~ k:\n    @@ -1,2 +1,2 @@\n     a\n    -b\n    +c\n"},
-		{[]byte("\xff"), []byte("x"), "~ k: 1 bytes -> 1 lines, 1 bytes\n"},
+		{[]byte("\xff"), []byte("x"), "~ k: 1 byte -> 1 line, 1 byte\n"},
+		{[]byte("\xff"), []byte{}, "~ k: 1 byte -> 0 bytes\n"},
 		{[]byte(long + "a"), []byte(long + "b"), "~ k: …" + long[:20] + "a -> …" + long[:20] + "b\n"},
 		// The escape sequence would change the terminal of the user.
 		{nil, []byte("\x1b[2J\nx\n"), "+ k:\n    @@ -0,0 +1,2 @@\n    +?[2J\n    +x\n"},

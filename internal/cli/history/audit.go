@@ -38,6 +38,9 @@ func NewAuditCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		q.Audit, q.Series = true, q.Series|kv.SeriesAdmin
+		if len(args) > 0 {
+			q.Series |= kv.SeriesBusy
+		}
 		if *admin && len(args) > 0 {
 			return cmdutil.Usagef("KEY and --admin cannot be combined")
 		} else if *admin {

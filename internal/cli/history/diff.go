@@ -38,11 +38,15 @@ func (s *pastState) check(atFlag, revFlag string) error {
 	return nil
 }
 
-func (s *pastState) resolve(ctx context.Context, c *client.Client) (kv.Revision, error) {
+func (s *pastState) resolve(ctx context.Context, c *client.Client, stderr io.Writer) (kv.Revision, error) {
 	if s.at.IsZero() {
 		return kv.Revision(s.revision), nil
 	}
-	return s.at.Revision(ctx, c)
+	rev, err := s.at.Revision(ctx, c)
+	if err == nil {
+		s.at.NoteSameSecond(ctx, c, stderr, rev)
+	}
+	return rev, err
 }
 
 func (s *pastState) text(rev kv.Revision) string {
@@ -88,10 +92,10 @@ func runDiff(ctx context.Context, env *cmdutil.Env, o *diffOptions, args []strin
 		return err
 	}
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
-		if r.From, err = o.from.resolve(ctx, c); err != nil {
+		if r.From, err = o.from.resolve(ctx, c, env.Err); err != nil {
 			return err
 		}
-		if r.To, err = o.to.resolve(ctx, c); err != nil {
+		if r.To, err = o.to.resolve(ctx, c, env.Err); err != nil {
 			return err
 		}
 		d, err := history.Diff(ctx, c, r)

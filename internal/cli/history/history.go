@@ -75,7 +75,7 @@ func newRecordList(env *cmdutil.Env, cmd *cobra.Command, limit cmdutil.NonNegati
 
 func (l *recordList) query(args []string) (q kv.HistoryQuery, err error) {
 	q = kv.HistoryQuery{
-		Series: kv.SeriesMain, Since: l.since.Time, Until: l.until.Time, Author: l.author,
+		Series: kv.SeriesMain, Since: l.since.Time, Until: l.until.EndOfSecond(), Author: l.author,
 		MinRevision: kv.Revision(l.revision), MaxRevision: kv.Revision(l.revision), Limit: 1000,
 	}
 	if l.limit > 0 && l.limit < 1000 {
@@ -158,10 +158,20 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 		fmt.Fprintln(l.env.Err, "older changes exist; increase --limit to print them")
 	}
 	if found.records == 0 {
-		return cmdutil.WithHint(kv.Errorf(kv.NotFound, "the history contains no matching change"),
-			"--prefix selects all keys that start with KEY, and --all includes heartbeats and lock traffic.")
+		return noMatchError(&q)
 	}
 	return nil
+}
+
+func noMatchError(q *kv.HistoryQuery) error {
+	err := kv.Errorf(kv.NotFound, "the history contains no matching change")
+	switch {
+	case len(q.Key) > 0 && len(q.End) == 0:
+		return cmdutil.WithHint(err, "--prefix selects all keys that start with KEY.")
+	case q.Series&(kv.SeriesMain|kv.SeriesBusy) == kv.SeriesMain:
+		return cmdutil.WithHint(err, "--all includes heartbeats and lock traffic.")
+	}
+	return err
 }
 
 type recordCount struct {

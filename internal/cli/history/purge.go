@@ -22,7 +22,7 @@ command asks for confirmation.
 The current value does not change, and the history records it when it is replaced. To remove
 a secret, first change or delete the key, and then purge it. The command states where copies
 remain: in memory until the next compaction, in snapshots and the Raft log until these are
-replaced, and in backups.`
+replaced, and in backups. If the history contains no change of the keys, the exit code is 3.`
 
 // NewPurgeCommand returns the command 'concord purge'.
 func NewPurgeCommand(std cmdutil.Streams) *cobra.Command {
@@ -55,7 +55,11 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 		}
 	}
 	res, err := c.Purge(ctx, key, end)
-	if err != nil {
+	if errors.Is(err, kv.ErrKeyNotFound) && len(end) == 0 {
+		return cmdutil.WithHint(err, "Check the spelling. --prefix selects all keys that start with KEY.")
+	} else if errors.Is(err, kv.ErrKeyNotFound) {
+		return cmdutil.WithHint(err, "Check the spelling. 'concord history' lists the changes.")
+	} else if err != nil {
 		return err
 	}
 	if compact {

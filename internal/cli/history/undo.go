@@ -114,6 +114,7 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 		if r.To, err = c.RevisionAtTime(ctx, o.to.at.Time); err != nil {
 			return fmt.Errorf("read the state at %v: %w", o.to.at, err)
 		}
+		o.to.at.NoteSameSecond(ctx, c, env.Err, r.To)
 	}
 	p, err := history.PlanUndo(ctx, c, r)
 	if err != nil {
@@ -130,6 +131,9 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 		err = cmdutil.WithHint(err, "--partial reverts the other keys. A backup can contain the missing values.")
 	case len(p.Changes) == 0:
 		fmt.Fprintln(env.Err, "nothing to undo: no key needs to be written")
+		if r.To == 0 && len(r.Revisions) == 0 {
+			fmt.Fprintln(env.Err, "To revert an earlier change, run 'concord undo REV'. 'concord history' lists the revisions.")
+		}
 	case !o.dryRun:
 		res, err = commit(ctx, env, o, p)
 	}
@@ -177,7 +181,7 @@ func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
 
 func commit(ctx context.Context, env *cmdutil.Env, o *undoOptions, p *history.Plan) (res history.UndoResult, err error) {
 	if env.Interactive() {
-		if err := env.Confirm(ctx, fmt.Sprintf("write %d changes", len(p.Changes))); err != nil {
+		if err := env.Confirm(ctx, "write "+cmdutil.Count(len(p.Changes), "change")); err != nil {
 			return res, err
 		}
 	}
