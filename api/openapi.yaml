@@ -605,7 +605,7 @@ paths:
       summary: Remove the old values of keys from the journals of all members.
       description: |-
         Copies remain in backups, in snapshots and the Raft log until these are replaced, and in memory
-        until the next compaction.
+        until the next compaction. If the history contains no change of the keys, the status is 404.
 
         Requires the role root or concord:cluster.
       requestBody:
@@ -1696,6 +1696,7 @@ components:
         message: {type: string}
         reverts: {type: integer, description: 'The revision that this change undoes, as the client has stated.'}
         restores: {type: integer, description: 'The revision whose state this change restores, as the client has stated.'}
+        continues: {type: integer, description: 'The first revision of the same undo, as the client has stated.'}
     KeyChange:
       type: object
       required: [change]
@@ -1737,7 +1738,7 @@ components:
         since: {type: string, format: date-time}
         until: {type: string, format: date-time}
         series: {type: string, description: 'The only series that is affected; default: all.'}
-        reason: {type: string, enum: [disabled, expired, missing]}
+        reason: {type: string, enum: [disabled, expired, missing, lost]}
         text: {type: string, description: A description for people.}
     PastKeys:
       type: object
