@@ -1,9 +1,11 @@
 package console
 
 import (
+	"bytes"
 	"io/fs"
 	"path"
 	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -40,6 +42,12 @@ func TestCompressedSize(t *testing.T) {
 	addWithReferences(t, sizes, "ui/index.html")
 	addWithReferences(t, sizes, "ui/views/overview/view.js")
 	check("first view", 80<<10)
+	page := load("ui/index.html").plain
+	for name := range sizes {
+		if path.Ext(name) == ".js" && !bytes.Contains(page, []byte(`"`+strings.TrimPrefix(name, "ui/")+`"`)) {
+			t.Errorf("index.html does not preload %s, which the first view needs", name)
+		}
+	}
 	err := fs.WalkDir(embedded, "ui", func(name string, _ fs.DirEntry, err error) error {
 		if contentTypes[path.Ext(name)] != "" {
 			addWithReferences(t, sizes, name)

@@ -64,10 +64,10 @@ const buttonStyle = new CSSStyleSheet();
 buttonStyle.replaceSync(`
   button.cm-take { font: 500 12px/18px Inter, system-ui, sans-serif; cursor: pointer; }
   :host :is(.cm-merge-revert, .cm-editor .cm-deletedChunk) button.cm-take {
-    margin: 0; padding: 0 6px; border: 1px solid var(--edge); border-radius: 4px; background: var(--surface); color: var(--text);
+    padding: 0 6px; border: 1px solid var(--edge); border-radius: 4px; background: var(--surface); color: var(--text);
   }
   :host .cm-merge-revert { width: 28px; }
-  :host .cm-merge-revert button.cm-take { margin-top: 8px; padding: 0; }`);
+  :host .cm-merge-revert button.cm-take { margin-top: 8px; }`);
 
 /**
  * Returns the place for an editor in an element. In a shadow root, CodeMirror needs no style element, which the

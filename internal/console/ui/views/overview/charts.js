@@ -1,13 +1,14 @@
 // The load of the member that serves the page.
 
-import { html, useLayoutEffect, useRef, useState } from '../../lib/preact.js';
-import { uPlot } from '../../lib/uplot.js';
+import { html, useEffect, useLayoutEffect, useRef, useState } from '../../lib/preact.js';
 import { get } from '../../core/api.js';
 import { dateTime, short, size } from '../../core/format.js';
 import { useQuery } from '../../core/query.js';
 import { ownMember } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
 import { theme } from '../../core/theme.js';
+
+/** @typedef {typeof import('../../lib/uplot.js').uPlot} PlotClass */
 
 const height = 112;
 
@@ -36,12 +37,12 @@ const charts = [
 /** @param {number} seconds */
 const clock = (seconds) => dateTime(new Date(seconds * 1000)).slice(11);
 
-/** @param {ChartSpec} spec @param {HTMLElement} element @param {(index: number | null) => void} onCursor */
-function createPlot(spec, element, onCursor) {
+/** @param {PlotClass} Plot @param {ChartSpec} spec @param {HTMLElement} element @param {(index: number | null) => void} onCursor */
+function createPlot(Plot, spec, element, onCursor) {
   const style = getComputedStyle(element); // a canvas cannot use the variables of CSS
   const colors = [...element.parentElement?.querySelectorAll('.swatch') ?? []].map((swatch) => getComputedStyle(swatch).backgroundColor);
   const axis = { stroke: style.color, font: `11px ${style.fontFamily}`, ticks: { show: false }, gap: 4 };
-  return new uPlot({
+  return new Plot({
     width: element.clientWidth, height, padding: [8, 4, 0, 0], legend: { show: false },
     cursor: { y: false, drag: { x: false }, points: { show: false }, sync: { key: 'load' } },
     hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx ?? null)] },
@@ -65,26 +66,27 @@ function createPlot(spec, element, onCursor) {
   }, [[], [], []], element);
 }
 
-/** @param {{spec: ChartSpec, samples: Sample[], now: number}} props now is the time of the response in milliseconds. */
-function Chart({ spec, samples, now }) {
+/** @param {{Plot?: PlotClass, spec: ChartSpec, samples: Sample[], now: number}} props now is the time of the response in milliseconds. */
+function Chart({ Plot, spec, samples, now }) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
-  const plot = useRef(/** @type {uPlot | null} */ (null));
+  const plot = useRef(/** @type {InstanceType<PlotClass> | null} */ (null));
   const [cursor, setCursor] = useState(/** @type {number | null} */ (null));
   const mode = useStore(theme);
   useLayoutEffect(() => {
+    if (!Plot) return undefined;
     const target = /** @type {HTMLElement} */ (element.current);
-    const created = (plot.current = createPlot(spec, target, setCursor));
+    const created = (plot.current = createPlot(Plot, spec, target, setCursor));
     const observer = new ResizeObserver(() => created.setSize({ width: target.clientWidth, height }));
     observer.observe(target);
     return () => {
       observer.disconnect();
       created.destroy();
     };
-  }, [mode]);
+  }, [Plot, mode]);
   const times = samples.map((sample) => (now - sample.age_ms) / 1000);
   useLayoutEffect(() => {
     plot.current?.setData([times, ...spec.series.map(([, name]) => samples.map((sample) => (sample[name] < 0 ? null : sample[name])))]);
-  }, [samples, mode]);
+  }, [Plot, samples, mode]);
   const shown = samples.at(cursor ?? -1);
   return html`
     <figure class="card chart">
@@ -103,10 +105,12 @@ export function Charts() {
   /** @type {(signal: AbortSignal) => Promise<{samples: Sample[], now: number}>} */
   const load = async (signal) => ({ ...await get('cluster/samples', {}, signal), now: Date.now() });
   const { data } = useQuery(load, [], { every: 5000 });
+  const [library, setLibrary] = useState(/** @type {{uPlot?: PlotClass}} */ ({}));
+  useEffect(() => void import('../../lib/uplot.js').then(setLibrary), []); // the status does not wait for the drawing
   return html`
     <section>
       <h2 class="section-title">Load <span class="muted">Member ${ownMember()?.name}, up to one hour</span></h2>
       <div class="charts">${charts.map((spec) => html`
-        <${Chart} spec=${spec} samples=${data?.samples ?? []} now=${data?.now ?? 0} />`)}</div>
+        <${Chart} Plot=${library.uPlot} spec=${spec} samples=${data?.samples ?? []} now=${data?.now ?? 0} />`)}</div>
     </section>`;
 }
