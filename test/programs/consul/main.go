@@ -169,6 +169,7 @@ func (t *test) copyKeys(ctx context.Context) error {
 		{"concord import consul http://$CONSUL_HTTP_ADDR/", "0 written, 1007 unchanged", true},
 		{"concord del --all && consul kv export | concord load -", "1 keys have flags", true},
 		{"concord del --all && consul kv export > export.json && concord load export.json", "OK, 1007", true},
+		{"concord dump --prefix app/ old && concord apply -f old --prefix app/ --adopt", "adopts app/binary", true},
 	} {
 		cmd := exec.CommandContext(ctx, "sh", "-c", `concord() { "$CONCORD" "$@"; }; consul() { "$CONSUL" "$@"; }; `+step.command)
 		cmd.Dir, cmd.Env = t.Dir, []string{
