@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -74,15 +75,15 @@ func (c *Core) readIndexReceived(rs raft.ReadState) {
 	r.id, r.sent = 0, false
 }
 
-// receiveRead passes the read request of a follower to raft. The request must wait
-// until this leader has committed an entry of its term.
+// receiveRead handles the read request of a follower. The request must wait until this leader has
+// committed an entry of its term.
 func (c *Core) receiveRead(m *raftpb.Message) {
 	c.observeRaft()
 	if !c.isLeader() {
 		return // the follower repeats the request
 	}
 	if c.state.TermCommitted {
-		_ = c.node.Step(m)
+		c.answerRead(m)
 		return
 	}
 	for i, old := range c.reads.waitingForCommit {
@@ -94,6 +95,22 @@ func (c *Core) receiveRead(m *raftpb.Message) {
 	if len(c.reads.waitingForCommit) < maxStreams {
 		c.reads.waitingForCommit = append(c.reads.waitingForCommit, m)
 	}
+}
+
+// answerRead sends the commit index to a follower after a quorum has confirmed this leader.
+//
+// If the follower and this leader are a quorum, no heartbeats are needed. Both are in this term after the read
+// has started, because the follower ignores the response if it is in a later term. No leader of a later term can
+// therefore have been elected before the read.
+func (c *Core) answerRead(m *raftpb.Message) {
+	if c.conf.voters.VoteResult(map[uint64]bool{c.id: true, m.GetFrom(): true}) != quorum.VoteWon {
+		_ = c.node.Step(m)
+		return
+	}
+	c.send(&raftpb.Message{
+		Type: raftpb.MsgReadIndexResp.Enum(), From: new(c.id), To: new(m.GetFrom()),
+		Term: new(c.state.Term), Index: new(c.state.Commit), Entries: m.GetEntries(),
+	})
 }
 
 // readPosition decodes the context of a heartbeat: a sequence number of ReadIndex requests. The

@@ -48,18 +48,23 @@ func (r *Replica) runCore() error {
 	}
 }
 
-// awaitMoreCalls lets other goroutines run, so that they can add more commands to the current group
-// of commands. A few large log entries cost less than many small ones. awaitMoreCalls does not
-// sleep, so a single call without concurrent calls is not delayed.
+// awaitMoreCalls lets other goroutines run, so that more calls can share the next log entry or read
+// index request. awaitMoreCalls does not sleep, so a single call without concurrent calls is not delayed.
 func (r *Replica) awaitMoreCalls() {
-	n := r.proposals.openCount()
-	if n == 0 || !r.core.ReadyForGroup(n, 0) {
-		return
+	if n := r.proposals.openCount(); n > 0 && r.core.ReadyForGroup(n, 0) {
+		yieldWhileGrowing(n, r.proposals.openCount)
 	}
+	if n := r.reads.concurrent(); n > 0 {
+		yieldWhileGrowing(n, r.reads.concurrent)
+	}
+}
+
+// yieldWhileGrowing lets other goroutines run until count, which was n, stays the same.
+func yieldWhileGrowing(n int, count func() int) {
 	for range 8 {
 		runtime.Gosched()
 		before := n
-		if n = r.proposals.openCount(); n == before {
+		if n = count(); n == before {
 			return
 		}
 	}

@@ -86,6 +86,16 @@ func (r *readRounds) join(w *waiter) (start bool, err error) {
 	return r.id == 0 && len(r.next) == 1, nil
 }
 
+// concurrent returns the number of calls for a request that can start now, or 0 if only one call waits.
+func (r *readRounds) concurrent() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.id != 0 || len(r.next) == 1 {
+		return 0
+	}
+	return len(r.next)
+}
+
 // start starts a read request for the waiting calls, if there are any and no other
 // request is in progress.
 func (r *readRounds) start() (id uint64, ok bool) {
