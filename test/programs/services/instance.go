@@ -35,9 +35,10 @@ const (
 type registrar int
 
 const (
-	byCommand registrar = iota // 'concord service run'
-	byPackage                  // service.Register in the process of the instance
-	byTest                     // the process does not register itself
+	byCommand         registrar = iota // 'concord service run'
+	byPackage                          // service.Register in the process of the instance
+	byTest                             // the process does not register itself
+	byDrainingCommand                  // 'concord service run --drain 3s', as in the examples for proxies
 )
 
 // instance is a process that acts as a service instance, with its own IP address.
@@ -70,11 +71,15 @@ func (t *test) startProcess(in *instance, name, endpoints string) error {
 	}
 	args := []string{self, instanceArgument, "-address", in.addr}
 	switch in.registrar {
-	case byCommand:
-		args = append([]string{
+	case byCommand, byDrainingCommand:
+		command := []string{
 			"concord", "service", "run", name, "--address", in.addr, "--port", strconv.Itoa(instancePort), "--tag", "v2",
-			"--ttl", t.ttl.String(), "--endpoints", endpoints, "--",
-		}, args...)
+			"--ttl", t.ttl.String(), "--endpoints", endpoints,
+		}
+		if in.registrar == byDrainingCommand {
+			command = append(command, "--drain", "3s")
+		}
+		args = slices.Concat(command, []string{"--"}, args)
 	case byPackage:
 		args = append(args, "-register", name, "-ttl", t.ttl.String(), "-endpoints", endpoints)
 	}

@@ -53,7 +53,7 @@ func (t *test) followExample(name, template string) error {
 func (t *test) templates(ctx context.Context) error {
 	var in []*instance
 	add := func() error {
-		next, err := t.startInstance("web", byCommand)
+		next, err := t.startInstance("web", byDrainingCommand)
 		in = append(in, next)
 		return err
 	}
