@@ -476,7 +476,7 @@ func runModel(t *testing.T, seed uint64) {
 	w.run(400)
 }
 
-func TestModel(t *testing.T) {
+func TestStoreMatchesModel(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
