@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -161,8 +162,9 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 		return err
 	}
 	defer target.Close()
+	firstKey := []byte(cmp.Or(o.prefix, "\x00"))
 	if remote != nil {
-		if err := checkDifferentClusters(ctx, remote, target); err != nil {
+		if err := checkDifferentClusters(ctx, remote, target, firstKey); err != nil {
 			return err
 		}
 	}
@@ -174,10 +176,17 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 		}
 	}
 	started := time.Now()
-	c, err := o.copyKeys(ctx, env.Streams, source, target)
-	if err == nil && o.watch {
-		fmt.Fprintln(env.Err, "copy complete; copying further changes until interrupted")
-		err = o.follow(ctx, env.Streams, c)
+	var c *migrate.Copier
+	if o.watch {
+		err = whileTargetRemains(ctx, target, firstKey, func(ctx context.Context) (err error) {
+			if c, err = o.copyKeys(ctx, env.Streams, source, target); err != nil {
+				return err
+			}
+			fmt.Fprintln(env.Err, "copy complete; copying further changes until interrupted")
+			return o.follow(ctx, env.Streams, c)
+		})
+	} else {
+		c, err = o.copyKeys(ctx, env.Streams, source, target)
 	}
 	summary.Summary, summary.Seconds = c.Summary(), time.Since(started).Seconds()
 	if code := kv.CodeOf(err); err != nil && (code == kv.InvalidArgument || code == kv.PermissionDenied) {
@@ -192,12 +201,16 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 	return summary.print(&env.Printer)
 }
 
-func checkDifferentClusters(ctx context.Context, a, b *client.Client) error {
-	x, err := a.Status(ctx, a.Endpoints()[0])
+func checkDifferentClusters(ctx context.Context, source, target *client.Client, key []byte) error {
+	// Status uses only the current endpoint, but a read moves on to one that responds. The source was already read.
+	if _, err := target.Range(ctx, kv.Range{Key: key, CountOnly: true}); err != nil {
+		return err
+	}
+	x, err := source.Status(ctx, "")
 	if err != nil {
 		return err
 	}
-	y, err := b.Status(ctx, b.Endpoints()[0])
+	y, err := target.Status(ctx, "")
 	if err != nil {
 		return err
 	}

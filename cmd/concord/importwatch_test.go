@@ -1,0 +1,64 @@
+package main
+
+import (
+	"context"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/concord-kv/concord/internal/cli"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// If the source or the target is created again, the target no longer has a copy of the source. A restart changes nothing.
+func TestImportWatchReportsReplacedCluster(t *testing.T) {
+	t.Parallel()
+	for _, replaced := range []string{"source", "target"} {
+		t.Run(replaced, func(t *testing.T) {
+			source, target := &eventWorld{t: t, dir: t.TempDir()}, &eventWorld{t: t, dir: t.TempDir()}
+			open := func(w *eventWorld, dir string) {
+				w.open(dir)
+				w.listen(w.node)
+			}
+			open(source, "data")
+			open(target, "data")
+			l, err := net.Listen("tcp", "127.0.0.1:0")
+			source.must(nil, err)
+			source.must(nil, l.Close())
+			stopped := l.Addr().String() + "," // the first endpoint of each list is a stopped member
+			args := []string{"import", "etcd", "--watch", "--endpoint", stopped + source.addrs[0], "--endpoints", stopped + target.addrs[0], "--timeout", "1m"}
+
+			ctx, cancel := context.WithCancel(t.Context())
+			var out sharedBuffer
+			var ended atomic.Bool
+			code := make(chan int, 1)
+			go func() {
+				code <- cli.Run(ctx, args, cmdutil.Streams{In: strings.NewReader(""), Out: &out, Err: &out})
+				ended.Store(true)
+			}()
+			copyKey := func(key string) {
+				source.must(kv.Put(ctx, source.node, key, ""))
+				target.until("the copy of "+key, func() bool {
+					keys := target.keys()
+					return ended.Load() || len(keys) > 0 && string(keys[len(keys)-1].Key) == key
+				})
+			}
+			w := map[string]*eventWorld{"source": source, "target": target}[replaced]
+			copyKey("a")
+			copyKey("b")
+			open(w, "data")
+			copyKey("c")
+			if ended.Load() {
+				t.Errorf("the command has ended before the replacement: %s", out.String())
+			}
+			open(w, "new")
+			w.until("the end of the command", ended.Load)
+			cancel()
+			if got := <-code; got != cmdutil.ExitError || !strings.Contains(out.String(), "restored or created again") {
+				t.Errorf("got the exit code %d and %s, want an error that names the cause", got, out.String())
+			}
+		})
+	}
+}

@@ -1,0 +1,42 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// whileTargetRemains runs work, and stops it with an error if the target is restored or created again. The new cluster
+// would accept all further changes, although it lacks the keys that were copied before. The caller must be
+// permitted to read key.
+func whileTargetRemains(ctx context.Context, target kv.Watcher, key []byte, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	lost := make(chan error, 1)
+	go func() {
+		defer cancel()
+		lost <- watchTarget(ctx, target, key)
+	}()
+	err := work(ctx)
+	cancel()
+	return cmp.Or(<-lost, err)
+}
+
+// watchTarget returns nil when ctx ends.
+func watchTarget(ctx context.Context, target kv.Watcher, key []byte) error {
+	for pause := (retry.Backoff{}); ctx.Err() == nil; pause.Wait(ctx) {
+		for _, err := range target.Watch(ctx, kv.WatchRequest{Key: key}) {
+			switch {
+			case err == nil, ctx.Err() != nil, retry.Temporary(err):
+			case errors.Is(err, follow.ErrReplaced), !errors.Is(err, kv.ErrCompacted):
+				return fmt.Errorf("watch the target: %w", err)
+			}
+		}
+	}
+	return nil
+}
