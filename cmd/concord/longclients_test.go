@@ -172,7 +172,8 @@ var (
 	shortFunctions = strings.Fields(`coord.Barrier.Hold coord.Barrier.Release coord.Counter. coord.FromContext coord.Election.Proclaim
 		coord.Election.Resign coord.Election.Leader coord.Queue.Add coord.Queue.Len coord.Queue.Jobs coord.Queue.Retry coord.Job. coord.Lease.Close coord.List coord.Break
 		coord.Queue.IsEmpty coord.LockInfo.Break coord.Lock.Release config.Update service.Lookup service.List service.Disable service.Enable service.Put
-		service.DryRun service.Deregister service.Registration.`)
+		service.DryRun service.Deregister service.Registration. history.Blame history.Diff history.Pages history.PlanUndo history.Plan.
+		history.Reader.`)
 )
 
 func (l *longClient) isStream() bool { return strings.HasPrefix(l.name, "GET ") }
@@ -282,7 +283,11 @@ func TestLongClientsAreComplete(t *testing.T) {
 			t.Errorf("add the command %q to shortCommands, or to longClients and to longRunning in package cmdutil", name)
 		}
 	}
-	for _, name := range slices.Concat(contextFunctions(t, "coord"), contextFunctions(t, "config"), contextFunctions(t, "service")) {
+	var functions []string
+	for _, pkg := range []string{"coord", "config", "service", "history"} {
+		functions = append(functions, contextFunctions(t, pkg)...)
+	}
+	for _, name := range functions {
 		if !slices.Contains(long, name) && !isShort(name, shortFunctions) {
 			t.Errorf("add %s to shortFunctions or to longClients", name)
 		}
