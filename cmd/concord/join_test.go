@@ -148,7 +148,7 @@ func TestSetupKeepsOtherClusters(t *testing.T) {
 	c.clients, c.peers = loopback.For(t), loopback.For(t)
 	c.start(c.joinArgs(token)).await("c joined")
 	s.until(c.peers, "cluster", "members", "--profile", c.home)
-	c.root(0, "has left", "cluster", "leave", "c")
+	a.root(0, "has left", "cluster", "leave", "c")
 	c.process.Kill()
 	s.run(4, "has joined the cluster prod", "", c.initArgs()...)
 	if first, second := s.read(a.home, "concord.yaml"), s.read(c.home, "concord.yaml"); !strings.Contains(first, "# mine\nelection-timeout: 1500ms\n") ||

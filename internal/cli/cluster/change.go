@@ -114,7 +114,7 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord cluster leave n3 --endpoints 10.0.0.3:2379",
 		Args:    cobra.MaximumNArgs(1),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		if p, _ := env.Profile(); p != nil && !env.HasEndpointsFlag() && len(p.Endpoints) > 1 {
+		if p, _ := env.Profile(); p != nil && !env.HasEndpointsFlag() && (len(p.Endpoints) > 1 || len(args) > 0) {
 			return leaveWithProfile(ctx, env, strings.Join(args, ""))
 		}
 		if strings.Contains(env.Endpoints, ",") {
@@ -127,7 +127,7 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// leaveWithProfile sends the request to the member with a name or ID, because a profile contains all members.
+// leaveWithProfile sends the request to the member with a name or ID, because a profile describes the whole cluster.
 func leaveWithProfile(ctx context.Context, env *cmdutil.Env, member string) error {
 	if member == "" {
 		return cmdutil.Usage(errors.New("missing argument MEMBER: the profile contains several members"),
