@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -71,4 +73,9 @@ func TestJoinWithSeveralNetworks(t *testing.T) {
 	if strings.Contains(members, "172.17.") || strings.Contains(members, "192.168.71.") || strings.Contains(members, "192.168.72.") {
 		t.Errorf("a machine advertises an address that the others cannot reach:\n%s", members)
 	}
+
+	// The first machine has no seeds, so the others must find it.
+	n1.process.Kill()
+	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
+	n1.start([]string{"init", "--start", "n1"}).await("Started n1")
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -284,10 +285,21 @@ func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 			s.LastSeen = now
 			r.processes[id] = s
 		case s.GossipAddr != "" && now.Sub(s.LastSeen) < expireAfter:
-			addrs = append(addrs, s.GossipAddr)
+			addrs = append(addrs, gossipAddrs(&s)...)
 		}
 	}
 	return addrs
+}
+
+// gossipAddrs returns the gossip address of a process. A process in several networks announces only one, so the
+// result also has the gossip port in the network in which the process has responded to a seed query.
+func gossipAddrs(p *Process) []string {
+	announced, _ := netip.ParseAddrPort(p.GossipAddr) // the announcement is valid
+	from, err := netip.ParseAddrPort(p.From)
+	if err != nil || p.Source != SourceSeeds || from.Addr() == announced.Addr() || !slices.Contains(p.PeerAddrs, p.From) {
+		return []string{p.GossipAddr}
+	}
+	return []string{p.GossipAddr, netip.AddrPortFrom(from.Addr(), announced.Port()).String()}
 }
 
 func (r *registry) listProcesses() []Process {
