@@ -119,7 +119,7 @@ func (n *Node) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchB
 	return n.member.Watch(ctx, w)
 }
 
-// Compact deletes the history before a revision. See [kv.KV].
+// Compact deletes the old revisions before a revision. See [kv.KV].
 func (n *Node) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) {
 	return n.member.Compact(ctx, rev)
 }

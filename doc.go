@@ -1,5 +1,5 @@
 // Package concord embeds a member of a Concord cluster into a Go program. The
-// member is a strongly consistent, durable key-value store with history.
+// member is a strongly consistent, durable key-value store with old revisions.
 //
 //	db, err := concord.Open(ctx, "data")
 //	if err != nil {

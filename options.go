@@ -53,7 +53,7 @@ func Limits(l kv.Limits) Option { return func(c *config) { c.Limits = l } }
 //
 // At seven eighths of the limit, all members of the cluster reject writes that increase the
 // data, with [kv.ErrNoMemory]. Reads, deletes, lease renewals and compaction continue, and
-// less history is retained. Writes are accepted again when the memory use is below this
+// fewer old revisions are retained. Writes are accepted again when the memory use is below this
 // threshold by a sixteenth of the limit.
 //
 // The last eighth is reserved for memory that the garbage collector has not freed yet. If
@@ -71,9 +71,9 @@ func Timing(heartbeat, election time.Duration) Option {
 	return func(c *config) { c.Heartbeat, c.ElectionTimeout = heartbeat, election }
 }
 
-// AutoCompaction sets how this member compacts the history while it is the leader. It overrides the
-// history settings of the cluster ([Settings]). Use the same value on all members. With this
-// option, the size of the history is not limited, and compaction also deletes revisions that a slow
+// AutoCompaction sets how this member compacts old revisions while it is the leader. It overrides the
+// retention settings of the cluster ([Settings]). Use the same value on all members. With this
+// option, the size of old revisions is not limited, and compaction also deletes revisions that a slow
 // watch still needs.
 func AutoCompaction(how Compaction) Option {
 	return func(c *config) { c.Compaction = (*member.Compaction)(&how) }

@@ -25,10 +25,10 @@ type Settings struct {
 	DeadAfter time.Duration
 }
 
-// Compaction defines how much history this member retains while it is the leader, as
-// the auto-compaction options of etcd do. The zero value retains all history.
+// Compaction defines how many old revisions this member retains while it is the leader, as
+// the auto-compaction options of etcd do. The zero value retains all revisions.
 type Compaction struct {
-	// Age is how long history is retained. Compaction may run up to a tenth of Age later.
+	// Age is how long old revisions are retained. Compaction may run up to a tenth of Age later.
 	Age time.Duration
 	// Revisions is the number of latest revisions that are retained, if Age is 0.
 	// Compaction runs every five minutes.

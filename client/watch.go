@@ -173,7 +173,7 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	}
 }
 
-// checkCluster returns an error if a new stream does not continue the history of the earlier streams. The cluster ID
+// checkCluster returns an error if a new stream does not continue the revisions of the earlier streams. The cluster ID
 // is not sufficient: a restore can retain it, and etcd derives it from the configuration.
 func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	switch id := h.GetClusterId(); {

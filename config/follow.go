@@ -22,7 +22,7 @@ type View struct {
 // empty prefix selects all keys. The next iteration modifies the view, so copy data that the program
 // needs later.
 //
-// If the history that Follow needs has been compacted, it reads the keys again, and yields the
+// If a revision that Follow needs has been compacted, it reads the keys again, and yields the
 // difference as one change. It does the same if the cluster was restored or created again; the
 // revision of the view can then decrease.
 //

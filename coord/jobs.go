@@ -374,7 +374,7 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 func (j *Job) checkEnded(ctx context.Context) error {
 	s, claim := j.queue.store, &j.lock.place
 	var released kv.Revision
-	ctx, cancel := context.WithTimeoutCause(ctx, cleanupTimeout, ErrLost) // a replaced cluster has no such history
+	ctx, cancel := context.WithTimeoutCause(ctx, cleanupTimeout, ErrLost) // a replaced cluster has no such revision
 	defer cancel()
 	err := waitBatch(ctx, s, kv.WatchRequest{Key: claim.key, Start: claim.created + 1, NoPut: true}, func(b *kv.WatchBatch) bool {
 		if len(b.Events) > 0 {
@@ -394,7 +394,7 @@ func (j *Job) checkEnded(ctx context.Context) error {
 			return err
 		}
 	}
-	// The history is compacted. No other worker has received the job if the lease still exists.
+	// The revision is compacted. No other worker has received the job if the lease still exists.
 	_, err = s.TimeToLive(ctx, j.lock.lease.id, false)
 	return err
 }

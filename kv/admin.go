@@ -70,7 +70,7 @@ type AutopilotStatus struct {
 type ReadSettings interface {
 	ReadRules(ctx context.Context) (ReadRules, error)
 	// ChangeReadRules applies the non-nil fields of c. For an invalid value, it returns an error
-	// with the code [InvalidArgument]. If the members set the history retention with a startup
+	// with the code [InvalidArgument]. If the members set this retention with a startup
 	// option, an attempt to change it returns an error with the code [FailedPrecondition].
 	ChangeReadRules(ctx context.Context, c ReadChange) error
 }
@@ -81,9 +81,9 @@ type ReadRules struct {
 	// them as [Strong].
 	LeaderReads bool
 	// History is how long old revisions remain available to reads and watches. 0
-	// retains almost no history, and [MaxTTL] retains all of it.
+	// retains almost none, and [MaxTTL] retains all. It does not affect the journal.
 	History time.Duration
-	// HistoryBytes limits the size of the history. The effective limit is the greater of
+	// HistoryBytes limits the size of the old revisions. The effective limit is the greater of
 	// HistoryBytes and the total size of the current keys.
 	HistoryBytes int64
 }

@@ -62,7 +62,7 @@ type Status struct {
 	Hash uint64
 	// Keys is the number of existing keys, and LiveBytes the size of these keys and
 	// their values. HistoryBytes is the size of older versions and deletions.
-	// MemoryBytes is the memory that the keys and the history use, including overhead.
+	// MemoryBytes is the memory that the keys and old revisions use, including overhead.
 	Keys, LiveBytes, HistoryBytes, MemoryBytes int64
 	// Version is the program version of the member, x.y.z.
 	Version string

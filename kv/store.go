@@ -30,7 +30,7 @@ type KV interface {
 	// Txn evaluates the comparisons of t and executes one of its branches. If an
 	// operation fails, no change is made. Otherwise all changes have the same revision.
 	Txn(ctx context.Context, t Txn) (TxnResult, error)
-	// Compact deletes the history before rev. Reads at earlier revisions then return [ErrCompacted];
+	// Compact deletes the revisions before rev. Reads at earlier revisions then return [ErrCompacted];
 	// rev itself stays readable. Compact returns [ErrCompacted] if rev has already been compacted, and
 	// [ErrFutureRevision] if it is higher than the current revision.
 	Compact(ctx context.Context, rev Revision) (Header, error)

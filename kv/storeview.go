@@ -2,7 +2,7 @@ package kv
 
 import "iter"
 
-// StoreView is an immutable view of a store with its history. Creating it takes constant time and
+// StoreView is an immutable view of a store with its old revisions. Creating it takes constant time and
 // does not block the store. Call Close once; the view must not be used afterwards.
 type StoreView struct {
 	Header

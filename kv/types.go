@@ -7,7 +7,7 @@ import (
 )
 
 type (
-	// Revision is a position in the history of the key space. A new store has revision 1. Each
+	// Revision is a position in the sequence of all changes. A new store has revision 1. Each
 	// transaction that changes a key increments it by one. In a request, 0 means the latest revision.
 	Revision int64
 

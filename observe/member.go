@@ -114,7 +114,7 @@ type Status struct {
 	Commit, Applied      uint64
 	Revision, Compacted  int64
 	Keys                 int64
-	// Bytes is the size of the data with its history. Resident is the memory of the process
+	// Bytes is the size of the data with its old revisions. Resident is the memory of the process
 	// that is in RAM.
 	Bytes, Resident int64
 	// DiskFree is the free space of the file system of the data directory, or -1 if it is unknown.

@@ -77,8 +77,8 @@ func (e Expiry) Name() string { return expiryName }
 
 const compactionName = "compaction.applied"
 
-// Compaction is the event that history was deleted, either because a client requested it or because
-// the history was too old. The member frees the memory later, in the background.
+// Compaction is the event that old revisions were deleted, either because a client requested it or because
+// they were too old. The member frees the memory later, in the background.
 type Compaction struct {
 	// Revision is the oldest readable revision.
 	Revision int64

@@ -76,7 +76,7 @@ func (r *Registration) restore(ctx context.Context, in *registered) (err error) 
 }
 
 // wasDeregistered reports whether a client has deleted the key of an instance while it belonged to this registration. It
-// returns false if the history is compacted.
+// returns false if the revision is compacted.
 func (r *Registration) wasDeregistered(ctx context.Context, in *registered) (bool, error) {
 	for b, err := range r.store.Watch(ctx, kv.WatchRequest{Key: in.ref().InstanceKey(), Start: in.present + 1}) {
 		switch {
