@@ -15,7 +15,7 @@ FORMATIONS ?= 20
 LOCKS_TIME ?= 2m
 HOURS ?= 8
 OPERATIONS ?= 60000
-BENCH ?= -stores concord,hashicorp,etcd -members 1 -writers 1024 -rounds 3
+BENCH ?= -stores concord,hashicorp,etcd -members 1 -writers 1024 -rounds 3 -duration 2s
 KEYS  ?= 1000000
 
 help: ## list the targets
@@ -186,6 +186,15 @@ bench-writer: ## compare one writer on one member with fdatasync of the same dis
 bench-restart: build ## measure the restart time and the memory of a member with KEYS (1000000) keys after kill -9
 	go -C test/bench run ./restart -binary "$(CURDIR)/bin/concord" -keys $(KEYS)
 
+.PHONY: bench bench-client
+bench: bench-client bench-peers bench-history bench-embedded bench-restart bench-handover ## measure the figures of docs/BENCHMARKS.md
+
+bench-client: build ## compare Concord's Go client on Concord with etcd's client on etcd, with 1,000 goroutines
+	for members in 1 3; do for store in concord-own-nohistory concord-own; do \
+		go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -stores $$store,etcd -members $$members -conns $$members \
+			-ops put,get -clients 1000 -keys 10000 -rounds 5 -duration 1s || exit 1; \
+	done; done
+
 PEERS ?= main
 .PHONY: bench-peers
 bench-peers: build ## compare the main operations with etcd in one table (PEERS=all: all operations; downloads etcd)
@@ -203,12 +212,16 @@ bench-auth: build ## measure the cost of authentication in Concord and in etcd, 
 	go -C test/bench run ./network -stores etcd-auth,etcd -clients 100 -conns 10 -rounds 20 -duration 2s $(NETWORK)
 
 .PHONY: bench-history
-bench-history: build ## measure the cost of history for small and large puts and for embedded stores, and queries of a full journal
+bench-history: build ## measure the cost of history for small and large puts and for embedded stores
 	for members in 1 3; do go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -stores concord,concord-nohistory \
-		-ops put -members $$members -clients 100 -conns 10 -rounds 20 -duration 2s || exit 1; done
-	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -stores concord,concord-nohistory -ops put -clients 10 -value 1048576 -keys 100
-	go -C test/bench run ./embedded -stores concord-history,concord
+		-ops put -members $$members -clients 100 -conns 10 -keys 10000 -rounds 10 -turns 2 -duration 1s || exit 1; done
+	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -stores concord,concord-nohistory -ops put -clients 10 -value 1048576 -keys 100 -duration 1s
+	go -C test/bench run ./embedded -stores concord-history,concord -duration 2s
+
+.PHONY: bench-journal
+bench-journal: ## measure queries of a full journal, and an undo of 10,000 keys
 	go test ./internal/journal -run '^$$' -bench . -benchtime 10x -v
+	go test ./history -run '^$$' -bench Undo10000 -benchtime 3x
 
 bench-telemetry: NETWORK = -ops put,get
 bench-telemetry: build ## measure the cost of telemetry in 20 pairs of runs with and without it; takes 20 minutes on an idle machine
