@@ -87,12 +87,14 @@ const (
 // beginUpload reserves memory for large values. If the history of old revisions leaves too little
 // free memory, beginUpload first compacts the history.
 func (n *Node) beginUpload(ctx context.Context, size int64) error {
+	// A running compaction can free the history just after BeginUpload has counted it as used, so read its size first.
+	retain := n.memory.MinHistory()
+	reclaimable := max(0, n.machine.Status().HistoryBytes-retain) + n.machine.StateStats().Pinned
 	err := n.memory.BeginUpload(ctx, size)
 	if !errors.Is(err, kv.ErrNoMemory) || n.cfg.Compaction != nil {
 		return err
 	}
-	retain := n.memory.MinHistory()
-	if !n.memory.Fits(size, n.machine.Status().HistoryBytes-retain) {
+	if !n.memory.Fits(size, reclaimable) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, compactTimeout)
