@@ -114,7 +114,8 @@ func TestLoadToken(t *testing.T) {
 		if err != nil {
 			t.Fatalf("after %d tokens: %v", replaced, err)
 		}
-		if replaced++; replaced == 20 {
+		replaced++
+		if replaced == 20 {
 			break
 		}
 		old := id

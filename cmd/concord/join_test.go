@@ -71,7 +71,13 @@ func TestJoinedCluster(t *testing.T) {
 		m.root(5, "never forms a cluster", "cluster", "status", "--endpoints", m.clients)
 	}
 
-	// With the old keys, the waiting members join the restored cluster.
+	checkRestore(t, s, n1, second)
+	checkRestoredCopy(s)
+	checkNoSecrets(t, s, n2, code, token, second)
+}
+
+// checkRestore restores n1 with its old keys, so that the waiting members join the restored cluster.
+func checkRestore(t *testing.T, s *site, n1 *siteMachine, oldToken string) {
 	n1.process.Kill()
 	n1.start(n1.initArgs("--restore", "monday.backup")).await("Started n1")
 	s.until("3 of 3 voters", "cluster", "status", "--profile", n1.home)
@@ -83,13 +89,10 @@ func TestJoinedCluster(t *testing.T) {
 	if tokens := s.run(0, "join-", "", "token", "ls"); strings.Contains(tokens, "lost") {
 		t.Errorf("the restored cluster has received a request of the old profile:\n%s", tokens)
 	}
-	s.machine("n5").failToJoin(4, "another cluster ID.*cluster invite", second)
+	s.machine("n5").failToJoin(4, "another cluster ID.*cluster invite", oldToken)
 	n1.process.Kill()
 	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
 	s.run(4, "already restored.*without --restore", "", n1.initArgs("--restore", "monday.backup")...)
-
-	checkRestoredCopy(s)
-	checkNoSecrets(t, s, n2, code, token, second)
 }
 
 // checkRestoredCopy checks that a copy has new keys, so that a profile of the original rejects it.
