@@ -178,7 +178,11 @@ func (t *test) checkData(ctx context.Context) error {
 }
 
 // checkHistory checks that the member records changes again, and that each revision is recorded or in a gap.
+// It compacts first, because the journal leaves space for the next snapshot, which contains the old values.
 func (t *test) checkHistory(ctx context.Context) error {
+	if err := t.compact(ctx); err != nil {
+		return err
+	}
 	return cluster.Retry(ctx, recovery, func(ctx context.Context) error {
 		put, err := kv.Put(ctx, t.client, "small", "value")
 		if err != nil {
