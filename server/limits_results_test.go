@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -146,5 +147,32 @@ func TestEventsWaitForMemory(t *testing.T) {
 		results.Release(all)
 		must(t, <-received)
 		poll.Until(t, name+" releases its memory", func() bool { return results.Used() == 0 })
+	}
+}
+
+// TestListsReserveMemory checks that the routes which decode many keys count the decoded keys, and only those.
+func TestListsReserveMemory(t *testing.T) {
+	store := kvtest.NewModel(kv.Limits{})
+	s, _ := serveWithResults(t, store, leaderCluster{}, 1<<20)
+	lease, err := store.Grant(t.Context(), kv.Grant{TTL: time.Hour})
+	must(t, err)
+	for i := range 1200 {
+		for _, key := range []string{"locks/%d/" + lease.ID.String(), "other/%d", kv.ReservedPrefix + "services/web/%d"} {
+			_, err := store.Txn(t.Context(), kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: fmt.Appendf(nil, key, i), Lease: lease.ID}}})
+			must(t, err)
+		}
+	}
+	for path, fits := range map[string]bool{
+		"/v1/locks?prefix=locks/": false, "/v1/locks/locks": false, "/v1/services": false, "/v1/services/web": false,
+		"/v1/locks?prefix=other/": true, "/v1/locks?prefix=locks/11": true,
+	} {
+		r, _ := http.NewRequestWithContext(t.Context(), "GET", fmt.Sprint("http://", s.Addrs()[0], path), nil)
+		r.Close = true
+		resp, err := http.DefaultClient.Do(r)
+		must(t, err)
+		must(t, resp.Body.Close())
+		if want := map[bool]int{true: http.StatusOK, false: http.StatusTooManyRequests}[fits]; resp.StatusCode != want {
+			t.Errorf("GET %s: status %d, want %d", path, resp.StatusCode, want)
+		}
 	}
 }

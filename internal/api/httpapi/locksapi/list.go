@@ -1,9 +1,13 @@
 package locksapi
 
 import (
+	"bytes"
+	"strconv"
+
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
 )
 
 func list(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
@@ -23,7 +27,7 @@ func get(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
 }
 
 func clients(r *httpapi.Request, prefix string, selected func(name string) bool) (wire.Locks, error) {
-	all, err := coord.List(r.Context(), r.Store, prefix)
+	all, err := coord.List(r.Context(), httpapi.Collecting(r.Store, clientText), prefix)
 	out := wire.Locks{Locks: []wire.LockClient{}}
 	for _, l := range all {
 		if selected(l.Name) {
@@ -31,4 +35,13 @@ func clients(r *httpapi.Request, prefix string, selected func(name string) bool)
 		}
 	}
 	return out, err
+}
+
+// clientText returns the size of k if k is the key of a client of a lock, whose name ends with its lease ID.
+func clientText(k *kv.KeyValue) int {
+	id, err := strconv.ParseUint(string(k.Key[bytes.LastIndexByte(k.Key, '/')+1:]), 16, 64)
+	if err != nil || k.Lease == 0 || kv.LeaseID(id) != k.Lease {
+		return 0
+	}
+	return len(k.Key) + len(k.Value)
 }

@@ -99,34 +99,14 @@ func (q *query) selected(s service.Service) service.Service {
 	return s
 }
 
-// reservingStore is a store that reserves memory after each read. The reservation covers the
-// service instances that were read, and the HTTP response.
-type reservingStore struct {
-	httpapi.Store
-	bytes int64
-}
-
-// The estimated memory of a service instance is bytesPerKey bytes, plus copiesOfText times the size
-// of its key and value.
-const bytesPerKey, copiesOfText = 1 << 10, 4
-
-func (s *reservingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
-	res, err := s.Store.Range(ctx, r)
-	if err != nil {
-		return res, err
-	}
-	for _, k := range res.KVs {
-		s.bytes += bytesPerKey + copiesOfText*int64(len(k.Key)+min(len(k.Value), service.MaxValue))
-	}
-	return res, s.Reserve(s.bytes)
-}
+func instanceText(k *kv.KeyValue) int { return len(k.Key) + min(len(k.Value), service.MaxValue) }
 
 func list(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	q, err := parseQuery(&r.Params)
 	if err != nil {
 		return err
 	}
-	all, err := service.List(r.Context(), &reservingStore{Store: r.Store}, q.level)
+	all, err := service.List(r.Context(), httpapi.Collecting(r.Store, instanceText), q.level)
 	if err != nil {
 		return err
 	}
@@ -154,7 +134,7 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpapi.CallTimeout)
 	defer cancel()
-	s, err := service.Lookup(ctx, &reservingStore{Store: r.Store}, name, q.level)
+	s, err := service.Lookup(ctx, httpapi.Collecting(r.Store, instanceText), name, q.level)
 	if err != nil {
 		return err
 	}
