@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"io"
+	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"strings"
@@ -77,6 +78,26 @@ func TestConsoleFiles(t *testing.T) {
 	b.expect("GET /ui/", "Accept-Encoding: gzip;q=0", "", 200, "<title>Concord</title>")
 	b.expect("GET /ui/missing.js", "", "", 404, "")
 	b.expect("POST /ui/", "", "", 405, "")
+}
+
+func TestConsoleWhileStarting(t *testing.T) {
+	for _, enabled := range []bool{false, true} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = l.Close() })
+		t.Cleanup(server.NewStarting(server.Config{Listeners: []net.Listener{l}, HTTP: server.HTTPConfig{Console: enabled}}).Stop)
+		b := newBrowser(t, l.Addr().String())
+		b.expect("GET /", "Accept: */*", "", 503, "the member is starting")
+		b.expect("GET /v1/cluster/status", "", "", 503, "the member does not serve requests yet") // the console recognizes this text
+		if !enabled {
+			b.expect("GET /ui/", "Accept: text/html", "", 503, "the member is starting")
+			continue
+		}
+		b.expect("GET /", "Accept: text/html", "", 302, "")
+		b.expect("GET /ui/", "", "", 200, "<title>Concord</title>")
+	}
 }
 
 const withCookie = "Concord-Cookie: true"

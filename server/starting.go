@@ -8,16 +8,17 @@ import (
 )
 
 // Starting is a temporary server. It responds to clients while a program opens its member, which
-// can take long if the member waits for other members. The page /livez succeeds. All other requests
-// fail, and the error says why the member is not ready. HTTP pages return status 503, and gRPC
-// calls return the code Unavailable.
+// can take long if the member waits for other members. The page /livez succeeds, and the web console
+// loads if it is enabled. All other requests fail, and the error says why the member is not ready.
+// HTTP pages return status 503, and gRPC calls return the code Unavailable.
 type Starting struct{ server *pages.Starting }
 
 // NewStarting serves the listeners in cfg.Listeners. Call its method Stop before you pass cfg to New.
 func NewStarting(cfg Config) *Starting {
 	cfg = cfg.withDefaults()
 	return &Starting{pages.NewStarting(pages.StartingConfig{
-		Listeners: cfg.Listeners, TLS: cfg.TLS, Handshake: cfg.Handshake, Origins: cfg.HTTP.Origins, Logger: cfg.Logger,
+		Listeners: cfg.Listeners, TLS: cfg.TLS, Handshake: cfg.Handshake, Origins: cfg.HTTP.Origins, Console: cfg.HTTP.Console,
+		Logger: cfg.Logger,
 	})}
 }
 

@@ -42,19 +42,40 @@ export class Cluster {
   members = [];
   /** The token for the requests of the test itself. */
   token = '';
+  /** The peer addresses of all members, as NAME=ADDRESS. */
+  #peers = [];
+  #clientPorts = [];
 
-  static async start(size = 1, flags = []) {
+  /** Starts the first members of a cluster, and does not wait for them. */
+  static async launch(size, running, flags = []) {
     const cluster = new Cluster();
     const ports = await freePorts(2 * size);
-    const peers = ports.slice(size).map((port, i) => `n${i + 1}=127.0.0.1:${port}`).join(',');
-    cluster.members = ports.slice(0, size).map((port, i) => {
-      const [name, address] = [`n${i + 1}`, `127.0.0.1:${port}`];
-      const args = [
-        'serve', '--name', name, '--data-dir', join(cluster.directory, name), '--client-addr', address, '--dns-addr', 'off',
-        '--log-level', 'error', ...size > 1 ? ['--peers', peers] : [], ...flags,
-      ];
-      return cluster.#startMember({ name, address, url: `http://${address}` }, args);
-    });
+    cluster.#peers = ports.slice(size).map((port, i) => `n${i + 1}=127.0.0.1:${port}`);
+    cluster.#clientPorts = ports.slice(0, size);
+    for (let i = 0; i < running; i++) cluster.startNext(flags);
+    return cluster;
+  }
+
+  /** Starts the first member that has not run yet. */
+  startNext(flags = []) {
+    const [name, address] = [`n${this.members.length + 1}`, `127.0.0.1:${this.#clientPorts[this.members.length]}`];
+    const args = [
+      'serve', '--name', name, '--data-dir', join(this.directory, name), '--client-addr', address, '--dns-addr', 'off',
+      '--log-level', 'error', ...this.#peers.length > 1 ? ['--peers', this.#peers.join(',')] : [], ...flags,
+    ];
+    this.members.push(this.#startMember({ name, address, url: `http://${address}` }, args));
+  }
+
+  /** Starts a further member. It remains a learner if the cluster has three voters. */
+  async addLearner() {
+    const [client, peer] = await freePorts(2);
+    this.#clientPorts.push(client);
+    this.#peers.push(`n${this.#peers.length + 1}=127.0.0.1:${peer}`);
+    this.startNext(['--rejoin']);
+  }
+
+  static async start(size = 1, flags = []) {
+    const cluster = await Cluster.launch(size, size, flags);
     try {
       for (const member of cluster.members) await eventually(() => cluster.api('GET', 'keys?limit=1', undefined, member));
     } catch (error) {

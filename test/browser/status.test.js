@@ -1,9 +1,10 @@
 // Times, states and names that could mislead the user. 'make console' runs this file.
 
 import assert from 'node:assert/strict';
+import { join } from 'node:path';
 import { test } from 'node:test';
-import { click, confirm, logInWithToken, openPage, row, see, startCluster, visit } from './browser.js';
-import { eventually } from './cluster.js';
+import { click, confirm, dialog, logInWithToken, openPage, row, see, startCluster, visit } from './browser.js';
+import { Cluster, eventually } from './cluster.js';
 
 const hour = 3600_000;
 
@@ -19,6 +20,36 @@ test('the status is polled at the usual rate after a login', async (t) => {
   await cluster.members[0].kill();
   await page.clock.runFor(2500);
   await see(page, 'The page shows old data');
+});
+
+test('a member that waits for the others shows the reason, and then the overview', async (t) => {
+  const cluster = await Cluster.launch(2, 1);
+  t.after(() => cluster.stop());
+  await eventually(() => fetch(`${cluster.url}/livez`));
+  const page = await openPage(t, cluster.url);
+  assert.equal(page.url(), `${cluster.url}/ui/`);
+  await see(page, 'This member is not ready');
+  await see(page, 'n2');
+  await see(page, 'Start the members');
+  if (process.env.SCREENSHOTS) await page.screenshot({ path: join(process.env.SCREENSHOTS, 'light-starting.png') });
+  cluster.startNext();
+  await see(page, '2 of 2 voters');
+});
+
+test('a button promotes a learner', async (t) => {
+  const cluster = await startCluster(t, 3);
+  await cluster.addLearner();
+  const page = await openPage(t, cluster.url);
+  const n4 = page.getByRole('row').filter({ hasText: 'n4' });
+  await see(n4, 'learner');
+  await click(page, 'Promote: n4');
+  await eventually(async () => { // the cluster refuses until the learner has caught up
+    await click(dialog(page), 'Promote');
+    await page.getByRole('dialog').waitFor({ state: 'detached', timeout: 3000 });
+  });
+  await see(page, '4 of 4 voters');
+  await n4.getByRole('button', { name: 'Make leader: n4' }).waitFor();
+  assert.equal((await cluster.api('GET', 'cluster/status')).health.voters, 4);
 });
 
 test('ages and past times follow the clock of the member', async (t) => {

@@ -32,17 +32,24 @@ func AddIndex(routes *router.Router, withConsole bool) {
 		routes.Public("/{$}", getOrHead(serveIndex))
 		return
 	}
-	routes.Public(console.Path, console.Handler())
-	routes.Public(strings.TrimSuffix(console.Path, "/"), console.Redirect)
-	routes.Public("/{$}", getOrHead(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Add("Vary", "Accept")
-		if httpapi.Accepts(r.Header, "text/html") {
-			console.Redirect(w, r)
-			return
-		}
+	addConsole(routes.Public, getOrHead(func(w http.ResponseWriter, r *http.Request) {
 		serveIndex(w, r)
 		fmt.Fprintln(w, console.Path+"             web console")
 	}))
+}
+
+// addConsole adds the files of the console and the page /. There, index serves all clients but browsers.
+func addConsole(add func(pattern string, h http.HandlerFunc), index http.HandlerFunc) {
+	add(console.Path, console.Handler())
+	add(strings.TrimSuffix(console.Path, "/"), console.Redirect)
+	add("/{$}", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Add("Vary", "Accept")
+		if httpapi.Accepts(r.Header, "text/html") {
+			getOrHead(console.Redirect)(w, r)
+			return
+		}
+		index(w, r)
+	})
 }
 
 // AddHealth adds the pages for the version and the health in etcd's format.

@@ -33,10 +33,11 @@ type StartingConfig struct {
 	TLS       *tls.Config
 	Handshake time.Duration
 	Origins   []string
+	Console   bool
 	Logger    *slog.Logger
 }
 
-// Starting responds to clients until the member is open. Only /livez and /version succeed.
+// Starting responds to clients until the member is open. Only /livez, /version and the files of the console succeed.
 type Starting struct {
 	reason    atomic.Pointer[string]
 	http      *http.Server
@@ -61,7 +62,7 @@ func NewStarting(cfg StartingConfig) *Starting {
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC without TLS
 	s.http = &http.Server{
-		Handler: s.pages(cfg.Origins), Protocols: protocols, MaxHeaderBytes: conn.HeaderBytes,
+		Handler: s.pages(cfg.Origins, cfg.Console), Protocols: protocols, MaxHeaderBytes: conn.HeaderBytes,
 		ReadHeaderTimeout: cfg.Handshake, ReadTimeout: cfg.Handshake, IdleTimeout: cfg.Handshake,
 		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
 	}
@@ -84,7 +85,7 @@ func (s *Starting) text() string {
 // unavailable returns the error for all gRPC calls while the member is starting.
 func (s *Starting) unavailable() error { return wire.StartingStatus(s.text()) }
 
-func (s *Starting) pages(origins []string) http.Handler {
+func (s *Starting) pages(origins []string, withConsole bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/version", getOnly(serveVersion))
 	mux.HandleFunc("/livez", getOnly(func(w http.ResponseWriter, r *http.Request) { serveChecks(w, r, nil) }))
@@ -94,7 +95,7 @@ func (s *Starting) pages(origins []string) http.Handler {
 	mux.HandleFunc("/readyz", ready)
 	mux.HandleFunc("/readyz/", ready)
 	mux.HandleFunc("/health", getOnly(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, s.text()) }))
-	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+	refuse := func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 			s.grpc.ServeHTTP(w, r)
 			return
@@ -105,7 +106,11 @@ func (s *Starting) pages(origins []string) http.Handler {
 		}
 		httpapi.WriteStreamError(w, r, kv.WithNextStep(kv.Errorf(kv.Unavailable, "%s", s.text()),
 			"start the members that this member waits for, or try again later"))
-	})
+	}
+	mux.HandleFunc("/", refuse)
+	if withConsole {
+		addConsole(func(pattern string, h http.HandlerFunc) { mux.Handle(pattern, h) }, refuse)
+	}
 	return mux
 }
 

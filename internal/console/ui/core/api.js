@@ -34,6 +34,9 @@ export const statusOf = (error) => (error instanceof ApiError ? error.status : -
 /** @param {unknown} error */
 export const isTemporary = (error) => [0, 429, 502, 503, 504].includes(statusOf(error));
 
+/** Reports whether the member is not open yet, for example because it waits for other members. @param {unknown} error */
+export const isStarting = (error) => error instanceof ApiError && error.message.startsWith('the member does not serve requests yet');
+
 /** Returns the address of a route. It is relative to the page, so that it keeps the path of a reverse proxy. */
 export const urlOf = (/** @type {string} */ path, /** @type {Params} */ params = {}) =>
   new URL(`../v1/${path}${queryOf(params)}`, location.href).href;

@@ -1,7 +1,7 @@
 // The frame around all views.
 
 import { html, useEffect, useErrorBoundary, useRef, useState } from '../lib/preact.js';
-import { loginNeeded } from '../core/api.js';
+import { isStarting, loginNeeded } from '../core/api.js';
 import { route } from '../core/route.js';
 import { outage, self } from '../core/session.js';
 import { useStore } from '../core/store.js';
@@ -29,10 +29,21 @@ function CurrentView({ name }) {
   return loaded.View ? html`<${loaded.View} params=${params} />` : html`<${Loading} />`;
 }
 
+/** @param {{error: unknown}} props */
+const StartingPage = ({ error }) => html`
+  <main class="centered">
+    <div class="card login stack">
+      <h1 class="brand"><img src="icon.svg" alt="" width="28" height="28" />This member is not ready</h1>
+      <${Problem} error=${error} />
+      <p class="muted small">The console opens as soon as the member serves requests.</p>
+    </div>
+  </main>`;
+
 export function App() {
   const [caller, expired, error] = [useStore(self), useStore(loginNeeded), useStore(outage)];
   const { view } = useStore(route);
   const main = useRef(/** @type {HTMLElement | null} */ (null));
+  if (!caller && isStarting(error)) return html`<${StartingPage} error=${error} />`;
   // Without a quorum, a member cannot tell whether an unknown token is invalid. An access token can then replace it.
   if (!caller) return Boolean(expired || error) && html`<${LoginPage} error=${error} />`;
   return html`
