@@ -209,6 +209,8 @@ test('binary keys and values, and files in UTF-16, keep their bytes', async (t) 
     page.locator('[type=file]').setInputFiles({ name: 'k', mimeType: 'text/plain', buffer: Buffer.from(text, 'utf16le') });
   await choose('\ufeff{"key":"a","value":"1"}\r\n{"key":"n","value":9007199254740993}\r\n');
   await see(page, 'Line 2: the value is not in quotes');
+  await choose('\ufeff{"key":"\\"key\\":","value":"1", "\\u0076alue" : "2"}');
+  await see(page, 'Line 1: the field "value" occurs twice');
   await choose('\ufeff{"key":"größe","value":"€"}\r\n\r\n{"key_base64":"/w==","value_base64":"gA=="}\r\n');
   await see(page, '2 new keys');
   await confirm(page, 'Import keys');

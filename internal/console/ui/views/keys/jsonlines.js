@@ -30,6 +30,12 @@ function parseLine(text) {
       throw new Error(`invalid field "${name}"`);
     }
   }
+  const names = new Set(); // JSON.parse keeps only the last of two fields with the same name
+  for (const [, quoted, colon] of text.replace(/\\["\\]/g, '_').matchAll(/("[^"]*")\s*(:?)/g)) {
+    const name = colon && JSON.parse(quoted);
+    if (names.has(name)) throw new Error(`the field "${name}" occurs twice`);
+    if (name) names.add(name);
+  }
   for (const name of ['key', 'value']) {
     if (name in line === `${name}_base64` in line) throw new Error(`the line needs either "${name}" or "${name}_base64"`);
   }
