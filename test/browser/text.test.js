@@ -8,7 +8,9 @@ const seed = Number(process.env.SEED ?? 1);
 
 /** Returns the inputs for which a property does not hold, and quoted arguments with their bytes. */
 async function inPage(state) {
-  const paths = ['editor/merge', 'editor/syntax', 'editor/values', 'core/bytes', 'core/commands', 'views/keys/jsonlines'];
+  const paths = [
+    'editor/lineends', 'editor/merge', 'editor/syntax', 'editor/values', 'core/bytes', 'core/commands', 'views/keys/jsonlines',
+  ];
   const m = Object.assign({}, ...await Promise.all(paths.map((path) => import(new URL(`${path}.js`, location.href).href))));
   const random = (n) => (state = (state * 48271) % 2147483647) % n;
   const pieces = ['a', ' ', '\n', '\r\n', '\r', '"', "'", '\\', '{', ']', ',', ':', '$', '!', '`', '~', '=', '*', 'ü', '\ufeff', '😀'];
@@ -21,10 +23,10 @@ async function inPage(state) {
     expect('merge without their changes', [base, mine], m.merge(base, mine, base).text, mine);
     expect('merge without my changes', [base, mine], m.merge(base, base, mine).text, mine);
     const around = (first, last) => `${first}\nfirst unchanged line\nsecond unchanged line\n${last}`;
-    expect('merge of other lines', [base, mine], m.merge(around(1, 2), around(base, 2), around(1, mine)).text, around(base, mine));
+    const own = m.plain(`x${base}`); // the user's lines get the line end of their place
+    expect('merge of other lines', [own, mine], m.merge(around(1, 2), around(own, 2), around(1, mine)).text, around(own, mine));
 
-    const shown = m.editable(m.toBytes(base));
-    expect('line ends', base, shown.crlf ? shown.text.replaceAll('\n', '\r\n') : shown.text, base);
+    expect('line ends', base, m.storedLike(m.editable(m.toBytes(base)).text, base), base);
     const json = { [base]: [mine, {}, [], -1.5] };
     expect('indentation', json, m.indentJSON(JSON.stringify(json)), JSON.stringify(json, null, 2));
 

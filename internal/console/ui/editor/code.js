@@ -4,16 +4,19 @@ import * as cm from '../lib/codemirror.js';
 import { html, useLayoutEffect, useRef } from '../lib/preact.js';
 import { oneColumn } from '../core/screen.js';
 import { useStore } from '../core/store.js';
-import { collapseUnchanged, common, diffConfig, editing, language, mountIn, readOnly } from './extensions.js';
+import { collapseUnchanged, common, editing, language, mountIn, readOnly } from './extensions.js';
+import { diffConfig, docOf, keepLayout, layoutOf, setLayout } from './lineends.js';
+import { plain } from './values.js';
 
 /** @typedef {import('./syntax.js').SyntaxProblem} SyntaxProblem */
 /**
  * @typedef {object} CodeProps
- * @property {string} text
+ * @property {string} text As stored, like theirs and the argument of onText.
+ * @property {string} [lineEnd] For new lines in a text with one line.
  * @property {Format} format
  * @property {string} label
  * @property {(text: string) => void} [onText]
- * @property {SyntaxProblem} [problem]
+ * @property {SyntaxProblem} [problem] With a position in the text as shown.
  * @property {string} [theirs]
  */
 
@@ -34,20 +37,21 @@ function takeArrow() {
 
 /** Shows the lines of the other version above the own ones. @param {string} theirs */
 const inlineMerge = (theirs) => cm.unifiedMergeView({
-  original: cm.Text.of(theirs.split('\n')), diffConfig, collapseUnchanged,
+  original: docOf(plain(theirs)), diffConfig, collapseUnchanged,
   mergeControls: (type, action) => (type === 'reject' ? takeButton('cm-take', 'Take their lines', action) : document.createElement('span')),
 });
 
 /** @param {HTMLElement | null} host @param {CodeProps} props @param {(text: string) => void} onText */
-function create(host, { text, format, label, onText: editable, theirs }, onText) {
-  const config = { doc: text, extensions: [common(label), languageSlot.of(language(format)), editable ? editing(onText) : readOnly] };
+function create(host, { text, lineEnd, format, label, onText: editable, theirs }, onText) {
+  const mode = editable ? [editing, keepLayout(layoutOf(text, lineEnd), theirs, onText)] : readOnly;
+  const config = { doc: plain(text), extensions: [common(label), languageSlot.of(language(format)), mode] };
   if (theirs === undefined || oneColumn.value) {
     if (theirs !== undefined) config.extensions.push(inlineMerge(theirs));
     const view = new cm.EditorView({ ...config, ...mountIn(host) });
     return { view, destroy: () => view.destroy() };
   }
   const merge = new cm.MergeView({
-    a: { doc: theirs, extensions: [common('Current value'), language(format), readOnly] }, b: config,
+    a: { doc: plain(theirs), extensions: [common('Current value'), language(format), readOnly] }, b: config,
     revertControls: 'a-to-b', renderRevertControl: takeArrow, diffConfig, collapseUnchanged, ...mountIn(host),
   });
   return { view: merge.b, destroy: () => merge.destroy() };
@@ -55,7 +59,7 @@ function create(host, { text, format, label, onText: editable, theirs }, onText)
 
 /** Shows text. With onText, the user can change it. With theirs, it also shows this other version. @param {CodeProps} props */
 export function Code(props) {
-  const { text, format, onText, problem, theirs } = props;
+  const { text, lineEnd, format, onText, problem, theirs } = props;
   const host = useRef(/** @type {HTMLElement | null} */ (null));
   const editor = useRef(/** @type {cm.EditorView | null} */ (null));
   const latest = useRef(props);
@@ -73,9 +77,10 @@ export function Code(props) {
   }, [Boolean(onText), theirs, inline]);
   useLayoutEffect(() => {
     if (text === known.current) return;
-    const changes = cm.diff(known.current, text, diffConfig).map((c) => ({ from: c.fromA, to: c.toA, insert: text.slice(c.fromB, c.toB) }));
+    const [before, after] = [editor.current?.state.doc.toString() ?? '', plain(text)];
+    const changes = cm.diff(before, after, diffConfig).map((c) => ({ from: c.fromA, to: c.toA, insert: after.slice(c.fromB, c.toB) }));
     known.current = text;
-    editor.current?.dispatch({ changes }); // a small change keeps the cursor and the scroll position
+    editor.current?.dispatch({ changes, effects: setLayout.of(layoutOf(text, lineEnd)) }); // keeps the cursor and the scroll position
   }, [text]);
   useLayoutEffect(() => {
     const view = editor.current;
@@ -96,7 +101,7 @@ export function Diff({ before, after, format }) {
   const host = useRef(/** @type {HTMLElement | null} */ (null));
   const whole = before === '' ? 'added' : after === '' ? 'removed' : ''; // an empty text would count as one changed line
   useLayoutEffect(() => {
-    const original = cm.Text.of(before.split('\n'));
+    const original = docOf(before);
     const merge = whole ? [] : cm.unifiedMergeView({ original, mergeControls: false, diffConfig, collapseUnchanged });
     const extensions = [common('Difference'), language(format), readOnly, merge];
     const view = new cm.EditorView({ doc: after || before, extensions, ...mountIn(host.current) });

@@ -41,22 +41,18 @@ export const language = (format) => languages[format];
 /** The extensions of all editors and viewers. @param {string} label */
 export const common = (label) => [
   theme, cm.syntaxHighlighting(colors), cm.lineNumbers(), cm.highlightSpecialChars(), cm.EditorView.lineWrapping,
-  cm.EditorState.lineSeparator.of('\n'), // by default, CodeMirror also turns \r\n and \r into \n
+  cm.EditorState.lineSeparator.of('\n'), // a difference shows each CR
   cm.EditorView.contentAttributes.of({ 'aria-label': label, tabindex: '0' }),
   cm.search({ top: true }), cm.keymap.of(cm.searchKeymap),
 ];
 
 export const readOnly = [cm.EditorState.readOnly.of(true), cm.EditorView.editable.of(false)];
 
-/** The extensions for changing text. The tab key is not bound, so that it moves the focus. @param {(text: string) => void} onText */
-export const editing = (onText) => [
+/** The extensions for changing text. The tab key is not bound, so that it moves the focus. */
+export const editing = [
   cm.history(), cm.bracketMatching(), cm.keymap.of([...cm.defaultKeymap.filter(({ key }) => key !== 'Mod-Enter'), ...cm.historyKeymap]),
-  cm.EditorView.clipboardInputFilter.of((text) => text.replaceAll('\r\n', '\n')),
-  cm.EditorView.updateListener.of((update) => update.docChanged && onText(update.state.doc.toString())),
 ];
 
-/** Limits the time to compare two large texts; the result is then less precise. */
-export const diffConfig = { scanLimit: 5000, timeout: 500 };
 export const collapseUnchanged = { margin: 3, minSize: 4 };
 
 /** The arrows of the merge view are outside of both editors, where a theme has no effect. */

@@ -1,17 +1,26 @@
-import { Chunk, Text } from '../lib/codemirror.js';
-import { diffConfig } from './extensions.js';
+import { Chunk } from '../lib/codemirror.js';
+import { diffConfig, docOf, storedLike } from './lineends.js';
+import { plain } from './values.js';
 
 /** Returns the runs of lines that differ, with their positions in base. Both texts end with a line break. */
 function editsOf(/** @type {string} */ base, /** @type {string} */ changed) {
-  return Chunk.build(Text.of(base.split('\n')), Text.of(changed.split('\n')), diffConfig)
+  return Chunk.build(docOf(base), docOf(changed), diffConfig)
     .map((chunk) => ({ from: chunk.fromA, to: chunk.toA, insert: changed.slice(chunk.fromB, chunk.toB) }));
 }
 
 /**
- * Combines two changed versions of a text. If both have changed the same lines, the result contains those of mine.
+ * Combines two changed versions of a stored text. If both have changed the same lines, the result contains those of mine.
+ * It has the line ends and the byte order mark of theirs.
  * @param {string} base @param {string} mine @param {string} theirs
  */
 export function merge(base, mine, theirs) {
+  if (theirs === base) return { text: mine, conflicts: 0 };
+  const { text, conflicts } = mergeLines(plain(base), plain(mine), plain(theirs));
+  return { text: storedLike(text, theirs), conflicts };
+}
+
+/** @param {string} base @param {string} mine @param {string} theirs */
+function mergeLines(base, mine, theirs) {
   const end = '\n\0\n'; // an unchanged last line, so that no edit reaches the end of the text
   const own = editsOf(base + end, mine + end);
   let conflicts = 0;

@@ -8,16 +8,16 @@ export const maxShownBytes = 2 << 20;
 /** Reports whether the name suggests a secret, whose value remains hidden until a click. @param {Bytes} key */
 export const looksSecret = (key) => /passw(or)?d|secret|token|credential|private[-_.]?key|api[-_.]?key/i.test(key);
 
-/**
- * Returns the text of a value for the editor, or undefined for binary data. If all lines end with
- * CRLF, the text has LF instead, and crlf is true.
- * @param {Bytes | undefined} value
- */
+/** Returns a stored text as the editor shows it: with LF, and without a byte order mark. @param {string} stored */
+export const plain = (stored) => stored.replace(/^\ufeff/, '').replace(/\r\n?/g, '\n');
+
+/** Returns the kinds of line ends in a text. @param {string} stored */
+export const lineEndsOf = (stored) => [...new Set(stored.match(/\r\n?|\n/g))];
+
+/** Returns the text of a value in both forms, or undefined for binary data. @param {Bytes | undefined} value */
 export function editable(value) {
-  const text = value === undefined || value.includes('\0') ? undefined : toText(value);
-  if (text === undefined) return undefined;
-  const crlf = text.includes('\r\n') && !/(?<!\r)\n/.test(text);
-  return { text: crlf ? text.replaceAll('\r\n', '\n') : text, crlf };
+  const stored = value === undefined || value.includes('\0') ? undefined : toText(value);
+  return stored === undefined ? undefined : { stored, text: plain(stored) };
 }
 
 /** Returns the first 4 KiB in the format of hexdump -C. @param {Bytes} value */

@@ -9,7 +9,7 @@ import { go } from '../../core/route.js';
 import { useStore } from '../../core/store.js';
 import { Code, Diff } from '../../editor/lazy.js';
 import { check, formatOf } from '../../editor/syntax.js';
-import { editable } from '../../editor/values.js';
+import { editable, lineEndsOf, plain } from '../../editor/values.js';
 import { Confirm, Field, useDialog } from '../../parts/dialog.js';
 import { Notice, Problem, State, toast } from '../../parts/notices.js';
 import { useHistoryEnabled } from '../history/data.js';
@@ -19,7 +19,7 @@ import { describe, formatNames, putCommands, useProblem, Validity } from './edit
 import { keysLink } from './links.js';
 
 /** @param {Entry | null | undefined} entry */
-const textOf = (entry) => editable(entry?.value)?.text ?? '';
+const textOf = (entry) => editable(entry?.value)?.stored ?? '';
 
 /** Bases the draft on the current value, and takes over the changes of the other client. @param {Bytes} name */
 async function mergeDraft(name) {
@@ -35,10 +35,12 @@ function Review({ name, draft, format, onSaved, onClose }) {
   const { base, text } = draft;
   const message = useStore(drafts).get(name)?.message ?? '';
   const setMessage = (/** @type {string} */ value) => setDraft(name, { ...drafts.value.get(name) ?? draft, message: value });
-  const problem = useQuery(() => check(format, text), []).data;
+  const shown = plain(text);
+  const [before, after] = lineEndsOf(textOf(base)).length > 1 ? [textOf(base), text] : [plain(textOf(base)), shown];
+  const problem = useQuery(() => check(format, shown), []).data;
   const recorded = useHistoryEnabled();
   async function run() {
-    const value = toBytes(editable(base?.value)?.crlf ? text.replaceAll('\n', '\r\n') : text);
+    const value = toBytes(text);
     let revision;
     try {
       revision = await write(name, toArray(value), base, { message });
@@ -56,9 +58,9 @@ function Review({ name, draft, format, onSaved, onClose }) {
   return html`
     <${Confirm} title="Save ${show(name)}" verb=${problem ? 'Save anyway' : 'Save'} danger=${Boolean(problem)} wide
       equivalent=${putCommands(name, base)} ...${{ run, onClose }}>
-      ${problem && html`<${Notice} tone="warn">The text is not valid ${formatNames[format]}. ${describe(problem, text)}<//>`}
-      ${text === '' && html`<${Notice} tone="warn">The new value is empty.<//>`}
-      <${Diff} before=${textOf(base)} after=${text} format=${format} />
+      ${problem && html`<${Notice} tone="warn">The text is not valid ${formatNames[format]}. ${describe(problem, shown)}<//>`}
+      ${shown === '' && html`<${Notice} tone="warn">The new value is empty.<//>`}
+      <${Diff} ...${{ before, after, format }} />
       ${recorded && html`
         <${Field} label="Message" hint="optional, for the history" maxlength="250" value=${message} onValue=${setMessage} />`}
     <//>`;
@@ -105,8 +107,10 @@ export function Editor({ name, entry, onSaved }) {
   const base = draft ? draft.base : entry ?? null;
   const original = useMemo(() => textOf(base), [base?.value]);
   const text = draft?.text ?? original;
-  const [format, setFormat] = useState(() => formatOf(name, original || text));
-  const problem = useProblem(format, text);
+  const shown = useMemo(() => plain(text), [text]);
+  const lineEnd = useMemo(() => lineEndsOf(original)[0], [original]);
+  const [format, setFormat] = useState(() => formatOf(name, plain(original) || shown));
+  const problem = useProblem(format, shown);
   const [dialog, open] = useDialog();
   const merged = draft?.conflicts !== undefined;
   /** @param {string} changed */
@@ -125,10 +129,10 @@ export function Editor({ name, entry, onSaved }) {
   return html`
     <div class="editor" onKeyDown=${onKeyDown}>
       ${draft && html`<${Conflict} ...${{ name, draft, entry }} />`}
-      <${Code} key="code" label="Edit the value" ...${{ text, format, problem, onText }}
+      <${Code} key="code" label="Edit the value" ...${{ text, lineEnd, format, problem, onText }}
         theirs=${merged && editable(base?.value) ? original : undefined} />
       <div class="code-bar">
-        <${Validity} ...${{ format, problem, text }} onFormat=${setFormat} />
+        <${Validity} ...${{ format, problem, text: shown }} onFormat=${setFormat} />
         ${draft
           ? html`<button onClick=${() => open(Discard, { name })}>Discard</button>`
           : html`<a class="button" href=${keysLink({ key: name })}>Done</a>`}

@@ -6,12 +6,19 @@ import { show, toText } from '../../core/bytes.js';
 import { size } from '../../core/format.js';
 import { Code } from '../../editor/lazy.js';
 import { formatOf, indentJSON } from '../../editor/syntax.js';
-import { editable, hexDump, looksSecret, maxShownBytes } from '../../editor/values.js';
+import { editable, hexDump, lineEndsOf, looksSecret, maxShownBytes } from '../../editor/values.js';
 import { CopyButton } from '../../parts/copy.js';
 import { Confirm } from '../../parts/dialog.js';
 import { Empty, toast } from '../../parts/notices.js';
 import { write } from './data.js';
 import { formatNames, putCommands } from './editparts.js';
+
+/** Names the characters that the editor hides. @param {string} stored */
+function hiddenIn(stored) {
+  const [first = '\n', second] = lineEndsOf(stored);
+  const ends = second ? ', mixed line ends' : { '\r\n': ', CRLF', '\r': ', CR' }[first] ?? '';
+  return stored[0] === '\ufeff' ? `${ends}, byte order mark` : ends;
+}
 
 /** @param {{name: Bytes, entry: Entry}} props */
 export function Value({ name, entry: { value, size: bytes } }) {
@@ -34,11 +41,11 @@ export function Value({ name, entry: { value, size: bytes } }) {
   }
   const { content, format, indented } = shown;
   return html`
-    <${Code} label="Value" format=${format} text=${content ? (!asStored && indented) || content.text : hexDump(value)} />
+    <${Code} label="Value" format=${format} text=${content ? (!asStored && indented) || content.stored : hexDump(value)} />
     <div class="code-bar">
       <span class="grow muted">
         ${content ? formatNames[format] : `Binary data${bytes > 4096 ? ', first 4 KiB' : ''}`}
-        ${content?.crlf && ', CRLF'}${bytes === 0 && ', empty'}
+        ${content && hiddenIn(content.stored)}${bytes === 0 && ', empty'}
       </span>
       ${indented && html`
         <label class="check"><input type="checkbox" checked=${!asStored} onChange=${() => setAsStored(!asStored)} />Indent</label>`}
