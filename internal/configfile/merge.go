@@ -21,25 +21,41 @@ type Layer struct {
 type layerEntry struct {
 	Entry
 	layer int
+	// latest is the last entry that gives this one a new value, or nil.
+	latest *layerEntry
+	// replacedBy is the first map, list or value of a later layer that takes the place of this entry, or nil.
+	replacedBy *layerEntry
+}
+
+// replaceBy updates e.replacedBy with the candidates of later layers.
+func (e *layerEntry) replaceBy(candidates ...layerEntries) {
+	for _, entries := range candidates {
+		if later := entries.after(e); later != nil && (e.replacedBy == nil || later.layer < e.replacedBy.layer) {
+			e.replacedBy = later
+		}
+	}
 }
 
 // layerEntries is sorted by layer.
 type layerEntries []*layerEntry
 
-// after returns the last entry if its layer follows that of e, and otherwise nil.
+// before returns the number of entries in the layers before this one.
+func (l layerEntries) before(layer int) int {
+	n, _ := slices.BinarySearchFunc(l, layer, func(e *layerEntry, layer int) int { return e.layer - layer })
+	return n
+}
+
+// after returns the first entry whose layer follows that of e, or nil.
 func (l layerEntries) after(e *layerEntry) *layerEntry {
-	if len(l) > 0 && l[len(l)-1].layer > e.layer {
-		return l[len(l)-1]
+	if i := l.before(e.layer + 1); i < len(l) {
+		return l[i]
 	}
 	return nil
 }
 
 // beside returns the number of entries in the layer of e.
 func (l layerEntries) beside(e *layerEntry) int {
-	compare := func(other *layerEntry, layer int) int { return other.layer - layer }
-	from, _ := slices.BinarySearchFunc(l, e.layer, compare)
-	to, _ := slices.BinarySearchFunc(l, e.layer+1, compare)
-	return to - from
+	return l.before(e.layer+1) - l.before(e.layer)
 }
 
 // level is a name in all layers. The keys a.b and a/b have the same level.
@@ -49,8 +65,9 @@ type level struct {
 	named, values layerEntries
 	// maps and lists contain an entry of each layer that has NAME/…, and NAME[0].
 	maps, lists layerEntries
-	// merged contains the entries of the result.
+	// merged contains the entries of the result of the layers up to layer.
 	merged layerEntries
+	layer  int
 }
 
 type merger struct {
@@ -58,7 +75,6 @@ type merger struct {
 	separators string
 	root       level
 	notes      []string
-	replaced   [][2]*layerEntry // the later and the earlier entry
 }
 
 // Merge returns the entries of all layers, and notes about the entries that a key with another name has replaced. For
@@ -79,16 +95,17 @@ func Merge(layers ...Layer) (merged []Entry, notes []string, _ error) {
 	var all, result layerEntries
 	for i, layer := range layers {
 		for _, e := range layer.Entries {
-			all = append(all, &layerEntry{e, i})
+			all = append(all, &layerEntry{Entry: e, layer: i})
 			m.add(all[len(all)-1])
 		}
 	}
-	byKey, latest := map[string]*layerEntry{}, map[*layerEntry]*layerEntry{}
+	byKey := map[string]*layerEntry{}
 	for _, e := range all {
-		l := m.remaining(e)
+		l := m.locate(e)
 		if l == nil {
 			continue
 		}
+		l.forgetReplaced(e.layer, byKey)
 		earlier := byKey[e.Key]
 		if earlier == nil && len(l.merged) > 0 && l.merged[0].layer < e.layer {
 			if earlier = l.merged[0]; len(l.merged) > 1 || l.named.beside(e) > 1 {
@@ -100,20 +117,34 @@ func Merge(layers ...Layer) (merged []Entry, notes []string, _ error) {
 		if earlier == nil {
 			byKey[e.Key], l.merged, result = e, append(l.merged, e), append(result, e)
 		} else {
-			latest[earlier] = e
-		}
-	}
-	for _, pair := range m.replaced {
-		if byKey[pair[1].Key] == nil {
-			m.note(pair[0], "replaces", pair[1])
+			earlier.latest = e
 		}
 	}
 	for _, e := range result {
-		last := cmp.Or(latest[e], e).Entry
+		last := cmp.Or(e.latest, e).Entry
 		last.Key = e.Key
-		merged = append(merged, last)
+		if e.replacedBy == nil {
+			merged = append(merged, last)
+		} else if current := byKey[e.Key]; !last.Null && (current == nil || current.replacedBy != nil) {
+			m.note(e.replacedBy, "replaces", e)
+		}
 	}
 	return merged, m.notes, nil
+}
+
+// forgetReplaced removes the entries that the layers up to this one have replaced, so that their name can start anew.
+func (l *level) forgetReplaced(layer int, byKey map[string]*layerEntry) {
+	if l.layer == layer {
+		return
+	}
+	l.layer = layer
+	l.merged = slices.DeleteFunc(l.merged, func(e *layerEntry) bool {
+		replaced := e.replacedBy != nil && e.replacedBy.layer <= layer
+		if replaced {
+			delete(byKey, e.Key)
+		}
+		return replaced
+	})
 }
 
 // levels yields each level of a key with the rest of the key, which starts with its separator.
@@ -162,29 +193,24 @@ func (m *merger) inList(e *layerEntry, rest string) bool {
 	return !m.layers[e.layer].Directory && rest[0] == '[' && listIndex.MatchString(rest)
 }
 
-// remaining returns the level of e, or nil if e is not in the result because of a map, a list or a value in its place.
-func (m *merger) remaining(e *layerEntry) (l *level) {
+// locate sets e.replacedBy, and returns the level of e. It returns nil if e is null and a map remains in its place.
+func (m *merger) locate(e *layerEntry) (l *level) {
 	var rest string
 	for l, rest = range m.levels(e.Key) {
-		var later *layerEntry
 		switch {
 		case rest == "" && l.maps.beside(e) == 0 && l.lists.beside(e) == 0:
-			later = cmp.Or(l.maps.after(e), l.lists.after(e))
+			e.replaceBy(l.maps, l.lists)
 		case rest == "" || l.values.beside(e) > 0:
 		case rest[0] == '/':
-			later = l.values.after(e)
+			e.replaceBy(l.values)
 		case m.inList(e, rest):
-			later = cmp.Or(l.named.after(e), l.lists.after(e))
-		}
-		if later != nil {
-			if !e.Null {
-				m.replaced = append(m.replaced, [2]*layerEntry{later, e})
-			}
-			return nil
+			e.replaceBy(l.named, l.lists)
 		}
 	}
 	if e.Null && len(l.maps) > 0 && l.maps.beside(e) == 0 && l.values.after(l.maps[len(l.maps)-1]) == nil {
-		m.note(e, "has no value, and does not remove", l.maps[len(l.maps)-1])
+		if e.replacedBy == nil {
+			m.note(e, "has no value, and does not remove", l.maps[len(l.maps)-1])
+		}
 		return nil
 	}
 	return l
