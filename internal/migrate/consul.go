@@ -15,6 +15,7 @@ import (
 	"sort"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -131,6 +132,8 @@ func (c *Consul) decode(body io.Reader) error {
 		case strings.HasPrefix(e.Key, kv.ReservedPrefix):
 			c.Reserved = append(c.Reserved, e.Key)
 			continue
+		case strings.ContainsRune(e.Key, utf8.RuneError):
+			return fmt.Errorf("the key %+q contains U+FFFD, which Consul sends for bytes that are not UTF-8; rename it", e.Key)
 		case e.Session != "":
 			c.Locked = append(c.Locked, e.Key)
 		}
@@ -142,7 +145,7 @@ func (c *Consul) decode(body io.Reader) error {
 	slices.SortFunc(c.keys, func(a, b kv.KeyValue) int { return bytes.Compare(a.Key, b.Key) })
 	for i := 1; i < len(c.keys); i++ {
 		if bytes.Equal(c.keys[i-1].Key, c.keys[i].Key) {
-			return fmt.Errorf("it contains the key %q twice; Consul replaces bytes of a key that are not UTF-8", c.keys[i].Key)
+			return fmt.Errorf("it contains the key %q twice", c.keys[i].Key)
 		}
 	}
 	_, err := dec.Token() // a response without the closing bracket is incomplete

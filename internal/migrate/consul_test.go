@@ -1,6 +1,9 @@
 package migrate
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestConsulURL(t *testing.T) {
 	for _, c := range []struct {
@@ -15,5 +18,12 @@ func TestConsulURL(t *testing.T) {
 		if got, ok := ConsulURL(c.address, c.secure); !ok || got.String() != c.want {
 			t.Errorf("%s: got %v, want %s", c.address, got, c.want)
 		}
+	}
+}
+
+func TestConsulChangedKey(t *testing.T) {
+	err := new(Consul).decode(strings.NewReader(`[{"Key":"a"},{"Key":"lat\ufffdn"}]`))
+	if err == nil || !strings.Contains(err.Error(), "not UTF-8") {
+		t.Errorf("got %v, want an error about the bytes that Consul has replaced", err)
 	}
 }

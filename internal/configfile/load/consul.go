@@ -50,7 +50,11 @@ func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 	if err != nil {
 		return op, false, errors.New(strings.Replace(err.Error(), "value_base64", "the value", 1))
 	}
-	return op, *e.Flags != 0, errors.Join(checkFields(data), checkOp(&op))
+	err = errors.Join(checkFields(data), checkOp(&op))
+	if err == nil && bytes.ContainsRune(op.Key, utf8.RuneError) {
+		err = errors.New("the key contains U+FFFD, which Consul prints for bytes that are not UTF-8; give the key another name")
+	}
+	return op, *e.Flags != 0, err
 }
 
 // skipSpace returns the next byte that is not white space, without reading it.
