@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"text/template"
+
+	"github.com/concord-kv/concord/internal/configfile"
 )
 
 func collectionFunctions() template.FuncMap {
@@ -125,7 +127,7 @@ func (s scratch) setElement(set func(scratch, string, any) string, name, element
 		return "", fmt.Errorf("%q is not a map", name)
 	}
 	set(m, element, value)
-	return "", checkEncodable(reflect.ValueOf(value), 0, false) // the value can contain the map
+	return "", checkEncodable(reflect.ValueOf(value), 0, configfile.YAML) // the value can contain the map
 }
 
 // MapValues returns the elements of the map in a variable, sorted by their names.

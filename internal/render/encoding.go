@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math/big"
 	"reflect"
 	"regexp"
@@ -16,6 +17,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
@@ -68,6 +70,15 @@ func (d decimal) MarshalYAML() (any, error) {
 	return &yaml.Node{Kind: yaml.ScalarNode, Value: d.String()}, nil
 }
 
+// longNumber is a number in JSON that neither a float64 nor an int64 can represent.
+type longNumber string
+
+func (n longNumber) MarshalJSON() ([]byte, error) { return []byte(n), nil }
+
+func (n longNumber) MarshalYAML() (any, error) {
+	return &yaml.Node{Kind: yaml.ScalarNode, Value: string(n)}, nil
+}
+
 func parseJSON(text string) (value any, _ error) {
 	if text = textfile.Decode([]byte(text)); text == "" {
 		return map[string]any{}, nil
@@ -106,6 +117,7 @@ func convertNumbers(value any) any {
 		if n, err := value.Int64(); err == nil {
 			return n
 		}
+		return longNumber(value)
 	}
 	return value
 }
@@ -152,7 +164,7 @@ func toJSON(indent string, escapeHTML bool) func(any) (string, error) {
 		enc := json.NewEncoder(&b)
 		enc.SetIndent("", indent)
 		enc.SetEscapeHTML(escapeHTML)
-		err := checkEncodable(reflect.ValueOf(value), 0, true)
+		err := checkEncodable(reflect.ValueOf(value), 0, configfile.JSON)
 		if err == nil {
 			err = enc.Encode(value)
 		}
@@ -162,7 +174,7 @@ func toJSON(indent string, escapeHTML bool) func(any) (string, error) {
 
 // toYAML omits the last line end.
 func toYAML(value any) (string, error) {
-	if err := checkEncodable(reflect.ValueOf(value), 0, false); err != nil {
+	if err := checkEncodable(reflect.ValueOf(value), 0, configfile.YAML); err != nil {
 		return "", err
 	}
 	var b strings.Builder
@@ -174,7 +186,7 @@ func toYAML(value any) (string, error) {
 }
 
 func toTOML(value any) (string, error) {
-	if err := checkEncodable(reflect.ValueOf(value), 0, true); err != nil {
+	if err := checkEncodable(reflect.ValueOf(value), 0, configfile.TOML); err != nil {
 		return "", err
 	}
 	data, err := toml.Marshal(value)
@@ -185,23 +197,26 @@ const maxDepth = 10_000
 
 var errDeep = errors.New("the value contains itself, or has more than 10,000 levels")
 
-// checkEncodable returns an error if an encoder would never end, or would replace bytes that are not UTF-8.
-func checkEncodable(v reflect.Value, depth int, onlyText bool) (err error) {
+// checkEncodable returns an error if an encoder would never end, or would change a text or a number.
+func checkEncodable(v reflect.Value, depth int, format configfile.Format) (err error) {
 	if depth > maxDepth {
 		return errDeep
 	}
 	check := func(part reflect.Value) {
 		if err == nil {
-			err = checkEncodable(part, depth+1, onlyText)
+			err = checkEncodable(part, depth+1, format)
 		}
 	}
 	switch v.Kind() {
 	case reflect.String:
-		if onlyText && !utf8.ValidString(v.String()) {
+		if format == configfile.TOML && v.Type() == reflect.TypeFor[longNumber]() {
+			return fmt.Errorf("TOML cannot represent the number %.40s exactly; write it in quotes", v.String())
+		}
+		if format != configfile.YAML && !utf8.ValidString(v.String()) {
 			return errors.New("a name or value is not in UTF-8; use base64Encode or toYAML")
 		}
 	case reflect.Interface, reflect.Pointer:
-		return checkEncodable(v.Elem(), depth, onlyText)
+		return checkEncodable(v.Elem(), depth, format)
 	case reflect.Map, reflect.Slice:
 		for name, item := range v.Seq2() {
 			check(name)

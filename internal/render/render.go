@@ -27,7 +27,10 @@ const (
 	maxNesting       = 100 // of executeTemplate
 )
 
-var errLargeOutput = fmt.Errorf("the output has more than %d MiB", maxOutputBytes>>20)
+var (
+	errLargeOutput = fmt.Errorf("the output has more than %d MiB", maxOutputBytes>>20)
+	errNesting     = fmt.Errorf("more than %d nested calls", maxNesting)
+)
 
 // Template is a parsed template. It is not safe for concurrent use.
 type Template struct {
@@ -124,12 +127,15 @@ func (e *execution) executeTemplate(name string, data ...any) (string, error) {
 	case len(data) > 1:
 		return "", errors.New("the arguments are a name and at most one value")
 	case e.nesting == maxNesting:
-		return "", fmt.Errorf("more than %d nested calls", maxNesting)
+		return "", errNesting
 	}
 	e.nesting++
 	defer func() { e.nesting-- }()
 	out := output{ctx: e.ctx}
 	err := e.template.parsed.ExecuteTemplate(&out, name, append(data, nil)[0])
+	if errors.Is(err, errNesting) {
+		return "", errNesting // without the position of each call
+	}
 	return string(out.data), err
 }
 

@@ -92,6 +92,8 @@ func TestFunctions(t *testing.T) {
 		`5 | subtract 2`: "3", `7 | divide 2`: "3", `7 | divide 2.0`: "3.5", `7 | modulo 4`: "3", `minimum 2 1.5`: "1.5",
 		`loop "2"`: "[0 1]", `parseBool "true\n"`: "true", `parseInt ""`: "0", `parseJSON ""`: "map[]", `parseYAML ""`: "map[]",
 		`parseJSON "[1048576, 0.1, 9007199254740993, 18446744073709551617, 1e999]" | toJSON`: "[1048576,0.1,9007199254740993,18446744073709551617,1e999]",
+		`parseJSON "[12345678901234567890, 0.10000000000000001]" | toYAML`:                   "- 12345678901234567890\n- 0.10000000000000001",
+
 		`parseJSON "[1048576]" | toYAML`: "- 1048576", `printf "%.1f" (parseJSON "2")`: "2.0", `eq (parseJSON "2") 2.0`: "true",
 		`parseYAML "{on: 18446744073709551617, b: 'no'}" | toJSON`: `{"b":"no","on":"18446744073709551617"}`,
 		`tree "binary" | explode | toYAML`:                         "a: !!binary /w==", `tree "overrides" | explode | toTOML`: "[db]\nhost = 'db2'\npool = '9'",
@@ -115,6 +117,8 @@ func TestErrors(t *testing.T) {
 		`tree "binary" | explode | toJSON`: "not in UTF-8", `tree "binary" | toTOML`: "not in UTF-8", `parseJSON "\"\\ud800\""`: "incomplete character",
 		`parseJSON "1 2"`: "invalid character", `mustEnv "NO_SUCH_VARIABLE"`: "not set",
 		`divide 0 1`: "division by zero", `multiply 4 9223372036854775807`: "more than 64 bits", `add "1" 1`: "parseInt",
+		`parseJSON "{\"a\": 12345678901234567890}" | toTOML`: "TOML cannot represent the number 12345678901234567890",
+
 		`loop 1000001`: "1,000,000", `indent 1000000000 "a"`: "MiB",
 		`define "a"}}{{executeTemplate "a"}}{{end}}{{executeTemplate "a"`:                        "nested calls",
 		`scratch.MapSet "m" "a" 1}}{{scratch.MapSet "m" "m" (scratch.Get "m")`:                   "contains itself",
@@ -122,7 +126,7 @@ func TestErrors(t *testing.T) {
 		`range loop 1001}}{{keyExists (print .)}}{{end`:                                          "more than 1000",
 	} {
 		if got, err := renderText(t.Context(), s, "\n{{"+action+"}}"); got != "" || err == nil || !strings.Contains(err.Error(), want) ||
-			!strings.HasPrefix(err.Error(), "t:2:") {
+			!strings.HasPrefix(err.Error(), "t:2:") || len(err.Error()) > 500 {
 			t.Errorf("%s: got %.100q, %.200v; want the line and %q", action, got, err, want)
 		}
 	}
