@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 )
 
 // Directory is the content of a directory with one file per key.
@@ -107,7 +108,7 @@ func (r *directoryReader) readFile(name string, info fs.FileInfo) error {
 
 // WriteDirectory writes one file per entry to dir, which must be new or empty. Only the current
 // user can read the files, because values can be secrets. If a key cannot be used as a file name,
-// WriteDirectory writes no files and returns a [KeyError].
+// WriteDirectory writes no files and returns a [KeyError]. After a failed write, it deletes its files.
 func WriteDirectory(dir string, entries []Entry) error {
 	names, err := fileNames(keysOf(entries))
 	if err != nil {
@@ -121,6 +122,17 @@ func WriteDirectory(dir string, entries []Entry) error {
 	} else if slices.ContainsFunc(existing, func(f fs.DirEntry) bool { return !ignoredName(f.Name()) }) {
 		return fmt.Errorf("%s: %w", dir, ErrNotEmpty)
 	}
+	err = writeFiles(dir, names, entries)
+	if err != nil { // a part of the files would look like a complete configuration
+		for _, name := range names {
+			top, _, _ := strings.Cut(name, "/")
+			_ = os.RemoveAll(filepath.Join(dir, top)) // the first error is the cause
+		}
+	}
+	return err
+}
+
+func writeFiles(dir string, names []string, entries []Entry) error {
 	created := map[string]bool{}
 	for i, name := range names {
 		path := filepath.Join(dir, filepath.FromSlash(name))

@@ -25,8 +25,8 @@ import (
 
 const runHelp = `Run a program with its configuration from the cluster. The program receives each key that
 starts with the prefix as an environment variable. The name of the variable is the rest of
-the key in upper case, with _ instead of all characters except letters and digits: with the
-prefix app/, the key app/db/host is the variable DB_HOST. With --files, the command writes
+the key in upper case, with _ instead of all characters except ASCII letters and digits: with
+the prefix app/, the key app/db/host is the variable DB_HOST. With --files, the command writes
 each key to a file in a directory instead.
 
 Repeat --prefix to merge several prefixes. If they contain the same name, the later one wins.
@@ -178,7 +178,11 @@ func (r *runner) run(ctx context.Context) error {
 		if err == nil {
 			err = r.writeFiles()
 		}
-		if err != nil {
+		if err != nil && working != nil {
+			fmt.Fprintf(r.std.Err, "concord run: restart with the old configuration: %v\n", err)
+			r.entries, working = working, nil
+			continue
+		} else if err != nil {
 			return err
 		}
 		running, stop := context.WithCancelCause(context.WithoutCancel(ctx))

@@ -3,6 +3,7 @@ package config
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -25,6 +26,9 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 		r.emptyPrefixes = nil
 		for _, prefix := range r.prefixes {
 			keys, err := s.Prefix(ctx, prefix)
+			if err != nil && kv.CodeOf(err) == kv.PermissionDenied {
+				err = fmt.Errorf("read the prefix %s: %w", cmdutil.Printable([]byte(prefix)), err)
+			}
 			if err != nil {
 				return &readError{err}
 			}
