@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"math"
 	"runtime"
 	"slices"
 	"sync"
@@ -21,6 +22,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+const (
+	// proxyStreamBytes limits the data of a stream through a proxy. For a proxy, a stream is one request, and nginx
+	// ends a request after 1 MiB by default.
+	proxyStreamBytes = 1_000_000
+	// callOverheadBytes is an upper bound for the framing of a call and its cancellation.
+	callOverheadBytes = 128
+)
+
 // combinedStream sends the calls of many goroutines in few messages; see the method Combined in api/kvstream.proto.
 type combinedStream struct {
 	// Set by openCombined, then read only.
@@ -31,14 +40,16 @@ type combinedStream struct {
 	// wake tells sendAll that messages wait.
 	wake chan struct{}
 
-	// ended is true if the stream has ended. It changes only under mu.
-	ended atomic.Bool
+	// spent is true if the stream has ended or has no room for a call. It changes only under mu.
+	spent atomic.Bool
 
 	mu sync.Mutex
 	// calls contains each call until its result arrives, also a canceled call.
 	calls map[uint64]*combinedCall
 	// lastCall is the number of the newest call. The server may have received the calls up to lastSent.
 	lastCall, lastSent uint64
+	// room is the number of bytes that the stream may still carry.
+	room int64
 	// queue contains the unsent messages. spare is an empty buffer for the next one.
 	queue []queuedBatch
 	spare extension.Batch
@@ -77,6 +88,10 @@ func openCombined(c *connection) *combinedStream {
 	}
 	s := &combinedStream{
 		stream: stream, close: cancel, credentials: credentials, wake: make(chan struct{}, 1), calls: map[uint64]*combinedCall{},
+		room: math.MaxInt64,
+	}
+	if len(header.Get("date")) > 0 { // a proxy adds this header (RFC 9110, 6.6.1); a member does not send it
+		s.room = proxyStreamBytes
 	}
 	s.peer, _ = peer.FromContext(stream.Context())
 	c.running.Go(func() { s.sendAll(ctx) })
@@ -136,6 +151,10 @@ func (s *combinedStream) start(c *combinedCall, item extension.Item) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.retired || len(s.calls) >= extension.MaxCombinedCalls {
+		return 0
+	}
+	if s.room -= int64(len(item.Data) + callOverheadBytes); s.room < 0 {
+		s.spent.Store(true)
 		return 0
 	}
 	s.lastCall++
@@ -271,5 +290,5 @@ func (s *combinedStream) end(cause error) {
 		c.done <- struct{}{}
 	}
 	s.calls, s.queue, s.retired = nil, nil, true
-	s.ended.Store(true)
+	s.spent.Store(true)
 }

@@ -81,7 +81,7 @@ func (c *connection) mayCombine(ctx context.Context, request any) bool {
 // background.
 func (c *connection) currentStream() *combinedStream {
 	calls, s := c.calls.Add(1), c.stream.Load()
-	if s != nil && s.credentials == c.session.current() && !s.ended.Load() {
+	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
 	if s == nil && calls != 1 && calls != minCallsForStream {

@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -134,6 +138,31 @@ func TestLargeRequestsUseSingleCalls(t *testing.T) {
 	before := s.streamed.Load()
 	if _, err := c.Put(t.Context(), "a", strings.Repeat("x", 8<<10)); err != nil || s.streamed.Load() != before {
 		t.Errorf("%d large puts were combined, error %v; want none", s.streamed.Load()-before, err)
+	}
+}
+
+// By default, nginx ends a request whose body exceeds 1 MiB, and a stream is one request.
+func TestStreamsStayBelowTheBodyLimitOfAProxy(t *testing.T) {
+	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
+	addr, _ := serve(t, s, server.Config{})
+	protocols := new(http.Protocols)
+	protocols.SetUnencryptedHTTP2(true)
+	transport := &http.Transport{Protocols: protocols}
+	t.Cleanup(transport.CloseIdleConnections)
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})
+	forward.Transport = transport
+	proxy := httptest.NewUnstartedServer(http.MaxBytesHandler(forward, 1<<20))
+	proxy.Config.Protocols = protocols
+	proxy.Start()
+	t.Cleanup(proxy.Close)
+
+	c := open(t, client.Config{Endpoints: []string{proxy.Listener.Addr().String()}, Timeout: time.Minute, NoRequestIDs: true})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for value := strings.Repeat("x", 8000); s.streamed.Load() < 300; {
+		if _, err := c.Put(ctx, "a", value); err != nil {
+			t.Fatalf("put after %d combined puts: %v", s.streamed.Load(), err)
+		}
 	}
 }
 
