@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -114,4 +115,52 @@ func TestOperationsLeaveNothingBehind(t *testing.T) {
 			t.Errorf("%s without its keys returned %v, want %v", op.Name, err, errChanged)
 		}
 	}
+}
+
+// refusingStore rejects the first deletions and revocations.
+type refusingStore struct {
+	kv.Store
+	refusals atomic.Int64
+	err      error
+}
+
+func (s *refusingStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if s.refusals.Add(-1) >= 0 {
+		return kv.TxnResult{}, s.err
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func (s *refusingStore) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
+	if s.refusals.Add(-1) >= 0 {
+		return kv.Header{}, s.err
+	}
+	return s.Store.Revoke(ctx, id)
+}
+
+func TestRejectedCleanup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, store := t.Context(), &refusingStore{Store: kvtest.NewModel(kv.Limits{}), err: kv.ErrRateLimited}
+		d := &Data{Stores: []kv.Store{store}, Prefix: "b/"}
+		renew := func() error {
+			_, err := d.With(ctx, Operation{prepare: prepareLeases}, 4, func(Call) (*Result, error) {
+				store.refusals.Store(10)
+				return nil, errChanged
+			})
+			return err
+		}
+		err := renew()
+		if leases, _ := store.Leases(ctx); len(leases.IDs) != 0 || errors.Is(err, ErrLeasesRemain) {
+			t.Errorf("%d leases remain at the rate limit, error %v; want none", len(leases.IDs), err)
+		}
+		store.refusals.Store(10)
+		if err := d.Delete(ctx); err != nil {
+			t.Errorf("the deletion at the rate limit returned %v, want no error", err)
+		}
+		store.err = kv.ErrNoLeader
+		want := fmt.Sprintf("%v; the leases were not revoked, and expire after 24 hours: %v", errChanged, kv.ErrNoLeader)
+		if err := renew(); !errors.Is(err, ErrLeasesRemain) || err.Error() != want {
+			t.Errorf("error %q without a leader, want %q", err, want)
+		}
+	})
 }

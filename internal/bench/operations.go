@@ -2,12 +2,14 @@ package bench
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -57,22 +59,49 @@ func (d *Data) Key(n int) []byte { return fmt.Appendf(nil, "%s%08d", d.Prefix, n
 
 func (d *Data) store(client int) kv.Store { return d.Stores[client%len(d.Stores)] }
 
+// Errors of [Data.With] wrap these errors if a step other than the measurement has failed.
+var (
+	ErrPreparation  = errors.New("the preparation has failed")
+	ErrLeasesRemain = fmt.Errorf("the leases were not revoked, and expire after %.0f hours", leaseTTL.Hours())
+)
+
+// JoinErrors is like [errors.Join], but its message is one line.
+func JoinErrors(first, second error) error {
+	if first == nil || second == nil {
+		return cmp.Or(first, second)
+	}
+	return fmt.Errorf("%w; %w", first, second)
+}
+
 // With prepares an operation for a number of clients, and passes its call to run.
 func (d *Data) With(ctx context.Context, op Operation, clients int, run func(Call) (*Result, error)) (r *Result, err error) {
 	call, end, err := op.prepare(ctx, d, clients)
 	if end != nil {
-		defer func() { err = errors.Join(err, end()) }()
+		defer func() { err = JoinErrors(err, end()) }()
 	}
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", ErrPreparation, err)
 	}
 	return run(call)
 }
 
 // Delete deletes all keys below the prefix.
 func (d *Data) Delete(ctx context.Context) error {
-	_, err := kv.DeleteRange(ctx, d.Stores[0], kv.Op{Kind: kv.OpDelete, Key: []byte(d.Prefix), End: kv.Prefix([]byte(d.Prefix))})
-	return err
+	return awaitRateLimit(ctx, func() error {
+		_, err := kv.DeleteRange(ctx, d.Stores[0], kv.Op{Kind: kv.OpDelete, Key: []byte(d.Prefix), End: kv.Prefix([]byte(d.Prefix))})
+		return err
+	})
+}
+
+// awaitRateLimit repeats a call while the rate limit rejects it. A benchmark that has failed at this limit has
+// no requests left for its cleanup.
+func awaitRateLimit(ctx context.Context, call func() error) error {
+	var pause retry.Backoff
+	for {
+		if err := call(); !errors.Is(err, kv.ErrRateLimited) || !pause.Wait(ctx) {
+			return err
+		}
+	}
 }
 
 // fill writes all keys once, and waits until the members of all connections have them.
@@ -154,12 +183,24 @@ func prepareLeases(ctx context.Context, d *Data, clients int) (Call, func() erro
 		_, err := d.store(client).KeepAlive(ctx, leases[client])
 		return err
 	}
-	return renew, func() error {
-		return ForEach(uncanceled, clients, setupWorkers, func(i int) (err error) {
-			if leases[i] != 0 {
-				_, err = d.store(i).Revoke(uncanceled, leases[i])
+	return renew, func() error { return d.revoke(uncanceled, leases) }, err
+}
+
+// revoke revokes the lease of each client that has one.
+func (d *Data) revoke(ctx context.Context, leases []kv.LeaseID) error {
+	err := ForEach(ctx, len(leases), setupWorkers, func(i int) error {
+		if leases[i] == 0 {
+			return nil
+		}
+		return awaitRateLimit(ctx, func() error {
+			if _, err := d.store(i).Revoke(ctx, leases[i]); !errors.Is(err, kv.ErrLeaseNotFound) {
+				return err
 			}
-			return err
+			return nil
 		})
-	}, err
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrLeasesRemain, err)
+	}
+	return nil
 }

@@ -58,7 +58,7 @@ var mayImport = map[string]string{
 	"internal/retry":   "kv",
 	"internal/pager":   "kv internal/retry",
 	"internal/follow":  "kv internal/pager internal/retry",
-	"internal/bench":   "kv",
+	"internal/bench":   "kv internal/retry",
 	"internal/filter":  "kv internal/pager internal/spelling",
 	"internal/migrate": "kv internal/migrate/etcdfile internal/pager internal/retry",
 	"config":           "kv internal/follow internal/retry internal/textfile",

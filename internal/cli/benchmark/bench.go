@@ -126,6 +126,8 @@ func (o *options) check() error {
 		return cmdutil.Usagef("invalid value %v for --rate: must be between 0 and %d", o.load.Rate, maxRate)
 	case o.load.Duration < time.Millisecond || o.load.Duration > maxDuration:
 		return cmdutil.Usagef("invalid value %v for --duration: must be between 1ms and %v", o.load.Duration, maxDuration)
+	case o.load.Rate > 0 && o.load.Rate*o.load.Duration.Seconds() < 1:
+		return cmdutil.Usagef("no call is due within --duration %v at --rate %v; raise one of them", o.load.Duration, o.load.Rate)
 	case o.value > maxValue:
 		return cmdutil.Usagef("invalid value %v for --value-size: must be at most %v", o.value, cmdutil.ByteSize(maxValue))
 	case o.compareUser != "" && o.compare == "":
@@ -201,18 +203,39 @@ func (o *options) configs(env *cmdutil.Env) ([]client.Config, error) {
 	return []client.Config{first, second}, err
 }
 
-func run(ctx context.Context, env *cmdutil.Env, opts *options, operations []bench.Operation) (err error) {
-	configs, err := opts.configs(env)
-	if err != nil {
+// withCompareHint adapts the hint of an error to the second cluster, which has its own flags.
+func withCompareHint(err error) error {
+	if code := kv.CodeOf(err); code == kv.PermissionDenied || code == kv.Unauthenticated {
+		return cmdutil.WithHint(err, "With --compare-user, specify a user of the second cluster that may read and write the keys of --prefix.")
+	}
+	return cmdutil.WithHint(err, strings.ReplaceAll(cmdutil.HintFor(err), "--endpoints", "--compare"))
+}
+
+// run prints the results after the cleanup, because a write to a closed pipe ends the process.
+func run(ctx context.Context, env *cmdutil.Env, opts *options, operations []bench.Operation) error {
+	out, err := measure(ctx, env, opts, operations)
+	if out == nil {
 		return err
 	}
+	return bench.JoinErrors(out.print(&env.Printer), err)
+}
+
+// measure runs the operations and deletes their keys. If only the deletion fails, it returns a report and an error.
+func measure(ctx context.Context, env *cmdutil.Env, opts *options, operations []bench.Operation) (_ *report, err error) {
+	configs, err := opts.configs(env)
+	if err != nil {
+		return nil, err
+	}
 	var targets []*target
-	for _, cfg := range configs {
+	for i, cfg := range configs {
 		t, failed := opts.connect(ctx, cfg)
 		if failed != nil {
-			return failed
+			if i > 0 {
+				failed = withCompareHint(failed)
+			}
+			return nil, failed
 		}
-		defer func() { err = errors.Join(err, t.cleanUp(ctx)) }()
+		defer func() { err = bench.JoinErrors(err, t.cleanUp(ctx)) }()
 		fmt.Fprintf(env.Err, "Using keys with the prefix %s on %s.\n", cmdutil.Printable([]byte(t.Prefix)), t.name)
 		targets = append(targets, t)
 	}
@@ -226,13 +249,15 @@ func run(ctx context.Context, env *cmdutil.Env, opts *options, operations []benc
 		out.add(op.Name, targets, rounds)
 	}
 	progress.end()
-	if ctx.Err() != nil {
-		return errors.New("the benchmark was interrupted")
+	switch {
+	case ctx.Err() != nil && !errors.Is(err, bench.ErrLeasesRemain):
+		return nil, errors.New("the benchmark was interrupted")
+	case errors.Is(err, bench.ErrPreparation) && errors.Is(err, kv.ErrRateLimited):
+		return nil, cmdutil.WithHint(err, "The keys and leases are created at full speed, also with --rate. Lower --keys and --clients.")
+	case err != nil:
+		return nil, err
 	}
-	if err != nil {
-		return err
-	}
-	return out.print(&env.Printer)
+	return out, nil
 }
 
 // alternate measures one operation. rounds[i][j] is the result of target i in round j.

@@ -7,15 +7,22 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/term"
+
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 )
 
-const barWidth = 30
+const (
+	barWidth = 30
+	// labelWidth is the width of the progress line without the bar.
+	labelWidth = 22
+)
 
 // progress draws a progress bar on a terminal, for a number of runs with the same duration.
 type progress struct {
 	runs     int
 	duration time.Duration
+	width    int // of the bar
 	stop     chan struct{}
 	drawing  sync.WaitGroup
 
@@ -26,9 +33,13 @@ type progress struct {
 }
 
 func startProgress(stderr io.Writer, runs int, duration time.Duration) *progress {
-	p := &progress{runs: runs, duration: duration, stop: make(chan struct{}), done: -1, operation: "preparing"}
-	if !cmdutil.IsTerminal(stderr) {
+	p := &progress{runs: runs, duration: duration, width: barWidth, stop: make(chan struct{}), done: -1, operation: "preparing"}
+	terminal := cmdutil.Terminal(stderr)
+	if terminal == nil {
 		return p
+	}
+	if columns, _, err := term.GetSize(int(terminal.Fd())); err == nil && columns > 0 {
+		p.width = max(0, min(barWidth, columns-labelWidth-1)) // a line that wraps cannot be overwritten
 	}
 	p.drawing.Go(func() {
 		for tick := time.Tick(200 * time.Millisecond); ; {
@@ -51,7 +62,7 @@ func (p *progress) line() string {
 	if p.done >= 0 {
 		share = (float64(p.done) + min(1, time.Since(p.started).Seconds()/p.duration.Seconds())) / float64(p.runs)
 	}
-	return fmt.Sprintf("[%-*s] %3.0f %%  %-12s", barWidth, strings.Repeat("#", int(share*barWidth)), 100*share, p.operation)
+	return fmt.Sprintf("[%-*s] %3.0f %%  %-12s", p.width, strings.Repeat("#", int(share*float64(p.width))), 100*share, p.operation)
 }
 
 // next records that a run starts.

@@ -60,6 +60,8 @@ func newReport(o *options) *report {
 
 func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
+func roundRatio(ratio float64) float64 { return math.Round(1000*ratio) / 1000 }
+
 func (r *report) add(name string, targets []*target, rounds [][]*bench.Result) {
 	op := operationReport{Name: name}
 	for i, t := range targets {
@@ -77,9 +79,10 @@ func (r *report) add(name string, targets []*target, rounds [][]*bench.Result) {
 		ratio := func(value func(*bench.Result) float64) *bench.Spread {
 			var ratios []float64
 			for i := range rounds[0] {
-				ratios = append(ratios, math.Round(1000*value(rounds[0][i])/value(rounds[1][i]))/1000)
+				ratios = append(ratios, value(rounds[0][i])/value(rounds[1][i]))
 			}
-			return new(bench.SpreadOf(ratios))
+			spread := bench.SpreadOf(ratios)
+			return &bench.Spread{Median: roundRatio(spread.Median), Min: roundRatio(spread.Min), Max: roundRatio(spread.Max)}
 		}
 		op.RateRatio = ratio((*bench.Result).Rate)
 		op.P99Ratio = ratio(func(r *bench.Result) float64 { return float64(max(1, r.Latency.Quantile(0.99))) })
@@ -129,7 +132,7 @@ func (r *report) print(p *cmdutil.Printer) error {
 }
 
 func (c *clusterReport) printHistogram(w io.Writer, operation string) {
-	fmt.Fprintf(w, "%s on %s: %d calls\n", operation, cmdutil.ReplaceUnprintable(c.Endpoints), c.Calls)
+	fmt.Fprintf(w, "%s on %s: %s\n", operation, cmdutil.ReplaceUnprintable(c.Endpoints), cmdutil.Count(int(c.Calls), "call"))
 	for _, b := range c.Histogram {
 		share := float64(b.Calls) / float64(c.Calls)
 		line := fmt.Sprintf("  up to %8s %5.1f %%  %s", latency(b.UpTo), 100*share, strings.Repeat("#", int(math.Ceil(share*barWidth))))
