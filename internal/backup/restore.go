@@ -128,6 +128,9 @@ func restoreState(fsys vfs.FS, dir string, load func() (*State, error), p Plan) 
 	if err != nil {
 		return done, err
 	}
+	if err := checkEmpty(fsys, dir); err != nil { // another restore can have finished before the lock was taken
+		return done, errors.Join(err, unlock())
+	}
 	build := filepath.Join(dir, buildingDir)
 	if err = removeAll(fsys, build); err == nil {
 		done, err = buildFromBackup(fsys, build, load, p)

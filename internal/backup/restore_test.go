@@ -2,10 +2,13 @@ package backup
 
 import (
 	"bytes"
+	"maps"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -44,5 +47,24 @@ func TestMembersAgreeOnRevision(t *testing.T) {
 	}
 	if a, b := states[0], states[1]; a.Revision != kv.Revision(plan.Now.UnixMicro()) || a.Revision != b.Revision || a.Hash != b.Hash {
 		t.Errorf("got %+v and %+v, want equal states at the revision of the clock", a, b)
+	}
+}
+
+// A second restore finishes after the first one has found the directory empty, and before it takes the lock.
+func TestConcurrentRestores(t *testing.T) {
+	data, dir := emptyBackup(t), filepath.Join(t.TempDir(), "data")
+	var want map[string]string
+	fsys := failingFS{vfs.OS(), func() (err error) {
+		if want == nil {
+			_, err = Restore(dir, bytes.NewReader(data), Plan{})
+			want = readTree(t, dir)
+		}
+		return err
+	}}
+	if _, err := restoreState(fsys, dir, loader(data), Plan{}); err == nil || !strings.Contains(err.Error(), "is not empty") {
+		t.Errorf("got %v, want an error because the directory is not empty", err)
+	}
+	if !maps.Equal(readTree(t, dir), want) {
+		t.Error("the data of the restore that finished first have changed")
 	}
 }
