@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"fmt"
+	"errors"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -44,6 +44,9 @@ func isSelecting(command, flag string) bool {
 	return slices.Contains(selectingFlags, flag)
 }
 
+// errRepeated follows the name of the flag. The message contains no value, because a URL can contain a password.
+var errRepeated = errors.New("accepts only one value, but has two different values; nothing was done")
+
 // singleValue is a flag value that cannot be replaced with a different value.
 type singleValue struct {
 	pflag.Value
@@ -53,7 +56,7 @@ type singleValue struct {
 
 func (v *singleValue) Set(text string) error {
 	if v.flag.Changed && text != v.text {
-		return fmt.Errorf("the flag accepts only one value, and is already set to %q; nothing was done", v.text)
+		return errRepeated
 	}
 	v.text = text
 	return v.Value.Set(text)
