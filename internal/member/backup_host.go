@@ -26,6 +26,9 @@ func (h BackupHost) Leads() (cluster, term uint64) {
 	return uint64(h.node.machine.Cluster()), h.node.replica.Leadership().Term
 }
 
+// KnowsLeader reports whether the member is the leader or has recently heard from it.
+func (h BackupHost) KnowsLeader() bool { return h.node.replica.Status().Leader != 0 }
+
 // Indexes returns the index of the last applied entry and of the newest snapshot.
 func (h BackupHost) Indexes() (applied, newestSnapshot uint64) {
 	applied, _ = h.node.machine.Hash()

@@ -32,6 +32,10 @@ const maxClockStep = time.Minute
 func (l *markList) add(m series.Mark) series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	return l.addLocked(m)
+}
+
+func (l *markList) addLocked(m series.Mark) series.Mark {
 	if n := len(l.marks); n > 0 {
 		last := l.marks[n-1]
 		if m.Index < last.Index {
@@ -66,14 +70,26 @@ func (l *markList) thin() {
 	l.marks = slices.Delete(kept, 0, max(0, len(kept)-limit))
 }
 
-// lastIndex returns the index of the last mark, or 0.
-func (l *markList) lastIndex() uint64 {
+// extend records that the state of the last mark was still current at the time now. It returns false unless
+// that state has the index applied.
+func (l *markList) extend(applied uint64, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.marks) == 0 {
-		return 0
+	if len(l.marks) == 0 || l.marks[len(l.marks)-1].Index != applied {
+		return false
 	}
-	return l.marks[len(l.marks)-1].Index
+	m := l.marks[len(l.marks)-1]
+	m.Time = time.UnixMilli(now.UnixMilli())
+	l.addLocked(m)
+	return true
+}
+
+// following returns the marks for the upload after o, which ends with last. They include the end of an idle
+// time after o, with which a restore distinguishes that time from one whose changes no member has recorded.
+func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
+	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
+		return m.Index == o.Last && !m.Time.After(o.To) && m != last
+	})
 }
 
 // between returns the marks after the index after and before the index of last, followed by those of last.

@@ -28,6 +28,8 @@ type Member interface {
 	backup.Source
 	// Leads returns the cluster ID, and the term if the member is the leader, otherwise 0.
 	Leads() (cluster, term uint64)
+	// KnowsLeader reports whether the member is the leader or has recently heard from it. It does not wait.
+	KnowsLeader() bool
 	// Indexes returns the index of the last applied entry and of the newest snapshot. It does not wait.
 	Indexes() (applied, newestSnapshot uint64)
 	// StateHash returns the index and the hash of a state that contains all acknowledged writes. It fails
@@ -120,9 +122,15 @@ func (s *scheduler) wait(ctx context.Context) bool {
 }
 
 func (s *scheduler) recordMarks(ctx context.Context) {
+	var current time.Time // until this time, the last mark had all writes
 	for s.wait(ctx) {
-		if applied, _ := s.member.Indexes(); applied != s.marks.lastIndex() {
-			_, _ = s.mark(ctx) // without a quorum, there are no new writes
+		now := time.Now()
+		applied, _ := s.member.Indexes()
+		// After a pause or without a leader, only a quorum knows whether the cluster was idle.
+		if now.Sub(current) < 3*s.tick() && s.member.KnowsLeader() && s.marks.extend(applied, now) {
+			current = now
+		} else if m, err := s.mark(ctx); err == nil {
+			current = m.Time
 		}
 	}
 }

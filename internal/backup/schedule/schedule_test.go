@@ -94,6 +94,43 @@ func TestOutageAndNewLeader(t *testing.T) {
 	}
 }
 
+// TestUnknownTimes compares an idle time with a time whose changes the member has not recorded.
+func TestUnknownTimes(t *testing.T) {
+	const pause = 2100 * time.Millisecond // longer than the normal precision
+	for _, restart := range []bool{false, true} {
+		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
+			f := newFixture(t, 1)
+			f.run(0)
+			f.await()
+			first := f.put("a", "1")
+			f.await()
+			if restart {
+				f.stop[0]()
+				f.put("a", "2")
+			}
+			time.Sleep(pause)
+			at := time.Now()
+			time.Sleep(10 * f.cfg.tick())
+			last := f.put("a", "3")
+			if restart {
+				f.run(0)
+			}
+			f.await()
+
+			b, err := f.reader().Rebuild(t.Context(), at)
+			must(t, err)
+			defer b.Close()
+			if got := b.Status().Revision; got != first || b.UnknownUntil.IsZero() == restart {
+				t.Fatalf("got revision %d and unknown times until %v, want %d and unknown times only after a restart", got, b.UnknownUntil, first)
+			}
+			if restart {
+				f.checkRevision(b.UnknownUntil, last)
+			}
+			must(t, f.verify())
+		})
+	}
+}
+
 // TestHangingDestination checks that the member writes and removes its log although an upload waits.
 func TestHangingDestination(t *testing.T) {
 	f := newFixture(t, 1)
@@ -241,10 +278,14 @@ func TestDamage(t *testing.T) {
 			if data == nil {
 				must(t, os.Remove(f.path(o)))
 			}
-			if err := f.verify(); data != nil && o.First <= o.Last && (err == nil || !strings.Contains(err.Error(), o.Name()+" is damaged")) {
-				t.Errorf("verification with %s %s: got %v, want an error with its name", o.Name(), name, err)
+			damage := f.verify()
+			if data != nil && o.First <= o.Last && (damage == nil || !strings.Contains(damage.Error(), o.Name()+" is damaged")) {
+				t.Errorf("verification with %s %s: got %v, want an error with its name", o.Name(), name, damage)
 			}
 			got, err := f.revisionAt(time.Time{})
+			if limit, ok := errors.AsType[*series.LimitError](damage); ok && err == nil {
+				f.checkRevision(limit.Last, got) // the verification names the state that a restore returns
+			}
 			limit, limited := errors.AsType[*series.LimitError](err)
 			switch needed := !o.Full && o.Last > base.Last; {
 			case o == s.Newest() && data == nil: // nothing shows that it existed

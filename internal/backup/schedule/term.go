@@ -151,7 +151,7 @@ func (t *term) uploadLog(ctx context.Context) error {
 	if !t.leads() { // the log of a follower can contain entries that will be replaced
 		return kv.ErrNotLeader
 	}
-	marks := t.marks.between(t.uploaded.Last, last)
+	marks := t.marks.following(t.uploaded, last)
 	o := series.Object{
 		Cluster: t.cluster, Branch: t.branch, First: t.uploaded.Last + 1, Last: last.Index, Term: t.number, From: marks[0].Time, To: last.Time,
 		Sum: t.entrySum(last.Index), Keys: t.keys,

@@ -26,6 +26,9 @@ type Reader struct {
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
+	// UnknownUntil is zero unless the state can lack changes before the requested time: the backups do not
+	// contain the times of the changes between Time and UnknownUntil.
+	UnknownUntil time.Time
 	// Skipped contains the errors of newer full backups, which an older one and its uploads have replaced.
 	Skipped []error
 	// Locked is the number of older full backups that [Reader.Verify] has omitted, because they or their
@@ -36,7 +39,7 @@ type Rebuilt struct {
 // LimitError means that a state cannot be restored.
 type LimitError struct {
 	Cause error
-	// Last is the last time before the cause that can be restored. It is zero if there is none.
+	// Last is the last time that can be restored, up to the requested time. It is zero if there is none.
 	Last time.Time
 	// First is the first time that can be restored. It is set only if Last is zero.
 	First time.Time
@@ -102,7 +105,7 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 			continue
 		}
 		if err = r.advance(ctx, b, base, stop); err == nil && failure == nil {
-			b.Skipped, b.Time = skipped, stop.Time
+			b.Skipped, b.Time, b.UnknownUntil = skipped, stop.Time, r.unknownUntil(ctx, target, stop, at)
 			return b, nil
 		}
 		b.Close()
@@ -148,18 +151,13 @@ func (s *Series) target(at time.Time) (target Object, ok bool) {
 func (r *Reader) findStop(ctx context.Context, target Object, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
 	if !target.Full {
-		err = r.read(target, r.opener(ctx, target), func(content io.Reader) error {
-			log, err := newLogReader(content, target)
-			if err != nil {
-				return err
+		var marks []Mark
+		marks, err = r.marks(ctx, target)
+		for _, m := range marks {
+			if at.IsZero() || !m.Time.After(at) {
+				stop = m
 			}
-			for _, m := range log.marks {
-				if at.IsZero() || !m.Time.After(at) {
-					stop = m
-				}
-			}
-			return nil
-		})
+		}
 	}
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
@@ -168,6 +166,42 @@ func (r *Reader) findStop(ctx context.Context, target Object, at time.Time) (sto
 		return stop, r.gap(target.Last)
 	}
 	return stop, nil
+}
+
+func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err error) {
+	err = r.read(upload, r.opener(ctx, upload), func(content io.Reader) error {
+		log, err := newLogReader(content, upload)
+		if err == nil {
+			marks = log.marks
+		}
+		return err
+	})
+	return marks, err
+}
+
+// maxMarkAge is the longest normal time between a mark and the next change. A member records a mark every
+// second, and also at the end of an idle time.
+const maxMarkAge = 2 * time.Second
+
+// unknownUntil returns the time of the mark after stop if the changes between both can be much older than at.
+// The member that uploaded them was then stopped or disconnected when they happened.
+func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
+	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
+		return time.Time{}
+	}
+	objects := append([]Object{target}, r.Series.chain().follow(target, target.Last+1)...)
+	i := slices.IndexFunc(objects, func(o Object) bool { return o.To.After(at) })
+	if i < 0 || objects[i].Last == stop.Index {
+		return time.Time{}
+	}
+	marks, err := r.marks(ctx, objects[i])
+	if err != nil { // the state does not need this upload
+		return objects[i].From
+	}
+	if next := marks[slices.IndexFunc(marks, func(m Mark) bool { return m.Time.After(at) })]; next.Index > stop.Index {
+		return next.Time
+	}
+	return time.Time{}
 }
 
 func (r *Reader) gap(index uint64) error {
@@ -262,7 +296,6 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 	}
 	c, newest := r.Series.chain(), r.Series.Newest()
 	var errs []error
-	var last time.Time
 	keys, locked := r.Series.Fulls[len(r.Series.Fulls)-1].Keys, 0
 	for i, base := range r.Series.Fulls {
 		until := uint64(noLimit)
@@ -280,7 +313,6 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 				b.Locked = locked
 				return b, nil
 			}
-			last = b.Time
 			b.Close()
 		}
 		// A damaged header also gives a key error, so the names must confirm that the recipients differ.
@@ -291,8 +323,22 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 		case lacksKey, errors.Is(err, ErrUnreadable):
 			return nil, err
 		case err != nil:
-			errs = append(errs, &LimitError{Cause: err, Last: last})
+			errs = append(errs, err)
 		}
 	}
-	return nil, errors.Join(errs...)
+	return nil, r.withLastTime(ctx, errors.Join(errs...))
+}
+
+// withLastTime adds the last time that can be restored to the errors of a verification. This time can be later
+// than the damage, because a restore does not need all objects.
+func (r *Reader) withLastTime(ctx context.Context, cause error) error {
+	b, err := r.Rebuild(ctx, time.Time{})
+	if err == nil {
+		b.Close()
+		return &LimitError{Cause: cause, Last: b.Time}
+	}
+	if limit, ok := errors.AsType[*LimitError](err); ok {
+		return &LimitError{Cause: cause, Last: limit.Last}
+	}
+	return errors.Join(cause, err)
 }

@@ -159,6 +159,7 @@ func (o *sourceOptions) restoreSeries(
 		for _, skipped := range b.Skipped {
 			fmt.Fprintf(std.Err, "warning: %v; using an older full backup and the log entries after it\n", skipped)
 		}
+		warnAboutTimes(std.Err, b)
 		summary = fmt.Sprintf("restored the state of %s, which had revision %d", formatTime(b.Time), b.Status().Revision)
 		return b.State, nil
 	})

@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -52,6 +53,9 @@ func (o *sourceOptions) moment() (time.Time, error) {
 		return time.Time{}, nil
 	}
 	m, err := pasttime.ParseLocal(o.at)
+	if _, notNumber := strconv.ParseFloat(strings.TrimSpace(o.at), 64); notNumber == nil { // 1405 can mean 14:05 or a revision
+		err = errors.New("must be a time such as 14:05, or a duration with a unit, such as 90m")
+	}
 	if err == nil && m.Time.Unix() <= 0 {
 		err = errors.New("must be after 1970")
 	}
@@ -168,6 +172,15 @@ func explain(err error) error {
 		return cmdutil.WithHint(err, "'concord backup ls' shows the periods in the destination.")
 	}
 	return err
+}
+
+// warnAboutTimes warns if a state can lack changes before --at.
+func warnAboutTimes(stderr io.Writer, b *series.Rebuilt) {
+	if !b.UnknownUntil.IsZero() {
+		fmt.Fprintf(stderr, "warning: this state can lack changes before --at: the times of the changes between %s and %s are unknown, "+
+			"for example because a member was restarted before it uploaded them; --at '%[2]s' includes all of them\n",
+			formatTime(b.Time), formatTime(b.UnknownUntil))
+	}
 }
 
 // formatTime returns a local time that selects the state at t as the value of --at.

@@ -86,6 +86,7 @@ func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *sour
 		fmt.Fprintf(printer.Err, "warning: older full backups that need another key were not verified: %d; add their key with --identity\n",
 			b.Locked)
 	}
+	warnAboutTimes(printer.Err, b)
 	warnAboutGaps(printer.Err, r.Series)
 	index, hash := b.Hash()
 	s := b.Status()
