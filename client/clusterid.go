@@ -80,6 +80,11 @@ func (c clusterCheck) verify(ctx context.Context) error {
 	if err != nil && errors.Is(fromStatus(err), kv.ErrUserEmpty) { // this method needs no login, but a quorum
 		response, err = pb.NewAuthClient(conn).AuthStatus(ctx, new(pb.AuthStatusRequest), grpc.Peer(&from))
 	}
+	if err != nil && errors.Is(fromStatus(err), kv.ErrInvalidAuthToken) { // another cluster does not know the token
+		if got, ok := anonymousClusterID(ctx, conn); ok && got != c.want {
+			return c.otherCluster(got)
+		}
+	}
 	switch {
 	case err != nil && errors.Is(fromStatus(err), kv.ErrAuthOldRevision): // gRPC permits only some codes here (gRFC A54)
 		return rpctypes.ErrGRPCInvalidAuthToken
@@ -87,12 +92,27 @@ func (c clusterCheck) verify(ctx context.Context) error {
 		return err
 	}
 	if got := kv.ClusterID(response.GetHeader().GetClusterId()); got != c.want {
-		return status.Errorf(codes.Unavailable, "the member belongs to another cluster: its cluster ID is %v, not %v", got, c.want)
+		return c.otherCluster(got)
 	}
 	if checked, ok := from.AuthInfo.(*checkedConn); ok {
 		checked.verified.Store(true)
 	}
 	return nil
+}
+
+func (c clusterCheck) otherCluster(got kv.ClusterID) error {
+	return status.Errorf(codes.Unavailable, "the member belongs to another cluster: its cluster ID is %v, not %v", got, c.want)
+}
+
+// anonymousKey marks the context of a call that is sent without a token.
+type anonymousKey struct{}
+
+// anonymousClusterID requests the cluster ID without a token. It waits only briefly, because the call needs a quorum.
+func anonymousClusterID(ctx context.Context, conn grpc.ClientConnInterface) (id kv.ClusterID, ok bool) {
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, anonymousKey{}, true), time.Second)
+	defer cancel()
+	response, err := pb.NewAuthClient(conn).AuthStatus(ctx, new(pb.AuthStatusRequest))
+	return kv.ClusterID(response.GetHeader().GetClusterId()), err == nil
 }
 
 // checkHTTP makes a transport verify the cluster ID after it has opened a connection. If another process takes

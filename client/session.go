@@ -71,8 +71,8 @@ func (s *session) setToken(token string) {
 	s.metadata.Store(&shown)
 }
 
-func (s *session) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	if shown := s.metadata.Load(); shown != nil {
+func (s *session) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+	if shown := s.metadata.Load(); shown != nil && ctx.Value(anonymousKey{}) == nil {
 		return *shown, nil
 	}
 	return nil, nil
