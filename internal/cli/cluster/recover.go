@@ -117,14 +117,25 @@ func (r *recoveryResult) text(dir string) string {
 		fmt.Fprintf(&b, "Nothing was changed. If a quorum of the members can still be started, start them: no data is lost.\n"+
 			"Otherwise, 'concord cluster recover %s --yes' removes the other members. Never start them again with their old data.\n", dir)
 	case !r.done:
-		fmt.Fprintf(&b, "Nothing was changed, and no recovery is necessary. Start the member with: concord serve --name %s --data-dir %s\n",
-			name, dir)
+		fmt.Fprintf(&b, "Nothing was changed, and no recovery is necessary. Start the member %s\n", r.startText(name, dir))
 	case r.RenamedTo != "":
-		fmt.Fprintf(&b,
-			"%s contains the new cluster %v. The old directory is now %s. Start the member with: concord serve --name %s --data-dir %s\n",
-			dir, r.Plan.Cluster, r.RenamedTo, r.Plan.Members[0].Name, dir)
+		fmt.Fprintf(&b, "%s contains the new cluster %v. The old directory is now %s. Start the member %s\n",
+			dir, r.Plan.Cluster, r.RenamedTo, r.startText(r.Plan.Members[0].Name, dir))
+		if r.Member.ClusterName != "" {
+			b.WriteString("Then run 'concord login --refresh' for each profile, to accept the new cluster ID.\n")
+		}
 	default:
-		fmt.Fprintf(&b, "%s now contains a cluster of one member. Start it with: concord serve --name %s --data-dir %s\n", dir, name, dir)
+		fmt.Fprintf(&b, "%s now contains a cluster of one member. Start it %s\n", dir, r.startText(name, dir))
 	}
 	return b.String()
+}
+
+// startText describes how to start the member. A member with a cluster name needs its settings and keys, which are
+// not in the data directory.
+func (r *recoveryResult) startText(name, dir string) string {
+	if r.Member.ClusterName != "" {
+		return "as before, with the same settings: start its service, " +
+			"or repeat its 'concord init --start', 'concord join' or 'concord serve'."
+	}
+	return fmt.Sprintf("with: concord serve --name %s --data-dir %s", cmdutil.ShellQuote(name), cmdutil.ShellQuote(dir))
 }

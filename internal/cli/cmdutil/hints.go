@@ -37,6 +37,13 @@ const (
 	http2Hint     = "The server at this address, for example a proxy, accepts only gRPC. " +
 		"This command also needs HTTP/1.1: configure the proxy, or use the address of a member."
 	serverNameHint = "Use a host name of the certificate in --endpoints, or specify the expected name with --tls-server-name."
+	noMemberHint   = "Check that a member is running at this address. Start one with 'concord dev', " +
+		"or specify another address with --endpoints."
+	noResponseHint = "The member has not responded in time, possibly because the cluster has no leader. " +
+		"'concord cluster status' shows whether all members respond."
+	startingHint    = "The member runs, but is not ready. Start the other members; its log shows for what it waits."
+	credentialsHint = "Specify a user with this permission (--user or CONCORD_USER) or an access token (--token or CONCORD_TOKEN). " +
+		"'concord can' checks permissions."
 )
 
 // connectionHints maps parts of TLS, gRPC and HTTP error messages to hints for the user. The first
@@ -62,6 +69,7 @@ var connectionHints = []struct{ text, hint string }{
 	{`malformed HTTP response "\x15`, tlsServerHint}, {`malformed HTTP response "\x00`, http2Hint}, {": EOF", otherServerHint},
 	{"server preface", otherServerHint}, {"TLS handshake", otherServerHint}, {"handshake failed", otherServerHint},
 	{"frame too large", otherServerHint}, {"malformed HTTP", otherServerHint},
+	{"does not serve requests yet", startingHint}, {": the timeout of the client", noResponseHint}, {": timeout", noResponseHint},
 }
 
 // HintFor returns the next step after an error. It returns "" if none is known or if
@@ -103,10 +111,9 @@ func HintFor(err error) string {
 		if errors.Is(err, kv.ErrUnavailable) && !strings.Contains(err.Error(), "no endpoint") {
 			return "'concord cluster status' shows whether all members respond."
 		}
-		return "Check that a member is running at this address. Start one with 'concord dev', or specify another address with --endpoints."
+		return noMemberHint
 	case kv.PermissionDenied, kv.Unauthenticated:
-		return "Specify a user with this permission (--user or CONCORD_USER) or an access token (--token or CONCORD_TOKEN). " +
-			"'concord can' checks permissions."
+		return credentialsHint
 	}
 	if op := (*net.OpError)(nil); errors.As(err, &op) && errors.Is(err, fs.ErrPermission) {
 		return "This user cannot listen on ports below 1024. Specify a higher port."

@@ -196,16 +196,25 @@ func (env *Env) ProfileConfig(p *profile.Profile, password *string) (cfg client.
 	return cfg, err
 }
 
-// NameProfile adds the name of the profile that cmd has used to err. It replaces hints that refer to flags.
+// NameProfile adds the name of the profile that cmd has used to err; see [ProfileError].
 func NameProfile(cmd *cobra.Command, err error) error {
 	if err == nil || cmd == nil || cmd.Annotations[profileAnnotation] == "" || IsUsage(err) {
 		return err
 	}
-	name := cmd.Annotations[profileAnnotation]
+	return ProfileError(cmd.Annotations[profileAnnotation], err)
+}
+
+// ProfileError adds the name of a profile to err. It replaces hints whose flags or variables would turn the profile off.
+func ProfileError(name string, err error) error {
 	named, flag := fmt.Errorf("profile %s: %w", name, err), "--profile "+ShellQuote(name)
-	switch text := err.Error(); {
+	switch text, hint := err.Error(), HintFor(err); {
+	case errors.As(err, new(*hintedError)):
+		return named
 	case errors.Is(err, kv.ErrInvalidAuthToken):
 		return WithHint(named, "The token was revoked or has expired. Run 'concord login' with a new code of 'concord token create --login'.")
+	case hint == credentialsHint:
+		return WithHint(named, "'concord can' checks the permissions of the profile. For other credentials, add "+flag+
+			" and --token-file FILE or --user NAME, or save another profile with 'concord login'.")
 	case kv.CodeOf(err) != kv.Unavailable:
 		return named
 	case strings.Contains(text, "belongs to another cluster"):
@@ -216,7 +225,9 @@ func NameProfile(cmd *cobra.Command, err error) error {
 	case strings.Contains(text, "certificate has expired"):
 		return WithHint(named, "Check the clocks of this machine and of the members. If they are correct, the certificate "+
 			"or its authority has expired, and must be replaced.")
-	case strings.Contains(text, "connection refused"), strings.Contains(text, "no connection before the timeout"):
+	case hint == noResponseHint, hint == startingHint: // other members can refuse connections
+		return named
+	case hint == noMemberHint, strings.Contains(text, "connection refused"), strings.Contains(text, "no connection before the timeout"):
 		return WithHint(named, "Check that the members are running. If their addresses have changed, run "+
 			"'concord login --refresh "+flag+" --endpoints ADDRESS'.")
 	}

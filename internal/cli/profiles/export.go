@@ -18,7 +18,7 @@ import (
 )
 
 func newExportCommand(std cmdutil.Streams) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "export PROGRAM [NAME]", Short: "Print a profile for etcdctl or curl", Args: cobra.RangeArgs(1, 2),
 		ValidArgs: []string{"etcdctl", "curl"},
 		Long: "Print a profile for the PROGRAM etcdctl, as shell commands, or for curl, as input of\n" +
@@ -32,7 +32,7 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 			if format == nil {
 				return cmdutil.Usagef("invalid argument PROGRAM %q: must be etcdctl or curl", args[0])
 			}
-			p, err := load(strings.Join(args[1:], ""))
+			p, err := loadSelected(cmd, args[1:])
 			if err == nil {
 				err = p.InheritCaller()
 			}
@@ -56,6 +56,8 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		},
 	}
+	addProfileFlag(cmd)
+	return cmd
 }
 
 // respondingEndpoint returns the endpoint that responds first, because curl accepts only one. If none responds,

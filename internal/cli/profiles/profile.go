@@ -41,6 +41,31 @@ func load(name string) (p *profile.Profile, err error) {
 	return profile.Load(name)
 }
 
+// addProfileFlag adds --profile as another form of the argument NAME.
+func addProfileFlag(cmd *cobra.Command) {
+	cmd.Flags().String("profile", "", "name or path of the profile; the same as NAME")
+	_ = cmd.RegisterFlagCompletionFunc("profile", func(cmd *cobra.Command, _ []string, text string) ([]string, cobra.ShellCompDirective) {
+		return completeName(cmd, nil, text)
+	}) // fails only for unknown flags
+}
+
+// loadSelected returns the profile in --profile or in names, which is empty or contains the argument NAME.
+func loadSelected(cmd *cobra.Command, names []string) (*profile.Profile, error) {
+	if err := cmdutil.CheckFlagsNotEmpty(cmd.Flags(), "profile"); err != nil {
+		return nil, err
+	}
+	flag := cmd.Flags().Lookup("profile").Value.String()
+	switch {
+	case len(names) == 0:
+		return load(flag)
+	case flag != "":
+		return nil, cmdutil.Usagef("NAME and --profile cannot be combined")
+	case names[0] == "": // a script that has failed to compute the name must not receive another profile
+		return nil, cmdutil.Usagef("invalid argument NAME: it is empty")
+	}
+	return load(names[0])
+}
+
 func completeName(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
@@ -118,8 +143,9 @@ func newShowCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "show [NAME]", Short: "Show a profile, without its token", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeName,
 	}
 	printer.AddOutputFlag(cmd, "table", "json")
+	addProfileFlag(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		p, err := load(strings.Join(args, ""))
+		p, err := loadSelected(cmd, args)
 		if err != nil {
 			return err
 		}

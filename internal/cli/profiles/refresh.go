@@ -2,6 +2,7 @@ package profiles
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -34,10 +35,14 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 	advertised, err := update(ctx, cfg, p)
 	if err != nil && strings.Contains(err.Error(), "belongs to another cluster") {
 		cfg.ClusterID = 0
-		advertised, err = update(ctx, cfg, p)
+		if advertised, err = update(ctx, cfg, p); errors.Is(err, kv.ErrInvalidAuthToken) {
+			err = cmdutil.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),
+				"The cluster was created again, or restored from a backup without the token. Run 'concord profile rm "+
+					cmdutil.ShellQuote(p.Name)+"', and 'concord login' with a new code of 'concord token create --login'.")
+		}
 	}
 	if err != nil {
-		return fmt.Errorf("profile %s: %w", p.Name, err)
+		return cmdutil.ProfileError(p.Name, err)
 	}
 	if p.ID() != old.ID() {
 		text := fmt.Sprintf("the cluster of the profile %s has the ID %v instead of %v, so it was restored or created again",
