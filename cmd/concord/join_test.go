@@ -56,8 +56,12 @@ func TestJoinedCluster(t *testing.T) {
 	n4.root(0, "hello", "get", "greeting")
 	s.run(0, "", "", "backup", "create", "monday.backup")
 
+	late := n2.root(0, "", "token", "create", "--name", "late", "--role", "root", "--login")
+	s.run(0, "", late, "login", "--profile", "./late.json")
+
 	n3.process.Kill()
 	s.until("no majority", "cluster", "status")
+	n2.root(5, "'concord cluster status' shows", "token", "ls", "--timeout", "500ms")
 	s.machine("n5").failToJoin(5, "token was not used.*majority.*Start the missing members", second)
 
 	n2.process.Kill()
@@ -70,6 +74,7 @@ func TestJoinedCluster(t *testing.T) {
 	for _, m := range []*siteMachine{n1, n2, n3} {
 		m.root(5, "never forms a cluster", "cluster", "status", "--endpoints", m.clients)
 	}
+	n1.root(5, "The member runs, but is not ready", "login", "--refresh")
 
 	checkRestore(t, s, n1, second)
 	checkRestoredCopy(s)
@@ -86,6 +91,9 @@ func checkRestore(t *testing.T, s *site, n1 *siteMachine, oldToken string) {
 	s.run(4, "was restored.*--yes", "", "login", "--refresh")
 	s.run(0, "Updated profile prod", "", "login", "--refresh", "--yes")
 	s.run(0, "^hello", "", "get", "greeting")
+	s.run(5, "belongs to another cluster.*login --refresh", "", "token", "ls", "--profile", "./late.json")
+	s.run(6, "another ID, and does not have the token.*profile rm", "", "login", "--refresh", "--profile", "./late.json")
+	s.run(0, "machine-n1", "", "token", "ls")
 	if tokens := s.run(0, "join-", "", "token", "ls"); strings.Contains(tokens, "lost") {
 		t.Errorf("the restored cluster has received a request of the old profile:\n%s", tokens)
 	}
@@ -142,14 +150,16 @@ func TestSetupKeepsOtherClusters(t *testing.T) {
 		t.Errorf("the files have changed from\n%s\nto\n%s", before, after)
 	}
 
+	s.run(0, "Start the member as before.*concord init --start", "", "cluster", "recover", "b/data")
+
 	c.peers, b.peers = a.peers, c.peers
 	c.failToJoin(4, "--peer-addr.*in use.*Stop the process", token)
 	c.peers = b.peers
 	s.run(2, `concord: --host: .*a b`, "", append(c.joinArgs(token), "--host", "a b")...)
 	c.start(c.joinArgs(token)).await("c joined")
-	s.check(c.process.Terminate())
+	checkFailedRepetitions(c, token)
 	c.clients, c.peers = loopback.For(t), loopback.For(t)
-	c.start(c.joinArgs(token)).await("c joined")
+	c.start(append([]string{"CONCORD_CLIENT_ADDR=" + a.clients}, c.joinArgs(token)...)).await("c joined") // the flag takes precedence
 	s.until(c.peers, "cluster", "members", "--profile", c.home)
 	a.root(0, "has left", "cluster", "leave", "c")
 	c.process.Kill()
@@ -158,6 +168,24 @@ func TestSetupKeepsOtherClusters(t *testing.T) {
 		!strings.Contains(second, "election-timeout: 1.5s") {
 		t.Errorf("the settings of the operator are missing:\n%s\n%s", first, second)
 	}
+}
+
+// checkFailedRepetitions checks that a repeated join that fails changes no file. It stops the member.
+func checkFailedRepetitions(m *siteMachine, token string) {
+	before, free := m.files(), loopback.For(m.T)
+	fails := func(code int, pattern string, flags ...string) {
+		m.Helper()
+		m.run(code, pattern, "", append([]string{"join", "--dir", m.home, token}, flags...)...)
+		if after := m.files(); after != before {
+			m.Fatalf("%s has changed the files from\n%s\nto\n%s", flags, before, after)
+		}
+	}
+	fails(4, "already runs; nothing was changed.*stop it")
+	fails(4, "already runs", "--client-addr", free, "--host", "new.example.com")
+	fails(4, "already runs", "--data-dir", m.name+"/data")
+	m.check(m.process.Terminate())
+	fails(2, "another value of --data-dir", "--data-dir", "data")
+	fails(4, "new addresses were not saved.*in use", "--client-addr", free, "--peer-addr", free)
 }
 
 func TestProfileSelection(t *testing.T) {
@@ -169,7 +197,7 @@ func TestProfileSelection(t *testing.T) {
 	s.run(2, "incomplete", code[:len(code)-1], "login")
 	s.run(0, "logged in as web", code, "login")
 	s.run(0, "", "", "put", "app/a", "1")
-	s.run(6, "profile prod: .*permission", "", "put", "other", "1")
+	s.run(6, "profile prod: .*permission.*add --profile prod and --token-file", "", "put", "other", "1")
 	s.run(6, "", "", "cluster", "invite")
 	n1.root(0, "profile .*n1: .*all keys", "token", "create", "--prefix", "", "--allow", "read")
 
@@ -206,6 +234,10 @@ func TestProfileSelection(t *testing.T) {
 	}
 	s.run(0, "ETCDCTL_ENDPOINTS=https://.*ETCDCTL_CACERT=.*prod.ca.pem", "", "profile", "export", "etcdctl", "prod")
 	s.run(0, `cacert = ".*Bearer sk_.*connect-to = "member.concord.internal::127`, "", "profile", "export", "curl", "prod")
+	s.run(0, "prod.ca.pem", "", "profile", "export", "etcdctl", "--profile", "prod")
+	s.run(0, "user ann", "", "profile", "show", "--profile", "ann")
+	s.run(2, "cannot be combined", "", "profile", "export", "etcdctl", "ann", "--profile", "prod")
+	s.run(2, "NAME: it is empty", "", "CONCORD_PROFILE=prod", "profile", "export", "etcdctl", "")
 	s.run(0, "removed", "", "profile", "rm", "ann")
 	s.run(2, "", "", "profile", "rm", "n1/setup.json")
 	s.run(0, "^1", "", "get", "app/a")

@@ -33,8 +33,13 @@ func FindMembers(parent, cluster string) (found []FoundMember, err error) {
 		if err != nil || f.Left || f.ClusterName != cluster || strings.Contains(name, ".aside-") {
 			continue
 		}
-		inUse, _ := vfs.IsLocked(filepath.Join(dir, "LOCK")) // after an error, the start of the member reports it
-		found = append(found, FoundMember{dir, f.Name, inUse})
+		found = append(found, FoundMember{dir, f.Name, InUse(dir)})
 	}
 	return found, err
+}
+
+// InUse reports whether a process uses the data directory.
+func InUse(dir string) bool {
+	locked, _ := vfs.IsLocked(filepath.Join(dir, "LOCK")) // after an error, the start of the member reports it
+	return locked
 }

@@ -49,12 +49,14 @@ func StartService(ctx context.Context, restart bool) error {
 	return err
 }
 
+// ErrServiceFailed is the error of [ServiceFailure].
+var ErrServiceFailed = kv.Errorf(kv.Unavailable, "the service concord has failed")
+
 // ServiceFailure returns an error if the process of the service has failed.
 func ServiceFailure(ctx context.Context) error {
 	state, _ := systemctl(ctx, "show", "--value", "--property=SubState") // an unknown state is no failure
 	if state != "failed" && state != "auto-restart" {
 		return nil
 	}
-	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "the service concord has failed"),
-		"'journalctl -u concord' shows the reason; remove it, and repeat the command")
+	return kv.WithNextStep(ErrServiceFailed, "'journalctl -u concord' shows the reason; remove it, and repeat the command")
 }

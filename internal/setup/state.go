@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -168,20 +167,6 @@ func (l Layout) Finish(s *State) error {
 	}
 	s.Pending = nil
 	return l.SaveState(s)
-}
-
-// MoveProfile replaces an endpoint in the profile of the machine, if the operator has kept that profile.
-func (l Layout) MoveProfile(cluster, from, to string) error {
-	p, err := profile.Load(l.ProfileFile(cluster))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	others := slices.DeleteFunc(p.Endpoints, func(addr string) bool { return addr == from || addr == to })
-	p.Endpoints = append([]string{to}, others...)
-	return p.Save()
 }
 
 func (l Layout) writeKeys(k *Keys) error {

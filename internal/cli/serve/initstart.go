@@ -57,6 +57,11 @@ func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet
 
 // createCluster creates the state and the data of the first member. old is the state of a cluster that is restored.
 func (m *machine) createCluster(ctx context.Context, old *setup.State, file string) (*setup.State, error) {
+	if old != nil {
+		if err := m.checkStopped(old); err != nil {
+			return nil, err
+		}
+	}
 	hasKeys, err := m.HasKeys()
 	if err != nil {
 		return nil, err
@@ -111,6 +116,10 @@ func (m *machine) continueCluster(ctx context.Context, state *setup.State, file 
 	case state.Pending != nil && file != state.Backup:
 		return kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had --restore %q; nothing was changed", state.Backup),
 			"repeat that command, or delete "+m.StateFile()+" and the data directory")
+	}
+	switch err := m.checkRepetition(state); {
+	case err != nil:
+		return err
 	case state.Pending != nil && state.ClusterID == "":
 		return m.createData(ctx, state)
 	case state.Pending != nil:
@@ -156,7 +165,7 @@ func (m *machine) createData(ctx context.Context, state *setup.State) (err error
 	if err != nil {
 		return err
 	}
-	err = enableAuth(ctx, node, state.Pending.Token)
+	err = enableAuth(ctx, node, state.Pending.Token, state.Pending.Member)
 	state.ClusterID = node.Status().Cluster.String()
 	if err = errors.Join(err, node.Close(), m.GiveToService(dir)); err != nil {
 		return err
@@ -175,13 +184,20 @@ func (m *machine) restore(dir string, state *setup.State) error {
 
 // enableAuth enables authentication, and gives an access token the role root. Restored data can have users
 // and tokens, with or without authentication.
-func enableAuth(ctx context.Context, node *concord.Node, token string) error {
+func enableAuth(ctx context.Context, node *concord.Node, token, member string) error {
 	id, err := kv.ParseSecretToken(token)
 	if err = cmp.Or(err, node.Ready(ctx)); err != nil {
 		return err
 	}
 	if done, err := node.Bootstrap(ctx, id); done || err != nil {
 		return err
+	}
+	// The backup can contain the token of an earlier machine with this name, and a repeated call finds its own token.
+	for _, name := range []string{"machine-" + member, "machine-" + member + "-" + id.String()} {
+		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}})
+		if err != nil && !errors.Is(err, kv.ErrTokenExists) {
+			return err
+		}
 	}
 	if err := node.EnsureRootToken(ctx, id); err != nil || node.Auth().Enabled {
 		return err

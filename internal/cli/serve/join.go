@@ -68,6 +68,8 @@ func (m *machine) join(ctx context.Context, token *invitation.Token) error {
 		err = kv.WithNextStep(kv.Errorf(kv.Exists, "this machine belongs to another cluster, %s with the ID %s; nothing was changed",
 			state.Cluster, state.ClusterID), fmt.Sprintf("if that member is not needed any more, stop it, and move away its data, %s, %s and %s",
 			m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster)))
+	default:
+		err = m.checkRepetition(state)
 	}
 	if err != nil {
 		return err

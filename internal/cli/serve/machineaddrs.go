@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -20,44 +18,43 @@ import (
 // addressFlags are the flags that a repeated command can change.
 var addressFlags = []string{"client-addr", "host", "peer-addr"}
 
-// saveChangedFlags saves the addresses of a repeated command, and reports whether they have changed. It rejects
-// other flags that differ from the saved settings.
-func (m *machine) saveChangedFlags(cluster string) (changed bool, err error) {
+// saveChangedAddrs saves the addresses of a repeated command. undo is nil if they are those of the settings.
+func (m *machine) saveChangedAddrs(cluster string) (undo func() error, err error) {
 	saved, err := readSettings(m.SettingsFile(), settingKeys(new(serveSettings)))
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	var changes setup.Settings
-	for _, flag := range slices.Sorted(maps.Keys(machineFlags)) {
-		switch name := machineFlags[flag]; {
-		case !m.flags.Changed(flag) || flag == "data-dir" || m.flagText(flag) == saved[name]:
-		case slices.Contains(addressFlags, flag):
+	for _, flag := range addressFlags {
+		if name := machineFlags[flag]; m.flags.Changed(flag) && m.flagText(flag) != saved[name] {
 			changes = changes.Set(name, strings.FieldsFunc(m.flagText(flag), func(r rune) bool { return r == ',' })...)
-		default:
-			return false, cmdutil.Usage(fmt.Errorf("this machine is already set up, with another value of --%s; nothing was changed", flag),
-				fmt.Sprintf("Repeat the command without the flag. The value is the setting %s in %s.", name, m.SettingsFile()))
 		}
 	}
 	if len(changes) == 0 {
-		return false, nil
+		return nil, nil
 	}
 	if err := m.checkChangedAddrs(saved); err != nil {
-		return false, err
+		return nil, err
 	}
+	from, to := localEndpoint(saved["client-addr"]), ""
 	if m.flags.Changed("client-addr") {
-		if err := m.MoveProfile(cluster, localEndpoint(saved["client-addr"]), localEndpoint(m.flagText("client-addr"))); err != nil {
-			return false, err
-		}
+		to = localEndpoint(m.flagText("client-addr"))
 	}
-	return true, m.WriteSettings(changes)
+	return m.ChangeAddrs(cluster, changes, from, to)
+}
+
+// undoAddrs restores the previous addresses after the member has failed to start with new ones, and returns the
+// error of the command.
+func undoAddrs(undo func() error, cause error) error {
+	if err := undo(); err != nil {
+		return errors.Join(cause, fmt.Errorf("restore the previous addresses: %w", err))
+	}
+	return fmt.Errorf("the new addresses were not saved: %w", cause)
 }
 
 // checkChangedAddrs checks that the member can listen on the addresses of the flags. The member itself may still
 // use the ports of the saved addresses.
 func (m *machine) checkChangedAddrs(saved map[string]string) error {
-	if err := m.checkAddressFlags(); err != nil {
-		return err
-	}
 	for flag, standard := range map[string]string{"client-addr": defaultClientAddr, "peer-addr": defaultPeerAddr} {
 		if !m.flags.Changed(flag) {
 			continue

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -36,31 +37,57 @@ type started struct {
 	self     client.MemberStatus
 }
 
+// reportFunc prints the result of a command.
+type reportFunc func(context.Context, *started) error
+
 // start writes the remaining files, starts the member, and calls report when it is ready. For a directory,
-// start runs the member until ctx ends.
-func (m *machine) start(ctx context.Context, state *setup.State, report func(context.Context, *started) error) error {
-	if state.Pending != nil {
+// start runs the member until ctx ends. If the member fails to start with new addresses, it keeps the previous ones.
+func (m *machine) start(ctx context.Context, state *setup.State, report reportFunc) error {
+	isNew := state.Pending != nil // the service may run with earlier settings
+	if isNew {
 		if err := m.Finish(state); err != nil {
 			return cmdutil.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
 		}
 	}
-	changed, err := m.saveChangedFlags(state.Cluster)
+	undo, err := m.saveChangedAddrs(state.Cluster)
 	if err != nil {
 		return err
 	}
-	s, err := m.settings(false)
-	if err != nil {
+	s, err := m.startSettings()
+	failed := err != nil
+	if !failed && m.Service {
+		if err = setup.StartService(ctx, isNew || undo != nil); err != nil {
+			failed = true
+		} else {
+			err = m.await(ctx, state, &s, report)
+			failed = errors.Is(err, setup.ErrServiceFailed) // after other errors, the service keeps trying
+		}
+	} else if !failed {
+		failed, err = m.runForeground(ctx, state, &s, report)
+	}
+	if !failed || undo == nil {
 		return err
+	}
+	err = undoAddrs(undo, err)
+	if m.Service { // it was stopped for the new addresses
+		_ = setup.StartService(context.WithoutCancel(ctx), false) // err names the cause of a failure
+	}
+	return err
+}
+
+// startSettings returns the settings with which the member starts. The flags take precedence over variables.
+func (m *machine) startSettings() (s serveSettings, err error) {
+	if s, err = m.settings(true); err == nil && m.flags.Changed("data-dir") {
+		s.DataDir, err = filepath.Abs(s.DataDir)
 	}
 	s.Peers.Addr = cmp.Or(s.Peers.Addr, defaultPeerAddr)
-	if m.Service {
-		if err := setup.StartService(ctx, changed); err != nil {
-			return err
-		}
-		return m.await(ctx, state, &s, report)
-	}
+	return s, err
+}
+
+// runForeground runs the member until ctx ends. failed is true if it has ended with an error before it has served clients.
+func (m *machine) runForeground(ctx context.Context, state *setup.State, s *serveSettings, report reportFunc) (failed bool, _ error) {
 	if err := os.Chdir(m.Dir); err != nil {
-		return err
+		return true, err
 	}
 	daemon.TuneRuntime()
 	std, flush := daemon.MemberOutput()
@@ -78,18 +105,24 @@ func (m *machine) start(ctx context.Context, state *setup.State, report func(con
 			return
 		case <-serving: // earlier, another process could respond at the address
 		}
-		if err := m.await(ctx, state, &s, report); err == nil {
+		if err := m.await(ctx, state, s, report); err == nil {
 			fmt.Fprintf(m.std.Out, "The member runs until you press Ctrl-C. For commands in another terminal, run: export %s=%s\n",
 				profile.Variable, cmdutil.ShellQuote(m.ProfileFile(state.Cluster)))
 		} else if ctx.Err() == nil {
 			cmdutil.Report(std.Err, err) // the member continues to wait
 		}
 	})
-	return runServe(ctx, std, s)
+	err := runServe(ctx, std, *s)
+	select {
+	case <-serving:
+		return false, err
+	default:
+		return err != nil, err
+	}
 }
 
 // await waits until the member is ready, and calls report.
-func (m *machine) await(ctx context.Context, state *setup.State, s *serveSettings, report func(context.Context, *started) error) error {
+func (m *machine) await(ctx context.Context, state *setup.State, s *serveSettings, report reportFunc) error {
 	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
 	if err != nil {
 		return fmt.Errorf("the member was started, but its state is unknown: %w", err)

@@ -1,0 +1,61 @@
+package setup
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/profile"
+)
+
+// ChangeAddrs changes the settings. Unless to is empty, it also replaces the endpoint from in the profile of the
+// machine. After an error, both files are as before. undo restores each file that nobody has changed since.
+func (l Layout) ChangeAddrs(cluster string, changes Settings, from, to string) (undo func() error, err error) {
+	paths := []string{l.ProfileFile(cluster), l.SettingsFile()}
+	before := readAll(paths)
+	if to != "" {
+		err = l.moveProfile(cluster, from, to)
+	}
+	if err == nil {
+		err = l.WriteSettings(changes)
+	}
+	written := readAll(paths)
+	undo = func() (err error) {
+		for i, now := range readAll(paths) {
+			if before[i] != nil && bytes.Equal(now, written[i]) && !bytes.Equal(now, before[i]) {
+				err = errors.Join(err, certs.ReplaceFile(paths[i], before[i]))
+			}
+		}
+		return err
+	}
+	if err != nil {
+		return nil, errors.Join(err, undo())
+	}
+	return undo, nil
+}
+
+// readAll returns the content of each file, or nil for a file that cannot be read.
+func readAll(paths []string) (all [][]byte) {
+	for _, path := range paths {
+		data, _ := os.ReadFile(path) // the change of the file reports the error
+		all = append(all, data)
+	}
+	return all
+}
+
+// moveProfile replaces an endpoint in the profile of the machine, if the operator has kept that profile.
+func (l Layout) moveProfile(cluster, from, to string) error {
+	p, err := profile.Load(l.ProfileFile(cluster))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	others := slices.DeleteFunc(p.Endpoints, func(addr string) bool { return addr == from || addr == to })
+	p.Endpoints = append([]string{to}, others...)
+	return p.Save()
+}
