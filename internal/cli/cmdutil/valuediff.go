@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"bytes"
 	"fmt"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -54,11 +55,13 @@ func ValueDiff(key string, before, after []byte) string {
 	return b.String()
 }
 
+// orQuotes is like Printable, and also quotes a value that is empty, looks empty, or starts or ends with a space.
 func orQuotes(value []byte) string {
-	if len(value) == 0 {
-		return `""`
+	text := Printable(value)
+	if text == string(value) && (text == "" || text == `""` || text != strings.TrimSpace(text)) {
+		return strconv.Quote(text)
 	}
-	return Printable(value)
+	return text
 }
 
 // change formats the old and the new value for a diff. The parameter sign is "+ " for a new key,

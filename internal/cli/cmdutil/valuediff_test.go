@@ -15,6 +15,8 @@ func TestValueDiff(t *testing.T) {
 		{[]byte("8080\n"), []byte("8081\n"), "~ k: 8080 -> 8081\n"},
 		{[]byte("8080"), []byte("8080\n"), "~ k: 8080 -> \"8080\\n\"\n"},
 		{[]byte("x"), []byte{}, "~ k: x -> \"\"\n"},
+		{[]byte{}, []byte(`""`), `~ k: "" -> "\"\""` + "\n"},
+		{[]byte("x"), []byte("x "), "~ k: x -> \"x \"\n"},
 		{[]byte("x"), nil, "- k: x\n"},
 		{[]byte("a\nb\n"), nil, "- k: 2 lines, 4 bytes\n"},
 		{[]byte("a\nb\n"), []byte("a\nc\n"), "~ k:\n    @@ -1,2 +1,2 @@\n     a\n    -b\n    +c\n"},
