@@ -1696,7 +1696,7 @@ components:
         message: {type: string}
         reverts: {type: integer, description: 'The revision that this change undoes, as the client has stated.'}
         restores: {type: integer, description: 'The revision whose state this change restores, as the client has stated.'}
-        continues: {type: integer, description: 'The first revision of the same undo, as the client has stated.'}
+        continues: {type: integer, description: 'The first revision of the same undo or import, as the client has stated.'}
     KeyChange:
       type: object
       required: [change]

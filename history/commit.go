@@ -44,20 +44,28 @@ func (p *Plan) batch(changes []Change) int {
 // transaction writes nothing, and the error wraps [ErrConflict].
 //
 // After an error, the result describes the transactions that have succeeded. To resume, plan the same
-// revisions or the same state again.
+// revisions or the same state again. If the error matches [kv.ErrUnavailable], one more transaction may have succeeded.
+//
+// If ctx ends, Commit waits up to 5 seconds for the outcome of the current transaction.
 func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 	if err := p.Check(); err != nil {
 		return res, err
 	}
-	for marked := p.mark(ctx, 0); res.Keys < len(p.Changes); {
+	writeCtx, cancel := withGrace(ctx)
+	defer cancel()
+	var batch []Change
+	for marked := p.mark(writeCtx, 0); res.Keys < len(p.Changes); {
+		if err = ctx.Err(); err != nil {
+			break
+		}
 		rest := p.Changes[res.Keys:]
-		batch := rest[:p.batch(rest)]
+		batch = rest[:p.batch(rest)]
 		var rev kv.Revision
 		if rev, err = p.write(marked, batch); err != nil {
 			break
 		}
 		res.Revisions, res.Keys = append(res.Revisions, rev), res.Keys+len(batch)
-		marked = p.mark(ctx, res.Revisions[0])
+		marked = p.mark(writeCtx, res.Revisions[0])
 		if err := p.updateRecords(marked, batch, rev); err != nil {
 			res.Warning = "a later 'concord apply --prune' may not delete the restored keys: " + err.Error()
 		}
@@ -66,12 +74,26 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 		}
 	}
 	switch {
+	case errors.Is(err, kv.ErrUnavailable) && res.Keys > 0:
+		return res, fmt.Errorf("the undo has stopped after %d of %d keys, and may have written %d more: %w",
+			res.Keys, len(p.Changes), len(batch), err)
 	case err != nil && res.Keys > 0:
 		return res, fmt.Errorf("the undo has stopped after %d of %d keys: %w", res.Keys, len(p.Changes), err)
 	case errors.Is(err, ErrConflict):
 		return res, fmt.Errorf("%w; nothing was written", err)
 	}
 	return res, err
+}
+
+// withGrace returns a context that ends 5 seconds after ctx.
+func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
+	const grace = 5 * time.Second
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
+	return longer, func() {
+		stop()
+		cancel()
+	}
 }
 
 // mark returns a context whose author states what the undo reverts. first is the revision of its first
@@ -84,7 +106,7 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// If the revisions are the transactions of one undo, the last one stands for all.
+	// If the revisions are the transactions of one change, the last one stands for all.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
 		author.Reverts = p.Records[0].Revision
@@ -109,6 +131,8 @@ func (p *Plan) write(ctx context.Context, batch []Change) (kv.Revision, error) {
 	switch {
 	case errors.Is(err, kv.ErrLeaseNotFound):
 		return 0, conflictError("the lease of a key has ended in the meantime")
+	case err != nil && ctx.Err() != nil:
+		return 0, kv.ErrUnavailable
 	case err != nil:
 		return 0, err
 	case !res.Succeeded:

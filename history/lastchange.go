@@ -14,7 +14,7 @@ type lastChange struct {
 	empty  Plan
 	series kv.Series
 	// reverted contains the revisions that the caller has reverted. revertedUndos contains the first revision of each
-	// undo in several transactions that the caller has reverted.
+	// change in several transactions that the caller has reverted.
 	reverted, revertedUndos map[kv.Revision]bool
 	// newest is true until the search has passed a change.
 	newest bool
@@ -92,6 +92,12 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) (*Pl
 		return nil, l.refuse(ctx, fmt.Sprintf("revision %d, concerns keys with a lease or below %s, which a running client can own",
 			record.Revision, kv.ReservedPrefix), fmt.Sprintf("'concord undo %d' reverts it; ", record.Revision))
 	}
+	if isAnonymous(&record.Author) {
+		err := kv.Errorf(kv.FailedPrecondition,
+			"the caller has no user and no name, so revision %d can be the change of another client; nothing was written", record.Revision)
+		return nil, kv.WithNextStep(err, fmt.Sprintf("'concord undo %d' reverts it; "+
+			"to identify your changes, state a name with the header Concord-Author or client.Config.Author", record.Revision))
+	}
 	plan, err := l.plan(ctx, record)
 	switch {
 	case err != nil || plan.rewritten:
@@ -100,6 +106,12 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) (*Pl
 		return nil, l.refuse(ctx, fmt.Sprintf("revision %d, has written the values that the keys already had", record.Revision), "")
 	}
 	return nil, nil
+}
+
+// isAnonymous reports whether only the address identifies a client. All programs on a machine, or behind a proxy, share it.
+func isAnonymous(a *kv.Author) bool {
+	remote := []string{kv.InterfaceGRPC, kv.InterfaceGateway, kv.InterfaceHTTP, kv.InterfaceConsole}
+	return a.User == "" && a.Name == "" && slices.Contains(remote, a.Interface)
 }
 
 func sameAuthor(a, b *kv.Author) bool {
@@ -130,7 +142,7 @@ func (l *lastChange) remainder(ctx context.Context, undo, target *kv.HistoryReco
 	return nil, nil
 }
 
-// plan returns the plan that reverts a record, and the earlier transactions of the same undo.
+// plan returns the plan that reverts a record, and the earlier transactions of the same undo or import.
 func (l *lastChange) plan(ctx context.Context, last *kv.HistoryRecord) (*Plan, error) {
 	first := last.Author.Continues
 	if first == 0 || first >= last.Revision {
@@ -143,7 +155,7 @@ func (l *lastChange) plan(ctx context.Context, last *kv.HistoryRecord) (*Plan, e
 			return nil, err
 		}
 		if gap := mainGap(page.Gaps); gap != nil {
-			return nil, gapError("a part of the undo from revision %d on is unknown: the history lacks %v; nothing was written", first, gap)
+			return nil, gapError("the change from revision %d on is incomplete: the history lacks %v; nothing was written", first, gap)
 		}
 		for i := range page.Records {
 			record := &page.Records[i]
@@ -158,8 +170,7 @@ func (l *lastChange) plan(ctx context.Context, last *kv.HistoryRecord) (*Plan, e
 		}
 	}
 	if len(revisions) > MaxRevisions {
-		err := kv.Errorf(kv.FailedPrecondition, "the caller's last change is an undo in more than %d transactions; nothing was written",
-			MaxRevisions)
+		err := kv.Errorf(kv.FailedPrecondition, "the caller's last change has more than %d transactions; nothing was written", MaxRevisions)
 		return nil, kv.WithNextStep(err, fmt.Sprintf("'concord undo --prefix PREFIX --rev %d' restores the state before it", first-1))
 	}
 	return l.empty.forRevisions(ctx, append(revisions, last.Revision)...)

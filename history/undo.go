@@ -17,8 +17,8 @@ import (
 //
 // The caller's changes are those with the same user and stated name (see [kv.HistoryQuery.Own]). A change that the
 // caller has already reverted does not count, and neither does its undo. Repeated undos therefore go further back. All
-// transactions of an undo are one change. [PlanUndo] refuses a last change that can be lock traffic or has changed no
-// value; the error names the revision to specify instead.
+// transactions of an undo or import are one change. [PlanUndo] refuses a last change that can be lock traffic, has changed
+// no value, or is from a client without a user and a name; the error names the revision to specify instead.
 type UndoRequest struct {
 	// Revisions contains at most [MaxRevisions] revisions, in any order.
 	Revisions []kv.Revision

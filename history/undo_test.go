@@ -1,6 +1,7 @@
 package history_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/configfile/apply"
+	"github.com/concord-kv/concord/internal/configfile/load"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
@@ -178,6 +180,82 @@ func TestLastChangeIsAllTransactionsOfAnUndo(t *testing.T) {
 			f.undo(last)
 			f.expect("")
 		})
+	}
+}
+
+func TestLastChangeIsAllTransactionsOfALoad(t *testing.T) {
+	var lines strings.Builder
+	for i := range 50 {
+		fmt.Fprintf(&lines, `{"key":"p/%d","value":"new"}`+"\n", i)
+	}
+	f := start(t)
+	for _, id := range []string{"", "file"} {
+		f.write("p/7=old")
+		_, err := load.Run(f.ctx, f, strings.NewReader(lines.String()), load.Request{ID: id})
+		f.check(err)
+		f.equal(len(f.plan(last).Changes), 50)
+		f.undo(last)
+		f.expect("p/7=old")
+		f.undo(last)
+		f.expect("")
+	}
+}
+
+func TestAnonymousCallerHasNoLastChange(t *testing.T) {
+	f := start(t)
+	rev := f.as(client.Config{}).write("theirs=1")
+	status, body := f.http("POST /v1/history/undo", "{}")
+	if status == 200 || !strings.Contains(body, fmt.Sprintf("'concord undo %d'", rev)) {
+		t.Errorf("got %d %s, want a refusal that names revision %d", status, body, rev)
+	}
+	f.expect("theirs=1")
+}
+
+// afterWrite is a client that calls a function between the effect of a write and its response.
+type afterWrite struct {
+	*client.Client
+	call func(ctx context.Context) error
+}
+
+func (s afterWrite) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	res, err := s.Client.Txn(ctx, t)
+	if err == nil && !t.ReadOnly() {
+		err = s.call(ctx)
+	}
+	return res, err
+}
+
+func TestStoppedUndoReportsAllWrites(t *testing.T) {
+	f := start(t)
+	f.write("p/a=1 p/b=2 p/c=3")
+	r := history.UndoRequest{Revisions: []kv.Revision{f.write("-p/")}, Limits: kv.Limits{Ops: 1}}
+	ctx, cancel := context.WithCancel(f.ctx)
+	defer cancel()
+	var failure error
+	writes := 0
+	commit := func(ctx context.Context) (history.UndoResult, error) {
+		writes = 0
+		p, err := history.PlanUndo(f.ctx, afterWrite{f.Client, func(ctx context.Context) error {
+			if writes++; writes < 2 {
+				return nil
+			}
+			cancel()
+			return cmp.Or(failure, ctx.Err())
+		}}, r)
+		f.check(err)
+		return p.Commit(ctx)
+	}
+
+	res, err := commit(ctx)
+	if !errors.Is(err, context.Canceled) || res.Keys != 2 {
+		t.Fatalf("got %+v and %v, want 2 keys and a cancellation", res, err)
+	}
+	f.undo(revisions(res.Revisions...))
+	f.expect("")
+
+	failure = kv.ErrUnavailable
+	if _, err := commit(f.ctx); !errors.Is(err, failure) || !strings.Contains(err.Error(), "may have written 1 more") {
+		t.Errorf("got %v, want an error that names the uncertain write", err)
 	}
 }
 

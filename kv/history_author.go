@@ -25,7 +25,7 @@ type Author struct {
 	// Reverts is the revision that this change undoes, or 0. Restores is the revision to whose state this
 	// change returns a range of keys, or 0. The client states both.
 	Reverts, Restores Revision
-	// Continues is the first revision of the undo to which this later transaction belongs, or 0. The client states it.
+	// Continues is the first revision of the undo or import to which this later transaction belongs, or 0. The client states it.
 	Continues Revision
 }
 

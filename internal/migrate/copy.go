@@ -47,6 +47,7 @@ type Copier struct {
 	plan       Plan
 	key, end   []byte
 	leases     *leases
+	writer     *pager.Writer
 	batch      []kv.Op
 	batchBytes int
 	sum        Summary
@@ -57,7 +58,7 @@ func New(p Plan) *Copier {
 	if p.Progress == nil {
 		p.Progress = io.Discard
 	}
-	c := &Copier{plan: p, leases: newLeases(p.From, p.To), key: p.Prefix, end: kv.Prefix(p.Prefix)}
+	c := &Copier{plan: p, leases: newLeases(p.From, p.To), writer: pager.NewWriter(p.To), key: p.Prefix, end: kv.Prefix(p.Prefix)}
 	if len(p.Prefix) == 0 {
 		c.key, c.end = []byte{0}, []byte{0}
 	}
@@ -202,7 +203,7 @@ func (c *Copier) flush(ctx context.Context) error {
 // commit writes ops to the target in one transaction. If a lease has expired in the
 // target, commit creates it again and retries.
 func (c *Copier) commit(ctx context.Context, ops []kv.Op) error {
-	_, err := c.plan.To.Txn(ctx, kv.Txn{Success: ops})
+	_, err := c.writer.Txn(ctx, kv.Txn{Success: ops})
 	if !errors.Is(err, kv.ErrLeaseNotFound) {
 		return err
 	}
@@ -215,6 +216,6 @@ func (c *Copier) commit(ctx context.Context, ops []kv.Op) error {
 			return err
 		}
 	}
-	_, err = c.plan.To.Txn(ctx, kv.Txn{Success: ops})
+	_, err = c.writer.Txn(ctx, kv.Txn{Success: ops})
 	return err
 }

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,6 +81,30 @@ func copyAll(t testing.TB, from, to kv.Store, p Plan) Summary {
 		t.Fatal(err)
 	}
 	return c.Summary()
+}
+
+// markedStore records [kv.Author.Continues] of each write.
+type markedStore struct {
+	kv.Store
+	continues []kv.Revision
+}
+
+func (s *markedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if !t.ReadOnly() {
+		s.continues = append(s.continues, cmp.Or(kv.AuthorOf(ctx), &kv.Author{}).Continues)
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func TestCopyIsOneChange(t *testing.T) {
+	from, to := model(), &markedStore{Store: model()}
+	for i := range 2*batchOps + 1 {
+		put(t, from, fmt.Sprint(i))
+	}
+	copyAll(t, from, to, Plan{})
+	if got := fmt.Sprint(to.continues); got != "[0 2 2]" {
+		t.Errorf("the transactions continue the revisions %s, want [0 2 2]", got)
+	}
 }
 
 // A copy makes the keys in the selected range equal. A second copy changes nothing.

@@ -1,4 +1,5 @@
-// Package pager reads a range of keys in pages of limited size, all at one revision.
+// Package pager reads a range of keys in pages of limited size, all at one revision, and writes a large change in
+// several transactions.
 package pager
 
 import (

@@ -78,7 +78,7 @@ type Author struct {
 	Message    string      `json:"message,omitempty"`
 	Reverts    kv.Revision `json:"reverts,omitempty" doc:"The revision that this change undoes, as the client has stated."`
 	Restores   kv.Revision `json:"restores,omitempty" doc:"The revision whose state this change restores, as the client has stated."`
-	Continues  kv.Revision `json:"continues,omitempty" doc:"The first revision of the same undo, as the client has stated."`
+	Continues  kv.Revision `json:"continues,omitempty" doc:"The first revision of the same undo or import, as the client has stated."`
 }
 
 func fromAuthor(a *kv.Author) Author {

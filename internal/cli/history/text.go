@@ -52,7 +52,7 @@ func noteText(a *kv.Author) string {
 		parts = append(parts, fmt.Sprint("undo to the state of revision ", a.Restores))
 	}
 	if a.Continues != 0 {
-		parts = append(parts, fmt.Sprint("continues the undo that starts at revision ", a.Continues))
+		parts = append(parts, fmt.Sprint("continues the change that starts at revision ", a.Continues))
 	}
 	if a.Message != "" {
 		parts = append(parts, strconv.Quote(a.Message))

@@ -162,7 +162,7 @@ var errOtherImport = errors.New("another process is importing the same input; wa
 func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 	started, pause := time.Now(), retry.Backoff{First: firstPause, Max: maxPause}
 	for {
-		res, err := l.loader.store.Txn(ctx, t)
+		res, err := l.loader.writer.Txn(ctx, t)
 		if err == nil && res.Succeeded {
 			l.revision = res.Revision
 			return nil

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -88,7 +89,7 @@ type item struct {
 // Run writes the keys of all input lines to the store. If r.ID is set, Run continues an earlier
 // import with the same ID. After a [LineError], most lines before the failed line are written.
 func Run(outer context.Context, s kv.KV, in io.Reader, r Request) (Summary, error) {
-	l := loader{request: r, store: s}
+	l := loader{request: r, store: s, writer: pager.NewWriter(s)}
 	if l.request.Progress == nil {
 		l.request.Progress = io.Discard
 	}
@@ -106,7 +107,7 @@ func Run(outer context.Context, s kv.KV, in io.Reader, r Request) (Summary, erro
 	}
 	if r.ID != "" {
 		first := []byte(strings.TrimSuffix(workers[0].record, "00"))
-		if _, err := kv.DeleteRange(outer, s, kv.Op{Key: first, End: kv.Prefix(first)}); err != nil {
+		if _, err := l.writer.Txn(outer, kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: first, End: kv.Prefix(first)}}}); err != nil {
 			return l.summary, fmt.Errorf("delete the keys that store the progress of the import: %w", err)
 		}
 	}
@@ -116,6 +117,7 @@ func Run(outer context.Context, s kv.KV, in io.Reader, r Request) (Summary, erro
 type loader struct {
 	request Request
 	store   kv.KV
+	writer  *pager.Writer
 
 	mu      sync.Mutex
 	summary Summary // guarded by mu

@@ -1,0 +1,44 @@
+package pager
+
+import (
+	"context"
+	"slices"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Writer executes the transactions of one command, and marks them as one change for the history; see
+// [kv.Author.Continues]. It is safe for concurrent use.
+type Writer struct {
+	store kv.KV
+	// first contains the revision of the first write, or 0. It is empty while a transaction that can be the first one runs.
+	first chan kv.Revision
+}
+
+// NewWriter returns a Writer for one change.
+func NewWriter(s kv.KV) *Writer {
+	w := &Writer{s, make(chan kv.Revision, 1)}
+	w.first <- 0
+	return w
+}
+
+// Txn executes t. Until a transaction has changed a key, only one runs at a time.
+func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	first := <-w.first
+	if first != 0 {
+		w.first <- first
+		var author kv.Author
+		if known := kv.AuthorOf(ctx); known != nil {
+			author = *known
+		}
+		author.Continues = first
+		return w.store.Txn(kv.WithAuthor(ctx, author), t)
+	}
+	res, err := w.store.Txn(ctx, t)
+	// Without an effect, the revision in the result can be that of another client's change.
+	if err == nil && slices.ContainsFunc(res.Ops, func(op kv.OpResult) bool { return op.Kind == kv.OpPut || op.Deleted > 0 }) {
+		first = res.Revision
+	}
+	w.first <- first
+	return res, err
+}
