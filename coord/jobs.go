@@ -260,7 +260,7 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 		return nil, err
 	}
 	if j.abandoned && o.retries.isLast(j.Attempt-1) {
-		return nil, j.moveToDead(claiming, j.Attempt-1, "the worker of the last attempt has crashed or lost its connection")
+		return nil, j.moveToDead(claiming, j.Attempt-1, "the worker of the last attempt has crashed, or could not store the result")
 	}
 	l.startGuard()
 	return j, nil
@@ -333,13 +333,10 @@ func (q *Queue) waitChange(ctx context.Context, at kv.Revision) error {
 func (j *Job) Lock() *Lock { return j.lock }
 
 // Done deletes the job. It returns [ErrLost] if another worker may have received the job.
-func (j *Job) Done(ctx context.Context) error { return j.end(ctx) }
-
-// end calls replace and releases the lock of the job.
-func (j *Job) end(ctx context.Context, more ...kv.Op) error {
+func (j *Job) Done(ctx context.Context) error {
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
-	return errors.Join(j.replace(ctx, more), j.lock.Release(ctx))
+	return errors.Join(j.replace(ctx, nil), j.lock.Release(ctx))
 }
 
 // replace deletes the job's key and its claim key, in one transaction with the given operations.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -77,7 +78,7 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	switch {
 	case stopped && (p.hasDelay || p.maxAttempts > 0): // see Job.Attempt
 		return errors.Join(cause, j.requeue(ctx, j.Attempt-1, 0, ""))
-	case stopped, p.first == 0 && !p.isLast(j.Attempt):
+	case stopped:
 		return errors.Join(cause, j.requeue(ctx, j.Attempt, 0, ""))
 	case p.isLast(j.Attempt):
 		if err := j.moveToDead(ctx, j.Attempt, cause.Error()); err != nil {
@@ -91,6 +92,9 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	}
 	j.queue.opts.log.WarnContext(ctx, "a job has failed, and is delivered again after a delay",
 		"queue", j.queue.name, "job", j.ID, "attempt", j.Attempt, "delay", delay, "err", cause)
+	if delay == 0 { // a job that always fails must not cause a busy loop
+		retry.Sleep(ctx, retryPause)
+	}
 	return nil
 }
 
@@ -102,23 +106,44 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 		entry = newEntry(time.Now().Add(delay+1), j.ID, attempts)
 	}
 	ops := []kv.Op{{Kind: kv.OpPut, Key: []byte(name + jobKeys + entry), Value: j.Data}}
-	if delay == 0 {
-		return j.end(ctx, ops...)
-	}
-	claim := kv.Op{Kind: kv.OpPut, Key: []byte(name + claimKeys + entry), Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
-	err := j.replace(ctx, append(ops, claim))
+	if delay == 0 {
+		return j.endMove(ctx, j.replace(ctx, ops), 0, reason)
+	}
+	err := j.replace(ctx, append(ops, delayClaim([]byte(name+claimKeys+entry), delay, reason)))
 	if errors.Is(err, kv.ErrUnsupported) { // etcd has no keys with a TTL; the error makes the worker pause instead
 		err = errors.Join(err, j.replace(ctx, ops))
 	}
-	return errors.Join(err, j.lock.Release(ctx))
+	return j.endMove(ctx, err, delay, reason)
+}
+
+func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
+	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
+}
+
+// fullDelay is the shortest delay of a job that cannot move for lack of space.
+const fullDelay = 5 * time.Second
+
+// endMove releases the lock of a job after a move with the result moved. If there was no space for the move, the job is
+// delayed in its place. It would otherwise remain the first job, and block the jobs whose end frees the space.
+func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
+	if l := j.lock; errors.Is(moved, kv.ErrNoSpace) {
+		t := kv.Txn{Compare: []kv.Compare{l.Held()}, Success: []kv.Op{delayClaim(l.place.key, max(delay, fullDelay), reason)}}
+		res, err := j.queue.store.Txn(ctx, t)
+		l.deleted = err == nil && res.Succeeded // the key no longer belongs to the lock
+	}
+	return errors.Join(moved, j.lock.Release(ctx))
 }
 
 func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string) error {
 	key := j.queue.name + deadKeys + newEntry(time.Now(), j.ID, attempts)
-	err := j.end(ctx, kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: j.Data},
-		kv.Op{Kind: kv.OpPut, Key: []byte(key + reasonSuffix), Value: shortReason(reason)})
+	ctx, cancel := forCleanup(ctx)
+	defer cancel()
+	err := j.replace(ctx, []kv.Op{
+		{Kind: kv.OpPut, Key: []byte(key), Value: j.Data}, {Kind: kv.OpPut, Key: []byte(key + reasonSuffix), Value: shortReason(reason)},
+	})
+	err = j.endMove(ctx, err, 0, reason)
 	if err == nil {
 		j.queue.opts.log.ErrorContext(ctx, "the last attempt of a job has failed; the job is now a dead letter",
 			"queue", j.queue.name, "job", j.ID, "attempts", attempts, "err", reason)

@@ -105,7 +105,7 @@ func TestCrashesCountAsAttemptsButStopsDoNot(t *testing.T) {
 		if got := workFor(t, q, time.Second); len(got) > 0 {
 			t.Errorf("got the deliveries %v after two crashes, want none", got)
 		}
-		wantJobs(t, q, "bad dead 2 the worker of the last attempt has crashed or lost its connection")
+		wantJobs(t, q, "bad dead 2 the worker of the last attempt has crashed, or could not store the result")
 	})
 }
 

@@ -9,11 +9,14 @@ import (
 // jobOverhead is the size that a claim or a move of a job may have in addition to the job: its keys and the reason of a failure.
 const jobOverhead = 4 << 10
 
-// jobMemory reports whether t claims or moves an existing job of a coord.Queue, and returns the memory that t needs until the
-// next compaction. A full member accepts such transactions, because a worker cannot delete a job without them.
+// jobMemory reports whether t claims, delays or moves an existing job of a coord.Queue, and returns the memory that t needs until
+// the next compaction. A full member accepts such transactions, because a worker cannot delete a job without them.
 func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	if len(t.Compare) == 0 || !bytes.Contains(t.Compare[0].Key, []byte("/claims/")) || hasPut(&kv.Txn{Success: t.Failure}) {
 		return 0, false
+	}
+	if replacesClaim(t) {
+		return jobOverhead, size <= jobOverhead
 	}
 	for i := range t.Success {
 		op := &t.Success[i]
@@ -31,4 +34,11 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 		return job + jobOverhead, size <= jobOverhead || moves && size <= job+jobOverhead
 	}
 	return 0, false
+}
+
+// replacesClaim reports whether t only writes the key of its first condition, and only if that key exists.
+func replacesClaim(t *kv.Txn) bool {
+	held := &t.Compare[0]
+	exists := held.Target == kv.CompareCreate && held.Relation == kv.Equal && held.Number > 0
+	return exists && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut && bytes.Equal(t.Success[0].Key, held.Key)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/poll"
@@ -44,5 +45,40 @@ func TestQueueDrainsAtMemoryLimit(t *testing.T) {
 	checkErr(t, "work", err, context.Canceled)
 	if left, err := q.Len(t.Context()); left != 1 || err != nil {
 		t.Errorf("%d jobs are left (%v), want only the failed job", left, err)
+	}
+}
+
+// A full member has no memory for the copy that a move of a large job needs.
+func TestLargeFailedJobDoesNotBlockQueue(t *testing.T) {
+	t.Parallel()
+	n := open(t, "data", withFS(new(vfs.Mem)), MemoryLimit(memlimit.Min), withHeap(func() int64 { return 0 }))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	quiet := coord.Logger(slog.New(slog.DiscardHandler))
+	policies := map[string]coord.Option{"delay": coord.RetryDelay(time.Hour, time.Hour), "dead": coord.MaxAttempts(1)}
+	for name := range policies {
+		for _, size := range []int{machine.DirectBytes + 1, 0} {
+			_, err := coord.NewQueue(n, name).Add(ctx, make([]byte, size))
+			checkErr(t, "add a job", err, nil)
+		}
+	}
+	fill(t, n, 64<<10)
+	poll.Until(t, "the member is full", func() bool { _, _, full := n.memory.Usage(); return full })
+	for name, policy := range policies {
+		q, failures := coord.NewQueue(n, name, policy, quiet), 0
+		working, stop := context.WithCancel(ctx)
+		err := q.Work(working, func(_ context.Context, j *coord.Job) error {
+			if len(j.Data) > 0 {
+				failures++
+				return errors.New("failed")
+			}
+			stop()
+			return nil
+		})
+		stop()
+		checkErr(t, name, err, context.Canceled)
+		if left, err := q.Len(t.Context()); failures != 1 || left != 1 || err != nil {
+			t.Errorf("%s: %d failures and %d remaining jobs (%v), want one of each", name, failures, left, err)
+		}
 	}
 }
