@@ -198,12 +198,20 @@ func (c *checker) runCheck(ctx context.Context, ref layout.Ref, k kv.KeyValue, l
 		if !errors.Is(err, probe.ErrLocal) {
 			t.record(err)
 		}
+		t.setDisabled(c.isDisabled(ref))
 		if v := t.vote(); v.State != "" {
 			v.Check = k.ModRevision
 			c.writeVote(ctx, ref, v, lease)
 		}
 		wait = check.Interval - time.Since(began)
 	}
+}
+
+func (c *checker) isDisabled(ref layout.Ref) bool {
+	c.mirror.mu.RLock()
+	defer c.mirror.mu.RUnlock()
+	state := c.mirror.checks[ref]
+	return state != nil && state.maintenance.ModRevision != 0
 }
 
 // test runs one test of a check.
@@ -280,6 +288,16 @@ type thresholds struct {
 	reason              string        // of the vote
 	lastReason          string        // of the last failed test
 	downSince           time.Time
+	disabled            bool // at the last test
+}
+
+// setDisabled is called after each test. The time until the removal starts again with the first test after a maintenance,
+// during which an instance is expected to be down.
+func (t *thresholds) setDisabled(disabled bool) {
+	if disabled || t.disabled {
+		t.downSince = time.Now()
+	}
+	t.disabled = disabled
 }
 
 // record adds the result of a test.

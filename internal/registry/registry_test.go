@@ -161,6 +161,23 @@ func TestRemoveAfter(t *testing.T) {
 	eventually(t, "0 keys", keys(t, s, layout.Root))
 }
 
+func TestMaintenanceDoesNotCountForRemoval(t *testing.T) {
+	t.Parallel()
+	e, s := startEndpoint(t), concordtest.Start(t, 1).Node(0)
+	e.instance.Check.RemoveAfter = time.Second
+	put(t, s, e.instance, 0)
+	must(t, service.Disable(t.Context(), s, "web", "a", ""))
+	e.status.Store(http.StatusNotFound)
+	enough := e.requests.Load() + 16 // three tests until the instance is down, and then more than RemoveAfter
+	eventually(t, "true", func() string { return fmt.Sprint(e.requests.Load() >= enough) })
+	must(t, service.Enable(t.Context(), s, "web", "a"))
+	enabled := time.Now()
+	eventually(t, "0 keys", keys(t, s, layout.Root))
+	if got := time.Since(enabled); got < time.Second/2 {
+		t.Errorf("the instance was removed %v after the maintenance, want about one second", got)
+	}
+}
+
 // resolve returns a function that queries the DNS server of a member, and returns the response code and the answers.
 func resolve(t *testing.T, n *concord.Node, name string, kind uint16) func() string {
 	return func() string {
