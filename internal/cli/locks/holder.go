@@ -74,6 +74,9 @@ func (h *holder) run(ctx context.Context, program []string) error {
 // runCommand runs cmd until its whole process group has ended, but not beyond the end of the lock.
 func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess.Status, error) {
 	program := cmd.Args[0]
+	if err := checkInterpreter(cmd.Path); err != nil && cmd.Err == nil {
+		cmd.Err = err
+	}
 	o.Deadline, o.WholeGroup, o.OnRemaining = h.killTime, true, func() {
 		fmt.Fprintf(h.env.Err, "%s: %s has ended, but processes that it started are still running; %s until they end\n",
 			h.what, program, cmp.Or(h.kept, "the lock is held"))

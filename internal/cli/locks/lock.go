@@ -131,7 +131,7 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 			return err
 		}
 		h := &holder{env: env, client: c, what: "lock " + cmdutil.Printable([]byte(name)), options: &opts.programOptions}
-		acquire := func() (err error) {
+		acquire := func(ctx context.Context) (err error) {
 			if h.lock, err = acquireLock(ctx, env.Streams, c, opts, name, program); err != nil {
 				return fmt.Errorf("%s: %w", h.what, err)
 			}
@@ -140,7 +140,7 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 		if opts.oncePer > 0 {
 			return h.runIfDue(ctx, c, newSchedule(name, opts.oncePer), acquire, program)
 		}
-		if err := acquire(); err != nil {
+		if err := acquire(ctx); err != nil {
 			return err
 		}
 		if l := h.lock; len(program) == 0 {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/concord-kv/concord/coord"
@@ -98,16 +99,43 @@ func (s schedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err err
 	return s.explain(err)
 }
 
+// acquireWhileDue calls acquire, and cancels it as soon as another client has started the program. If a client waited for the
+// end of a long run, it would find the next period due, and one start by cron would run the program twice.
+func (s schedule) acquireWhileDue(
+	ctx context.Context, store kv.Store, acquire func(context.Context) error,
+) (last lastRun, due bool, err error) {
+	waiting, cancel := context.WithCancel(ctx)
+	var polling sync.WaitGroup
+	due = true
+	polling.Go(func() {
+		for retry.Sleep(waiting, min(startTime, s.period/10)) {
+			if run, stillDue, err := s.mayBeDue(waiting, store); err == nil && !stillDue { // acquire reports errors
+				last, due = run, false
+				cancel()
+			}
+		}
+	})
+	err = acquire(waiting)
+	cancel()
+	polling.Wait()
+	if !due {
+		err = nil
+	}
+	return last, due, err
+}
+
 // runIfDue runs the program unless it has run in the current period. The function acquire sets h.lock.
-func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquire func() error, program []string) error {
+func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquire func(context.Context) error, program []string) error {
 	last, due, err := plan.mayBeDue(ctx, s) // does not wait for the machine that runs the program
 	if due {
-		if err := acquire(); err != nil {
-			return err
-		}
+		last, due, err = plan.acquireWhileDue(ctx, s, acquire)
+	}
+	if due && err == nil {
 		if last, due, err = plan.isDue(ctx, s); due {
 			return h.recordAndRun(ctx, coord.Fenced(s, h.lock), plan, last, program)
 		}
+	}
+	if h.lock != nil {
 		err = errors.Join(err, h.end(ctx))
 	}
 	if err == nil {

@@ -1,0 +1,40 @@
+package locks
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+)
+
+// envLine matches a first line such as "#!/usr/bin/env python3" or "#!/usr/bin/env -S python3 -u". A carriage return is part
+// of the name, as it is for env.
+var envLine = regexp.MustCompile(`^#![ \t]*(?:/usr)?/bin/env[ \t]+(?:(\w[\w.+-]*\r?)[ \t]*\n|-S[ \t]*(\w[\w.+-]*)\s)`)
+
+// maxFirstLine is the number of bytes of a script that Linux reads.
+const maxFirstLine = 256
+
+// checkInterpreter returns an error if path is a script whose interpreter env would not find. The system starts such a script
+// without an error, and its exit code looks like a failed run.
+func checkInterpreter(path string) error {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || os.Getenv("PATH") == "" { // env has a default PATH
+		return nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil // a program need not be readable
+	}
+	defer f.Close()
+	start := make([]byte, maxFirstLine)
+	n, _ := f.Read(start) // after an error, nothing matches
+	match := envLine.FindSubmatch(start[:n])
+	if match == nil {
+		return nil
+	}
+	name := string(match[1]) + string(match[2])
+	if _, err := exec.LookPath(name); errors.Is(err, exec.ErrNotFound) {
+		return fmt.Errorf("the interpreter %q in its first line: %w", name, exec.ErrNotFound)
+	}
+	return nil
+}
