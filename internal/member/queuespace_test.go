@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -51,21 +52,24 @@ func TestQueueDrainsAtMemoryLimit(t *testing.T) {
 // A full member has no memory for the copy that a move of a large job needs.
 func TestLargeFailedJobDoesNotBlockQueue(t *testing.T) {
 	t.Parallel()
-	n := open(t, "data", withFS(new(vfs.Mem)), MemoryLimit(memlimit.Min), withHeap(func() int64 { return 0 }))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	quiet := coord.Logger(slog.New(slog.DiscardHandler))
-	policies := map[string]coord.Option{"delay": coord.RetryDelay(time.Hour, time.Hour), "dead": coord.MaxAttempts(1)}
-	for name := range policies {
+	for name, policy := range map[string]coord.Option{"delay": coord.RetryDelay(time.Hour, time.Hour), "dead": coord.MaxAttempts(1)} {
+		var filled atomic.Pointer[Node]
+		heap := func() int64 { // keeps the member exactly at its limit
+			if n := filled.Load(); n != nil {
+				return n.memory.Usable() - n.machine.MemoryBytes() + 1
+			}
+			return 0
+		}
+		n := open(t, "data", withFS(new(vfs.Mem)), MemoryLimit(memlimit.Min), withHeap(heap))
+		q, failures := coord.NewQueue(n, name, policy, coord.Logger(slog.New(slog.DiscardHandler))), 0
 		for _, size := range []int{machine.DirectBytes + 1, 0} {
-			_, err := coord.NewQueue(n, name).Add(ctx, make([]byte, size))
+			_, err := q.Add(ctx, make([]byte, size))
 			checkErr(t, "add a job", err, nil)
 		}
-	}
-	fill(t, n, 64<<10)
-	poll.Until(t, "the member is full", func() bool { _, _, full := n.memory.Usage(); return full })
-	for name, policy := range policies {
-		q, failures := coord.NewQueue(n, name, policy, quiet), 0
+		filled.Store(n)
+		poll.Until(t, "the member is full", func() bool { _, _, full := n.memory.Usage(); return full })
 		working, stop := context.WithCancel(ctx)
 		err := q.Work(working, func(_ context.Context, j *coord.Job) error {
 			if len(j.Data) > 0 {
