@@ -147,19 +147,35 @@ const (
 	logReserve = 128 << 20
 	// fullDiskStep is the size by which the journal shrinks while the log cannot allocate space.
 	fullDiskStep = 32 << 20
+	// smallJournal is the size that the journal may have until the log cannot allocate space. Its removal would
+	// lose the latest changes, and free too little for a snapshot.
+	smallJournal = 1 << 20
 )
 
 // journalSpace returns the limits that the disk sets for the journal. The journal uses at most a tenth of the
 // file system, and leaves space for the next snapshot and for the log.
 func (n *Node) journalSpace() journal.Space {
-	space, used := journal.Unlimited, n.journal.Stats().Bytes
-	if size, free := stats.DiskSpace(n.cfg.Dir); size > 0 {
-		s := n.machine.Status()
-		snapshot := min(s.MemoryBytes, s.LiveBytes+s.HistoryBytes+32*s.Keys)
-		space = journal.Space{Limit: size / 10, Budget: used + free - snapshot - min(logReserve, size/8)}
+	s := n.machine.Status()
+	d := journalDisk{
+		journal: n.journal.Stats().Bytes, snapshot: min(s.MemoryBytes, s.LiveBytes+s.HistoryBytes+32*s.Keys), logFull: n.wal.DiskFull(),
 	}
-	if n.wal.DiskFull() {
-		space.Budget = min(space.Budget, used-fullDiskStep)
+	d.size, d.free = stats.DiskSpace(n.cfg.Dir)
+	return d.space()
+}
+
+// journalDisk contains the bytes of a file system, of the journal and of the next snapshot. size is 0 if it is unknown.
+type journalDisk struct {
+	size, free, journal, snapshot int64
+	logFull                       bool
+}
+
+func (d journalDisk) space() journal.Space {
+	space := journal.Unlimited
+	if d.size > 0 {
+		space = journal.Space{Limit: d.size / 10, Budget: max(smallJournal, d.journal+d.free-d.snapshot-min(logReserve, d.size/8))}
+	}
+	if d.logFull {
+		space.Budget = min(space.Budget, d.journal-fullDiskStep)
 	}
 	return space
 }
