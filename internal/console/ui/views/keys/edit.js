@@ -36,7 +36,8 @@ function Review({ name, draft, format, onSaved, onClose }) {
   const message = useStore(drafts).get(name)?.message ?? '';
   const setMessage = (/** @type {string} */ value) => setDraft(name, { ...drafts.value.get(name) ?? draft, message: value });
   const shown = plain(text);
-  const [before, after] = lineEndsOf(textOf(base)).length > 1 ? [textOf(base), text] : [plain(textOf(base)), shown];
+  const old = plain(textOf(base));
+  const [before, after] = old === shown ? [textOf(base), text] : [old, shown]; // shows each CR if only line ends differ
   const problem = useQuery(() => check(format, shown), []).data;
   const recorded = useHistoryEnabled();
   async function run() {
