@@ -63,7 +63,7 @@ var parts = []part{
 	},
 	{
 		name: "templates", about: "send requests through nginx and HAProxy while instances are disabled and stopped", run: (*test).templates,
-		packages: []string{"nginx", "haproxy"},
+		packages: []string{"nginx", "haproxy", "socat"},
 	},
 	{name: "bench-template", about: "measure the delay of 'concord template' with 1,000 instances", run: (*test).benchTemplate},
 	{

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -86,7 +87,33 @@ func (t *test) templates(ctx context.Context) error {
 		}},
 		step{"all instances but one have stopped", func() error { return errors.Join(in[0].end(syscall.SIGTERM), reach(in[3])) }},
 	)
-	return errors.Join(err, stop())
+	if err = errors.Join(err, stop()); err != nil {
+		return err
+	}
+	return runSteps(step{"HAProxy loads a file that changes during a reload", func() error { return changeDuringReload(ctx) }})
+}
+
+// changeDuringReload runs the reload command of the example twice, with a growing pause, and changes the file in between.
+func changeDuringReload(ctx context.Context) error {
+	const file = "/etc/haproxy/haproxy.cfg"
+	example, err := os.ReadFile("deploy/haproxy/haproxy.cfg.tmpl")
+	if err != nil {
+		return err
+	}
+	_, reload, _ := strings.Cut(string(example), "--reload '")
+	reload, _, _ = strings.Cut(reload, "'")
+	for i := range 20 {
+		// HAProxy creates this socket when it loads the file.
+		socket := fmt.Sprintf("/run/haproxy-%d.sock", i)
+		script := fmt.Sprintf(`reload() { for i in 1 2 3; do %s && return; sleep 1; done; }
+			{ cat %s; printf '\nglobal\n stats socket %s\n'; } >%[2]s.new
+			reload; sleep 0.%03[4]d; mv %[2]s.new %[2]s; reload
+			for i in $(seq 100); do [ -S %[3]s ] && exit; sleep 0.1; done; exit 1`, reload, file, socket, 5*i)
+		if out, err := exec.CommandContext(ctx, "sh", "-c", script).CombinedOutput(); err != nil {
+			return fmt.Errorf("HAProxy has not loaded the change %d ms after a reload: %w: %s", 5*i, err, out)
+		}
+	}
+	return nil
 }
 
 // startRequests sends up to 200 requests per second to each URL. Each has its own connection, so that the client
