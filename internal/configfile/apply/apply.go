@@ -189,6 +189,12 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	return nil
 }
 
+// onlyDeletes reports whether the plan deletes keys, and writes the record only to remove them from it.
+func (p *Plan) onlyDeletes() bool {
+	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
+	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
+}
+
 // ErrConflict means that another client has changed a key after [New] has read it. Nothing was written.
 var ErrConflict = errors.New("another client has changed the key at the same time; nothing was written")
 
@@ -196,6 +202,10 @@ var ErrConflict = errors.New("another client has changed the key at the same tim
 // since [New], it changes nothing and returns an error that wraps [ErrConflict].
 func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	res, err := s.Txn(ctx, kv.Txn{Compare: p.compare, Success: p.ops})
+	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
+		// A full cluster accepts deletions, but not the record. A later plan ignores listed keys that are gone.
+		res, err = s.Txn(ctx, kv.Txn{Compare: p.compare, Success: p.ops[:len(p.ops)-1]})
+	}
 	if err != nil || res.Succeeded {
 		return res.Revision, err
 	}

@@ -152,3 +152,36 @@ func TestApplyWithoutPermissionForTheRecord(t *testing.T) {
 		t.Errorf("prune: got %v, want PermissionDenied", err)
 	}
 }
+
+// fullStore rejects transactions that write a key.
+type fullStore struct{ kv.KV }
+
+func (s fullStore) Txn(ctx context.Context, txn kv.Txn) (kv.TxnResult, error) {
+	for _, op := range txn.Success {
+		if op.Kind == kv.OpPut {
+			return kv.TxnResult{}, kv.ErrNoMemory
+		}
+	}
+	return s.KV.Txn(ctx, txn)
+}
+
+func TestPruneAtTheMemoryLimit(t *testing.T) {
+	store := kvtest.NewModel(kv.Limits{})
+	apply(t, store, "a=1 b=2 c=3", false)
+	r := request("a=2")
+	r.Prune = true
+	p, err := New(t.Context(), store, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := p.Commit(t.Context(), fullStore{store}); !errors.Is(err, kv.ErrNoMemory) {
+		t.Fatalf("a plan with a write: got %v, want ErrNoMemory", err)
+	}
+	if got := changes(apply(t, fullStore{store}, "a=1", true)); got != "b:2> c:3>" {
+		t.Fatalf("got changes %q, want the deletion of b and c", got)
+	}
+	put(t, store, "app/b", "of another client")
+	if got := changes(apply(t, store, "d=4", true)); got != "d:>4 a:1>" {
+		t.Errorf("got changes %q, want only those of d and a", got)
+	}
+}
