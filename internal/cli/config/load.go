@@ -104,6 +104,9 @@ func runLoad(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in io.Re
 }
 
 func printLoad(printer *cmdutil.Printer, sum *load.Summary) error {
+	if sum.Lines == 0 {
+		fmt.Fprintln(printer.Err, "warning: the input contains no keys; check that the export succeeded with a token that can read them")
+	}
 	if sum.Flagged > 0 {
 		fmt.Fprintf(printer.Err, "warning: %d keys have flags in Consul, which Concord does not store\n", sum.Flagged)
 	}
