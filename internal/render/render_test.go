@@ -109,6 +109,18 @@ func TestFunctions(t *testing.T) {
 	}
 }
 
+func TestNodesOfAServiceDiffer(t *testing.T) {
+	s := kvtest.NewModel(kv.Limits{})
+	for _, id := range []string{"a/b", "a@b", "a_b", "a_b_2"} {
+		ref := layout.Ref{Service: "web", ID: id}
+		put(t, s, string(ref.InstanceKey()), `{"address":"10.0.0.1","port":80}`)
+	}
+	const want = "a/b=a_b_3 a@b=a_b_4 a_b=a_b a_b_2=a_b_2 "
+	if got, err := renderText(t.Context(), s, `{{range service "web"}}{{.ID}}={{.Node}} {{end}}`); err != nil || got != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
 func TestErrors(t *testing.T) {
 	s := exampleStore(t)
 	for action, want := range map[string]string{

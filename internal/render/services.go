@@ -102,10 +102,10 @@ func (e *execution) service(arguments ...string) ([]*instance, error) {
 	for _, in := range s.Healthy() {
 		healthy[in.ID] = true
 	}
-	selected := []*instance{}
+	selected, nodes := []*instance{}, nodeNames(s.Instances)
 	for _, in := range s.WithTags(q.tags...).Instances {
 		if status := statusOf(&in, healthy[in.ID]); slices.Contains(q.states, status) || slices.Contains(q.states, "any") {
-			selected = append(selected, newInstance(&in, status))
+			selected = append(selected, newInstance(&in, nodes[in.ID], status))
 		}
 	}
 	return selected, nil
@@ -122,9 +122,28 @@ func statusOf(in *service.Instance, healthy bool) string {
 	return critical
 }
 
-func newInstance(in *service.Instance, status string) *instance {
+// nodeNames maps the ID of each instance to a different name. An ID that is a valid name keeps it.
+func nodeNames(instances []service.Instance) map[string]string {
+	names, taken, suffix := map[string]string{}, map[string]bool{}, map[string]int{}
+	for i := range instances {
+		taken[instances[i].ID] = true
+	}
+	for i := range instances {
+		id := instances[i].ID
+		base := notInServerName.ReplaceAllString(id, "_")
+		name := base
+		for base != id && taken[name] {
+			suffix[base]++
+			name = base + "_" + strconv.Itoa(suffix[base]+1)
+		}
+		names[id], taken[name] = name, true
+	}
+	return names
+}
+
+func newInstance(in *service.Instance, node, status string) *instance {
 	out := &instance{
-		Node: notInServerName.ReplaceAllString(in.ID, "_"), NodeID: in.ID, NodeAddress: in.Address, ServiceMeta: in.Meta, Address: in.Address,
+		Node: node, NodeID: in.ID, NodeAddress: in.Address, ServiceMeta: in.Meta, Address: in.Address,
 		ID: in.ID, Name: in.Service, Tags: sortedTags(in.Tags), Status: status, Port: in.Port, HostPort: in.HostPort(),
 	}
 	out.Weights.Passing, out.Weights.Warning = in.Weight, in.Weight
