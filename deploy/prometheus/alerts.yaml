@@ -177,9 +177,10 @@ groups:
           severity: warning
         annotations:
           summary: 'A backup failed.'
-          next: 'Find the cause, and run ''concord backup create'' again.'
+          next: 'For a scheduled backup, ''concord cluster status'' shows the cause. Otherwise, find the cause, and run ''concord backup create'' again.'
+      # With scheduled backups, ConcordScheduledBackupOld applies instead: its metric survives the restart of a leader.
       - alert: ConcordBackupOld
-        expr: '(time() - max by (job) (concord_backup_last_timestamp_seconds) > 26 * 3600) and on (job) max by (job) (concord_up_seconds) > 26 * 3600'
+        expr: '(time() - max by (job) (concord_backup_last_timestamp_seconds) > 26 * 3600) and on (job) max by (job) (concord_up_seconds) > 26 * 3600 unless on (job) concord_scheduled_backup_interval_seconds'
         labels:
           severity: info
         annotations:

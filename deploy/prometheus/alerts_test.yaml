@@ -327,7 +327,7 @@ tests:
           - exp_labels: {"instance": "n1", "job": "concord", "severity": "warning"}
             exp_annotations:
               summary: "A backup failed."
-              next: "Find the cause, and run 'concord backup create' again."
+              next: "For a scheduled backup, 'concord cluster status' shows the cause. Otherwise, find the cause, and run 'concord backup create' again."
   - interval: 1m
     input_series:
       - series: 'concord_backup_last_timestamp_seconds{job="concord",instance="n1"}'
@@ -493,6 +493,19 @@ tests:
         exp_alerts: []
       - eval_time: 19m
         alertname: ConcordWatchBehind
+        exp_alerts: []
+  # The member that stored the last scheduled backup was restarted, so no running member has created a backup.
+  - interval: 1m
+    input_series:
+      - series: 'concord_backup_last_timestamp_seconds{job="concord",instance="n1"}'
+        values: "0x1700"
+      - series: 'concord_up_seconds{job="concord",instance="n1"}'
+        values: "100000x1700"
+      - series: 'concord_scheduled_backup_interval_seconds{job="concord",instance="n1"}'
+        values: "21600x1700"
+    alert_rule_test:
+      - eval_time: 1600m
+        alertname: ConcordBackupOld
         exp_alerts: []
   # The leader n1 creates a backup every hour until its destination fails after three hours. n2 is a follower.
   - interval: 1m

@@ -40,3 +40,15 @@ func TestBackupValues(t *testing.T) {
 		}
 	}
 }
+
+// Helm reads the numbers of a values file as floats.
+func TestLargeRetentionInValuesFile(t *testing.T) {
+	pod := mustRender(t, "concord", "-f", "test/kubernetes/testdata/large-retention.yaml").set.Spec.Template.Spec
+	got := map[string]string{}
+	for _, variable := range pod.Containers[0].Env {
+		got[variable.Name] = variable.Value
+	}
+	if days := got["CONCORD_BACKUP_KEEP_DAILY"]; days != "1000000" {
+		t.Errorf("CONCORD_BACKUP_KEEP_DAILY: got %q, want 1000000", days)
+	}
+}

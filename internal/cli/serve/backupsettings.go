@@ -55,10 +55,22 @@ func (s *backupSettings) check(dataDir string) error {
 		return err
 	}
 	dataDir, _ = filepath.Abs(dataDir) // the member reports an error
-	if below, err := filepath.Rel(dataDir, cfg.Store.String()); err == nil && filepath.IsLocal(below) {
+	if below, err := filepath.Rel(resolveLinks(dataDir), resolveLinks(cfg.Store.String())); err == nil && filepath.IsLocal(below) {
 		return cmdutil.Usagef("--backup-to %s is in the data directory, and would be lost with it; use another disk", s.To)
 	}
 	return nil
+}
+
+// resolveLinks replaces the symbolic links in the part of an absolute path that exists.
+func resolveLinks(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	parent := filepath.Dir(path)
+	if parent == path {
+		return path
+	}
+	return filepath.Join(resolveLinks(parent), filepath.Base(path))
 }
 
 // config returns the configuration without a logger. Its errors omit keys and URLs, which can contain secrets.

@@ -124,7 +124,10 @@ the destination too, also in maintenance.
 {{- with get $backup "to" }}
 {{- if ne $.Values.mode "serve" }}{{ fail "backup.to requires the mode serve" }}{{ end }}
 {{- $_ := merge $settings (dict "TO" . "INTERVAL" (get $backup "interval") "RECIPIENT" (get $backup "recipients" | default list | join ",")) }}
-{{- range $key, $value := get $backup "keep" | default dict }}{{ $_ := set $settings (printf "KEEP_%s" (upper $key)) (toString $value) }}{{ end }}
+{{- range $key, $value := get $backup "keep" | default dict }}
+{{- /* Numbers of a values file are floats, which toString prints as 1e+06. */}}
+{{- $_ := set $settings (printf "KEEP_%s" (upper $key)) (kindIs "string" $value | ternary $value (toJson $value)) }}
+{{- end }}
 {{- end }}
 {{- range $key, $value := $settings }}
 {{- with $value }}

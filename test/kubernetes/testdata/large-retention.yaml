@@ -1,0 +1,3 @@
+backup:
+  to: s3://b/prod
+  keep: {daily: 1000000}
