@@ -60,7 +60,7 @@ interface Instance {
 }
 interface LockClient {
   name: string; held: boolean; mode: string; slots?: number; key: string; token: number; lease: string;
-  started?: string; host?: string; address?: string; process?: string; pid?: number; value?: string;
+  started?: string; host?: string; address?: string; process?: string; pid?: number; value?: string; info?: { program?: unknown } | null;
 }
 interface Lease { id: string; ttl_ms: number; left_ms: number; key_count: number; keys: Item[] }
 

@@ -61,3 +61,9 @@ export function curl(method, path, { params, json, file, header } = {}) {
   if (url.includes('[')) words.push('-g'); // otherwise old versions expand an IPv6 address
   return [...words, quote(url)].join(' ');
 }
+
+/** Returns commands that run several operations one after the other. @param {Equivalent[]} all @returns {Equivalent} */
+export function sequence(all) {
+  const join = (/** @type {(string | undefined)[]} */ lines) => (lines.every(Boolean) ? lines.join('; ') : undefined);
+  return { concord: join(all.map((one) => one.concord)), curl: join(all.map((one) => one.curl)) };
+}

@@ -46,7 +46,9 @@ export const prefixScope = (name) => ({ name, prefix: true });
 
 /** The console compares revisions when it writes, which needs both kinds of access. @param {Scope} scope */
 export const mayChange = (scope) => may('read', scope) && may('write', scope);
-export const mayChangeSomething = () => isRoot() || permissionsFor('write').length > 0;
+/** If two permissions overlap, the first common key is the first key of one of them. */
+export const mayChangeSomething = () =>
+  isRoot() || (self.value?.permissions ?? []).some((permission) => mayChange(keyScope(rangeOf(permission).key || '\0')));
 export const readsEverything = () => may('read', prefixScope(''));
 
 /** Returns the largest prefixes and the single keys that the caller may read, in order. @returns {Scope[]} */

@@ -28,8 +28,16 @@ const Keys = ({ lease }) => html`
     ${lease.key_count === 0 && html`<span class="muted">No keys</span>`}
   </div>`;
 
-/** @param {{lease: Lease, done: () => void, onClose: () => void}} props */
-function Revoke({ lease, done, onClose }) {
+/**
+ * Polls a page of leases, because grants and renewals cause no events.
+ * @param {Params} params @returns {import('../core/query.js').Query<LeasePage>}
+ */
+const useLeases = (params) => useQuery((signal) => get('leases', params, signal), [params], { every: 2000 });
+
+/** @param {{chosen: Lease, params: Params, done: () => void, onClose: () => void}} props */
+function Revoke({ chosen, params, done, onClose }) {
+  // The revocation also deletes the keys that were attached after the click.
+  const lease = useLeases(params).data?.leases.find(({ id }) => id === chosen.id) ?? chosen;
   async function run() {
     await call('DELETE', `leases/${lease.id}`);
     toast(`Revoked the lease ${lease.id}`);
@@ -46,8 +54,7 @@ function Revoke({ lease, done, onClose }) {
 /** @param {{params: Record<string, Bytes | undefined>}} props */
 export function View({ params: { after } }) {
   const params = { 'start-after': after };
-  // Grants and renewals cause no events.
-  const query = useQuery((signal) => get('leases', params, signal), [after], { every: 2000 });
+  const query = useLeases(params);
   const [dialog, open] = useDialog();
   /** @type {import('../parts/layout.js').Column<Lease>[]} */
   const columns = [
@@ -62,7 +69,9 @@ export function View({ params: { after } }) {
     {
       name: '',
       cell: (lease) => mayRevoke(lease) && html`
-        <button class="small" aria-label="Revoke ${lease.id}" onClick=${() => open(Revoke, { lease, done: query.reload })}>Revoke</button>`,
+        <button class="small" aria-label="Revoke ${lease.id}" onClick=${() => open(Revoke, { chosen: lease, params, done: query.reload })}>
+          Revoke
+        </button>`,
     },
   ];
   /** @param {LeasePage} page */

@@ -1,7 +1,7 @@
 import { html } from '../lib/preact.js';
 import { call, get, statusOf } from '../core/api.js';
 import { show, toBytes } from '../core/bytes.js';
-import { concord, curl } from '../core/commands.js';
+import { concord, curl, sequence } from '../core/commands.js';
 import { count } from '../core/format.js';
 import { useLive, useStream } from '../core/live.js';
 import { useQuery } from '../core/query.js';
@@ -28,8 +28,9 @@ async function loadLocks(signal) {
 }
 
 /** @param {LockClient} client */
-function describe({ host, address, process, pid, value }) {
-  const program = process && `${process}${pid ? ` (${pid})` : ''}`;
+function describe({ host, address, process, pid, info, value }) {
+  const name = (typeof info?.program === 'string' && info.program.slice(0, 200)) || process;
+  const program = name && `${name}${pid ? ` (${pid})` : ''}`;
   return [value?.slice(0, 200), host ?? address, program].filter(Boolean).join(' · ') || 'Unnamed client';
 }
 
@@ -96,8 +97,8 @@ export function View() {
         ${rows.length === 0 && html`<p class="card-foot">No lock matches “${filterText()}”.</p>`}
       </div>`;
   }
-  const prefix = prefixes().map(namePrefix)[0];
-  const equivalent = { concord: concord('lock ls', prefix ? [prefix] : []), curl: curl('GET', 'locks', { params: { prefix } }) };
+  const equivalent = sequence(prefixes().map(namePrefix).map((prefix) =>
+    ({ concord: concord('lock ls', prefix ? [prefix] : []), curl: curl('GET', 'locks', { params: { prefix } }) })));
   return html`
     <${Page} title="Locks" actions=${html`<${Filter} label="Filter locks" />`} equivalent=${equivalent}>
       <${Loaded} query=${query}>${list}<//>${dialog}

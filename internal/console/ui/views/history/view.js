@@ -1,15 +1,15 @@
 import { html, useLayoutEffect, useState } from '../../lib/preact.js';
 import { toBytes, toText } from '../../core/bytes.js';
-import { concord, curl } from '../../core/commands.js';
+import { concord, curl, sequence } from '../../core/commands.js';
 import { useStream } from '../../core/live.js';
-import { may, prefixScope, readableScopes } from '../../core/rights.js';
+import { contains, may, prefixScope, readableScopes } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
 import { useDialog, valueOf } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
 import { Page, Tabs } from '../../parts/layout.js';
 import { Empty } from '../../parts/notices.js';
 import { ChooseTime } from './choosetime.js';
-import { Comparison } from './compare.js';
+import { Comparison, diffParams } from './compare.js';
 import { Deleted, Feed } from './feed.js';
 
 /** @typedef {{params: Record<string, Bytes | undefined>}} Props */
@@ -32,6 +32,18 @@ function PrefixForm({ params }) {
     </form>`;
 }
 
+/** Returns the parts of a prefix that the caller may read. If there is none, the member explains the denial. @param {Scope} scope */
+function readableParts(scope) {
+  const parts = may('read', scope) ? [] : readableScopes().filter((own) => contains(scope, own.name));
+  return parts.length > 0 ? parts : [scope];
+}
+
+/** @param {Scope} scope @param {string} at @returns {Equivalent} */
+const diffCommands = (scope, at) => ({
+  concord: scope.prefix ? concord('diff', [], { prefix: scope.name, at }) : concord('diff', [scope.name], { at }),
+  curl: curl('GET', 'history/diff', { params: diffParams(scope, at) }),
+});
+
 /** @param {Props} props */
 export function View({ params }) {
   const { prefix, tab = 'changes', busy } = params;
@@ -47,16 +59,16 @@ export function View({ params }) {
     <button onClick=${() => open(ChooseTime, { title: 'Compare with a past time', verb: 'Compare', choose })}>
       <${Icon} name="history" />Choose a time
     </button>`;
-  const compared = may('read', scope) ? scope : readableScopes().find((own) => own.prefix) ?? scope;
+  const compared = readableParts(scope);
   const content = () => {
     if (tab !== 'compare') return html`<${tab === 'deleted' ? Deleted : Feed} key=${prefix} scope=${scope} filter=${filter} />`;
-    if (at) return html`<${Comparison} scope=${compared} at=${at} />`;
+    const cards = compared.map((part) => html`<${Comparison} key=${part.name} scope=${part} at=${at} />`);
+    if (at) return html`<div class="stack">${cards}</div>`;
     return html`<${Empty} icon="history" title="What has changed since then?">
       <p>Compare the current keys with a past time.</p>${timeButton}<//>`;
   };
-  const selection = { prefix: compared.name, at: at ?? '1h' };
   const equivalent = tab === 'compare'
-    ? { concord: concord('diff', [], selection), curl: curl('GET', 'history/diff', { params: selection }) }
+    ? sequence(compared.map((part) => diffCommands(part, at ?? '1h')))
     : { concord: concord('history', [], { prefix }), curl: curl('GET', 'history', { params: { prefix, ...filter } }) };
   return html`
     <${Page} title="History" actions=${html`<${PrefixForm} params=${params} />`} equivalent=${equivalent}>

@@ -2,7 +2,7 @@
 
 import { html, useLayoutEffect, useState } from '../../lib/preact.js';
 import { show, toBytes, toText } from '../../core/bytes.js';
-import { concord, curl } from '../../core/commands.js';
+import { concord, curl, sequence } from '../../core/commands.js';
 import { count, sentence } from '../../core/format.js';
 import { useLive } from '../../core/live.js';
 import { useQuery } from '../../core/query.js';
@@ -39,11 +39,11 @@ const prefixesOf = ({ within }) => (within ? [within] : readableScopes().filter(
 
 /** @param {Props['params']} params @returns {Equivalent} */
 export function searchCommands(params) {
-  const [prefix, where, { rev }] = [prefixesOf(params)[0] || undefined, conditionOf(params), params];
-  return {
+  const [where, { rev }] = [conditionOf(params), params];
+  return sequence(prefixesOf(params).map((name) => name || undefined).map((prefix) => ({
     concord: concord('find', prefix ? [prefix, where] : [where], { prefix: Boolean(prefix), 'keys-only': true, rev }),
     curl: curl('GET', 'keys', { params: { prefix, where, 'keys-only': true, rev } }),
-  };
+  })));
 }
 
 /** @param {Props} props */
