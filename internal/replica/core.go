@@ -241,15 +241,23 @@ func (c *Core) ready(rd raft.Ready) {
 			c.entriesCommitted(m.GetEntries())
 		}
 	}
+	var voteRequests []*raftpb.Message
 	for _, m := range rd.Messages {
-		switch m.GetTo() {
-		case raft.LocalAppendThread:
+		switch {
+		case m.GetTo() == raft.LocalAppendThread:
 			c.storageAppend(m)
-		case raft.LocalApplyThread:
+		case m.GetTo() == raft.LocalApplyThread:
 			c.snapshots.newBytes += c.tasks.add(m.GetEntries())
+		case m.GetType() == raftpb.MsgVote:
+			voteRequests = append(voteRequests, m)
 		default:
 			c.send(m)
 		}
+	}
+	// The raft library does not delay these requests, and the other voters can be a quorum. If the term were not
+	// durable, this member could lead it again after a crash, with other entries at the same indexes.
+	if len(voteRequests) > 0 {
+		c.deliverWhenDurable(voteRequests)
 	}
 	for _, rs := range rd.ReadStates {
 		c.readIndexReceived(rs)

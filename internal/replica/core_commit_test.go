@@ -17,6 +17,7 @@ func (m *simMember) write() {
 func TestCommitMessagesOfSequentialWrites(t *testing.T) {
 	t.Parallel()
 	s := newSimulation(t, 1, 3, Options{})
+	s.lossless = true // the repetition of a message would separate two writes
 	s.run(5 * time.Second)
 	leader, follower := s.find(Leader), s.find(Follower)
 	wantDelayed := func(when string, want bool) {

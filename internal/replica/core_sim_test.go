@@ -26,6 +26,8 @@ type simulation struct {
 	events  eventQueue
 	seq     int // number of events
 	options Options
+	// lossless stops the network from dropping and duplicating messages.
+	lossless bool
 
 	acknowledged []string          // commands with a result, in order
 	leaders      map[uint64]uint64 // by term
@@ -229,10 +231,11 @@ func (m *simMember) sendMessage(message Message) {
 	s := m.sim
 	s.trace.Write(message.Payload)
 	to, copies := s.members[message.To-1], 1
-	switch s.rng.IntN(50) {
-	case 0:
+	switch n := s.rng.IntN(50); {
+	case s.lossless:
+	case n == 0:
 		copies = 0
-	case 1:
+	case n == 1:
 		copies = 2
 	}
 	for range copies {

@@ -367,3 +367,24 @@ func TestElectionWithFewTicks(t *testing.T) {
 		}
 	}
 }
+
+// A member that leads a term which is not on its disk can crash, win the same term again, and write other entries
+// with the same index and term.
+func TestCandidateWritesItsTermFirst(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(20) {
+		s := newSimulation(t, seed, 3, Options{})
+		s.run(10 * time.Second)
+		old, slow := s.find(Leader), s.find(Follower)
+		slow.diskBusy = s.now + int64(150*time.Millisecond)
+		old.step(Input{Kind: InputTransferLeader, Peer: slow.id})
+		s.run(100 * time.Millisecond)
+		for _, m := range s.members {
+			if durable := slow.log.State().Term; m != slow && m.core.state.Term > durable {
+				t.Fatalf("seed %d: member %d is in term %d, but the candidate has written term %d", seed, m.id, m.core.state.Term, durable)
+			}
+		}
+		s.run(5 * time.Second)
+		s.find(Leader)
+	}
+}

@@ -61,15 +61,20 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 		// Only the commit index has changed. It needs no write of its own, because the next log
 		// write will contain it. The responses in m must still wait until earlier log writes are
 		// durable.
-		if n := len(c.writes.pending); n > 0 {
-			last := &c.writes.pending[n-1]
-			last.responses = append(last.responses[:len(last.responses):len(last.responses)], w.responses...)
-		} else {
-			c.deliverResponses(w.responses)
-		}
+		c.deliverWhenDurable(w.responses)
 		return
 	}
 	c.startWrite(w, b)
+}
+
+// deliverWhenDurable delivers messages after all log writes that have started.
+func (c *Core) deliverWhenDurable(messages []*raftpb.Message) {
+	if n := len(c.writes.pending); n > 0 {
+		last := &c.writes.pending[n-1]
+		last.responses = append(last.responses[:len(last.responses):len(last.responses)], messages...)
+	} else {
+		c.deliverResponses(messages)
+	}
 }
 
 // entriesCommitted records the commit index and any removal of this member. It must be called

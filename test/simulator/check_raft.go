@@ -74,10 +74,13 @@ func (p *process) checkVotes(seq uint64) {
 	}
 }
 
-// checkLeader reports a violation unless a new leader has all committed entries (leader
-// completeness, Ongaro 3.6.3).
+// checkLeader reports a violation unless a new leader has written its vote, and has all committed entries
+// (leader completeness, Ongaro 3.6.3).
 func (m *member) checkLeader(term uint64) {
 	h := m.sim.raft
+	if h.votes[voteID{m.id, term}] != m.id {
+		violate("%s leads term %d before its own vote is durable", m, term)
+	}
 	last := h.lastCommitted()
 	if last == 0 || last < m.expectedLog.issued.first {
 		return
