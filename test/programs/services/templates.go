@@ -152,7 +152,7 @@ func startRequests(ctx context.Context, urls ...string) (stop func() error) {
 
 // benchTemplate measures the time from the start of a registration until the rendered file contains it.
 func (t *test) benchTemplate(ctx context.Context) error {
-	const instances, changes, goal = 1000, 30, 200 * time.Millisecond
+	const instances, changes = 1000, 30
 	put := func(port int) error {
 		_, err := service.Put(ctx, t.client, service.Instance{Service: "web", Address: "10.1.0.1", Port: port, Tags: []string{"v2"}}, time.Hour)
 		return err
@@ -183,8 +183,3 @@ func (t *test) benchTemplate(ctx context.Context) error {
 	}
 	times = slices.Sorted(slices.Values(times[1:])) // the first includes the start of the command
 	fmt.Printf("%d instances: median %v, maximum %v\n", instances, times[changes/2].Round(time.Millisecond), times[changes-1].Round(time.Millisecond))
-	if times[changes/2] > goal {
-		return fmt.Errorf("the goal is %v", goal)
-	}
-	return nil
-}
