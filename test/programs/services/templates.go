@@ -183,3 +183,5 @@ func (t *test) benchTemplate(ctx context.Context) error {
 	}
 	times = slices.Sorted(slices.Values(times[1:])) // the first includes the start of the command
 	fmt.Printf("%d instances: median %v, maximum %v\n", instances, times[changes/2].Round(time.Millisecond), times[changes-1].Round(time.Millisecond))
+	return nil
+}
