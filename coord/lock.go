@@ -138,9 +138,13 @@ func (l *Lock) queue(ctx context.Context, value []byte, try bool) error {
 		if try {
 			return ErrHeld
 		}
-		err = l.retry(ctx, func() (err error) {
-			if err = l.place.wait(ctx, blocking, at); err == nil {
-				blocking, at, err = l.place.read(ctx)
+		err = l.retry(ctx, func() error {
+			if err := l.place.wait(ctx, blocking, at); err != nil {
+				return err
+			}
+			keys, revision, err := l.place.read(ctx)
+			if err == nil { // after an error, the next attempt must watch the same keys again
+				blocking, at = keys, revision
 			}
 			return err
 		})

@@ -3,6 +3,7 @@ package coord
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -278,5 +279,39 @@ func TestLeaseOfLockIsShared(t *testing.T) {
 			mustRelease(t, l)
 		}
 		wantError(t, "Close", own.Close(t.Context()), nil)
+	})
+}
+
+// failedRead fails the next range request after fail was set.
+type failedRead struct {
+	kv.Store
+	fail atomic.Bool
+}
+
+func (s *failedRead) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	if s.fail.Swap(false) {
+		return kv.RangeResult{}, kv.ErrUnavailable
+	}
+	return s.Store.Range(ctx, r)
+}
+
+func TestWaiterRepeatsAFailedRead(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		first := mustAcquire(t, c.Node(0), "deploy")
+		s := &failedRead{Store: c.Node(0)}
+		second := startWaiter(t.Context(), s, "deploy")
+		if !second.waiting() {
+			t.Fatal("two clients hold the lock")
+		}
+		s.fail.Store(true)
+		mustRelease(t, first)
+		time.Sleep(5 * time.Second)
+		if s.fail.Load() {
+			t.Fatal("the waiter has not read the queue")
+		}
+		if second.waiting() {
+			t.Fatal("the waiter has not acquired the free lock")
+		}
+		mustRelease(t, second.get(t))
 	})
 }
