@@ -236,7 +236,8 @@ func TestStoppedUndoReportsAllWrites(t *testing.T) {
 	commit := func(ctx context.Context) (history.UndoResult, error) {
 		writes = 0
 		p, err := history.PlanUndo(f.ctx, afterWrite{f.Client, func(ctx context.Context) error {
-			if writes++; writes < 2 {
+			writes++
+			if writes < 2 {
 				return nil
 			}
 			cancel()
