@@ -96,10 +96,9 @@ func (n *Node) updatePeers(ctx context.Context) error {
 	for {
 		changed, found := n.machine.ConfigChanged(), n.discovery.nextFound()
 		n.addPeers(n.machine.Members())
-		for _, p := range n.transport.Peers() {
-			if n.machine.Removed(kv.MemberID(p.ID)) {
-				n.transport.RemovePeer(p.ID)
-			}
+		// A member that was removed before this process started is no peer, but must also learn of its removal.
+		for _, id := range n.machine.RemovedIDs() {
+			n.transport.RemovePeer(uint64(id))
 		}
 		select {
 		case <-ctx.Done():

@@ -353,6 +353,9 @@ func (m *Machine) Cluster() kv.ClusterID { return m.config.Load().cluster }
 // Members returns the members, sorted by ID.
 func (m *Machine) Members() []kv.Member { return cloneMembers(m.config.Load().members) }
 
+// RemovedIDs returns the IDs of all members that were removed.
+func (m *Machine) RemovedIDs() []kv.MemberID { return slices.Clone(m.config.Load().removed) }
+
 // Removed reports whether the member with this ID was removed.
 func (m *Machine) Removed(id kv.MemberID) bool {
 	_, removed := slices.BinarySearch(m.config.Load().removed, id)
