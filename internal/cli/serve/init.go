@@ -2,7 +2,6 @@ package serve
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io/fs"
 	"net"
@@ -166,7 +165,7 @@ func (o *initOptions) createFiles(dir string) (err error) {
 		return err
 	}
 	in := func(name string) string { return filepath.Join(dir, name) }
-	return errors.Join(
+	return cmp.Or( // the files usually fail for the same reason
 		certs.CreateFile(in(secretFileName), []byte(concord.NewSecret()+"\n"), 0o600),
 		certs.CreateFile(in(rootTokenFileName), []byte(kv.NewSecretToken()+"\n"), 0o600),
 		authority.Issue(in(serverCertName+".pem"), in(serverCertName+".key"),
