@@ -34,6 +34,8 @@ type State struct {
 	// First is true on the machine on which the cluster was created, and Backup is the file of --restore.
 	First  bool   `json:"first,omitempty"`
 	Backup string `json:"backup,omitempty"`
+	// JoinToken identifies the join token with which the machine has received its keys. It is no secret.
+	JoinToken string `json:"join_token,omitempty"`
 	// Pending is nil when all files are written.
 	Pending *Pending `json:"pending,omitempty"`
 }

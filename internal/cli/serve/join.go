@@ -1,7 +1,10 @@
 package serve
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
@@ -25,7 +28,8 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 			"a profile for root, and starts the service. With --dir, all files are in that directory,\n" +
 			"and the member runs in the foreground.\n\n" +
 			"The command can be repeated, also after the token has expired. It then starts the member,\n" +
-			"and saves new values of --peer-addr, --client-addr and --host.",
+			"and saves new values of --peer-addr, --client-addr and --host. With a new token, a machine\n" +
+			"that is stopped or was removed also receives the current keys and a new root token.",
 		Example: "  sudo concord join " + invitation.JoinPrefix + "…\n  concord join --dir member - < token",
 	}
 	f := cmd.Flags()
@@ -69,7 +73,9 @@ func (m *machine) join(ctx context.Context, token *invitation.Token) error {
 			state.Cluster, state.ClusterID), fmt.Sprintf("if that member is not needed any more, stop it, and move away its data, %s, %s and %s",
 			m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster)))
 	default:
-		err = m.checkRepetition(state)
+		if err = m.checkRepetition(state); err == nil && state.Pending == nil && state.JoinToken != tokenDigest(token) {
+			err = m.renewKeys(ctx, state, token)
+		}
 	}
 	if err != nil {
 		return err
@@ -101,38 +107,92 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 		return nil, err
 	}
 	defer p.close()
-	rootToken := kv.NewSecretToken()
-	joiner := setup.Joiner{
-		Name: p.Name, RootToken: rootToken, Listeners: p.listeners,
-		PeerAddrs: func(seed string) []string { return p.joinedPeerAddrs([]string{seed}) },
-	}
-	r, err := joiner.Join(ctx, token)
+	r, pending, err := m.redeem(ctx, p, token)
 	if kv.CodeOf(err) == kv.Unauthenticated { // the usual hint for this code is about credentials
 		return nil, cmdutil.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
 	}
 	if err != nil {
 		return nil, err
 	}
+	for _, name := range sharedSettings {
+		if value := r.Settings[name]; value != "" {
+			pending.Settings = pending.Settings.Set(name, value)
+		}
+	}
+	state := &setup.State{Cluster: r.Name, ClusterID: token.Cluster.String()}
+	return state, m.saveKeys(state, pending, token)
+}
+
+// renewKeys exchanges a new token on a machine that was set up before. The cluster may have replaced its keys
+// or revoked the root token of the machine since then. If the exchange fails, the machine keeps its keys,
+// because a member must also start while the others are stopped.
+func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
+	s, err := m.startSettings()
+	if err != nil {
+		return err
+	}
+	saved, err := m.savedSettings(state)
+	if err != nil {
+		return err
+	}
+	p := &plan{serveSettings: s}
+	p.DataDir = saved["data-dir"]
+	defer p.close()
+	if l, err := listen("--peer-addr", p.Peers.Addr); err == nil { // a running service has the port itself
+		p.listeners = append(p.listeners, l)
+	}
+	_, pending, err := m.redeem(ctx, p, token)
+	if err != nil {
+		if ctx.Err() == nil {
+			fmt.Fprintf(m.std.Err, "Note: this machine keeps its previous keys and its profile, because it has received no new ones: %s\n",
+				cmdutil.ReplaceUnprintable(err.Error()))
+		}
+		return ctx.Err()
+	}
+	// The operator may have edited the other settings. checkRepetition needs the last three after an interruption.
+	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
+	for _, name := range []string{"cluster", "name", "data-dir"} {
+		if saved[name] != "" {
+			pending.Settings = pending.Settings.Set(name, saved[name])
+		}
+	}
+	return m.saveKeys(state, pending, token)
+}
+
+// redeem consumes one use of the token, and returns the response and the content of the files of the member.
+func (m *machine) redeem(ctx context.Context, p *plan, token *invitation.Token) (*setup.Joined, *setup.Pending, error) {
+	rootToken := kv.NewSecretToken()
+	joiner := setup.Joiner{
+		Name: p.Name, RootToken: rootToken, Listeners: p.listeners,
+		PeerAddrs: func(seed string) []string { return p.joinedPeerAddrs([]string{seed}) },
+	}
+	r, err := joiner.Join(ctx, token)
+	if err != nil {
+		return nil, nil, err
+	}
 	m.noteOtherAddress(r)
 	p.Cluster.Name = r.Name
 	keys := setup.Keys{Secrets: r.Secrets, Authorities: r.Authorities, AuthorityKey: r.AuthorityKey}
-	state := &setup.State{Cluster: r.Name, ClusterID: token.Cluster.String(), Pending: m.pending(p, keys, rootToken, r)}
-	for _, name := range sharedSettings {
-		if value := r.Settings[name]; value != "" {
-			state.Pending.Settings = state.Pending.Settings.Set(name, value)
-		}
-	}
-	if err = keys.Check(); err == nil {
-		err = profile.CheckName(r.Name) // it becomes a part of paths
-	}
+	return r, m.pending(p, keys, rootToken, r), nil
+}
+
+// saveKeys checks the keys that a token has yielded, and saves them in the state.
+func (m *machine) saveKeys(state *setup.State, pending *setup.Pending, token *invitation.Token) error {
+	state.Pending, state.JoinToken = pending, tokenDigest(token)
+	err := cmp.Or(pending.Keys.Check(), profile.CheckName(state.Cluster)) // the name becomes a part of paths
 	if err == nil {
 		err = m.SaveState(state)
 	}
 	if err != nil {
-		return nil, cmdutil.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
+		return cmdutil.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
 			"One use of the token is consumed. Remove the cause, and run 'concord cluster invite' on a member for a new token.")
 	}
-	return state, nil
+	return nil
+}
+
+func tokenDigest(token *invitation.Token) string {
+	sum := sha256.Sum256([]byte(token.Encode()))
+	return hex.EncodeToString(sum[:8])
 }
 
 // noteOtherAddress prints a note if this machine has reached a member only at an address that it does not advertise.
