@@ -48,8 +48,8 @@ type file struct {
 func load(name string) *file {
 	plain, _ := embedded.ReadFile(name) // the name is from the same file system
 	var compressed bytes.Buffer
-	w := gzip.NewWriter(&compressed)
-	_, _ = w.Write(plain) // a bytes.Buffer returns no error
+	w, _ := gzip.NewWriterLevel(&compressed, gzip.BestCompression) // the level is valid
+	_, _ = w.Write(plain)                                          // a bytes.Buffer returns no error
 	_ = w.Close()
 	sum := sha256.Sum256(plain)
 	return &file{plain, compressed.Bytes(), fmt.Sprintf("%x", sum[:12])}
