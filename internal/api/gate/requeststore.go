@@ -3,6 +3,8 @@ package gate
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -67,6 +69,10 @@ func (s *RequestStore) Reserve(bytes int64) error {
 	}
 	step := max(bytes-s.collected, s.collected/4) // few reservations for a growing result
 	release, err := s.memory.limits.ReserveResult(s.memory.ctx, s.memory.from, step, false)
+	if errors.Is(err, kv.ErrOverloaded) { // the request itself can hold all the memory
+		return kv.WithNextStep(err, fmt.Sprintf("the request needs at least %d KiB for keys and values, and this memory is not free; "+
+			"if it fails again, select fewer keys or raise --memory-limit", bytes>>10))
+	}
 	if err != nil {
 		return err
 	}
