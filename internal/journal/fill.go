@@ -103,6 +103,36 @@ func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	return copied
 }
 
+// Missing returns the changes of keys and the administrative changes of the history id that [Journal.Fill] has yet to copy.
+func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
+	s, err := j.snapshot()
+	if err != nil {
+		return nil, err
+	}
+	if s.History.ID != id {
+		return nil, kv.Errorf(kv.FailedPrecondition, "this member does not have the history %x", id)
+	}
+	for _, g := range s.gaps {
+		if !g.expired && g.series != machine.Busy {
+			missing = append(missing, ListRequest{ID: id, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
+		}
+	}
+	return missing, nil
+}
+
+// Intersect returns the records that both a and b select.
+func Intersect(a, b []ListRequest) (both []ListRequest) {
+	for _, x := range a {
+		for _, y := range b {
+			y.After, y.Last = max(x.After, y.After), min(x.Last, y.Last)
+			if x.Series == y.Series && y.After < y.Last {
+				both = append(both, y)
+			}
+		}
+	}
+	return both
+}
+
 // fillGap copies the records of one file.
 func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers []Peer) (copied bool) {
 	expired, uncertain := false, false

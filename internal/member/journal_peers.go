@@ -14,7 +14,7 @@ import (
 )
 
 type (
-	// journalRequest contains one of three requests about the journal of the receiver.
+	// journalRequest contains one of four requests about the journal of the receiver.
 	journalRequest struct {
 		Journal journalCall `json:"journal"`
 	}
@@ -25,12 +25,15 @@ type (
 		Offset int64  `json:"offset,omitempty"`
 		// PurgedOf requests the number of purges that the files of this history include.
 		PurgedOf uint64 `json:"purged_of,string,omitempty"`
+		// MissingOf requests the records of this history that the receiver has yet to copy.
+		MissingOf uint64 `json:"missing_of,string,omitempty"`
 	}
 	journalResponse struct {
-		Member  kv.MemberID     `json:"member,string"`
-		Listing journal.Listing `json:"listing,omitzero"`
-		Data    []byte          `json:"data,omitempty"`
-		Purged  uint64          `json:"purged,omitempty"`
+		Member  kv.MemberID           `json:"member,string"`
+		Listing journal.Listing       `json:"listing,omitzero"`
+		Data    []byte                `json:"data,omitempty"`
+		Purged  uint64                `json:"purged,omitempty"`
+		Missing []journal.ListRequest `json:"missing,omitempty"`
 	}
 )
 
@@ -41,6 +44,8 @@ func (n *Node) serveJournal(ctx context.Context, r journalRequest) (response jou
 		response.Purged = n.journal.Purged(call.PurgedOf)
 	case n.service.quarantined.Load():
 		err = kv.ErrQuarantined
+	case call.MissingOf != 0:
+		response.Missing, err = n.journal.Missing(call.MissingOf)
 	case call.List != nil:
 		response.Listing, err = n.journal.List(ctx, *call.List)
 	default:
@@ -177,4 +182,78 @@ func (n *Node) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 		return 0
 	}
 	return r.Purged
+}
+
+const (
+	// handoverWait limits how long the removal of a member waits until the others have copied its records.
+	handoverWait = 3 * time.Second
+	handoverPoll = 100 * time.Millisecond
+	// handoverCallTimeout is short, because the member that is removed has often failed.
+	handoverCallTimeout = time.Second
+)
+
+// awaitHandover returns an error if the removal of the member id would delete the last copy of a part of the history.
+// A new member gets its vote before it has copied the journal.
+func (n *Node) awaitHandover(ctx context.Context, id kv.MemberID) error {
+	wait := handoverWait
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(deadline)/2) // the caller must still receive the result
+	}
+	timeout := time.After(wait)
+	for n.hasLastCopy(ctx, id) {
+		select {
+		case <-time.After(handoverPoll):
+		case <-timeout:
+			err := kv.Errorf(kv.FailedPrecondition, "the other members have not yet copied the history from member %s; nothing was done", id)
+			return kv.WithNextStep(err, "repeat the request later; 'concord cluster history' shows what a member lacks, and whether its "+
+				"disk limits the journal; to give up these records, stop the member before you remove it, or disable the history")
+		}
+	}
+	return ctx.Err()
+}
+
+// hasLastCopy reports whether the member id has records that all other members lack. It ignores members that do not respond.
+func (n *Node) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
+	h, members := n.machine.History(), n.machine.Members()
+	i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == id })
+	if !h.Enabled || i < 0 {
+		return false
+	}
+	var lacking []journal.ListRequest
+	if id != n.id { // the usual case needs no call
+		if own, err := n.journal.Missing(h.ID); err == nil && len(own) == 0 {
+			return false
+		}
+	}
+	for _, m := range members {
+		if m.ID == id || m.Name == "" {
+			continue
+		}
+		r, err := n.askJournal(ctx, m, journalCall{MissingOf: h.ID})
+		if err != nil {
+			continue
+		}
+		if lacking != nil {
+			r.Missing = journal.Intersect(lacking, r.Missing)
+		}
+		if lacking = r.Missing; len(lacking) == 0 {
+			return false
+		}
+	}
+	for _, records := range lacking {
+		if r, err := n.askJournal(ctx, members[i], journalCall{List: &records}); err != nil || len(r.Listing.Files) > 0 {
+			return err == nil
+		}
+	}
+	return false
+}
+
+// askJournal sends a call to the journal of the member m, which can be this member.
+func (n *Node) askJournal(ctx context.Context, m kv.Member, call journalCall) (journalResponse, error) {
+	if m.ID == n.id {
+		return n.serveJournal(ctx, journalRequest{call})
+	}
+	ctx, cancel := context.WithTimeout(ctx, handoverCallTimeout)
+	defer cancel()
+	return (&peerJournal{n, m.ID, slices.Compact(n.peerAddrs(m))}).call(ctx, call)
 }
