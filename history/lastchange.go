@@ -40,7 +40,7 @@ func (l *lastChange) find(ctx context.Context) (*Plan, error) {
 		gaps = addGaps(gaps, page.Gaps)
 		for i := range page.Records {
 			record := &page.Records[i]
-			newer := slices.DeleteFunc(slices.Clone(gaps), func(g kv.HistoryGap) bool { return g.To <= record.Revision })
+			newer := slices.DeleteFunc(slices.Clone(gaps), func(g kv.HistoryGap) bool { return max(g.From, g.To) <= record.Revision })
 			if gap := mainGap(newer); gap != nil {
 				err := gapError("the caller's last change is unknown, because the history lacks %v; nothing was written", gap)
 				return nil, kv.WithNextStep(err, specifyRevision)

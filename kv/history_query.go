@@ -171,7 +171,8 @@ type HistoryGap struct {
 	// Series is the series whose records are missing; the other series are not affected. It is 0 for
 	// [GapDisabled] and [GapLost], which affect all.
 	Series Series
-	// From and To are inclusive bounds for the revisions of the missing records.
+	// From and To are inclusive bounds for the revisions of the missing records. After a recovery that has kept
+	// the revision, From is To+1: the lost changes follow the revision To, and have no revisions in this cluster.
 	From, To Revision
 	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
 	Since, Until time.Time
@@ -183,6 +184,8 @@ func (g HistoryGap) String() string {
 	text := fmt.Sprintf("revisions %d to %d", g.From, g.To)
 	if g.From == g.To {
 		text = fmt.Sprintf("revision %d", g.To)
+	} else if g.From > g.To {
+		text = fmt.Sprintf("any changes after revision %d", g.To)
 	}
 	if g.Series == SeriesBusy {
 		text = "heartbeats and locks in " + text
@@ -202,6 +205,9 @@ func (g HistoryGap) String() string {
 	case GapExpired:
 		return text + ": removed by the limit for age or size"
 	case GapLost:
+		if g.From > g.To {
+			return text + ": the cluster was recovered without the members that may have made them"
+		}
 		return text + ": skipped by the recovery of the cluster, because the lost members may have used them"
 	}
 	return text + ": missing on this member"

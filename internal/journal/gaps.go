@@ -129,9 +129,7 @@ func (s *snapshot) publicGaps(keep func(*kv.HistoryGap) bool) (gaps []kv.History
 		gaps = append(gaps, kv.HistoryGap{From: 2, To: h.Start, Until: wallTime(h.Started), Reason: kv.GapDisabled})
 	}
 	for _, l := range s.History.Losses {
-		if l.Next > l.After {
-			gaps = append(gaps, kv.HistoryGap{From: l.After + 1, To: l.Next, Since: wallTime(l.Since), Until: wallTime(l.Until), Reason: kv.GapLost})
-		}
+		gaps = append(gaps, kv.HistoryGap{From: l.After + 1, To: l.Next, Since: wallTime(l.Since), Until: wallTime(l.Until), Reason: kv.GapLost})
 	}
 	slices.SortStableFunc(gaps, func(a, b kv.HistoryGap) int { return cmp.Compare(b.To, a.To) })
 	gaps = slices.DeleteFunc(gaps, func(g kv.HistoryGap) bool { return !keep(&g) })

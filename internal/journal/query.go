@@ -120,6 +120,9 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	if g.Reason == kv.GapDisabled && q.series&kv.SeriesAdmin != 0 {
 		from = max(1, end)
 	}
+	if g.From > g.To && f.revisions == nil { // the gap is between two revisions
+		from = max(g.To, end)
+	}
 	if g.Series != 0 && g.Series&q.series == 0 || !f.hasRevision(from, g.To) ||
 		!g.Until.IsZero() && g.Until.UnixMilli() < f.minWall || !g.Since.IsZero() && g.Since.UnixMilli() > f.maxWall {
 		return false

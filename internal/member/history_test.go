@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	undo "github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/kv"
 )
@@ -310,5 +312,68 @@ func TestSkippedRevisionsAreAGap(t *testing.T) {
 		return r.Admin.Action == "member remove" && r.Time.UnixMilli() == recoveredAt.UnixMilli()
 	}) {
 		t.Errorf("the audit lacks the removals at %v: %+v", recoveredAt, audit.Records)
+	}
+}
+
+// Without new revisions, the gap of a recovery has only a period.
+func TestRecoveryThatKeepsRevisionIsAGap(t *testing.T) {
+	t.Parallel()
+	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
+	c := newTestCluster(t, 2, fastElections(), withHistory())
+	c.openAll()
+	known := ok(c.nodes[0].Put(ctx, "a", "old")).Revision
+	c.close(1)
+	c.close(0)
+	succeeds[backup.Recovered](t)(backup.Recover(c.dirs[0], time.Time{}))
+	n := open(t, c.dirs[0])
+	gaps := historyOf(ctx, t, n, kv.HistoryQuery{Key: []byte("a")}).Gaps
+	if len(gaps) != 1 || gaps[0].Reason != kv.GapLost || gaps[0].From != known+1 || gaps[0].To != known ||
+		!strings.HasPrefix(gaps[0].String(), "any changes after revision 2 ") {
+		t.Errorf("gaps %+v, want one after revision %d", gaps, known)
+	}
+	store := undo.Join(n, n.History())
+	if _, err := undo.PlanUndo(ctx, store, undo.UndoRequest{}); !errors.Is(err, kv.ErrHistoryGap) {
+		t.Errorf("undo of the last change, which can be lost: %v", err)
+	}
+	next := ok(n.Put(ctx, "a", "new")).Revision
+	for _, r := range []undo.UndoRequest{{}, {Revisions: []kv.Revision{known, next}}, {Key: []byte("a"), To: known}} {
+		if plan, err := undo.PlanUndo(ctx, store, r); err != nil || len(plan.Gaps) > 0 || len(plan.Changes) != 1 {
+			t.Errorf("undo %+v: %+v, %v", r, plan, err)
+		}
+	}
+}
+
+func TestRemovalKeepsLastCopyOfHistory(t *testing.T) {
+	t.Parallel()
+	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
+	c := newTestCluster(t, 2, fastElections(), withHistory())
+	c.openAll()
+	succeeds[kv.Header](t)(c.nodes[1].Compact(ctx, ok(c.nodes[1].Put(ctx, "a", "1")).Revision))
+	if err := c.nodes[1].Backup(ctx, io.Discard); err != nil { // writes a snapshot, so that no replay restores the journal
+		t.Fatal(err)
+	}
+	historyOf(ctx, t, c.nodes[0], kv.HistoryQuery{})
+	c.close(1)
+	// The second member loses its journal, and cannot copy the file of the first.
+	file, aside := succeeds[[]string](t)(filepath.Glob(filepath.Join(c.dirs[0], "history", "main-*")))[0], filepath.Join(c.dirs[0], "aside")
+	if err := errors.Join(os.Rename(file, aside), os.RemoveAll(filepath.Join(c.dirs[1], "history"))); err != nil {
+		t.Fatal(err)
+	}
+	c.open(1)
+	c.waitFor(func() error { return c.nodes[1].barrier(ctx, kv.Strong) })
+	for _, n := range c.nodes {
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		err := n.RemoveMember(short, c.nodes[0].id)
+		cancel()
+		if kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(err.Error(), "history") {
+			t.Fatalf("%s removes the only copy: %v", n.Name(), err)
+		}
+	}
+	if err := os.Rename(aside, file); err != nil {
+		t.Fatal(err)
+	}
+	c.waitFor(func() error { return kv.Retire(ctx, c.nodes[1], c.nodes[0].id) })
+	if page := historyOf(ctx, t, c.nodes[1], kv.HistoryQuery{}); len(page.Records) != 1 || len(page.Gaps) > 0 {
+		t.Errorf("records %+v and gaps %v after the removal", page.Records, page.Gaps)
 	}
 }
