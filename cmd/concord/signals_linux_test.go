@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess/processtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/cluster"
@@ -416,6 +417,70 @@ func TestProgramSignals(t *testing.T) {
 				test(server.command(t, p.args), p)
 			})
 		}
+	}
+}
+
+// TestKeyboardEndsWorker checks the case in which only the program of a job receives the signal, because it
+// has read from the terminal.
+func TestKeyboardEndsWorker(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t)
+	for _, test := range []struct {
+		name, key, trap string
+		code            int
+	}{{"interrupt", "\x03", "", 130}, {"quit", "\x1c", "", 131}, {"handled", "\x03", "trap 'exit 130' INT", 130}} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			c := server.command(t, "queue work NAME --max-attempts 1 --until-empty -- sh job")
+			script := "ulimit -c 0\n" + test.trap + "\nexec </dev/tty; read line; echo \"read $line\"; read line\n"
+			c.check(os.WriteFile(filepath.Join(c.cmd.Dir, "job"), []byte(script), 0o600))
+			queue := coord.NewQueue(server.node, c.name)
+			_, err := queue.Add(t.Context(), nil)
+			c.check(err)
+			c.useTerminal()
+			c.start()
+			_, err = c.keyboard.WriteString("yes\n")
+			c.check(err)
+			c.awaitOutput("read yes")
+			_, err = c.keyboard.WriteString(test.key)
+			c.check(err)
+			c.wantEnd(test.code)
+			var jobs []string
+			for job, err := range queue.Jobs(t.Context()) {
+				c.check(err)
+				jobs = append(jobs, fmt.Sprint(job.State, " ", job.Attempts))
+			}
+			if want := []string{"waiting 0"}; !slices.Equal(jobs, want) {
+				t.Errorf("states and attempts of the jobs = %q; want %q", jobs, want)
+			}
+		})
+	}
+}
+
+// TestLostPlaceOfWaiter checks that a client which never held the lock does not report its loss.
+func TestLostPlaceOfWaiter(t *testing.T) {
+	t.Parallel()
+	c := startSignalServer(t).command(t, "lock NAME -- true")
+	held, err := coord.Acquire(t.Context(), c.server.node, c.name)
+	c.check(err)
+	defer held.Release(t.Context())
+	c.start()
+	var keys kv.RangeResult
+	processtest.Await(t, "the waiter", func() bool {
+		keys, err = c.server.node.Range(t.Context(), kv.Range{Key: []byte(c.name + "/"), End: kv.Prefix([]byte(c.name + "/"))})
+		return err == nil && len(keys.KVs) == 2
+	})
+	for _, k := range keys.KVs {
+		if string(k.Key) != held.Key() {
+			_, err = kv.Delete(t.Context(), c.server.node, k.Key)
+			c.check(err)
+		}
+	}
+	c.check(held.Release(t.Context()))
+	c.wantEnd(4)
+	c.awaitOutput("concord: lock " + c.name + ": ")
+	if output := c.output.Output(); !strings.Contains(output, "not acquired") || strings.Contains(output, coord.ErrLost.Message) {
+		t.Errorf("output = %q; want that the lock was not acquired", output)
 	}
 }
 

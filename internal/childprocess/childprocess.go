@@ -48,6 +48,9 @@ type Status struct {
 	// Code is the exit code as a shell reports it: 128 plus the signal number if a signal ended the
 	// program, 127 if the program was not found, and 126 if it could not be executed.
 	Code int
+	// KeyPressed means that the program controlled the terminal and ended with the code of Ctrl-C or
+	// Ctrl-\. This process does not receive the signal of such a key.
+	KeyPressed bool
 
 	keyboard syscall.Signal // SIGINT or SIGQUIT if a key of the terminal ended the program; otherwise 0
 	direct   bool           // whether only the program's process group received that signal

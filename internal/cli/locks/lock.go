@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -187,6 +188,10 @@ func acquireLock(
 	case limited.Err() != nil:
 		reason := cmp.Or(cmdutil.CheckQuorum(ctx, s, []byte(name+"/")), error(coord.ErrHeld))
 		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, reason)
+	case errors.Is(err, coord.ErrLost):
+		reason := strings.TrimSuffix(err.Error(), ": "+coord.ErrLost.Message)
+		err = cmdutil.WithHint(kv.Errorf(kv.FailedPrecondition, "the lock was not acquired, and this client no longer waits: %s", reason),
+			"Run the command again. With a longer --ttl, a waiting client survives a longer loss of its connection.")
 	}
 	if errors.Is(err, coord.ErrHeld) {
 		err = cmdutil.WithHint(err, "'concord lock ls "+cmdutil.ShellQuote(name)+"' shows the holder.")

@@ -153,6 +153,8 @@ func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
 		return fmt.Errorf("%s: this worker has lost the job, so another worker can receive it", h.what)
 	case err != nil: // the next job would have the same result
 		return w.stopWith(status, err)
+	case status.KeyPressed:
+		return w.stopWith(status, nil)
 	case status.Code == 0:
 		return nil
 	case cmdutil.IsBrokenPipe(w.env.Out), cmdutil.IsBrokenPipe(w.env.Err):
