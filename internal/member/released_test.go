@@ -87,6 +87,26 @@ func TestOpenDirectoryWithHistory(t *testing.T) {
 	}
 }
 
+// TestOpenRecoveredDirectory opens a data directory of feature level 2 with an import and a recovery in its history.
+func TestOpenRecoveredDirectory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	extract(t, filepath.Join("testdata", "level2-recovered.tar.gz"), dir)
+	page := historyOf(t.Context(), t, open(t, filepath.Join(dir, "d")), kv.HistoryQuery{Series: kv.SeriesMain})
+	continuing := 0
+	for _, r := range page.Records {
+		if r.Author.Continues == 3 {
+			continuing++
+		}
+	}
+	if len(page.Records) != 18 || continuing != 15 {
+		t.Errorf("%d records, of which %d continue the import; want 18 and 15", len(page.Records), continuing)
+	}
+	if g := page.Gaps; len(g) != 1 || g[0].Reason != kv.GapLost || g[0].From != 19 || g[0].To != page.Records[0].Revision-1 {
+		t.Errorf("gaps %v, want the revisions that the recovery has skipped", g)
+	}
+}
+
 // checkReleasedData opens the member in dir and compares its data with what was written. many is the number of
 // keys with the prefix many/, and more contains keys that only some directories have.
 func checkReleasedData(t *testing.T, dir string, many int, port string, more ...string) {
