@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/service"
 )
 
@@ -36,6 +37,8 @@ var (
 type Template struct {
 	// Datacenter is the name that selects this cluster in an argument such as "app/port@dc1". It can be empty.
 	Datacenter string
+	// ChangedLineEnds is true if all lines of the file end with CRLF or CR, and those of the output end with LF.
+	ChangedLineEnds bool
 
 	parsed *template.Template
 	hosts  hostCache
@@ -51,11 +54,16 @@ func Parse(name string, data []byte) (*Template, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
+	// An editor gives all lines the same end. Different ends are content, such as the header of an HTTP response.
+	saved := textfile.DecodeCharacters(data)
+	if crlf := strings.Count(saved, "\r\n"); crlf > 0 && crlf < strings.Count(saved, "\n") {
+		text = saved
+	}
 	parsed, err := template.New(name).Option("missingkey=zero").Funcs(new(execution).functions()).Parse(text)
 	if err != nil {
 		return nil, errors.New(strings.TrimPrefix(err.Error(), "template: "))
 	}
-	return &Template{parsed: parsed}, nil
+	return &Template{parsed: parsed, ChangedLineEnds: text != saved}, nil
 }
 
 // Render returns the output for the keys of s. The function timestamp advances only if the rest of the output has

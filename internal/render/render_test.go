@@ -80,6 +80,26 @@ func TestExamples(t *testing.T) {
 	}
 }
 
+func TestLineEnds(t *testing.T) {
+	s := exampleStore(t)
+	const response = "HTTP/1.0 503 Down\r\nServer: %s\r\n\r\nbody\n"
+	for _, c := range []struct {
+		text, want string
+		changed    bool
+	}{
+		{"a\nb\n", "a\nb\n", false}, {"a\r\nb", "a\nb", true}, {"a\rb\r", "a\nb\n", true},
+		{"a{{ \"\\r\" }}\r\n", "a\r\n", true},
+		{"\uFEFF" + strings.Replace(response, "%s", "{{ key\r\n`/etcd/a` }}", 1), strings.Replace(response, "%s", "1", 1), false},
+		{"\xff\xfea\x00\r\x00\n\x00b\x00\n\x00", "a\r\nb\n", false},
+	} {
+		if got, err := renderText(t.Context(), s, c.text); err != nil || got != c.want {
+			t.Errorf("%q: got %q and the error %v, want %q", c.text, got, err, c.want)
+		} else if parsed, _ := Parse("t", []byte(c.text)); parsed.ChangedLineEnds != c.changed {
+			t.Errorf("%q: got ChangedLineEnds %t, want %t", c.text, parsed.ChangedLineEnds, c.changed)
+		}
+	}
+}
+
 func TestFunctions(t *testing.T) {
 	s := exampleStore(t)
 	ref := layout.Ref{Service: "cache", ID: "host@1"}

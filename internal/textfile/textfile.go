@@ -25,6 +25,18 @@ const byteOrderMark = "\uFEFF"
 // Decode returns text in UTF-8, without a byte-order mark, and with "\n" as the line end. It does not
 // change other data, such as text in Latin-1 and binary keys.
 func Decode(data []byte) string {
+	text := DecodeCharacters(data)
+	switch {
+	case !utf8.ValidString(text):
+		return text
+	case !strings.Contains(text, "\n"):
+		return strings.ReplaceAll(text, "\r", "\n") // as some old programs end lines
+	}
+	return strings.ReplaceAll(text, "\r\n", "\n")
+}
+
+// DecodeCharacters is like [Decode], but does not change the line ends.
+func DecodeCharacters(data []byte) string {
 	text := string(data)
 	if order := utf16Order(data); order != nil {
 		units := make([]uint16, len(data)/2)
@@ -35,11 +47,7 @@ func Decode(data []byte) string {
 	} else if !utf8.Valid(data) {
 		return text
 	}
-	text = strings.TrimPrefix(text, byteOrderMark)
-	if !strings.Contains(text, "\n") {
-		return strings.ReplaceAll(text, "\r", "\n") // as some old programs end lines
-	}
-	return strings.ReplaceAll(text, "\r\n", "\n")
+	return strings.TrimPrefix(text, byteOrderMark)
 }
 
 // BrokenUTF16 reports whether data is in UTF-16 and contains an incomplete character, which [Decode]

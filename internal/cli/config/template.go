@@ -131,6 +131,10 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	if r.template, err = render.Parse(source, data); err != nil {
 		return nil, cmdutil.Usage(err, "Correct the template. docs/CONFIGURATION.md lists the functions.")
 	}
+	if r.template.ChangedLineEnds {
+		fmt.Fprintf(env.Err, "note: the lines of %s end with CRLF or CR, but those of the output end with LF; "+
+			"for CRLF, end a line with {{ \"\\r\" }}\n", source)
+	}
 	r.template.Datacenter = o.datacenter
 	return r, nil
 }
