@@ -23,6 +23,25 @@ type Entry struct {
 	Source string
 	// Null is true if the file contains null or no value. Value is then empty.
 	Null bool
+
+	// outline is Key with each name in the form of [outlineOf]. It is empty if it is equal to Key.
+	outline string
+}
+
+// outlineOf returns the form of a name that [Merge] compares. The slashes of a path such as /api/v1 do not make /api a
+// map, so they are like the dots of log.level.
+func outlineOf(name string) string {
+	if strings.HasPrefix(name, "/") {
+		return strings.ReplaceAll(name, "/", ".")
+	}
+	return name
+}
+
+func (e Entry) withOutline(outline string) Entry {
+	if outline != e.Key {
+		e.outline = outline
+	}
+	return e
 }
 
 // Format is the format of a configuration in a single file.
@@ -113,7 +132,7 @@ func ParseDocuments(format Format, data []byte) (documents []Document, _ error) 
 			return nil, fmt.Errorf("line %d: the file must contain a map of names and values", max(1, t.root.line))
 		}
 		var out collector
-		if err := t.root.flattenMap(nil, &out); err != nil {
+		if err := t.root.flattenMap(nil, nil, &out); err != nil {
 			return nil, err
 		}
 		documents = append(documents, Document{out.File, t.line})

@@ -81,6 +81,7 @@ type merger struct {
 // each name, the last layer wins:
 //   - a.b and a/b are the same name, unless all layers are directories. The key has the form of the first layer.
 //   - A value replaces a map, and a map replaces a value, unless the earlier layer has both. Null replaces no map.
+//   - A name that starts with a slash is one name, so /api/v1 does not replace /api.
 //   - NAME[0], NAME[1] are one list.
 //
 // The entries of one layer never replace each other.
@@ -173,7 +174,7 @@ func (m *merger) levels(key string) iter.Seq2[*level, string] {
 }
 
 func (m *merger) add(e *layerEntry) {
-	for l, rest := range m.levels(e.Key) {
+	for l, rest := range m.levels(cmp.Or(e.outline, e.Key)) {
 		switch {
 		case rest == "":
 			if l.named = append(l.named, e); !e.Null {
@@ -196,7 +197,7 @@ func (m *merger) inList(e *layerEntry, rest string) bool {
 // locate sets e.replacedBy, and returns the level of e. It returns nil if e is null and a map remains in its place.
 func (m *merger) locate(e *layerEntry) (l *level) {
 	var rest string
-	for l, rest = range m.levels(e.Key) {
+	for l, rest = range m.levels(cmp.Or(e.outline, e.Key)) {
 		switch {
 		case rest == "" && l.maps.beside(e) == 0 && l.lists.beside(e) == 0:
 			e.replaceBy(l.maps, l.lists)

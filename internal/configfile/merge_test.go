@@ -56,3 +56,31 @@ func TestMerge(t *testing.T) {
 		}
 	}
 }
+
+func TestMergePaths(t *testing.T) {
+	for _, c := range []struct {
+		format               Format
+		earlier, later, want string
+	}{
+		{YAML, "r: {/api: 1}", "r: {/api/v1: 2}", "r//api=1 r//api/v1=2"},
+		{YAML, "r: {/api/v1: 1}", "r: {/api: 2}", "r//api/v1=1 r//api=2"},
+		{YAML, "r: {/api: 1}", "r: {/api/v1: {a: 2}}", "r//api=1 r//api/v1/a=2"},
+		{YAML, "r: {/api: {a: 1}, /api/v1: 2}", "r: {/api: 3}", "r//api/v1=2 r//api=3"},
+		{YAML, "r: {/api: 1}", "r: 2", "r=2"},
+		{YAML, "r: {/api: 1}", "r//api: 2", "r//api=2"},
+		{Properties, "/api=1", "/api/v1=2", "/api=1 /api/v1=2"},
+	} {
+		var layers []Layer
+		for _, input := range []string{c.earlier, c.later} {
+			file, err := Parse(c.format, []byte(input))
+			if err != nil {
+				t.Fatal(err)
+			}
+			layers = append(layers, Layer{Entries: file.Entries})
+		}
+		merged, _, err := Merge(layers...)
+		if got := strings.TrimSpace(strings.ReplaceAll(text(merged), ";", " ")); err != nil || got != c.want {
+			t.Errorf("%s | %s: got %s and the error %v, want %s", c.earlier, c.later, got, err, c.want)
+		}
+	}
+}

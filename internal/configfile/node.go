@@ -63,27 +63,27 @@ func (e *duplicateError) Error() string {
 	return fmt.Sprintf("line %d: the name %q exists already, in line %d", e.line, e.name, e.firstLine)
 }
 
-func (n *node) flattenMap(prefix []byte, out *collector) error {
+func (n *node) flattenMap(prefix, outlinePrefix []byte, out *collector) error {
 	for i, name := range n.names {
-		path := append(prefix, name...)
-		if err := n.children[i].flatten(path, out); err != nil {
+		path, outline := append(prefix, name...), append(outlinePrefix, outlineOf(name)...)
+		if err := n.children[i].flatten(path, outline, out); err != nil {
 			return err
 		}
-		prefix = path[:len(prefix)] // the next name reuses the memory
+		prefix, outlinePrefix = path[:len(prefix)], outline[:len(outlinePrefix)] // the next name reuses the memory
 	}
 	return nil
 }
 
 // flatten adds one entry to out for each leaf of n. A list counts as a single leaf, and its value
 // is the list encoded as JSON.
-func (n *node) flatten(path []byte, out *collector) error {
+func (n *node) flatten(path, outline []byte, out *collector) error {
 	value := n.text
 	switch {
 	case n.kind == mapNode && len(n.children) == 0:
 		out.warn(n.line, "the map %q is empty, so no key is written for it; to store the text {}, write it in quotes", string(path))
 		return nil
 	case n.kind == mapNode:
-		return n.flattenMap(append(path, '/'), out)
+		return n.flattenMap(append(path, '/'), append(outline, '/'), out)
 	case n.kind == listNode:
 		var b strings.Builder
 		if err := n.writeJSON(&b); err != nil {
@@ -93,7 +93,8 @@ func (n *node) flatten(path []byte, out *collector) error {
 	case n.swallowed != 0:
 		out.warnOfSyntax(n.line, string(path), n.swallowed)
 	}
-	return out.add(Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line), Null: n.null})
+	e := Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line), Null: n.null}
+	return out.add(e.withOutline(string(outline)))
 }
 
 func (n *node) writeJSON(b *strings.Builder) error {

@@ -101,7 +101,7 @@ func (c *collector) addProperty(line string, number int) error {
 	if err := errors.Join(nameErr, valueErr); err != nil {
 		return err
 	}
-	e := Entry{Key: name, Value: []byte(value), Source: fmt.Sprintf("line %d", number)}
+	e := Entry{Key: name, Value: []byte(value), Source: fmt.Sprintf("line %d", number)}.withOutline(outlineOf(name))
 	i, exists := c.index[name]
 	if !exists {
 		return c.add(e)
