@@ -104,6 +104,9 @@ func consulError(response *http.Response) error {
 	text, _ := io.ReadAll(io.LimitReader(response.Body, 200)) // the status is sufficient
 	code := kv.InvalidArgument
 	switch status := response.StatusCode; {
+	case status >= http.StatusMultipleChoices && status < http.StatusBadRequest:
+		return kv.Errorf(code, "status %d: it redirects to %q; specify the address of the HTTP API, without the path of the web interface",
+			status, response.Header.Get("Location"))
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		code = kv.PermissionDenied
 	case status == http.StatusTooManyRequests || status >= http.StatusInternalServerError:

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 )
@@ -25,5 +26,12 @@ func TestConsulChangedKey(t *testing.T) {
 	err := new(Consul).decode(strings.NewReader(`[{"Key":"a"},{"Key":"lat\ufffdn"}]`))
 	if err == nil || !strings.Contains(err.Error(), "not UTF-8") {
 		t.Errorf("got %v, want an error about the bytes that Consul has replaced", err)
+	}
+}
+
+func TestConsulRedirect(t *testing.T) {
+	err := consulError(&http.Response{StatusCode: http.StatusMovedPermanently, Header: http.Header{"Location": {"./"}}, Body: http.NoBody})
+	if !strings.Contains(err.Error(), `redirects to "./"`) {
+		t.Errorf("got %v, want an error with the target of the redirect", err)
 	}
 }

@@ -151,7 +151,7 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 	list := func(text string, keys []string) {
 		const most = 20
 		if len(keys) > 0 {
-			fmt.Fprintf(&b, "not copied "+text+":\n", len(keys))
+			fmt.Fprintf(&b, "not copied "+text+":\n", cmdutil.Count(len(keys), "key"))
 		}
 		for _, key := range keys[:min(len(keys), most)] {
 			fmt.Fprintf(&b, "           %s\n", cmdutil.OneLine(key))
@@ -160,9 +160,9 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 			fmt.Fprintf(&b, "           and %d more; -o json lists all\n", len(keys)-most)
 		}
 	}
-	list("the flags of %d keys", source.Flagged)
-	list("the sessions of %d keys, which are now permanent and not locked", source.Locked)
-	list("%d keys that start with "+kv.ReservedPrefix, source.Reserved)
+	list("the flags of %s", source.Flagged)
+	list("the sessions of %s, now permanent and not locked", source.Locked)
+	list("%s with the prefix "+kv.ReservedPrefix, source.Reserved)
 	b.WriteString("not copied services, ACLs, other datacenters\n")
 	_, err := io.WriteString(printer.Out, b.String())
 	return err

@@ -108,7 +108,7 @@ func printLoad(printer *cmdutil.Printer, sum *load.Summary) error {
 		fmt.Fprintln(printer.Err, "warning: the input contains no keys; check that the export succeeded with a token that can read them")
 	}
 	if sum.Flagged > 0 {
-		fmt.Fprintf(printer.Err, "warning: %d keys have flags in Consul, which Concord does not store\n", sum.Flagged)
+		fmt.Fprintf(printer.Err, "warning: Concord does not store the flags of %s of Consul\n", cmdutil.Count(int(sum.Flagged), "key"))
 	}
 	if printer.Format == "json" {
 		return cmdutil.PrintJSON(printer.Out,

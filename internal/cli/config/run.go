@@ -130,9 +130,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		if r.entries, _, err = r.read(ctx); err != nil {
 			return err
 		}
-		for _, prefix := range r.emptyPrefixes {
-			fmt.Fprintf(env.Err, "note: no keys start with %s\n", cmdutil.Printable([]byte(prefix)))
-		}
+		r.notePrefixes()
 		if o.files != "" {
 			release, err := r.dir.Claim(fmt.Sprintf("%q", o.prefixes.GetSlice()))
 			if errors.Is(err, configfile.ErrNotEmpty) || errors.Is(err, configfile.ErrInUse) {
@@ -164,6 +162,20 @@ type runner struct {
 	entries []configfile.Entry
 	// emptyPrefixes had no keys at the last read.
 	emptyPrefixes []string
+}
+
+// notePrefixes reports the prefixes that are probably not what the user means.
+func (r *runner) notePrefixes() {
+	for _, prefix := range r.emptyPrefixes {
+		fmt.Fprintf(r.std.Err, "note: no keys start with %s\n", cmdutil.Printable([]byte(prefix)))
+	}
+	for _, prefix := range r.prefixes {
+		i := slices.IndexFunc(r.entries, func(e configfile.Entry) bool { return strings.HasPrefix(e.Key, "/") && prefixOf(e) == prefix })
+		if i >= 0 && r.files == "" && !r.keepNames && !strings.HasSuffix(prefix, "/") {
+			fmt.Fprintf(r.std.Err, "note: --prefix %s does not end with /, so the variable of the key %s is %s\n",
+				cmdutil.Printable([]byte(prefix)), cmdutil.Printable([]byte(r.entries[i].Source)), r.nameOf(r.entries[i]))
+		}
+	}
 }
 
 // errRestart is the cancellation cause when 'concord run' restarts the user's program.

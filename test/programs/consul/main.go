@@ -165,9 +165,9 @@ func (t *test) copyKeys(ctx context.Context) error {
 		{"CONSUL_HTTP_TOKEN= concord import consul $CONSUL_HTTP_ADDR || echo failed", "Nothing was written", false},
 		{"concord import consul $CONCORD_ENDPOINTS || echo failed", "not from Consul", false},
 		{"concord import consul $CONSUL_HTTP_ADDR --prefix 'odd ?#%'", "1 written", false},
-		{"concord import consul $CONSUL_HTTP_ADDR", "flags of 1 keys:\n           app/flagged\nnot copied the sessions of 1 keys", true},
+		{"concord import consul $CONSUL_HTTP_ADDR", "flags of 1 key:\n           app/flagged\nnot copied the sessions of 1 key,", true},
 		{"concord import consul http://$CONSUL_HTTP_ADDR/", "0 written, 1007 unchanged", true},
-		{"concord del --all && consul kv export | concord load -", "1 keys have flags", true},
+		{"concord del --all && consul kv export | concord load -", "flags of 1 key of Consul", true},
 		{"concord del --all && consul kv export > export.json && concord load export.json", "OK, 1007", true},
 		{"concord dump --prefix app/ old && concord apply -f old --prefix app/ --adopt", "adopts app/binary", true},
 	} {
