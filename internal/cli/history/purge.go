@@ -55,10 +55,8 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 		}
 	}
 	res, err := c.Purge(ctx, key, end)
-	if errors.Is(err, kv.ErrKeyNotFound) && len(end) == 0 {
-		return cmdutil.WithHint(err, "Check the spelling. --prefix selects all keys that start with KEY.")
-	} else if errors.Is(err, kv.ErrKeyNotFound) {
-		return cmdutil.WithHint(err, "Check the spelling. 'concord history' lists the changes.")
+	if errors.Is(err, kv.ErrKeyNotFound) {
+		return cmdutil.WithHint(err, nothingPurgedHint(ctx, env, c, key, end))
 	} else if err != nil {
 		return err
 	}
@@ -89,4 +87,18 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 	fmt.Fprintln(env.Err, "  in the snapshots and the Raft log of each member, until these are replaced")
 	fmt.Fprintln(env.Err, "  in backups, and on the disks of removed members")
 	return nil
+}
+
+// nothingPurgedHint also names the compaction, because memory can have values that are older than the history.
+func nothingPurgedHint(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end []byte) string {
+	hint := "Check the spelling. 'concord history' lists the changes."
+	if len(end) == 0 {
+		hint = "Check the spelling. --prefix selects all keys that start with KEY."
+	}
+	revision := "REV"
+	if current, err := c.Range(ctx, kv.Range{Key: key, End: end, CountOnly: true}); err == nil {
+		revision = fmt.Sprint(current.Revision)
+	}
+	return hint + " Values from before the start of the history can remain in memory until the next compaction: " +
+		env.CommandLine("compact", revision)
 }

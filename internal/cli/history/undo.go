@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -118,7 +120,7 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	}
 	p, err := history.PlanUndo(ctx, c, r)
 	if err != nil {
-		return err
+		return withConnectionFlags(env, err)
 	}
 	if err := printPlan(env, o, p); err != nil {
 		return err
@@ -141,6 +143,21 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 		err = cmp.Or(err, cmdutil.PrintJSON(env.Out, wire.FromUndo(p, &res, math.MaxInt, math.MaxInt64)))
 	}
 	return err
+}
+
+var suggestedUndo = regexp.MustCompile(`concord undo [^']+`)
+
+// withConnectionFlags completes the commands that package history suggests in the next step of err.
+// Without these flags, they would revert the same revisions of another cluster.
+func withConnectionFlags(env *cmdutil.Env, err error) error {
+	hint := cmdutil.HintFor(err)
+	complete := suggestedUndo.ReplaceAllStringFunc(hint, func(command string) string {
+		return env.CommandLine(strings.Fields(command)[1:]...)
+	})
+	if complete == hint {
+		return err
+	}
+	return cmdutil.WithHint(err, complete)
 }
 
 func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
