@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/migrate/etcdfile"
 	"github.com/concord-kv/concord/internal/pasttime"
 )
 
@@ -140,9 +141,18 @@ func (o *sourceOptions) openBackup(std cmdutil.Streams, task, name string) (*fil
 	return &file{name, in, keys, cmdutil.NewProgress(std.Err, task, "bytes", size), closeFile}, nil
 }
 
+// fileHead keeps the first bytes that are written to it.
+type fileHead []byte
+
+func (h *fileHead) Write(p []byte) (int, error) {
+	*h = append(*h, p[:min(len(p), etcdfile.SignatureSize-len(*h))]...)
+	return len(p), nil
+}
+
 // read passes the content of the file to the function use, and explains its error.
 func (f *file) read(use func(content io.Reader) error) error {
-	content, err := archive.Open(io.TeeReader(f.in, f.count), f.keys)
+	var head fileHead
+	content, err := archive.Open(io.TeeReader(f.in, io.MultiWriter(f.count, &head)), f.keys)
 	if err == nil {
 		err = use(content)
 	}
@@ -152,6 +162,9 @@ func (f *file) read(use func(content io.Reader) error) error {
 	switch damage := backup.Damage(err, f.name); {
 	case err == nil, unreadable:
 		return err
+	case etcdfile.HasSignature(head):
+		return cmdutil.WithHint(fmt.Errorf("%s is a snapshot in the format of etcd, not a backup of Concord", f.name),
+			"'concord import etcd --file FILE' copies its keys into a running cluster.")
 	case damage != nil:
 		return cmdutil.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint) // name of a package
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):

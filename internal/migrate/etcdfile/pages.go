@@ -52,6 +52,14 @@ func newPageWriter(f *os.File) *pageWriter {
 	return p
 }
 
+// SignatureSize is the number of bytes that HasSignature needs: a page header and the magic number.
+const SignatureSize = 20
+
+// HasSignature reports whether head is the start of a database file of etcd.
+func HasSignature(head []byte) bool {
+	return len(head) >= SignatureSize && binary.NativeEndian.Uint32(head[SignatureSize-4:]) == boltMagic
+}
+
 func pagesFor(size int) int { return (size + pageSize - 1) / pageSize }
 
 func appendPageHeader(b []byte, number uint64, flags uint16, count, pages int) []byte {
