@@ -40,6 +40,9 @@ func (e *Election) Campaign(ctx context.Context, value string) (*Lock, error) {
 	if err := e.opts.check(e.name); err != nil {
 		return nil, err
 	}
+	if err := checkElectionValue(value); err != nil {
+		return nil, err
+	}
 	if l := e.current(); l != nil {
 		if l.ctx.Err() == nil {
 			return l, e.Proclaim(ctx, value)
@@ -56,6 +59,15 @@ func (e *Election) Campaign(ctx context.Context, value string) (*Lock, error) {
 	return l, nil
 }
 
+// checkElectionValue refuses a value with which other clients could acquire the lock of the leader.
+func checkElectionValue(value string) error {
+	if limit([]byte(value)) == 1 {
+		return nil
+	}
+	err := kv.Errorf(kv.InvalidArgument, "invalid value for an election: its field concord_lock describes a lock with several holders")
+	return kv.WithNextStep(err, "remove or rename this field")
+}
+
 // current returns the lock of this process, or nil.
 func (e *Election) current() *Lock {
 	e.mu.Lock()
@@ -65,6 +77,9 @@ func (e *Election) current() *Lock {
 
 // Proclaim publishes a new value. It returns [ErrNotLeader] if this process is not the leader.
 func (e *Election) Proclaim(ctx context.Context, value string) error {
+	if err := checkElectionValue(value); err != nil {
+		return err
+	}
 	l := e.current()
 	if l == nil {
 		return ErrNotLeader

@@ -67,6 +67,26 @@ func TestElection(t *testing.T) {
 	})
 }
 
+// Other clients read the mode of a lock from the value of its key, which a leader chooses.
+func TestElectionValueCannotShareTheLock(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		ctx := t.Context()
+		e := NewElection(c.Node(0), "web")
+		for _, value := range []string{`{"concord_lock":"shared"}`, `{"concord_lock":"slots","slots":2}`} {
+			if _, err := e.Campaign(ctx, value); kv.CodeOf(err) != kv.InvalidArgument {
+				t.Errorf("Campaign with %s: got error %v, want InvalidArgument", value, err)
+			}
+			if _, err := e.Campaign(ctx, `{"host":"a","slots":2}`); err != nil {
+				t.Fatal(err)
+			}
+			if err := e.Proclaim(ctx, value); kv.CodeOf(err) != kv.InvalidArgument {
+				t.Errorf("Proclaim with %s: got error %v, want InvalidArgument", value, err)
+			}
+			wantError(t, "Resign", e.Resign(ctx), nil)
+		}
+	})
+}
+
 // Observe reports that its member has no leader, and continues after the partition.
 func TestObserveOnPartitionedMember(t *testing.T) {
 	onCluster(t, 3, func(t *testing.T, c *concordtest.Cluster) {
