@@ -170,7 +170,7 @@ func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
 				"'concord queue ls "+cmdutil.ShellQuote(args[0])+" --dead' lists the IDs.")
 		}
 		return withQueue(ctx, env, args[0], func(ctx context.Context, q *coord.Queue) error {
-			jobs, err := failedJobs(ctx, q, args[1:])
+			jobs, err := failedJobs(ctx, q, args[0], args[1:])
 			if err != nil {
 				return err
 			}
@@ -188,7 +188,7 @@ func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 // failedJobs returns the delayed and dead jobs with the given IDs, or without IDs all dead jobs.
-func failedJobs(ctx context.Context, q *coord.Queue, ids []string) (jobs []coord.JobInfo, _ error) {
+func failedJobs(ctx context.Context, q *coord.Queue, name string, ids []string) (jobs []coord.JobInfo, _ error) {
 	found := map[string]bool{}
 	for _, id := range ids {
 		found[id] = false
@@ -208,7 +208,7 @@ func failedJobs(ctx context.Context, q *coord.Queue, ids []string) (jobs []coord
 	}
 	if missing := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return found[id] }); len(missing) > 0 {
 		err := kv.Errorf(kv.NotFound, "the queue has no job %s; nothing was done", cmdutil.ReplaceUnprintable(strings.Join(missing, ", ")))
-		return nil, cmdutil.WithHint(err, "'concord queue ls' lists the IDs.")
+		return nil, cmdutil.WithHint(err, "'concord queue ls "+cmdutil.ShellQuote(name)+"' lists the IDs.")
 	}
 	return jobs, nil
 }
