@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -33,6 +34,22 @@ func TestInitPrintsTokenToTerminal(t *testing.T) {
 		}
 	}
 	t.Error("the command has printed no join token")
+}
+
+func TestMemberOfDirectoryContinuesAfterHangup(t *testing.T) {
+	s := newSite(t)
+	n1, n2 := s.machine("n1"), s.machine("n2")
+	hangUp := func(m *siteMachine, args []string) {
+		cmd := s.command(context.Background(), args...)
+		m.process = cluster.StartFor(t, cmd)
+		m.await("Ctrl-C")
+		s.check(cmd.Process.Signal(syscall.SIGHUP))
+		m.await("received SIGHUP")
+		m.root(0, "", "put", "a", "1", "--endpoints", m.clients)
+	}
+	hangUp(n1, n1.initArgs())
+	hangUp(n2, n2.joinArgs(n1.root(0, "", "cluster", "invite")))
+	s.check(n2.process.Terminate())
 }
 
 // TestJoinWithSeveralNetworks uses machines whose default route leads to a network that they do not share, and

@@ -24,7 +24,7 @@ type interruption struct {
 	ctx context.Context
 	// signal is the signal that has ended ctx, or 0.
 	signal atomic.Int32
-	// optional receives optionalSignals, except while a program with [Options.Reloads] runs.
+	// optional receives optionalSignals, except while a program with [Options.Reloads] runs, and after [ReleaseHangup].
 	optional        chan os.Signal
 	optionalSignals []os.Signal
 }
@@ -68,6 +68,17 @@ func (i *interruption) notifyOptional() {
 	if i.ctx.Err() == nil && len(i.optionalSignals) > 0 { // an empty list would select all signals
 		signal.Notify(i.optional, i.optionalSignals...)
 	}
+}
+
+// ReleaseHangup keeps SIGHUP and SIGQUIT from ending the context of [NotifyContext], until restore is called.
+// It is for a caller that handles SIGHUP itself.
+func ReleaseHangup() (restore func()) {
+	i := command.Load()
+	if i == nil {
+		return func() {}
+	}
+	signal.Stop(i.optional)
+	return i.notifyOptional
 }
 
 // ExitOnSignal lets the signal that ends the context of [NotifyContext] end this process, until stop is

@@ -27,6 +27,8 @@ const (
 	// voteTimeout is the time for which a command waits for a promotion that the autopilot will make.
 	voteTimeout  = 20 * time.Second
 	pollInterval = 100 * time.Millisecond
+	// renewProfile is the next step for a machine whose profile is missing or invalid.
+	renewProfile = "stop the member and run 'concord join' with a new token of 'concord cluster invite'"
 )
 
 // started is a member that serves requests.
@@ -125,7 +127,8 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *serv
 func (m *machine) await(ctx context.Context, state *setup.State, s *serveSettings, report reportFunc) error {
 	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
 	if err != nil {
-		return fmt.Errorf("the member was started, but its state is unknown: %w", err)
+		return cmdutil.WithHint(fmt.Errorf("the member was started, but its state is unknown: %w", err),
+			"For a new profile, "+renewProfile+".")
 	}
 	cfg.Endpoints, cfg.Timeout = []string{localEndpoint(s.ClientAddr)}, 3*time.Second
 	c, err := client.New(cfg)
@@ -158,20 +161,35 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *serveSetting
 
 func notReady(s *serveSettings, cause error) error {
 	addrs := strings.Join(s.joinedPeerAddrs(s.Cluster.Join), ", ")
+	next := "open " + portsText(s) + " in both directions, and check that a majority of the members runs; " +
+		"the member keeps trying. If the other members cannot reach that address, repeat the command with --peer-addr"
+	if kv.CodeOf(cause) == kv.Unauthenticated { // a member that has not received the data rejects a valid token too
+		next = "if the token in the profile of this machine was revoked, " + renewProfile + ". Otherwise, " + next
+	}
 	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member was started with the peer address %s, but is not ready after %v: %v",
-		addrs, startTimeout, cause), "open "+portsText(s)+" in both directions, and check that a majority of the members runs; "+
-		"the member keeps trying. If the other members cannot reach that address, repeat the command with --peer-addr")
+		addrs, startTimeout, cause), next)
 }
 
-// update requests the status. It returns an error unless the member has a leader.
+// update requests the status. It returns an error unless the member is ready.
 func (m *started) update(ctx context.Context) error {
 	status, err := m.client.ClusterStatus(ctx)
 	if err != nil {
 		return err
 	}
+	return m.accept(status)
+}
+
+// accept saves a status in which the member is ready. The health of the cluster is not sufficient: a member
+// that the leader cannot reach still collects the reports of all others.
+func (m *started) accept(status client.ClusterStatus) error {
 	at := slices.IndexFunc(status.Members, func(o client.MemberStatus) bool { return o.ID == status.Asked })
-	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 {
+	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 || status.Members[at].Report == nil {
 		return errors.New(status.Health.Summary)
+	}
+	for _, problem := range status.Members[at].Wrong {
+		if !problem.Minor {
+			return errors.New(problem.Reason)
+		}
 	}
 	m.status, m.self = status, status.Members[at]
 	return nil

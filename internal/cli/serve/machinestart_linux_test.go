@@ -1,14 +1,17 @@
 package serve
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/loopback"
 )
 
@@ -38,5 +41,37 @@ func TestFailedServiceKeepsAddresses(t *testing.T) {
 	}
 	if p, err := profile.Load(own.Path); err != nil || p.Endpoints[0] != old {
 		t.Errorf("got the profile %+v, %v; want the endpoint %s", p, err, old)
+	}
+}
+
+func TestStartedMemberMustBeReadyItself(t *testing.T) {
+	for _, c := range []struct {
+		wrong []wire.Problem
+		want  string
+	}{
+		{nil, "<nil>"},
+		{[]wire.Problem{{Name: "disk_latency", Reason: "slow", Minor: true}}, "<nil>"},
+		{[]wire.Problem{{Name: "leader", Reason: "no leader"}}, "no leader"},
+	} {
+		self := wire.MemberStatus{Member: wire.Member{ID: "3", PeerAddrs: []string{"127.0.0.1:2380"}}, Report: &wire.Report{Wrong: c.wrong}}
+		status := wire.Status{Asked: "3", Health: wire.Health{Serving: true}, Members: []wire.MemberStatus{self}}
+		if got := fmt.Sprint(new(started).accept(status)); got != c.want {
+			t.Errorf("with the problems %v: got %s, want %s", c.wrong, got, c.want)
+		}
+	}
+}
+
+func TestUnusableProfileNamesItsRenewal(t *testing.T) {
+	m, s := &machine{Layout: setup.Layout{Dir: t.TempDir()}}, defaultServeSettings()
+	s.Peers.Addr = "127.0.0.1:2380"
+	for _, err := range []error{
+		m.await(t.Context(), &setup.State{Cluster: "prod"}, &s, nil),
+		notReady(&s, kv.Errorf(kv.Unauthenticated, "invalid auth token")),
+	} {
+		var out strings.Builder
+		cmdutil.Report(&out, err)
+		if !strings.Contains(out.String(), "'concord join' with a new token") {
+			t.Errorf("got %q, want the advice to join with a new token", out.String())
+		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/server"
 )
@@ -87,9 +88,10 @@ const (
 func (s *Systemd) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
-	hangup := make(chan os.Signal, 1)
+	hangup, restore := make(chan os.Signal, 1), func() {}
 	if !term.IsTerminal(int(os.Stdin.Fd())) { // a closed terminal still ends the process
 		signal.Notify(hangup, syscall.SIGHUP)
+		restore = childprocess.ReleaseHangup() // 'init --start' and 'join' end at SIGHUP until they run the member
 	}
 	go func() {
 		defer close(ended)
@@ -112,6 +114,7 @@ func (s *Systemd) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	return func() {
 		cancel()
 		<-ended
+		restore()
 		signal.Stop(hangup)
 	}
 }
