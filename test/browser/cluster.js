@@ -97,6 +97,20 @@ export class Cluster {
     return cluster;
   }
 
+  /** Starts a member with the files of 'concord init', which are in $HOME/prod. It requires client certificates. */
+  static async withCertificates() {
+    const cluster = new Cluster();
+    const address = `127.0.0.1:${await freePorts(1)}`;
+    await cluster.shell('cd; concord init prod --host 127.0.0.1 --bootstrap-expect 1');
+    const files = { 'root-token-file': 'root.token', 'tls-cert': 'server.pem', 'tls-key': 'server.key', 'tls-client-ca': 'ca.pem' };
+    const args = [
+      'serve', '--env', 'prod', '--data-dir', join(cluster.directory, 'n1'), '--client-addr', address, '--dns-addr', 'off',
+      ...Object.entries(files).flatMap(([flag, file]) => [`--${flag}`, join(cluster.directory, 'prod', file)]),
+    ];
+    cluster.members = [cluster.#startMember({ name: 'n1', address, url: `https://${address}` }, args)];
+    return cluster;
+  }
+
   #startMember(fields, args, variables = {}) {
     const member = { ...fields, log: '', kill: () => kill(member.process) };
     member.start = () => {

@@ -25,7 +25,9 @@ function generate() {
   }
   packages.delete(undefined);
   const described = [...packages].sort().map(describe);
-  files.set('licenses.txt', described.map((p) => `${p.name} ${p.version}\n\n${p.text}\n`).join(`\n${'-'.repeat(80)}\n\n`));
+  const users = (text) => described.filter((p) => p.text === text).map((p) => `${p.name} ${p.version}\n`).join('');
+  const texts = [...new Set(described.map((p) => p.text))]; // many packages share one text
+  files.set('licenses.txt', texts.map((text) => `${users(text)}\n${text}\n`).join(`\n${'-'.repeat(80)}\n\n`));
   files.set('packages.json', `${JSON.stringify(described, ['name', 'version', 'license'], 2)}\n`);
   return files;
 }

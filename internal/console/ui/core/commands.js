@@ -2,7 +2,7 @@
 
 import { urlOf } from './api.js';
 import { hex, invisible, toBytes, toText } from './bytes.js';
-import { identity, ownMember, self } from './session.js';
+import { byCertificate, certificate, identity, ownMember, self } from './session.js';
 
 /** Each certificate of a cluster's own authority contains this name. 'concord profile export curl' maps it to a member. */
 const memberOrigin = 'https://member.concord.internal';
@@ -53,7 +53,8 @@ export function curl(method, path, { params, json, file, header } = {}) {
   const profile = profileName();
   const words = profile ? [`concord profile export curl ${quote(profile)} | curl -K -`] : ['curl'];
   if (method !== 'GET') words.push('-X', method);
-  if (!profile && self.value?.auth_enabled) words.push('-H', '"Authorization: Bearer $CONCORD_TOKEN"');
+  if (certificate.value) words.push('--cert "$CONCORD_CLIENT_TLS_CERT" --key "$CONCORD_CLIENT_TLS_KEY"');
+  if (!profile && self.value?.auth_enabled && !byCertificate()) words.push('-H', '"Authorization: Bearer $CONCORD_TOKEN"');
   if (header) words.push('-H', quote(toBytes(header)));
   if (json !== undefined) words.push('-d', quote(toBytes(JSON.stringify(json))));
   if (file) words.push('--data-binary', `@${file}`);

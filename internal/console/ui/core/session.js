@@ -1,6 +1,6 @@
 // The caller and the cluster status, which every view needs.
 
-import { call, get, isTemporary, loginNeeded, statusOf } from './api.js';
+import { call, get, isTemporary, loginNeeded, statusOf, urlOf } from './api.js';
 import { Store } from './store.js';
 import { sleep, untilVisible } from './wait.js';
 
@@ -10,6 +10,8 @@ const timeoutMillis = 8000;
 export const self = new Store(/** @type {Self | undefined} */ (undefined));
 export const status = new Store(/** @type {Status | undefined} */ (undefined));
 export const identity = new Store(/** @type {Identity | undefined} */ (undefined));
+/** The user of the client certificate, or ''. */
+export const certificate = new Store(/** @type {string | undefined} */ (undefined));
 /** The error of the last request for the status. While it is set, the status is outdated. */
 export const outage = new Store(/** @type {unknown} */ (undefined));
 /** Increases when all views must load their data again, for example after a login or the loss of the quorum. */
@@ -21,11 +23,32 @@ export const consistency = () => (status.value?.health.serving === false ? 'even
 /** Returns the member that serves the page. */
 export const ownMember = () => status.value?.members.find((member) => member.id === status.value?.asked);
 
+export const byCertificate = () => Boolean(certificate.value) && certificate.value === self.value?.name;
+
+/**
+ * Answers whether the cluster is healthy.
+ * @param {Status} status @param {unknown} outage The error that has made the status outdated.
+ * @returns {{tone: Tone, word: string}}
+ */
+export function verdict({ health, alarms }, outage) {
+  if (outage) return { tone: 'bad', word: 'Unknown' };
+  if (!health.serving) return { tone: 'bad', word: 'Unavailable' };
+  const flawed = health.voters_up < health.voters || health.notes.length > 0 || alarms.length > 0;
+  return flawed ? { tone: 'warn', word: 'Needs attention' } : { tone: 'good', word: 'Healthy' };
+}
+
 const circumstances = () => JSON.stringify([self.value, status.value?.cluster_id, consistency(), !outage.value, loginNeeded.value]);
 
 /** Not every program that serves the console has this route. @param {AbortSignal} signal @returns {Promise<Identity>} */
 const readIdentity = (signal) => get('cluster/identity', {}, signal)
   .catch((error) => (isTemporary(error) || statusOf(error) === 401 ? Promise.reject(error) : { name: '' }));
+
+/** Without the header Concord-Cookie, a member ignores the login cookie. @param {AbortSignal} signal */
+async function readCertificate(signal) {
+  const response = location.protocol === 'https:' && await fetch(urlOf('auth/self'), { signal, cache: 'no-store' });
+  if (!response || response.status === 401) certificate.set('');
+  else if (response.ok) certificate.set((await response.json()).name);
+}
 
 export async function refreshCluster() {
   const before = self.value && circumstances();
@@ -33,6 +56,7 @@ export async function refreshCluster() {
     const signal = AbortSignal.timeout(timeoutMillis);
     const [caller, cluster, known] = await Promise.all([
       get('auth/self', {}, signal), get('cluster/status', {}, signal), identity.value ?? readIdentity(signal),
+      certificate.value ?? readCertificate(signal).catch(() => {}),
     ]);
     identity.set(known);
     if (JSON.stringify(caller) !== JSON.stringify(self.value)) self.set(caller);
@@ -55,9 +79,9 @@ export async function followCluster() {
   }
 }
 
-/** @param {{user: string, password: string} | {token: string}} credentials */
+/** @param {{user: string, password: string} | {token: string}} [credentials] The default is the client certificate. */
 export async function logIn(credentials) {
-  await call('POST', 'login', { json: credentials });
+  await call(credentials ? 'POST' : 'DELETE', 'login', { json: credentials });
   await refreshCluster();
   if (loginNeeded.value) throw new Error('the browser has not stored the login cookie; permit cookies for this site');
 }

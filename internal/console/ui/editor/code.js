@@ -2,11 +2,16 @@
 
 import * as cm from '../lib/codemirror.js';
 import { html, useLayoutEffect, useRef } from '../lib/preact.js';
-import { oneColumn } from '../core/screen.js';
-import { useStore } from '../core/store.js';
+import { Store, useStore } from '../core/store.js';
 import { collapseUnchanged, common, editing, language, mountIn, readOnly } from './extensions.js';
 import { diffConfig, docOf, keepLayout, layoutOf, setLayout } from './lineends.js';
 import { plain } from './values.js';
+
+const narrow = matchMedia('(max-width: 1100px)');
+
+/** Is true if two texts do not fit side by side. */
+const oneColumn = new Store(narrow.matches);
+narrow.addEventListener('change', () => oneColumn.set(narrow.matches));
 
 /** @typedef {import('./syntax.js').SyntaxProblem} SyntaxProblem */
 /**

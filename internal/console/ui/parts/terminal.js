@@ -2,7 +2,7 @@
 
 import { html } from '../lib/preact.js';
 import { profileName } from '../core/commands.js';
-import { self } from '../core/session.js';
+import { byCertificate, certificate, self } from '../core/session.js';
 import { Command } from './copy.js';
 import { Dialog, useDialog } from './dialog.js';
 
@@ -16,7 +16,12 @@ function steps() {
   }
   /** @type {[string, string][]} */
   const all = [];
-  if (self.value?.auth_enabled) all.push(['Put an access token into a variable.', 'export CONCORD_TOKEN=$(cat alice.token)']);
+  if (certificate.value) {
+    all.push(['Name your certificate.', 'export CONCORD_CLIENT_TLS_CERT=$PWD/alice.pem CONCORD_CLIENT_TLS_KEY=$PWD/alice.key']);
+  }
+  if (self.value?.auth_enabled && !byCertificate()) {
+    all.push(['Put an access token into a variable.', 'export CONCORD_TOKEN=$(cat alice.token)']);
+  }
   if (location.protocol === 'https:') {
     all.push([
       'If your system does not trust the certificate of the member, name its authority.',

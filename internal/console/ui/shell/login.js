@@ -1,10 +1,13 @@
 import { html, useState } from '../lib/preact.js';
 import { useAction } from '../core/query.js';
-import { logIn } from '../core/session.js';
+import { certificate, logIn } from '../core/session.js';
+import { useStore } from '../core/store.js';
 import { Dialog, Field } from '../parts/dialog.js';
 import { Problem } from '../parts/notices.js';
 
-function LoginForm() {
+/** @param {{onClose?: () => void}} props */
+function LoginForm({ onClose }) {
+  const owner = useStore(certificate);
   const [withToken, setWithToken] = useState(false);
   const [user, setUser] = useState('');
   const [secret, setSecret] = useState('');
@@ -12,7 +15,7 @@ function LoginForm() {
   /** @param {Event} event */
   function onSubmit(event) {
     event.preventDefault();
-    action.run(() => logIn(withToken ? { token: secret } : { user, password: secret }));
+    action.run(() => logIn(withToken ? { token: secret } : { user, password: secret }).then(onClose));
   }
   /** @param {string} name @param {boolean} token */
   const choice = (name, token) => html`
@@ -25,6 +28,7 @@ function LoginForm() {
         autocomplete=${withToken ? 'off' : 'current-password'} placeholder=${withToken ? 'sk_concord_…' : ''} />
       <${Problem} error=${action.error} />
       <button class="primary" aria-busy=${action.busy}>Log in</button>
+      ${owner && html`<button type="button" onClick=${() => action.run(() => logIn().then(onClose))}>Continue as ${owner}</button>`}
       <p class="muted small">
         <code>concord token create</code> makes an access token or a login code. Both also work while the cluster has no leader.
       </p>
@@ -41,8 +45,11 @@ export const LoginPage = ({ error }) => html`
     </div>
   </main>`;
 
-/** Covers the current view, which keeps its state. */
-export const LoginDialog = () => html`
-  <${Dialog} title="Log in again">
-    <div class="dialog-body stack"><p>The login is no longer valid. Unsaved text remains in this tab.</p><${LoginForm} /></div>
+/** Covers the current view, which keeps its state. @param {{onClose?: () => void}} props */
+export const LoginDialog = ({ onClose }) => html`
+  <${Dialog} title=${onClose ? 'Log in' : 'Log in again'} onClose=${onClose}>
+    <div class="dialog-body stack">
+      ${!onClose && html`<p>The login is no longer valid. Unsaved text remains in this tab.</p>`}
+      <${LoginForm} onClose=${onClose} />
+    </div>
   <//>`;

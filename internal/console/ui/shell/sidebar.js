@@ -1,12 +1,13 @@
 import { html } from '../lib/preact.js';
 import { urlOf } from '../core/api.js';
-import { verdict } from '../core/health.js';
 import { link, route } from '../core/route.js';
-import { logOut, outage, ownMember, self, status } from '../core/session.js';
+import { byCertificate, logOut, outage, ownMember, self, status, verdict } from '../core/session.js';
 import { useStore } from '../core/store.js';
 import { theme, toggleTheme } from '../core/theme.js';
+import { useDialog } from '../parts/dialog.js';
 import { Icon } from '../parts/icon.js';
 import { State } from '../parts/notices.js';
+import { LoginDialog } from './login.js';
 import { views } from './views.js';
 
 function Health() {
@@ -18,6 +19,7 @@ function Health() {
 
 export function Sidebar() {
   const [current, caller] = [useStore(route).view, useStore(self)];
+  const [dialog, open] = useDialog();
   const otherMode = useStore(theme) === 'dark' ? 'Use light mode' : 'Use dark mode';
   const links = Object.entries(views).filter(([, view]) => view.listed?.() ?? true).map(([name, view]) => html`
     <a href=${link(name)} aria-current=${name === current ? 'page' : undefined}><${Icon} name=${name} />${view.title}</a>`);
@@ -33,11 +35,11 @@ export function Sidebar() {
             : html`<a class="grow no-auth" href=${link('permissions')}><${Icon} name="warn" />No login</a>`}
           <a class="icon-button" href=${urlOf('openapi.yaml')} aria-label="HTTP API" title="HTTP API"><${Icon} name="code" /></a>
           <button class="icon-button" aria-label=${otherMode} title=${otherMode} onClick=${toggleTheme}><${Icon} name="theme" /></button>
-          ${caller?.auth_enabled && html`
+          ${byCertificate() ? html`<button class="small" onClick=${() => open(LoginDialog)}>Log in</button>` : caller?.auth_enabled && html`
             <button class="icon-button" aria-label="Log out" title="Log out" onClick=${() => logOut().catch((error) => outage.set(error))}>
               <${Icon} name="exit" />
             </button>`}
         </div>
       </div>
-    </aside>`;
+    </aside>${dialog}`;
 }

@@ -3,9 +3,8 @@
 import { html } from '../../lib/preact.js';
 import { concord, curl } from '../../core/commands.js';
 import { ago, count, number, sentence, size } from '../../core/format.js';
-import { verdict } from '../../core/health.js';
 import { managesCluster } from '../../core/rights.js';
-import { outage, ownMember, self, status } from '../../core/session.js';
+import { outage, ownMember, self, status, verdict } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
 import { useDialog } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
