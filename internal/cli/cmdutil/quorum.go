@@ -14,6 +14,9 @@ import (
 const (
 	// quorumTimeout limits the read that shows whether the cluster has a quorum. It is longer than an election.
 	quorumTimeout = 4 * time.Second
+	// secondReadAfter is the time after which an unanswered read gets a second one. The first read can wait at a
+	// member without a leader, while a watch has moved the client to a healthy member.
+	secondReadAfter = quorumTimeout - time.Second
 	// quorumInterval is the time between two such reads of a command that follows keys.
 	quorumInterval = 3 * time.Second
 )
@@ -23,7 +26,14 @@ const (
 func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
-	if _, err := s.Range(ctx, kv.Range{Key: key, CountOnly: true}); kv.CodeOf(err) == kv.Unavailable {
+	results := make(chan error, 2)
+	read := func() {
+		_, err := s.Range(ctx, kv.Range{Key: key, CountOnly: true})
+		results <- err
+	}
+	go read()
+	defer time.AfterFunc(secondReadAfter, read).Stop()
+	if kv.CodeOf(<-results) == kv.Unavailable {
 		return kv.ErrNoLeader
 	}
 	return nil
