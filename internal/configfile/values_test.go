@@ -32,6 +32,7 @@ func TestValuesInAllPositions(t *testing.T) {
 		YAML: {
 			{`"a\/b"`, "a/b", ""}, {`'a\/b'`, `a\/b`, ""}, {`a\/b`, `a\/b`, ""}, {`"a\\/b"`, `a\/b`, ""}, {`"a\\\/b"`, `a\/b`, ""},
 			{`"\ud83d\ude00"`, "😀", ""}, {`'\ud83d\ude00'`, `\ud83d\ude00`, ""}, {`"\ud800"`, fails, ""}, {"\"a\u0085b\"", "a\u0085b", ""},
+			{"\"a \u2028 b\"", fails, ""}, {"'a \u2029b'", fails, ""}, {"a\u2028    b", fails, ""}, {"1 # c\u2028c: 2", fails, ""},
 			{"!!binary //79", "\xff\xfe\xfd", fails}, {"!!binary YQ==", "a", ""}, {"!!null x", fails, ""}, {"!secret", fails, ""},
 			{"0644", "0644", ""}, {".inf", ".inf", ""}, {"!!str 1", "1", ""}, {"1\u00a0# comment", fails, ""},
 			{"18446744073709551616", "18446744073709551616", "18446744073709551616"},
@@ -86,6 +87,8 @@ func TestYAMLSyntax(t *testing.T) {
 		"---\n# comment\n---\na: 1\n...\n":           "a=1",
 		"a: |\n  %YAML 1.2\n  \\/\n":                 "a=%YAML 1.2\n\\/\n",
 		"a: {null: 1, ~: 2, \"\\/\": 3}\n":           "a/null=1;a/~=2;a//=3",
+		"a: \"x\u2028y \\L\" # c\u2029\n":            "a=x\u2028y \u2028",
+		"a: 1\nb: |\n  x\u2029  y\n":                 "line 3: the invisible character U+2029",
 		"a: !x\\/y\n":                                `line 1: unknown type !x\/y;`,
 		"a: [{null: 1}]\n":                           `a=[{"null":1}]`,
 		"a: Note:\u00a0text\n":                       "a=Note:\u00a0text",

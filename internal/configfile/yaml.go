@@ -12,6 +12,9 @@ import (
 
 func parseYAML(text string) (trees []tree, _ error) {
 	documents, err := yamlDocuments(text)
+	if err == nil {
+		err = checkSeparators(text, documents)
+	}
 	if err != nil {
 		return nil, err
 	}

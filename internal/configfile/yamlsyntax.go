@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -105,6 +106,27 @@ func (m yamlMask) restore(n *yaml.Node) error {
 	}
 	n.Value = strings.Join(parts, "")
 	return nil
+}
+
+// checkSeparators returns an error if the documents depend on whether U+2028 and U+2029 end a line, as in YAML 1.1,
+// or are normal characters, as in YAML 1.2. Programs write both versions, usually without naming the version.
+func checkSeparators(text string, documents []*yaml.Node) error {
+	first := strings.IndexAny(text, "\u2028\u2029")
+	if first < 0 {
+		return nil
+	}
+	word := "S" + rand.Text()[:12]
+	asText := strings.NewReplacer("\u2028", word+"L", "\u2029", word+"P")
+	var equal func(a, b *yaml.Node) bool
+	equal = func(a, b *yaml.Node) bool {
+		return a.Kind == b.Kind && asText.Replace(a.Value) == asText.Replace(b.Value) && slices.EqualFunc(a.Content, b.Content, equal)
+	}
+	if other, err := yamlDocuments(asText.Replace(text)); err == nil && slices.EqualFunc(documents, other, equal) {
+		return nil
+	}
+	r, _ := utf8.DecodeRuneInString(text[first:])
+	return fmt.Errorf(`line %d: the invisible character %U ends a line in YAML 1.1, but not in YAML 1.2; `+
+		`delete it, or write \u%04x in double quotes`, 1+strings.Count(text[:first], "\n"), r, r)
 }
 
 var yamlLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
