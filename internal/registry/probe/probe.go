@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -27,6 +28,10 @@ var ErrLocal = errors.New("this machine has no free file descriptor")
 
 // maxReason limits the bytes of a health check error, which can contain text from the instance.
 const maxReason = 200
+
+// currentTime matches the time of the test in an error of package x509. The reason of an instance changes only
+// after two equal errors, so an error must not contain this time.
+var currentTime = regexp.MustCompile(`current time \S+ is`)
 
 // Run executes the health check c once; c must be valid. It returns nil if the target is healthy.
 // members contains the addresses and ports of the cluster members. Run never connects
@@ -59,7 +64,10 @@ func (p prober) run(ctx context.Context, c service.Check) error {
 		return fmt.Errorf("no response within %v", c.Timeout)
 	case c.Headers != "" && strings.Contains(err.Error(), "transport connection broken") && strings.Contains(err.Error(), `"`):
 		return errors.New("the response is not valid HTTP") // the error quotes the response, which can repeat secret headers
-	case len(err.Error()) > maxReason:
+	case currentTime.MatchString(err.Error()):
+		err = errors.New(currentTime.ReplaceAllString(err.Error(), "the current time is"))
+	}
+	if len(err.Error()) > maxReason {
 		return errors.New(strings.ToValidUTF8(err.Error()[:maxReason], "") + "…")
 	}
 	return err

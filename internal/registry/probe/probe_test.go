@@ -2,6 +2,11 @@ package probe
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
@@ -57,6 +62,31 @@ func TestHTTP(t *testing.T) {
 	expect(t, service.Check{URL: secure.URL + "/ok", SkipVerify: true}, "")
 	expect(t, service.Check{URL: "tcp://" + plain.Listener.Addr().String()}, "")
 	plain.Close()
+}
+
+// The reason of an instance changes only after two equal errors, so an error must not contain the current time.
+func TestCertificateOutsideItsValidity(t *testing.T) {
+	public, private, err := ed25519.GenerateKey(rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for year, want := range map[int]string{1960: "is after 1960-01-01T00:00:00Z", 9000: "is before 9000-01-01T00:00:00Z"} {
+		date := time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)
+		template := &x509.Certificate{NotBefore: date, NotAfter: date}
+		cert, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+		if err != nil {
+			t.Fatal(err)
+		}
+		server := httptest.NewUnstartedServer(nil)
+		server.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: private}}}
+		server.TLS.NextProtos = []string{"h2", "http/1.1"}
+		server.StartTLS()
+		ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}))
+		for _, scheme := range []string{"https://", "grpcs://"} {
+			expect(t, service.Check{URL: scheme + server.Listener.Addr().String(), CACert: ca}, "not yet valid: the current time "+want)
+		}
+		server.Close()
+	}
 }
 
 func TestGRPC(t *testing.T) {
