@@ -222,7 +222,7 @@ func promptPassword(terminal *os.File, out io.Writer, prompt string) (string, er
 		_ = term.Restore(fd, state) // fails if the terminal was closed
 		fmt.Fprintln(out)
 	})()
-	line, err := term.ReadPassword(fd)
+	line, err := readHiddenLine(fd)
 	if err != nil {
 		return "", fmt.Errorf("read password: %w", err)
 	}
