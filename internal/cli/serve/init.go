@@ -56,7 +56,7 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 			"  admin.pem, admin.key    client certificate for the operator\n\n" +
 			"Then the command prints the next commands to run. It does not start a member, and it does\n" +
 			"not overwrite files.",
-		Example: "  sudo concord init --start --cluster prod\n  sudo concord init --start --restore monday.backup\n" +
+		Example: "  sudo concord init --start --cluster prod\n  sudo concord init --start --cluster prod --restore monday.backup\n" +
 			"  concord init --host n1.example.com --host n2.example.com --host n3.example.com\n" +
 			"  concord init /etc/concord --bootstrap-expect 1",
 	}

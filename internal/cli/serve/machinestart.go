@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/internal/setup"
@@ -136,9 +137,9 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *serveSetting
 		return err
 	}
 	defer c.Close()
-	member := &started{settings: s, client: c}
+	running := &started{settings: s, client: c}
 	for deadline := time.Now().Add(startTimeout); ; {
-		if err = member.update(ctx); err == nil {
+		if err = running.update(ctx); err == nil {
 			break
 		}
 		if !retry.Sleep(ctx, pollInterval) {
@@ -153,10 +154,10 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *serveSetting
 			return notReady(s, err)
 		}
 	}
-	for deadline := time.Now().Add(voteTimeout); member.getsVote(ctx) && time.Now().Before(deadline) && retry.Sleep(ctx, pollInterval); {
-		_ = member.update(ctx) // after an error, the earlier status is reported
+	for deadline := time.Now().Add(voteTimeout); running.getsVote(ctx) && time.Now().Before(deadline) && retry.Sleep(ctx, pollInterval); {
+		_ = running.update(ctx) // after an error, the earlier status is reported
 	}
-	return report(ctx, member)
+	return report(ctx, running)
 }
 
 func notReady(s *serveSettings, cause error) error {
@@ -165,6 +166,10 @@ func notReady(s *serveSettings, cause error) error {
 		"the member keeps trying. If the other members cannot reach that address, repeat the command with --peer-addr"
 	if kv.CodeOf(cause) == kv.Unauthenticated { // a member that has not received the data rejects a valid token too
 		next = "if the token in the profile of this machine was revoked, " + renewProfile + ". Otherwise, " + next
+	}
+	if strings.Contains(cause.Error(), member.ErrClusterConflict.Error()) { // the status contains only the text
+		next = "stop all members whose data is not needed, move their data directories away, and start them again; " +
+			"if the remaining member still rejects writes, start it once with 'keep-data: true' in its settings file"
 	}
 	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member was started with the peer address %s, but is not ready after %v: %v",
 		addrs, startTimeout, cause), next)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/kv"
@@ -73,5 +74,15 @@ func TestUnusableProfileNamesItsRenewal(t *testing.T) {
 		if !strings.Contains(out.String(), "'concord join' with a new token") {
 			t.Errorf("got %q, want the advice to join with a new token", out.String())
 		}
+	}
+}
+
+func TestConflictAtStartHasItsOwnAdvice(t *testing.T) {
+	var s serveSettings
+	s.Peers.Addr, s.ClientAddr = loopback.For(t), loopback.For(t)
+	var out strings.Builder
+	cmdutil.Report(&out, notReady(&s, fmt.Errorf("%s: found cluster 1", member.ErrClusterConflict.Error())))
+	if got := out.String(); !strings.Contains(got, "move their data directories away") || strings.Contains(got, "--peer-addr") {
+		t.Errorf("got %q, want the advice for two clusters", got)
 	}
 }
