@@ -128,10 +128,10 @@ func (s *seeds) runRound(ctx context.Context) {
 		})
 	}
 	for _, host := range hosts {
-		limited(func() { r.report(ctx, host, r.resolveSeed(ctx, host)) })
+		limited(func() { r.reportLookup(ctx, host, r.resolveSeed(ctx, host)) })
 	}
 	for _, name := range s.cfg.DNS {
-		limited(func() { r.report(ctx, name, r.resolveDNSName(ctx, name)) })
+		limited(func() { r.reportLookup(ctx, name, r.resolveDNSName(ctx, name)) })
 	}
 	wg.Wait()
 	for _, addr := range slices.Sorted(maps.Keys(r.found)) {
@@ -179,6 +179,17 @@ func (r *seedRound) report(ctx context.Context, target string, err error) {
 	r.targets[target] = true
 	r.mu.Unlock()
 	r.problems.report(r.name(), target, err)
+}
+
+// reportLookup records the result of resolving target. For a target of the form IP:PORT, only the result
+// of its query is recorded, because a successful lookup would end a failure that persists.
+func (r *seedRound) reportLookup(ctx context.Context, target string, err error) {
+	r.mu.Lock()
+	isQueried := r.found[target]
+	r.mu.Unlock()
+	if !isQueried {
+		r.report(ctx, target, err)
+	}
 }
 
 func (r *seedRound) addAddr(host, port string) {

@@ -307,3 +307,16 @@ func TestScanOfSeeds(t *testing.T) {
 		}
 	})
 }
+
+func TestFailingSeedWithPortIsLoggedOnce(t *testing.T) {
+	withSeeds(t, Seeds{Addrs: []string{"10.0.0.2:2380"}}, func(w *fakeSeeds, _ *Discovery, _ *testSelf, log *logRecorder) {
+		other := remoteAnnouncement(2)
+		other.Cluster = "other"
+		w.change(func(w *fakeSeeds) { w.responses["10.0.0.2:2380"] = other })
+		advance(time.Minute)
+		text := strings.Join(log.lines(), "\n")
+		if strings.Count(text, "source failed") != 1 || strings.Contains(text, "works again") {
+			t.Errorf("got log output\n%s\nwant one failure and no recovery", text)
+		}
+	})
+}
