@@ -16,6 +16,8 @@ function generate() {
     const { outputFiles, metafile } = buildSync({
       absWorkingDir: here, entryPoints: [`libraries/${name}`], banner: { js: `${generated} See licenses.txt.` },
       bundle: true, minify: true, format: 'esm', target: 'es2022', legalComments: 'none', metafile: true, write: false,
+      pure: ['console.warn'], // warnings for developers; errors remain
+      define: { process: 'undefined' }, // removes the debugging code for Node.js
     });
     files.set(name, outputFiles[0].text);
     files.set(`${basename(name, '.js')}.d.ts`, `${generated}\nexport * from '../../../../tools/console/libraries/${name}';\n`);
@@ -36,7 +38,12 @@ function describe(directory) {
   const path = join(here, directory);
   const { name, version, license } = JSON.parse(readFileSync(join(path, 'package.json'), 'utf8'));
   const file = readdirSync(path).find((entry) => /^licen[cs]e/i.test(entry));
-  return { name, version, license, text: readFileSync(join(path, file), 'utf8').trim() };
+  return { name, version, license, text: unwrap(readFileSync(join(path, file), 'utf8').trim()) };
+}
+
+// Removes indentation and the line breaks within paragraphs, which compress badly. The browser wraps the lines.
+function unwrap(text) {
+  return text.replace(/^ +/gm, '').replace(/(?<=[a-z,;:.")])\n(?=[a-z"(])/gi, ' ');
 }
 
 const files = generate();

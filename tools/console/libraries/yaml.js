@@ -1,1 +1,1 @@
-export { parseAllDocuments } from 'yaml';
+export { parseAllDocuments, visit } from 'yaml';
