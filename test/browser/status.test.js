@@ -93,6 +93,26 @@ test('an alarm replaces the advice to add voters, until the user clears it', asy
   await see(page, 'more voters');
 });
 
+test('the overview names an alarm without a member, and warns of a command that clears several', async (t) => {
+  const cluster = await startCluster(t);
+  const page = await openPage(t, cluster.url);
+  for (const alarm of ['NOSPACE', 'CORRUPT']) {
+    const body = JSON.stringify({ action: 'ACTIVATE', alarm });
+    assert.ok((await fetch(`${cluster.url}/v3/maintenance/alarm`, { method: 'POST', body })).ok);
+  }
+  await see(page, 'The cluster has the alarm CORRUPT');
+  await page.getByRole('button', { name: 'Clear alarm' }).first().click();
+  await see(page, 'clears all alarms of the member');
+});
+
+test('the search by name finds both forms of sigma', async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.put('ΟΔΟΣ', '1');
+  await cluster.put('οδος', '2');
+  const page = await openPage(t, `${cluster.url}/ui/#/keys?mode=name&q=${encodeURIComponent('οδος')}`);
+  await see(page.getByRole('region', { name: 'List of keys' }), '2 keys');
+});
+
 test('the console names missing permissions, outer spaces, single keys and the hour of last use', async (t) => {
   const cluster = await startCluster(t);
   await cluster.put('app/a ', '1');

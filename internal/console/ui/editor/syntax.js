@@ -25,10 +25,36 @@ export function formatOf(key, text) {
 
 /** Returns the first error. Its position is -1 if it is unknown. @param {Format} format @param {string} text */
 export async function check(format, text) {
-  if (format !== 'yaml') return format === 'json' ? checkJSON(text) : undefined;
-  const { parseAllDocuments } = await import('../lib/yaml.js');
-  const [first] = [...parseAllDocuments(text, { prettyErrors: false })].flatMap((document) => document.errors);
-  return first && { message: first.message, at: first.pos[0] };
+  if (format === 'yaml') return checkYAML(text);
+  const problem = format === 'json' ? checkJSON(text) : undefined;
+  const token = problem?.message.match(/^Unexpected token '.'/su)?.[0];
+  if (!token) return problem;
+  let [at, end] = [0, text.length]; // Chromium omits the position
+  while (end - at > 1) {
+    const middle = (at + end) >> 1;
+    if (checkJSON(text.slice(0, middle))?.message.startsWith(token)) end = middle;
+    else at = middle;
+  }
+  return { message: token, at };
+}
+
+/** @param {string} text */
+async function checkYAML(text) {
+  const { parseAllDocuments, visit } = await import('../lib/yaml.js');
+  for (const document of parseAllDocuments(text, { prettyErrors: false })) {
+    const [first] = document.errors;
+    if (first) return { message: first.code === 'RESOURCE_EXHAUSTION' ? 'Nested too deeply to check' : first.message, at: first.pos[0] };
+    const anchors = new Set();
+    let problem;
+    visit(document, {
+      Value: (_, node) => void anchors.add(node.anchor),
+      Alias(_, { source, range }) {
+        if (!anchors.has(source)) problem ??= { message: `*${source} has no anchor; put text in quotes`, at: range?.[0] ?? -1 };
+      },
+    });
+    if (problem) return problem;
+  }
+  return undefined;
 }
 
 /** Returns indented JSON for display, or undefined unless the text is valid JSON in a single line. @param {string} text */

@@ -31,7 +31,9 @@ export const isSearch = ({ q, mode }) => Boolean(q) && mode !== 'jump';
 /** @param {Props['params']} params */
 function conditionOf({ q = '', mode }) {
   if (mode === 'where') return q;
-  return toBytes(`lower(${mode === 'value' ? 'raw' : 'key'}) contains lower(${JSON.stringify(toText(q) ?? q)})`);
+  const text = JSON.stringify(toText(q) ?? q);
+  const fold = /\u03c3/iu.test(text) ? 'upper' : 'lower'; // for the final sigma
+  return toBytes(`${fold}(${mode === 'value' ? 'raw' : 'key'}) contains ${fold}(${text})`);
 }
 
 /** @param {Props['params']} params */

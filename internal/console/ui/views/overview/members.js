@@ -47,7 +47,8 @@ export function ClearAlarm({ alarm, name, onClose }) {
   const equivalent = { concord: concord('alarm clear', [toBytes(name)]), curl: curl('POST', 'cluster/clear-alarm', { json: alarm }) };
   return html`
     <${Confirm} title="Clear the alarm ${alarm.type}" verb="Clear alarm" ...${{ run, onClose, equivalent }}>
-      <p>Remove the cause first. Otherwise ${name} raises the alarm again.</p>
+      <p>Remove the cause first. Otherwise the alarm is raised again.</p>
+      <p>The concord command clears all alarms of the member.</p>
     <//>`;
 }
 

@@ -70,7 +70,8 @@ export function View() {
     const name = member ? labelOf(member) : alarm.member;
     const button = managesCluster() && cluster.health.serving && html`
       <button class="small" onClick=${() => open(ClearAlarm, { alarm, name })}>Clear alarm</button>`;
-    return html`<${Notice} tone="bad" action=${button}>Member ${name} has the alarm <strong>${alarm.type}</strong>.<//>`;
+    return html`<${Notice} tone="bad" action=${button}>
+      ${name === '0' ? 'The cluster' : `Member ${name}`} has the alarm <strong>${alarm.type}</strong>.<//>`;
   });
   return html`
     <${Page} title="Overview" actions=${html`<span class="muted small">Cluster <span class="mono">${cluster.cluster_id}</span></span>`}
