@@ -26,7 +26,11 @@ func (e *execution) readPath(path string, read func(context.Context, string) ([]
 	denied := func(err error) bool { return err != nil && kv.CodeOf(err) == kv.PermissionDenied }
 	keys, err := read(e.ctx, path)
 	if short, ok := strings.CutPrefix(path, "/"); ok && len(keys) == 0 && (err == nil || denied(err)) {
-		if other, otherErr := read(e.ctx, short); !denied(otherErr) {
+		other, otherErr := read(e.ctx, short)
+		if denied(err) && otherErr == nil && len(other) == 0 { // the unreadable keys can exist
+			return nil, path, fmt.Errorf("%w for %q; if you mean %q, remove the slash at the start", err, path, short)
+		}
+		if !denied(otherErr) {
 			keys, path, err = other, short, otherErr
 		}
 	}

@@ -210,6 +210,27 @@ func TestFailedReads(t *testing.T) {
 	}
 }
 
+// A name with a slash at the start can exist although it is unreadable, so only existing keys replace it.
+func TestUnreadableNameWithSlash(t *testing.T) {
+	model := exampleStore(t)
+	s := pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+		if strings.HasPrefix(string(r.Key), "/") {
+			return kv.RangeResult{}, kv.ErrPermissionDenied
+		}
+		return model.Range(ctx, r)
+	})
+	for _, action := range []string{
+		`key "/etcd/a"`, `keyExists "/etcd/a"`, `keyOrDefault "/etcd/a" "b"`, `ls "/etcd"`, `tree "/etcd"`, `safeLs "/etcd"`, `safeTree "/etcd"`,
+	} {
+		if got, err := renderText(t.Context(), s, "{{"+action+"}}"); err == nil || kv.CodeOf(err) != kv.PermissionDenied {
+			t.Errorf("%s: got %q, %v; want %v", action, got, err, kv.ErrPermissionDenied)
+		}
+	}
+	if got, err := renderText(t.Context(), s, `{{key "/site/domain"}} {{len (ls "/site")}}`); err != nil || got != "example.com 2" {
+		t.Errorf("got %q, %v; want example.com 2", got, err)
+	}
+}
+
 func TestOneRevision(t *testing.T) {
 	model, version := kvtest.NewModel(kv.Limits{}), 0
 	s := pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
