@@ -79,6 +79,12 @@ func TestServicePermissions(t *testing.T) {
 		{web, "DELETE /web/b", "", 200, `"deregistered":true`},
 		{web, "DELETE /web/b", "", 404, "not registered"},
 		{web, "DELETE /web", "", 400, "no instance ID"},
+		// A check that the caller may not delete remains only while the instance has the same address and port.
+		{all, "PUT /web/m", checked, 200, ""},
+		{web, "PUT /web/m?ttl=1h", `{"address":"::1","port":1}`, 200, ""},
+		{web, "GET /web/m?all", "", 200, `"state":"unknown"`},
+		{web, "PUT /web/m?ttl=1h", plain, 200, ""},
+		{web, "GET /web/m?all", "", 200, `"state":"up"`},
 	} {
 		resp := serviceRequest(f, c.token, c.line, c.body)
 		if text, _ := io.ReadAll(resp.Body); resp.StatusCode != c.status || !strings.Contains(string(text), c.want) {

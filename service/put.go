@@ -180,6 +180,8 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 			health := &t.Success[len(t.Success)-1]
 			health.Value, health.IgnoreValue = nil, true
 		}
+	} else if err := detachCheck(ctx, s, in); err != nil {
+		return 0, err
 	}
 	res, err := s.Txn(ctx, t)
 	if err != nil || in.Check != nil {
@@ -191,6 +193,29 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 		_, err = kv.Delete(ctx, s, r.CheckKey())
 	}
 	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
+}
+
+// detachCheck deletes the stored instance if it has another address or port than in, and a health check that the caller may
+// not delete. That check would test the old address. The next write creates a newer key, so the leader deletes the check.
+func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
+	r := in.ref()
+	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.HealthKey())
+	if err != nil || slices.Contains(res.KVs, nil) {
+		return ignore(err, kv.ErrPermissionDenied)
+	}
+	instance := res.KVs[0]
+	if stored, err := parseInstance(r, instance.Value); err == nil && stored.HostPort() == in.HostPort() {
+		return nil
+	}
+	// As in DryRun, this transaction only checks the permission.
+	_, err = s.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: r.CheckKey()}}})
+	if errors.Is(err, kv.ErrPermissionDenied) {
+		_, err = s.Txn(ctx, kv.Txn{
+			Compare: []kv.Compare{{Key: instance.Key, Target: kv.CompareMod, Number: int64(instance.ModRevision)}},
+			Success: []kv.Op{{Kind: kv.OpDelete, Key: instance.Key}},
+		})
+	}
+	return explainPermission(in, err)
 }
 
 // sameCheck returns the conditions under which the stored health state also applies to in: the stored instance has the same
