@@ -218,6 +218,24 @@ test('binary keys and values, and files in UTF-16, keep their bytes', async (t) 
   assert.equal((await cluster.api('GET', 'keys?key=%FF')).value_base64, 'gA==');
 });
 
+test('an import does not take a key from its lease', async (t) => {
+  const cluster = await startCluster(t);
+  const id = '00000000000000ab';
+  await cluster.run(['lease', 'grant', '10m', '--id', id]);
+  await cluster.api('PUT', `keys?key=held&lease=${id}`, 'owner');
+  const page = await openPage(t, `${cluster.url}/ui/#/keys`);
+  await click(page, 'Import');
+  const buffer = Buffer.from('{"key":"held","value":"file"}\n{"key":"free","value":"file"}\n');
+  await page.locator('[type=file]').setInputFiles({ name: 'k', mimeType: 'text/plain', buffer });
+  await see(page, '1 new key');
+  const preview = await dialog(page).innerText();
+  await confirm(page, 'Import keys');
+  const { value, lease } = await cluster.get('held');
+  assert.deepEqual({ value, lease }, { value: 'owner', lease: id });
+  assert.equal((await cluster.get('free')).value, 'file');
+  assert.match(preview, /0 changed, 0 unchanged\.\s+The import skips 1 key with a lease/);
+});
+
 test('the tree loads pages while the user scrolls, jumps and uses the keyboard', async (t) => {
   const cluster = await startCluster(t);
   const lines = Array.from({ length: 5000 }, (_, i) => `{"key":"k/${String(i).padStart(4, '0')}","value":"v${i}"}\n`);

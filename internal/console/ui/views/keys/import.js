@@ -54,8 +54,9 @@ async function plan(file, signal) {
     const { results } = await call('POST', 'txn', { json: { then: batch.map(({ key }) => toField('get', key)) }, signal });
     batch.forEach((line, i) => (line.old = results[i].keys[0]));
   }
-  const writes = lines.filter(({ old, value, ttl }) => !old || field(old, 'value') !== value || ttl || old.ttl_ms || old.lease);
-  return { writes, batches: batchesOf(writes, limits), unchanged: lines.length - writes.length, leased: all.length - lines.length };
+  const free = lines.filter(({ old }) => !old?.lease);
+  const writes = free.filter(({ old, value, ttl }) => !old || field(old, 'value') !== value || ttl || old.ttl_ms);
+  return { writes, batches: batchesOf(writes, limits), unchanged: free.length - writes.length, leased: all.length - free.length };
 }
 
 /** Each transaction fails if one of its keys has changed since the preview. @param {Write[][]} batches */
