@@ -139,8 +139,8 @@ func (r *Request) NewStream(h Hooks) (*Stream, error) {
 			return nil, err
 		}
 	}
-	if add := r.streams.AddMemory; add != nil && h.Memory > 0 {
-		remove, err := add(r.ctx, h.Memory)
+	if h.Memory > 0 {
+		remove, err := r.AddMemory(h.Memory)
 		if err != nil {
 			s.release()
 			return nil, err

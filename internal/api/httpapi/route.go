@@ -240,3 +240,12 @@ func ServeOtherMethod(w http.ResponseWriter, r *http.Request, allowed []string) 
 	body, _ := wire.ErrorOf(kv.WithNextStep(err, "use "+strings.Join(allowed, " or ")))
 	WriteJSON(w, http.StatusMethodNotAllowed, body)
 }
+
+// AddMemory counts bytes as memory of the client until remove is called. It is for requests that last long, and
+// fails if all clients together would exceed their share of the memory.
+func (r *Request) AddMemory(bytes int64) (remove func(), err error) {
+	if r.streams == nil || r.streams.AddMemory == nil {
+		return func() {}, nil
+	}
+	return r.streams.AddMemory(r.ctx, bytes)
+}

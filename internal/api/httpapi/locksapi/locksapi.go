@@ -90,12 +90,22 @@ func invalid(message, next string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s; nothing was done", message), next)
 }
 
+// waiterBytes is the approximate memory of the goroutines that wait for a lock and renew its lease.
+const waiterBytes = 48 << 10
+
 // acquire waits for a lock, and responds when the client holds it. If the request fails or the client
 // disconnects before, the client loses its place in the queue.
 func (a *api) acquire(r *httpapi.Request, _ *wire.None) (wire.Lock, error) {
 	q, err := parseRequest(r)
 	if err != nil {
 		return wire.Lock{}, err
+	}
+	if q.wait > 0 {
+		remove, err := r.AddMemory(waiterBytes)
+		if err != nil {
+			return wire.Lock{}, kv.WithNextStep(kv.ErrOverloaded, "the member has no memory for another waiting request; repeat it later")
+		}
+		defer remove()
 	}
 	s := &clientStore{Store: r.Store, member: a.member, client: describeClient(r, q.owner)}
 	s.provisional = q.wait > 0 && q.ttl > coord.DefaultTTL // a shorter lease expires soon enough
