@@ -36,6 +36,7 @@ func TestValuesInAllPositions(t *testing.T) {
 			{"!!binary //79", "\xff\xfe\xfd", fails}, {"!!binary YQ==", "a", ""}, {"!!null x", fails, ""}, {"!secret", fails, ""},
 			{"0644", "0644", ""}, {".inf", ".inf", ""}, {"!!str 1", "1", ""}, {"1\u00a0# comment", fails, ""},
 			{"18446744073709551616", "18446744073709551616", "18446744073709551616"},
+			{"! 12", "12", ""}, {"! null", "null", ""}, {"&x ! true", "true", ""}, {"! &x ~", "~", ""}, {"&x 12", "12", "12"},
 		},
 		JSON: {
 			{`"\ud83d\ude00"`, "😀", ""}, {`"\\ud800"`, `\ud800`, ""}, {`"\\ufffd\ud800"`, fails, ""}, {`"\ude00\ud83d"`, fails, ""},
@@ -90,6 +91,7 @@ func TestYAMLSyntax(t *testing.T) {
 		"a: \"x\u2028y \\L\" # c\u2029\n":            "a=x\u2028y \u2028",
 		"a: 1\nb: |\n  x\u2029  y\n":                 "line 3: the invisible character U+2029",
 		"a: !x\\/y\n":                                `line 1: unknown type !x\/y;`,
+		"é: [ü, \"\\/\", ! 1, 2]\r\nb: ! ~\r\n":      `é=["ü","/","1",2];b=~`,
 		"a: [{null: 1}]\n":                           `a=[{"null":1}]`,
 		"a: Note:\u00a0text\n":                       "a=Note:\u00a0text",
 		"a: [{!!binary /w==: 1}]\n":                  "line 1: a list is stored as JSON",

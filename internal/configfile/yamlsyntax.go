@@ -24,6 +24,7 @@ func yamlDocuments(text string) ([]*yaml.Node, error) {
 	if err != nil {
 		return nil, errors.New(strings.ReplaceAll(yamlError(masked, err).Error(), string(mask), `\`))
 	}
+	MarkYAMLTexts(masked, documents...)
 	for _, d := range documents {
 		if err := walkYAML(d, mask.restore); err != nil {
 			return nil, err
@@ -43,6 +44,36 @@ func decodeYAML(text string) (documents []*yaml.Node, err error) {
 		if !isOmitted(document.Content[0]) {
 			documents = append(documents, document)
 		}
+	}
+}
+
+var nonSpecificTag = regexp.MustCompile(`\A(?:&[\w-]+\s+(?:#.*\s+)*)?!(?:\s|\z)`)
+
+// MarkYAMLTexts gives the type !!str to the values with the tag "!", as in "! 12" (YAML 1.2, 6.9.1). The library
+// drops this tag, so the function reads it from source, the text from which the documents were decoded.
+func MarkYAMLTexts(source string, documents ...*yaml.Node) {
+	if !strings.Contains(source, "!") {
+		return
+	}
+	line, column := 1, 1 // the position of source, which advances with the nodes
+	mark := func(n *yaml.Node) error {
+		if n.Kind != yaml.ScalarNode || n.Style != 0 {
+			return nil
+		}
+		for source != "" && (line < n.Line || line == n.Line && column < n.Column) {
+			r, size := utf8.DecodeRuneInString(source)
+			source, column = source[size:], column+1
+			if strings.ContainsRune("\n\u0085\u2028\u2029", r) || r == '\r' && !strings.HasPrefix(source, "\n") {
+				line, column = line+1, 1
+			}
+		}
+		if source != "" && (source[0] == '!' || source[0] == '&') && nonSpecificTag.MatchString(source) {
+			n.Tag, n.Style = "!!str", yaml.TaggedStyle
+		}
+		return nil
+	}
+	for _, d := range documents {
+		_ = walkYAML(d, mark) // mark returns no error
 	}
 }
 

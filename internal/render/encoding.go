@@ -124,12 +124,14 @@ func convertNumbers(value any) any {
 
 func parseYAML(text string) (value any, _ error) {
 	var document yaml.Node
-	if err := yaml.Unmarshal([]byte(textfile.Decode([]byte(text))), &document); err != nil {
+	text = textfile.Decode([]byte(text))
+	if err := yaml.Unmarshal([]byte(text), &document); err != nil {
 		return nil, err
 	}
 	if document.IsZero() {
 		return map[string]any{}, nil
 	}
+	configfile.MarkYAMLTexts(text, &document)
 	useYAML11(&document)
 	err := document.Decode(&value)
 	return value, err

@@ -115,6 +115,7 @@ func TestFunctions(t *testing.T) {
 		`parseJSON "[12345678901234567890, 0.10000000000000001]" | toYAML`:                   "- 12345678901234567890\n- 0.10000000000000001",
 
 		`parseJSON "[1048576]" | toYAML`: "- 1048576", `printf "%.1f" (parseJSON "2")`: "2.0", `eq (parseJSON "2") 2.0`: "true",
+		`parseYAML "[! 12, 12, ! yes, ! null]" | toJSON`:           `["12",12,"yes","null"]`,
 		`parseYAML "{on: 18446744073709551617, b: 'no'}" | toJSON`: `{"b":"no","on":"18446744073709551617"}`,
 		`tree "binary" | explode | toYAML`:                         "a: !!binary /w==", `tree "overrides" | explode | toTOML`: "[db]\nhost = 'db2'\npool = '9'",
 		`in "abc" "b"`: "true", `contains 2 (loop 3)`: "true", `containsAll (split "," "a,b") (split "," "b,c,a")`: "true",
