@@ -170,7 +170,7 @@ func (l *Lock) guard() {
 	at, err := l.place.created, error(nil)
 	for err == nil {
 		err = l.retry(l.ctx, func() (err error) {
-			if err = l.place.waitDelete(l.ctx, l.place.key, at); err == nil {
+			if err = l.place.waitLoss(l.ctx, at); err == nil {
 				at, err = l.place.check(l.ctx)
 			}
 			return err

@@ -3,6 +3,7 @@ package coord
 import (
 	"context"
 	"errors"
+	"iter"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest"
 )
 
 func TestLockExcludes(t *testing.T) {
@@ -313,5 +315,31 @@ func TestWaiterRepeatsAFailedRead(t *testing.T) {
 			t.Fatal("the waiter has not acquired the free lock")
 		}
 		mustRelease(t, second.get(t))
+	})
+}
+
+// replacedStore sends reads and watches to the store that has replaced its cluster.
+type replacedStore struct {
+	kv.Store
+	current atomic.Pointer[kv.Store]
+}
+
+func (s *replacedStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	return (*s.current.Load()).Range(ctx, r)
+}
+
+func (s *replacedStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	return (*s.current.Load()).Watch(ctx, w)
+}
+
+func TestLockIsLostIfClusterIsReplacedBeforeItsWatch(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s := &replacedStore{Store: c.Node(0)}
+		s.current.Store(&s.Store)
+		l := mustAcquire(t, s, "deploy", TTL(time.Hour))
+		defer func() { _ = l.Release(t.Context()) }()
+		s.current.Store(new(kv.Store(kvtest.NewModel(kv.Limits{}))))
+		time.Sleep(2 * guardDelay)
+		wantError(t, "the context of the lock", context.Cause(l.Context()), ErrLost)
 	})
 }

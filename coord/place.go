@@ -183,6 +183,22 @@ func (p *place) waitDelete(ctx context.Context, key []byte, at kv.Revision) erro
 	return waitEvent(ctx, p.store, kv.WatchRequest{Key: key, Start: at + 1, NoPut: true, RequireLeader: true})
 }
 
+// waitLoss is like waitDelete for this client's key, and also reads the key once the watch exists. If the cluster was
+// restored or created again before that, the watch would never report a deletion.
+func (p *place) waitLoss(ctx context.Context, at kv.Revision) error {
+	var checked bool
+	var lost error
+	w := kv.WatchRequest{Key: p.key, Start: at + 1, NoPut: true, RequireLeader: true}
+	err := waitBatch(retry.WithoutResume(ctx), p.store, w, func(b *kv.WatchBatch) bool {
+		if !checked && len(b.Events) == 0 {
+			checked = true
+			_, lost = p.check(ctx)
+		}
+		return lost != nil || len(b.Events) > 0
+	})
+	return cmp.Or(err, lost)
+}
+
 // waitEvent waits for the first event of a watch, or for a compaction error.
 func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
 	return waitBatch(retry.WithoutResume(ctx), s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
