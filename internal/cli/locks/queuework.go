@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
 )
 
 const queueWorkHelp = `Run a program for one job of the queue NAME after another. The program receives the data of the
@@ -123,11 +124,17 @@ const emptyPoll = 200 * time.Millisecond
 
 func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 	for retry.Sleep(ctx, emptyPoll) {
-		if empty, _ := q.IsEmpty(ctx); empty { // the worker reports errors
+		if empty, _ := q.IsEmpty(ctx); empty && !w.isDenied(ctx) { // the worker reports errors
 			w.emptied.Store(true)
 			w.stop()
 		}
 	}
+}
+
+// isDenied reports whether the caller may not delete jobs. The transaction only checks the permission.
+func (w *worker) isDenied(ctx context.Context) bool {
+	_, err := w.client.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: []byte(w.name + "/jobs/")}}})
+	return errors.Is(err, kv.ErrPermissionDenied)
 }
 
 func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
