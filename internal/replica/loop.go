@@ -18,7 +18,7 @@ func (r *Replica) runCore() error {
 	defer timer.Stop()
 	var inputs []Input
 	for {
-		r.core.Step(Input{Kind: InputTick, Now: r.cfg.Now(), Wall: r.cfg.Wall()})
+		r.core.Step(Input{Kind: InputTick, Now: r.cfg.Now()})
 		inputs = r.inbox.take(inputs)
 		for i := range inputs {
 			inputs[i].Now = r.core.now
@@ -26,11 +26,11 @@ func (r *Replica) runCore() error {
 		}
 		r.awaitMoreCalls()
 		r.stepRequests()
-		r.dispatch(r.core.Take())
+		r.dispatch(r.takeOutput())
 		// After Core.Take, the core may accept more proposals. Repeat until it accepts no more
 		// requests.
 		for r.stepRequests() {
-			r.dispatch(r.core.Take())
+			r.dispatch(r.takeOutput())
 		}
 		if next := r.core.NextTick(scheduled); next != scheduled {
 			scheduled = next
@@ -46,6 +46,13 @@ func (r *Replica) runCore() error {
 			response <- r.core.Peers()
 		}
 	}
+}
+
+// takeOutput reads the wall clock after the core has received the calls, so that the time of a change is not before
+// the start of its call.
+func (r *Replica) takeOutput() Output {
+	r.core.wall = r.cfg.Wall()
+	return r.core.Take()
 }
 
 // awaitMoreCalls lets other goroutines run, so that more calls can share the next log entry or read
