@@ -41,6 +41,8 @@ function Review({ name, draft, format, onSaved, onClose }) {
   const problem = useQuery(() => check(format, shown), []).data;
   const recorded = useHistoryEnabled();
   async function run() {
+    const now = await readEntry(name); // a new cluster repeats revisions
+    if (now?.item.mod_revision === base?.item.mod_revision && now?.value !== base?.value) return mergeDraft(name);
     const value = toBytes(text);
     let revision;
     try {
