@@ -3,7 +3,7 @@
 const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /** @param {Uint8Array} array @returns {Bytes} */
-export function fromArray(array) {
+function fromArray(array) {
   let out = '';
   for (let at = 0; at < array.length; at += 8192) out += String.fromCharCode(...array.subarray(at, at + 8192));
   return out;
