@@ -352,5 +352,5 @@ packages-test: packages ## run the packages and the image on new Debian systems 
 	apt-get install -y --no-install-recommends debootstrap
 	.ci/packages --fresh
 
-ci: ## run all checks for a change; takes about 30 minutes on two CPU cores
+ci: ## run all checks for a change; takes about 40 minutes on two CPU cores
 	.ci/run
