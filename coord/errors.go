@@ -45,18 +45,5 @@ func forCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 }
 
-// withGrace returns a context that ends some time after ctx.
-func withGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
-	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
-		retry.Sleep(later, grace)
-		cancel(context.Cause(ctx))
-	})
-	return later, func() {
-		stop()
-		cancel(nil)
-	}
-}
-
 // errDeleted is returned if the key of a lock does not exist while its lease exists.
 var errDeleted = kv.Errorf(kv.FailedPrecondition, "the key of the lock was deleted, for example by 'concord lock break': %w", ErrLost)

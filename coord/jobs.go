@@ -126,7 +126,7 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 	defer func() { _ = j.lock.Release(ctx) }() // also after a panic; if this fails, the lease expires
 	work, cancel := joined(context.WithValue(ctx, lockInContext{}, j.lock), j.lock.ctx)
 	defer cancel()
-	ending, cancel := withGrace(ctx, cleanupTimeout) // a job whose end is not stored counts as a crash
+	ending, cancel := retry.WithGrace(ctx, cleanupTimeout) // a job whose end is not stored counts as a crash
 	defer cancel()
 	if ctx.Err() != nil {
 		return j.requeue(ending, j.Attempt-1, 0, "")
@@ -252,7 +252,7 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 		return nil, err
 	}
 	j := &Job{queue: q, entry: entry, lock: l}
-	claiming, cancel := withGrace(ctx, claimGrace)
+	claiming, cancel := retry.WithGrace(ctx, claimGrace)
 	defer cancel()
 	err = l.create(claiming, func() error { return j.claim(claiming) })
 	if err != nil || l.place.created == 0 {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -51,7 +52,7 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 	if err := p.Check(); err != nil {
 		return res, err
 	}
-	writeCtx, cancel := withGrace(ctx)
+	writeCtx, cancel := retry.WithGrace(ctx, 5*time.Second)
 	defer cancel()
 	var batch []Change
 	for marked := p.mark(writeCtx, 0); res.Keys < len(p.Changes); {
@@ -83,17 +84,6 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 		return res, fmt.Errorf("%w; nothing was written", err)
 	}
 	return res, err
-}
-
-// withGrace returns a context that ends 5 seconds after ctx.
-func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
-	const grace = 5 * time.Second
-	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
-	return longer, func() {
-		stop()
-		cancel()
-	}
 }
 
 // mark returns a context whose author states what the undo reverts. first is the revision of its first

@@ -96,3 +96,16 @@ func Do(ctx context.Context, pause Backoff, f func() error) error {
 		}
 	}
 }
+
+// WithGrace returns a context that ends when the duration grace has passed after the end of ctx.
+func WithGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		Sleep(later, grace)
+		cancel(context.Cause(ctx))
+	})
+	return later, func() {
+		stop()
+		cancel(nil)
+	}
+}

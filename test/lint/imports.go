@@ -66,7 +66,7 @@ var mayImport = map[string]string{
 
 	// History and undo.
 	"internal/applyrecord": "kv",
-	"history":              "kv internal/applyrecord internal/pager",
+	"history":              "kv internal/applyrecord internal/pager internal/retry",
 
 	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
