@@ -44,8 +44,9 @@ func (p *Plan) batch(changes []Change) int {
 // Commit writes the changes, unless [Plan.Check] returns an error. If a key has changed since the plan was made, its
 // transaction writes nothing, and the error wraps [ErrConflict].
 //
-// After an error, the result describes the transactions that have succeeded. To resume, plan the same
-// revisions or the same state again. If the error matches [kv.ErrUnavailable], one more transaction may have succeeded.
+// After an error, the result describes the transactions that have succeeded. If the error matches
+// [kv.ErrUnavailable], the outcome of the last transaction is unknown: it may also have succeeded. To revert the
+// remaining keys, call [PlanUndo] with the same revisions or the same target revision, and commit that plan.
 //
 // If ctx ends, Commit waits up to 5 seconds for the outcome of the current transaction.
 func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {

@@ -207,7 +207,8 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	if stored, err := parseInstance(r, instance.Value); err == nil && stored.HostPort() == in.HostPort() {
 		return nil
 	}
-	// As in DryRun, this transaction only checks the permission.
+	// Test whether the caller may delete the health check. A transaction without conditions never executes
+	// its Failure branch, but the store checks the permissions of both branches.
 	_, err = s.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: r.CheckKey()}}})
 	if errors.Is(err, kv.ErrPermissionDenied) {
 		_, err = s.Txn(ctx, kv.Txn{

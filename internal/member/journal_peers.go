@@ -185,7 +185,8 @@ func (n *Node) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 }
 
 const (
-	// handoverWait limits how long the removal of a member waits until the others have copied its records.
+	// handoverWait is the longest time for which RemoveMember waits until the remaining members have copied
+	// the history records that only the removed member has.
 	handoverWait = 3 * time.Second
 	handoverPoll = 100 * time.Millisecond
 	// handoverCallTimeout is short, because the member that is removed has often failed.

@@ -99,8 +99,8 @@ func (s schedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err err
 	return s.explain(err)
 }
 
-// acquireWhileDue calls acquire, and cancels it as soon as another client has started the program. If a client waited for the
-// end of a long run, it would find the next period due, and one start by cron would run the program twice.
+// acquireWhileDue waits for the lock, but gives up as soon as another machine has started the program in this period.
+// Otherwise, a run that lasts longer than the period would be followed at once by a second run on the waiting machine.
 func (s schedule) acquireWhileDue(
 	ctx context.Context, store kv.Store, acquire func(context.Context) error,
 ) (last lastRun, due bool, err error) {

@@ -131,7 +131,8 @@ func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 	}
 }
 
-// isDenied reports whether the caller may not delete jobs. The transaction only checks the permission.
+// isDenied reports whether the caller may not delete jobs. A transaction without conditions never executes its
+// Failure branch, but the store checks the permissions of both branches.
 func (w *worker) isDenied(ctx context.Context) bool {
 	_, err := w.client.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: []byte(w.name + "/jobs/")}}})
 	return errors.Is(err, kv.ErrPermissionDenied)

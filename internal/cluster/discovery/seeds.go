@@ -181,8 +181,8 @@ func (r *seedRound) report(ctx context.Context, target string, err error) {
 	r.problems.report(r.name(), target, err)
 }
 
-// reportLookup records the result of resolving target. For a target of the form IP:PORT, only the result
-// of its query is recorded, because a successful lookup would end a failure that persists.
+// reportLookup logs whether the DNS lookup of a seed has failed or works again. It skips a seed of the form IP:PORT:
+// its lookup always succeeds, so the log would say "works again" although the seed is still unreachable.
 func (r *seedRound) reportLookup(ctx context.Context, target string, err error) {
 	r.mu.Lock()
 	isQueried := r.found[target]

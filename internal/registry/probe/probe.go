@@ -29,8 +29,8 @@ var ErrLocal = errors.New("this machine has no free file descriptor")
 // maxReason limits the bytes of a health check error, which can contain text from the instance.
 const maxReason = 200
 
-// currentTime matches the time of the test in an error of package x509. The reason of an instance changes only
-// after two equal errors, so an error must not contain this time.
+// currentTime matches the current time in the error for an expired certificate. A member stores a new failure reason
+// only after two consecutive tests have returned the same error text, so the time must be removed from the text.
 var currentTime = regexp.MustCompile(`current time \S+ is`)
 
 // Run executes the health check c once; c must be valid. It returns nil if the target is healthy.
