@@ -15,8 +15,8 @@ import (
 func collectionFunctions() template.FuncMap {
 	return template.FuncMap{
 		"byKey": byKey, "explode": explode, "explodeMap": explodeMap,
-		"mergeMap":             func(base, other map[string]any) (map[string]any, error) { return merge(base, other, false, 0) },
-		"mergeMapWithOverride": func(base, other map[string]any) (map[string]any, error) { return merge(base, other, true, 0) },
+		"mergeMap":             mergeMaps(false),
+		"mergeMapWithOverride": mergeMaps(true),
 		"in":                   in,
 		"contains":             func(item, list any) bool { return in(list, item) },
 		"containsAll":          countItems(func(found, all int) bool { return found == all }),
@@ -62,26 +62,47 @@ func countItems(decide func(found, all int) bool) func(items, list any) (bool, e
 	}
 }
 
-// merge returns the names of two nested maps. Without override, the values of base have priority unless they are empty.
-func merge(base, other map[string]any, override bool, depth int) (_ map[string]any, err error) {
-	if depth > maxDepth {
-		return nil, errDeep
+// mergeMaps returns a function that adds the names of other to base. It changes base: templates for consul-template
+// collect several maps in a loop, and ignore the result.
+func mergeMaps(override bool) func(base, other map[string]any) (map[string]any, error) {
+	return func(base, other map[string]any) (map[string]any, error) {
+		if base == nil {
+			base = map[string]any{}
+		}
+		if err := merge(reflect.ValueOf(base), reflect.ValueOf(other), override, 0); err != nil {
+			return nil, err
+		}
+		return base, checkEncodable(reflect.ValueOf(other), 0, configfile.YAML) // other can contain base
 	}
-	merged := map[string]any{}
-	maps.Copy(merged, base)
-	for name, value := range other { // the order has no effect
-		first, firstIsMap := base[name].(map[string]any)
-		second, secondIsMap := value.(map[string]any)
-		switch {
-		case firstIsMap && secondIsMap:
-			if merged[name], err = merge(first, second, override, depth+1); err != nil {
-				return nil, err
+}
+
+// merge merges nested maps of any type. Without override, a value of base has priority unless an 'if' treats it as false.
+func merge(base, other reflect.Value, override bool, depth int) error {
+	if depth > maxDepth {
+		return errDeep
+	}
+	for name, value := range other.Seq2() { // the order has no effect
+		if name.Kind() == reflect.Interface && !name.IsNil() {
+			name = name.Elem()
+		}
+		if !name.Type().AssignableTo(base.Type().Key()) || !value.Type().AssignableTo(base.Type().Elem()) {
+			return fmt.Errorf("the name %v or its value has another type than those of the first map", name)
+		}
+		var old any
+		if found := base.MapIndex(name); found.IsValid() {
+			old = found.Interface()
+		}
+		first, second := reflect.ValueOf(old), reflect.ValueOf(value.Interface())
+		switch isSet, _ := template.IsTrue(old); {
+		case isSet && first.Kind() == reflect.Map && second.Kind() == reflect.Map:
+			if err := merge(first, second, override, depth+1); err != nil {
+				return err
 			}
-		case override || base[name] == nil || base[name] == "":
-			merged[name] = value
+		case override, !isSet && second.IsValid():
+			base.SetMapIndex(name, value)
 		}
 	}
-	return merged, nil
+	return nil
 }
 
 // scratch contains the variables of one execution. The methods that change it return an empty text for the output.

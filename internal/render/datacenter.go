@@ -19,16 +19,16 @@ var errNoScopes = errors.New("a cluster has no namespaces, partitions or distanc
 // error says so. It is the result of a function unless a key has this very name.
 func (t *Template) cutDatacenter(argument string) (string, error) {
 	rest, match := argument, datacenterSuffix.FindStringSubmatch(argument)
-	switch {
+	switch i := strings.LastIndexByte(argument, '@'); {
+	case i >= 0 && t.Datacenter != "" && strings.EqualFold(argument[i+1:], t.Datacenter): // the name can contain dots
+		rest = argument[:i]
 	case match == nil:
 	case match[1] == "":
 		return argument, errors.New("the datacenter after @ is empty")
 	case t.Datacenter == "":
 		return argument, fmt.Errorf("%s selects a datacenter; if it means this cluster, specify --datacenter %s", match[0], match[1])
-	case !strings.EqualFold(match[1], t.Datacenter):
-		return argument, fmt.Errorf("%s selects another datacenter than %s, and a template can read only one cluster", match[0], t.Datacenter)
 	default:
-		rest = strings.TrimSuffix(argument, match[0])
+		return argument, fmt.Errorf("%s selects another datacenter than %s, and a template can read only one cluster", match[0], t.Datacenter)
 	}
 	if scopeQuery.MatchString(rest) {
 		return rest, errNoScopes

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"math/big"
 	"reflect"
 	"regexp"
@@ -125,16 +126,34 @@ func convertNumbers(value any) any {
 func parseYAML(text string) (value any, _ error) {
 	var document yaml.Node
 	text = textfile.Decode([]byte(text))
-	if err := yaml.Unmarshal([]byte(text), &document); err != nil {
+	dec := yaml.NewDecoder(strings.NewReader(text))
+	if err := dec.Decode(&document); errors.Is(err, io.EOF) {
+		return map[string]any{}, nil
+	} else if err != nil {
 		return nil, err
 	}
-	if document.IsZero() {
-		return map[string]any{}, nil
+	if err := checkLastDocument(dec); err != nil {
+		return nil, err
 	}
 	configfile.MarkYAMLTexts(text, &document)
 	useYAML11(&document)
 	err := document.Decode(&value)
 	return value, err
+}
+
+// checkLastDocument returns an error unless the remaining documents are empty, as after a final "---".
+func checkLastDocument(dec *yaml.Decoder) error {
+	for {
+		var next any
+		switch err := dec.Decode(&next); {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		case next != nil:
+			return errors.New("the YAML has several documents; store each of them in its own key")
+		}
+	}
 }
 
 // The plain scalars that YAML 1.1, which consul-template reads, treats as booleans (yaml.org/type/bool.html).
@@ -183,8 +202,48 @@ func toYAML(value any) (string, error) {
 	enc := yaml.NewEncoder(&b)
 	enc.SetIndent(2)
 	enc.CompactSeqIndent()
-	err := errors.Join(enc.Encode(value), enc.Close())
+	err := errors.Join(enc.Encode(quoteTexts(value)), enc.Close())
 	return strings.TrimSuffix(b.String(), "\n"), err
+}
+
+// quotedText is a text that YAML must contain in double quotes.
+type quotedText string
+
+func (t quotedText) MarshalYAML() (any, error) {
+	return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: string(t)}, nil
+}
+
+// quoteTexts returns a copy of value with [quotedText] for each text that would not survive the style of the encoder's
+// choice: several lines that start with white space, the merge key, and characters that only YAML 1.1 treats as line ends.
+func quoteTexts(value any) any {
+	if p, ok := value.(*pair); ok && p != nil {
+		return struct {
+			Path, Key, Value         any
+			CreateIndex, ModifyIndex uint64
+			consulPair               `yaml:",inline"`
+		}{quoteTexts(p.Path), quoteTexts(p.Key), quoteTexts(p.Value), p.CreateIndex, p.ModifyIndex, p.consulPair}
+	}
+	switch v := reflect.ValueOf(value); v.Kind() {
+	case reflect.String:
+		text := v.String()
+		indented := strings.Contains(text, "\n") && strings.ContainsAny(text[:1], " \t\n")
+		if utf8.ValidString(text) && (indented || text == "<<" || strings.ContainsAny(text, "\u0085\u2028\u2029")) {
+			return quotedText(text)
+		}
+	case reflect.Slice:
+		items := make([]any, v.Len())
+		for i := range items {
+			items[i] = quoteTexts(v.Index(i).Interface())
+		}
+		return items
+	case reflect.Map:
+		items := make(map[any]any, v.Len())
+		for name, item := range v.Seq2() { // the order has no effect
+			items[quoteTexts(name.Interface())] = quoteTexts(item.Interface())
+		}
+		return items
+	}
+	return value
 }
 
 func toTOML(value any) (string, error) {

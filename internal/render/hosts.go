@@ -3,6 +3,7 @@ package render
 import (
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -17,7 +18,7 @@ const (
 
 // hostCache contains the addresses of host names.
 type hostCache struct {
-	used, earlier map[string]host // by the current execution, and by the one before it
+	used, earlier map[string]host // by the current execution, and since the last successful one
 	// resolve replaces the resolver of the system in tests.
 	resolve func(ctx context.Context, network, name string) ([]netip.Addr, error)
 }
@@ -25,12 +26,16 @@ type hostCache struct {
 type host struct {
 	addresses []string
 	resolved  time.Time
+	problem   string // why the host has no addresses
 }
 
-func (c *hostCache) forgetUnused() {
-	if len(c.used) > 0 {
-		c.earlier, c.used = c.used, nil
+// begin starts an execution. A failed one has not reached all names, so their addresses remain.
+func (c *hostCache) begin(afterFailure bool) {
+	if !afterFailure || c.earlier == nil {
+		c.earlier = map[string]host{}
 	}
+	maps.Copy(c.earlier, c.used)
+	c.used = map[string]host{}
 }
 
 // lookupIP returns the sorted IP addresses of a host; an unknown name has none. While DNS fails, a name
@@ -41,20 +46,19 @@ func (e *execution) lookupIP(name string) []string {
 	}
 	c := &e.template.hosts
 	h, ok := c.used[name]
-	if ok {
-		return h.addresses
+	if !ok {
+		if h = c.earlier[name]; time.Since(h.resolved) >= DNSInterval {
+			h = c.lookup(e.ctx, name, h.addresses)
+		}
+		c.used[name] = h
 	}
-	if h = c.earlier[name]; time.Since(h.resolved) >= DNSInterval {
-		h = host{c.addresses(e.ctx, name, h.addresses), time.Now()}
+	if len(h.addresses) == 0 {
+		e.warn("lookupIP finds no address for %q: %s", name, h.problem)
 	}
-	if c.used == nil {
-		c.used = map[string]host{}
-	}
-	c.used[name] = h
 	return h.addresses
 }
 
-func (c *hostCache) addresses(ctx context.Context, name string, last []string) (addresses []string) {
+func (c *hostCache) lookup(ctx context.Context, name string, last []string) host {
 	if c.resolve == nil {
 		c.resolve = net.DefaultResolver.LookupNetIP
 	}
@@ -62,13 +66,14 @@ func (c *hostCache) addresses(ctx context.Context, name string, last []string) (
 	defer cancel()
 	found, err := c.resolve(ctx, "ip", name)
 	if dns := (*net.DNSError)(nil); err != nil && (!errors.As(err, &dns) || !dns.IsNotFound) {
-		return last
+		return host{last, time.Now(), "DNS has failed"}
 	}
+	var addresses []string
 	for _, addr := range found {
 		if addr.Zone() == "" {
 			addresses = append(addresses, addr.Unmap().String())
 		}
 	}
 	slices.Sort(addresses)
-	return slices.Compact(addresses)
+	return host{slices.Compact(addresses), time.Now(), "the name is unknown"}
 }

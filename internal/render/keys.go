@@ -15,10 +15,25 @@ type pair struct {
 	// Path is the complete key, and Key the part after the argument.
 	Path, Key, Value         string
 	CreateIndex, ModifyIndex uint64
-	// Concord has no equivalent of these fields, so they are zero.
+	consulPair               `yaml:",inline"`
+}
+
+// consulPair has the fields without an equivalent in Concord. Encoders write them, but the methods of [pair] hide them from templates.
+type consulPair struct {
 	LockIndex, Flags uint64
 	Session          string
 }
+
+var errNoSessions = errors.New("keys have no flags or sessions in Concord")
+
+// LockIndex returns an error.
+func (*pair) LockIndex() (any, error) { return nil, errNoSessions }
+
+// Flags returns an error.
+func (*pair) Flags() (any, error) { return nil, errNoSessions }
+
+// Session returns an error.
+func (*pair) Session() (any, error) { return nil, errNoSessions }
 
 // readPath reads the keys of a path, and returns the form of the path that they start with. Consul ignores a
 // slash at the start, but the keys of many etcd clients have one. So the slash is ignored only if it finds no keys.
@@ -35,6 +50,15 @@ func (e *execution) readPath(path string, read func(context.Context, string) ([]
 		}
 	}
 	return keys, path, err
+}
+
+// readDirectory is like readPath for a prefix. The root contains the keys with and without a slash at the start.
+func (e *execution) readDirectory(dir string) ([]kv.KeyValue, string, error) {
+	if dir != "/" {
+		return e.readPath(dir, e.snapshot.Prefix)
+	}
+	keys, err := e.snapshot.Prefix(e.ctx, "")
+	return keys, "", err
 }
 
 func (e *execution) value(path string) (value string, exists bool, err error) {
@@ -78,23 +102,24 @@ func allLevels(name string) bool { return name != "" && !strings.HasSuffix(name,
 // list returns a function that lists a directory. If required is true, an empty result is an error.
 func (e *execution) list(selects func(name string) bool, required bool) func(string) ([]*pair, error) {
 	return func(argument string) ([]*pair, error) {
-		pairs := []*pair{}
+		if argument == "" { // often from an unset variable
+			return nil, errors.New(`the prefix is empty; to list all keys, write "/"`)
+		}
 		dir, elsewhere := e.template.cutDatacenter(argument)
-		if argument != "" {
-			keys, prefix, err := e.readPath(strings.TrimSuffix(dir, "/")+"/", e.snapshot.Prefix)
-			if err == nil && len(keys) == 0 {
-				err = elsewhere
-			}
-			if err != nil {
-				return nil, err
-			}
-			for _, k := range keys {
-				path := string(k.Key)
-				if name := path[len(prefix):]; selects(name) && (prefix != "" || !strings.HasPrefix(path, kv.ReservedPrefix)) {
-					pairs = append(pairs, &pair{
-						Path: path, Key: name, Value: string(k.Value), CreateIndex: uint64(k.CreateRevision), ModifyIndex: uint64(k.ModRevision),
-					})
-				}
+		keys, prefix, err := e.readDirectory(strings.TrimSuffix(dir, "/") + "/")
+		if err == nil && len(keys) == 0 {
+			err = elsewhere
+		}
+		if err != nil {
+			return nil, err
+		}
+		pairs := []*pair{}
+		for _, k := range keys {
+			path := string(k.Key)
+			if name := strings.TrimLeft(path[len(prefix):], "/"); selects(name) && (prefix != "" || !strings.HasPrefix(path, kv.ReservedPrefix)) {
+				pairs = append(pairs, &pair{
+					Path: path, Key: name, Value: string(k.Value), CreateIndex: uint64(k.CreateRevision), ModifyIndex: uint64(k.ModRevision),
+				})
 			}
 		}
 		if required && len(pairs) == 0 {
@@ -124,6 +149,9 @@ func byKey(pairs []*pair) map[string]map[string]*pair {
 func explode(pairs []*pair) (map[string]any, error) {
 	flat := make(map[string]any, len(pairs))
 	for _, p := range pairs {
+		if _, exists := flat[p.Key]; exists { // app/a and app//a
+			return nil, fmt.Errorf("%q and another key both have the name %q", p.Path, p.Key)
+		}
 		flat[p.Key] = p.Value
 	}
 	return explodeMap(flat)

@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -11,22 +12,14 @@ import (
 
 // numberFunctions have their operands in reverse order, for pipelines: "5 | subtract 2" is 3.
 func numberFunctions() template.FuncMap {
-	pick := func(sign int) func(z, a, b *big.Int) *big.Int {
-		return func(_, a, b *big.Int) *big.Int {
-			if a.Cmp(b) == sign {
-				return a
-			}
-			return b
-		}
-	}
 	return template.FuncMap{
 		"add":      operator{integers: (*big.Int).Add, floats: func(a, b float64) float64 { return a + b }}.apply,
 		"subtract": operator{integers: (*big.Int).Sub, floats: func(a, b float64) float64 { return a - b }}.apply,
 		"multiply": operator{integers: (*big.Int).Mul, floats: func(a, b float64) float64 { return a * b }}.apply,
 		"divide":   operator{integers: (*big.Int).Quo, floats: func(a, b float64) float64 { return a / b }, divides: true}.apply,
 		"modulo":   operator{integers: (*big.Int).Rem, floats: math.Mod, divides: true}.apply,
-		"minimum":  operator{integers: pick(-1), floats: math.Min}.apply,
-		"maximum":  operator{integers: pick(+1), floats: math.Max}.apply,
+		"minimum":  pick(-1),
+		"maximum":  pick(+1),
 		"loop":     loop,
 	}
 }
@@ -49,13 +42,39 @@ func (o operator) apply(second, first any) (any, error) {
 	case a == nil || b == nil:
 		return o.floats(floatA, floatB), nil
 	}
-	switch result := o.integers(new(big.Int), a, b); {
+	return integer(o.integers(new(big.Int), a, b))
+}
+
+func integer(result *big.Int) (any, error) {
+	switch {
 	case result.IsInt64():
 		return result.Int64(), nil
 	case result.IsUint64():
 		return result.Uint64(), nil
 	}
 	return nil, errors.New("the result has more than 64 bits")
+}
+
+// pick returns a function that returns the lower operand for the sign -1, and the higher one for +1. An integer remains an integer.
+func pick(sign int) func(second, first any) (any, error) {
+	return func(second, first any) (any, error) {
+		a, floatA, errA := operand(first)
+		b, floatB, errB := operand(second)
+		if err := errors.Join(errA, errB); err != nil {
+			return nil, err
+		}
+		order := cmp.Compare(floatA, floatB)
+		if a != nil && b != nil {
+			order = a.Cmp(b)
+		}
+		if order != sign {
+			a, floatA = b, floatB
+		}
+		if a == nil {
+			return floatA, nil
+		}
+		return integer(a)
+	}
 }
 
 // operand converts a number. The integer is nil for a floating-point number.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"text/template"
@@ -26,6 +27,7 @@ const (
 	maxOutputBytes   = 256 << 20
 	maxLoop          = 1_000_000
 	maxNesting       = 100 // of executeTemplate
+	maxWarnings      = 10
 )
 
 var (
@@ -40,8 +42,10 @@ type Template struct {
 	// ChangedLineEnds is true if all lines of the file end with CRLF or CR, and those of the output end with LF.
 	ChangedLineEnds bool
 
-	parsed *template.Template
-	hosts  hostCache
+	parsed   *template.Template
+	hosts    hostCache
+	failed   bool // the last call of Render
+	warnings []string
 
 	// The last output, and the time for which it was rendered.
 	last []byte
@@ -72,19 +76,29 @@ func (t *Template) Render(ctx context.Context, s *follow.Snapshot) ([]byte, erro
 	if t.now.IsZero() {
 		t.now = time.Now()
 	}
-	t.hosts.forgetUnused()
+	t.hosts.begin(t.failed)
 	e := &execution{ctx: ctx, template: t, snapshot: s, now: t.now}
 	out, err := e.run()
 	if err == nil && e.usedTime && !bytes.Equal(out, t.last) {
 		t.now = time.Now()
 		out, err = (&execution{ctx: ctx, template: t, snapshot: s, now: t.now}).run()
 	}
-	if err != nil {
+	if t.failed = err != nil; t.failed {
 		return nil, err
 	}
-	t.last = out
+	if i := bytes.Index(out, []byte(noValue)); i >= 0 {
+		e.warn("line %d of the output contains %s, which a template prints for a missing field or null",
+			1+bytes.Count(out[:i], []byte("\n")), noValue)
+	}
+	t.last, t.warnings = out, e.warnings
 	return out, nil
 }
+
+// noValue is the text that package template prints for nil.
+const noValue = "<no value>"
+
+// Warnings returns the first few reasons for which the last output can be incomplete.
+func (t *Template) Warnings() []string { return t.warnings }
 
 // UsesDNS reports whether the last output contains addresses of host names. They can change without a change of the keys.
 func (t *Template) UsesDNS() bool { return len(t.hosts.used) > 0 }
@@ -100,13 +114,20 @@ type execution struct {
 	nesting  int
 	scratch  scratch
 	services map[string]service.Service // by name
+	warnings []string
+}
+
+func (e *execution) warn(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); len(e.warnings) < maxWarnings && !slices.Contains(e.warnings, text) {
+		e.warnings = append(e.warnings, text)
+	}
 }
 
 func (e *execution) functions() template.FuncMap {
 	all := template.FuncMap{
 		"key": e.key, "keyExists": e.keyExists, "keyOrDefault": e.keyOrDefault,
 		"ls": e.list(oneLevel, false), "safeLs": e.list(oneLevel, true), "tree": e.list(allLevels, false), "safeTree": e.list(allLevels, true),
-		"service": e.service, "services": e.allServices, "byTag": byTag, "byMeta": byMeta, "lookupIP": e.lookupIP,
+		"service": e.service, "services": e.allServices, "byTag": byTag, "byMeta": byMeta, "byPort": byPort, "lookupIP": e.lookupIP,
 		"scratch": func() scratch { return e.scratch }, "executeTemplate": e.executeTemplate, "timestamp": e.timestamp,
 	}
 	for _, group := range []template.FuncMap{textFunctions(), encodingFunctions(), collectionFunctions(), numberFunctions()} {

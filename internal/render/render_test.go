@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -104,15 +106,31 @@ func TestFunctions(t *testing.T) {
 	s := exampleStore(t)
 	ref := layout.Ref{Service: "cache", ID: "host@1"}
 	put(t, s, string(ref.InstanceKey()), `{"address":"10.0.0.1","port":80}`, string(ref.MaintenanceKey()), "{}")
+	put(t, s, "routes//a", "1", "routes/b", "2", "lines/a", "\ta\nb")
 	for action, want := range map[string]string{
 		`key "/etcd/a"`: "1", `key "/site/domain"`: "example.com", `key "haproxy/maxconn"`: "", `keyExists ""`: "false",
-		`(index (ls "/etcd") 0).Path`: "/etcd/a", `len (ls "")`: "0", `len (tree "none")`: "0", `len (service "none")`: "0",
+		`(index (ls "/etcd") 0).Path`: "/etcd/a", `len (tree "none")`: "0", `len (service "none")`: "0",
 		`(index (service "cache|maintenance") 0).Node`: "host_1", `len (service "cache")`: "0",
 		`len (service "WEB|critical")`: "1", `(index (service "web") 0).ServiceMeta.missing`: "",
 		`5 | subtract 2`: "3", `7 | divide 2`: "3", `7 | divide 2.0`: "3.5", `7 | modulo 4`: "3", `minimum 2 1.5`: "1.5",
 		`loop "2"`: "[0 1]", `parseBool "true\n"`: "true", `parseInt ""`: "0", `parseJSON ""`: "map[]", `parseYAML ""`: "map[]",
 		`parseJSON "[1048576, 0.1, 9007199254740993, 18446744073709551617, 1e999]" | toJSON`: "[1048576,0.1,9007199254740993,18446744073709551617,1e999]",
 		`parseJSON "[12345678901234567890, 0.10000000000000001]" | toYAML`:                   "- 12345678901234567890\n- 0.10000000000000001",
+
+		`(tree "/" | explode).etcd.a}} {{(tree "/" | explode).site.domain}} {{(tree "/" | explode)._concord`: "1 example.com <no value>",
+		`range ls "routes"}}{{.Key}}={{.Path}} {{end`:                                                        "a=routes//a b=routes/b ",
+		`range $port, $all := service "web|any" | byPort}}{{$port}}:{{len $all}} {{end`:                      "80:2 8080:1 ",
+		`maximum 1.5 2000000}} {{maximum 3 0.5 | divide 2}} {{minimum 2.5 3`:                                 "2000000 1 2.5",
+		`hostPort "::1" (add 1 80)}} {{hostPort "h" "80\n"`:                                                  "[::1]:81 h:80",
+		`parseYAML "a: 1\n---\n# end"}} {{parseYAML "# nothing"`:                                             "map[a:1] map[]",
+		`index (ls "site") 1 | toJSON`: `{"Path":"site/domain","Key":"domain","Value":"example.com","CreateIndex":2,"ModifyIndex":2,` +
+			`"LockIndex":0,"Flags":0,"Session":""}`,
+		`(index (ls "lines" | toYAML | parseYAML) 0).value`:               "\ta\nb",
+		`regexMatch "(?m)^checks: ..$" (index (service "db") 0 | toYAML)`: "true",
+
+		`$a := parseYAML "a: 1"}}{{$_ := mergeMapWithOverride $a (parseYAML "b: 2")}}{{$a`:                   "map[a:1 b:2]",
+		`mergeMap (parseYAML "{a: no, b: 0, c: [], d: x}") (parseYAML "{a: yes, b: 1, c: [1], d: z, e: ~}")`: "map[a:true b:1 c:[1] d:x]",
+		`mergeMapWithOverride (parseYAML "{p: {80: a}, q: 1}") (parseYAML "{p: {443: b}, q: ~}")`:            "map[p:map[80:a 443:b] q:<nil>]",
 
 		`parseJSON "[1048576]" | toYAML`: "- 1048576", `printf "%.1f" (parseJSON "2")`: "2.0", `eq (parseJSON "2") 2.0`: "true",
 		`parseYAML "[! 12, 12, ! yes, ! null]" | toJSON`:           `["12",12,"yes","null"]`,
@@ -144,6 +162,7 @@ func TestNodesOfAServiceDiffer(t *testing.T) {
 
 func TestErrors(t *testing.T) {
 	s := exampleStore(t)
+	put(t, s, "twice//a", "1", "twice/a", "2")
 	for action, want := range map[string]string{
 		`key "none"`: `the key "none" does not exist`, `key ""`: "does not exist", `safeLs "ssh/none"`: "contains no keys",
 		`service "web@dc2"`: "--datacenter dc2", `service "web|pasing"`: "invalid state", `service ""`: "invalid service name",
@@ -151,6 +170,15 @@ func TestErrors(t *testing.T) {
 		`parseJSON "1 2"`: "invalid character", `mustEnv "NO_SUCH_VARIABLE"`: "not set",
 		`divide 0 1`: "division by zero", `multiply 4 9223372036854775807`: "more than 64 bits", `add "1" 1`: "parseInt",
 		`parseJSON "{\"a\": 12345678901234567890}" | toTOML`: "TOML cannot represent the number 12345678901234567890",
+
+		`ls ""`: "prefix is empty", `tree ""`: "prefix is empty", `tree "twice" | explode`: `both have the name "a"`,
+		`service ".web"`: "invalid tag", `service "http\n.web"`: "invalid tag", `service "web@eu.west"`: "invalid tag",
+		`service "web~node.example.com"`: "distances", `parseYAML "a: 1\n---\nb: 2"`: "several documents", `hostPort "h" ""`: "65535",
+		`range service "web"}}{{.NodeMeta.zone}}{{end`: "use ServiceMeta", `range service "web"}}{{range .Checks}}{{end}}{{end`: "use Status",
+		`range service "web"}}{{.NodeTaggedAddresses.wan}}{{end`: "use Address", `(index (service "web") 0).ServiceTaggedAddresses`: "use Address",
+		`range ls "site"}}{{.Session}}{{end`: "no flags or sessions", `range ls "site"}}{{.Flags}}{{end`: "no flags or sessions",
+		`mergeMap (parseYAML "p: {a: 1}") (parseYAML "p: {80: 1}")`:                          "another type",
+		`$a := parseJSON "{}"}}{{scratch.MapSet "m" "a" $a}}{{mergeMap $a (scratch.Get "m")`: "contains itself",
 
 		`loop 1000001`: "1,000,000", `indent 1000000000 "a"`: "MiB",
 		`define "a"}}{{executeTemplate "a"}}{{end}}{{executeTemplate "a"`:                        "nested calls",
@@ -174,7 +202,8 @@ func TestDatacenters(t *testing.T) {
 		{"dc1", `keyOrDefault "/site/domain@DC1" "x"`, "example.com", ""},
 		{"dc1", `keyOrDefault "users/bob@host@dc1" "x"`, "x", ""},
 		{"dc1", `keyExists "site/domain@dc1"`, "true", ""},
-		{"dc1", `len (ls "app/db@dc1")}} {{len (tree "app/@dc1")}} {{len (tree "@dc1")`, "2 3 1", ""},
+		{"dc1", `len (ls "app/db@dc1")}} {{len (tree "app/@dc1")}} {{len (tree "@dc1")`, "2 3 21", ""},
+		{"eu.west", `keyOrDefault "site/domain@eu.west" "x"}} {{len (service "http.web@eu.west")`, "example.com 2", ""},
 		{"dc1", `len (service "canary.web@dc1")}} {{len (service "web@dc1|any")}} {{len (services "@dc1")`, "1 3 3", ""},
 		{"", `key "users/ann@host"}} {{len (ls "hosts@lan")}} {{keyOrDefault "bob@example.com" "x"`, "1 1 x", ""},
 		{"", `keyOrDefault "site/domain@dc1" "x"`, "", "specify --datacenter dc1"},
@@ -272,6 +301,59 @@ func TestTimeAndDNS(t *testing.T) {
 			time.Sleep(DNSInterval)
 		}
 	})
+}
+
+// An execution that ends early does not forget the addresses of the remaining names.
+func TestAddressesSurviveFailedExecution(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		parsed, err := Parse("t", []byte(`{{lookupIP "a"}}{{parseInt (key "n")}}{{lookupIP "b"}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, dnsErr := kvtest.NewModel(kv.Limits{}), error(nil)
+		parsed.hosts.resolve = func(context.Context, string, string) ([]netip.Addr, error) {
+			return []netip.Addr{netip.IPv6Loopback()}, dnsErr
+		}
+		for _, step := range [][2]string{{"1", "[::1]1[::1]"}, {"x", ""}, {"x", ""}, {"2", "[::1]2[::1]"}} {
+			put(t, s, "n", step[0])
+			if got, err := parsed.Render(t.Context(), follow.NewSnapshot(s)); string(got) != step[1] {
+				t.Errorf("got %q, %v; want %q", got, err, step[1])
+			}
+			dnsErr = &net.DNSError{IsTimeout: true}
+			time.Sleep(DNSInterval)
+		}
+	})
+}
+
+func TestWarnings(t *testing.T) {
+	s := exampleStore(t)
+	put(t, s, service.Prefix+"web/broken", "{")
+	parsed, err := Parse("t", []byte(`{{len (service "web")}}{{len (service "web")}}{{lookupIP "db"}}`+"\n{{scratch.Get `a`}}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	parsed.hosts.resolve = func(context.Context, string, string) ([]netip.Addr, error) {
+		return nil, &net.DNSError{IsTimeout: true}
+	}
+	_, err = parsed.Render(t.Context(), follow.NewSnapshot(s))
+	got, want := parsed.Warnings(), []string{`web/broken" is ignored`, `"db": DNS has failed`, "line 2 of the output contains <no value>"}
+	if err != nil || !slices.EqualFunc(got, want, strings.Contains) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
+// The YAML encoder chooses a style for each text. Texts of white space and indicators must survive all of them.
+func TestYAMLKeepsTexts(t *testing.T) {
+	parts := []string{"", "a", " ", "\n", "\t", "\r", "#", ": ", "- ", "\u2028", "\u0085", "no", "<<"}
+	for i := range 4 * len(parts) * len(parts) {
+		text := parts[i%len(parts)] + parts[i/len(parts)%len(parts)] + parts[i/len(parts)/len(parts)]
+		want := map[string]any{"list": []any{text, []any{text}, map[string]any{text: text}}, "z": text}
+		encoded, err := toYAML(want)
+		got, parseErr := parseYAML(encoded + "\n")
+		if err != nil || parseErr != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%q: %q gives %q, %v, %v", text, encoded, got, err, parseErr)
+		}
+	}
 }
 
 func BenchmarkThousandInstances(b *testing.B) {

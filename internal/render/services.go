@@ -16,19 +16,41 @@ import (
 // instance is an element of the result of the function service.
 type instance struct {
 	// Concord has no nodes. Node is the ID with only the characters that proxies accept in the name of a server.
-	Node, NodeID, NodeAddress     string
-	NodeTaggedAddresses, NodeMeta map[string]string
-	ServiceMeta                   map[string]string
-	Address                       string
-	ServiceTaggedAddresses        map[string]any
-	ID, Name                      string
-	Tags                          tags
-	Checks                        []struct{}
-	Status                        string
-	Port                          int
-	Weights                       struct{ Passing, Warning int }
+	Node, NodeID, NodeAddress string
+	ServiceMeta               map[string]string
+	Address                   string
+	ID, Name                  string
+	Tags                      tags
+	Status                    string
+	Port                      int
+	Weights                   struct{ Passing, Warning int }
 	// HostPort is ADDRESS:PORT, with brackets around an IPv6 address. consul-template lacks it.
-	HostPort string `json:"-" yaml:"-" toml:"-"`
+	HostPort       string `json:"-" yaml:"-" toml:"-"`
+	consulInstance `yaml:",inline"`
+}
+
+// consulInstance is like [consulPair] for an instance.
+type consulInstance struct {
+	NodeTaggedAddresses, NodeMeta, ServiceTaggedAddresses map[string]string
+	Checks                                                []struct{}
+}
+
+var errOneAddress = errors.New("an instance has only one address in Concord; use Address, or store another one in ServiceMeta")
+
+// NodeTaggedAddresses returns an error.
+func (*instance) NodeTaggedAddresses() (any, error) { return nil, errOneAddress }
+
+// ServiceTaggedAddresses returns an error.
+func (*instance) ServiceTaggedAddresses() (any, error) { return nil, errOneAddress }
+
+// NodeMeta returns an error.
+func (*instance) NodeMeta() (any, error) {
+	return nil, errors.New("there are no nodes in Concord; register the instance with metadata, and use ServiceMeta")
+}
+
+// Checks returns an error.
+func (*instance) Checks() (any, error) {
+	return nil, errors.New("a template cannot read the check of an instance; use Status")
 }
 
 // summary is an element of the result of the function services.
@@ -70,11 +92,15 @@ func (t *Template) parseQuery(text string) (q query, err error) {
 	if text, err = t.cutDatacenter(text); err != nil {
 		return q, err
 	}
-	if dot := strings.LastIndexByte(text, '.'); dot >= 0 {
-		q.tags, text = []string{text[:dot]}, text[dot+1:]
-	}
 	if strings.ContainsAny(text, "?~") {
 		return q, errNoScopes
+	}
+	if dot := strings.LastIndexByte(text, '.'); dot >= 0 {
+		tag := text[:dot]
+		if tag == "" || tag != strings.TrimSpace(tag) || strings.Contains(tag, "@") { // no instance would match, as in "web@eu.west"
+			return q, fmt.Errorf("invalid tag %q: must not be empty, contain @, or start or end with white space", tag)
+		}
+		q.tags, text = []string{tag}, text[dot+1:]
 	}
 	for state := range strings.SplitSeq(cmp.Or(states, passing), ",") {
 		if state = strings.TrimSpace(state); !slices.Contains(filters, state) {
@@ -97,6 +123,9 @@ func (e *execution) service(arguments ...string) ([]*instance, error) {
 			return nil, err
 		}
 		s = e.services[q.name]
+	}
+	for _, k := range s.Invalid {
+		e.warn("the key %q is ignored: %s", k.Key, k.Reason)
 	}
 	healthy := map[string]bool{}
 	for _, in := range s.Healthy() {
@@ -201,6 +230,14 @@ func byTag(list any) (map[string][]any, error) {
 		return nil, errors.New("the argument must be a result of service or services")
 	}
 	return groups, nil
+}
+
+func byPort(instances []*instance) map[int][]any {
+	groups := map[int][]any{}
+	for _, in := range instances {
+		groups[in.Port] = append(groups[in.Port], in)
+	}
+	return groups
 }
 
 // byMeta groups instances by the metadata with the given names. NAME|int is a number, which gets five digits.

@@ -31,7 +31,7 @@ func textFunctions() template.FuncMap {
 		"join":       func(separator string, parts []string) string { return strings.Join(parts, separator) },
 		"split":      split, "splitToMap": splitToMap, "indent": indent,
 		"regexMatch": regexp.MatchString, "regexReplaceAll": regexReplaceAll,
-		"hostPort":  func(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) },
+		"hostPort":  hostPort,
 		"md5sum":    func(text string) string { return fmt.Sprintf("%x", md5.Sum([]byte(text))) },
 		"sha256Hex": func(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) },
 		"hmacSHA256Hex": func(message, key string) string {
@@ -40,6 +40,15 @@ func textFunctions() template.FuncMap {
 			return hex.EncodeToString(mac.Sum(nil))
 		},
 	}
+}
+
+// hostPort accepts the port as a number of any type, or as the value of a key.
+func hostPort(host string, port any) (string, error) {
+	n, err := strconv.ParseUint(strings.TrimSpace(fmt.Sprint(port)), 10, 16)
+	if err != nil {
+		return "", errors.New("the port must be a number from 0 to 65535")
+	}
+	return net.JoinHostPort(host, strconv.FormatUint(n, 10)), nil
 }
 
 func mustEnv(name string) (string, error) {
