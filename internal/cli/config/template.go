@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/internal/render"
+	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -89,6 +91,8 @@ type renderer struct {
 	env      *cmdutil.Env
 	template *render.Template
 	file     configfile.Output // without a path for --dry-run without FILE
+	replaced bool              // by this process, since the last successful reload
+	warned   []string          // the warnings of the last output
 }
 
 func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*renderer, error) {
@@ -125,8 +129,8 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	if err != nil {
 		return nil, fmt.Errorf("read the template: %w", err)
 	}
-	if len(data) == 0 {
-		return nil, cmdutil.Usagef("the template %s is empty; nothing was done", source)
+	if textfile.Decode(data) == "" {
+		return nil, cmdutil.Usage(fmt.Errorf("the template %s is empty; nothing was done", source), `For an empty file, write {{ "" }}.`)
 	}
 	if r.template, err = render.Parse(source, data); err != nil {
 		return nil, cmdutil.Usage(err, "Correct the template. docs/CONFIGURATION.md lists the functions.")
@@ -135,8 +139,23 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 		fmt.Fprintf(env.Err, "note: the lines of %s end with CRLF or CR, but those of the output end with LF; "+
 			"for CRLF, end a line with {{ \"\\r\" }}\n", source)
 	}
+	if strings.Contains(o.reload, "{}") { // not replaced, because it can be JSON for curl
+		fmt.Fprintln(env.Err, "note: {} stands for the file only in --check; the command of --reload receives it unchanged")
+	}
 	r.template.Datacenter = o.datacenter
 	return r, nil
+}
+
+// render returns the output of the template, and prints the warnings that the previous output did not have.
+func (r *renderer) render(ctx context.Context, snapshot *follow.Snapshot) ([]byte, error) {
+	output, err := r.template.Render(ctx, snapshot)
+	for _, warning := range r.template.Warnings() {
+		if !slices.Contains(r.warned, warning) {
+			fmt.Fprintf(r.env.Err, "warning: %s\n", cmdutil.ReplaceUnprintable(warning))
+		}
+	}
+	r.warned = r.template.Warnings()
+	return output, err
 }
 
 func (r *renderer) run(ctx context.Context, s kv.Store) error {
@@ -144,14 +163,17 @@ func (r *renderer) run(ctx context.Context, s kv.Store) error {
 		return r.follow(ctx, s)
 	}
 	snapshot := follow.NewSnapshot(s)
-	output, err := r.template.Render(ctx, snapshot)
+	output, err := r.render(ctx, snapshot)
 	switch {
 	case err != nil:
 		return err
 	case r.dryRun:
 		return r.preview(ctx, output)
 	}
-	return r.install(ctx, output, snapshot.Revision())
+	if err := r.install(ctx, output, snapshot.Revision()); err != nil {
+		return err
+	}
+	return r.reloadIfPending(ctx)
 }
 
 // The pauses before a failed write, check or reload is repeated.
@@ -173,7 +195,7 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 		var output []byte
 		var revision kv.Revision
 		err := keys.Read(ctx, func(snapshot *follow.Snapshot) (err error) {
-			output, err = r.template.Render(ctx, snapshot)
+			output, err = r.render(ctx, snapshot)
 			if revision = snapshot.Revision(); revision != 0 && stopReports == nil { // before that, each read reports its error
 				stopReports = cmdutil.ReportOutages(ctx, r.env.Err, s, snapshot.FirstKey())
 			}
@@ -183,6 +205,7 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 		if r.template.UsesDNS() {
 			again = time.After(render.DNSInterval)
 		}
+		repeat := false
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -191,10 +214,19 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 		case err != nil:
 			err = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 		default:
-			if err = r.install(ctx, output, revision); err != nil {
-				pause = min(max(2*pause, firstRepeat), maxRepeat)
-				again = time.After(pause)
-			}
+			err = r.install(ctx, output, revision)
+			repeat = err != nil
+		}
+		if err != nil && ctx.Err() != nil {
+			return nil
+		}
+		// Also after an error: the program may not have loaded the last good file yet.
+		if failure := r.reloadIfPending(ctx); failure != nil {
+			err, repeat = errors.Join(err, failure), true
+		}
+		if repeat {
+			pause = min(max(2*pause, firstRepeat), maxRepeat)
+			again = time.After(pause)
 		}
 		if err == nil {
 			pause = 0

@@ -16,41 +16,61 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// install writes the output of the template if it differs from the file, and runs the commands.
-func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revision) error {
+// reloadMarker returns the path of a file that exists from before the replacement until the reload succeeds. The next run
+// of the command finds equal content, and would otherwise leave the program with its old configuration.
+func (r *renderer) reloadMarker() (string, error) {
 	target, _, err := r.file.Target()
+	name := sha256.Sum256([]byte(filepath.Base(target)))
+	return filepath.Join(filepath.Dir(target), fmt.Sprintf(".concord-%x.reload", name[:8])), err
+}
+
+// install checks and writes the output of the template if it differs from the file.
+func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revision) error {
+	marker, err := r.reloadMarker()
 	if err != nil {
 		return err
 	}
-	// This file exists from before the replacement until the reload succeeds. The next run of the command
-	// finds equal content, and would otherwise leave the program with its old configuration.
-	name := sha256.Sum256([]byte(filepath.Base(target)))
-	pending := filepath.Join(filepath.Dir(target), fmt.Sprintf(".concord-%x.reload", name[:8]))
+	marked := false
 	changed, err := r.file.Replace(output, func(path string) error {
 		if err := r.runCheck(ctx, path); err != nil || r.reload == "" {
 			return err
 		}
-		f, err := os.OpenFile(pending, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		f, err := os.OpenFile(marker, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if errors.Is(err, os.ErrExist) {
 			return nil
 		} else if err != nil {
 			return err
 		}
+		marked = true
 		return f.Close()
 	})
 	if err != nil {
+		if marked {
+			_ = os.Remove(marker) // a remaining marker causes only one more reload
+		}
 		return fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 	}
 	if changed {
+		r.replaced = true
 		fmt.Fprintf(r.env.Err, "wrote %s at revision %d\n", r.file.Path, revision)
 	}
-	if _, err := os.Lstat(pending); r.reload == "" || !changed && err != nil {
+	return nil
+}
+
+// reloadIfPending runs --reload unless it has succeeded since the last replacement of the file.
+func (r *renderer) reloadIfPending(ctx context.Context) error {
+	marker, err := r.reloadMarker()
+	if err == nil {
+		_, err = os.Lstat(marker)
+	}
+	if r.reload == "" || err != nil && !r.replaced { // install reports an invalid path
 		return nil
 	}
 	if err := r.runCommand(ctx, "--reload", r.reload); err != nil {
-		return fmt.Errorf("%s is up to date, but %w", r.file.Path, err)
+		return fmt.Errorf("%s was replaced, but %w", r.file.Path, err)
 	}
-	if err := os.Remove(pending); !errors.Is(err, os.ErrNotExist) {
+	r.replaced = false
+	if err := os.Remove(marker); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	return nil
