@@ -38,6 +38,8 @@ func TestExitCodes(t *testing.T) {
 		{kv.Errorf(kv.Unavailable, "x: error reading server preface: remote error: tls: certificate required"), ExitUnavailable, "--tls-cert"},
 		{kv.Errorf(kv.Unavailable, "x: authentication handshake failed: tls: x509: certificate signed by unknown authority"), ExitUnavailable, "--tls-ca"},
 		{kv.Errorf(kv.Unavailable, "x: authentication handshake failed: tls: x509: certificate is valid for a, not b"), ExitUnavailable, "--tls-server-name"},
+		{kv.Errorf(kv.Unavailable, "x: error reading server preface: read tcp: use of closed network connection"), ExitUnavailable, "does not respond"},
+		{kv.Errorf(kv.Unavailable, "x: authentication handshake failed: context deadline exceeded"), ExitUnavailable, "does not respond"},
 		{kv.ErrAuthFailed, ExitDenied, "password"},
 		{kv.ErrNotLeader, ExitConflict, ""},
 		{kv.ErrNoLeader, ExitUnavailable, "concord cluster status"},

@@ -41,6 +41,8 @@ const (
 		"or specify another address with --endpoints."
 	noResponseHint = "The member has not responded in time, possibly because the cluster has no leader. " +
 		"'concord cluster status' shows whether all members respond."
+	silentServerHint = "The server at this address accepts connections, but does not respond. It may be suspended or overloaded, " +
+		"or not be a member. 'concord cluster status' shows whether all members respond."
 	startingHint    = "The member runs, but is not ready. Start the other members; its log shows for what it waits."
 	credentialsHint = "Specify a user with this permission (--user or CONCORD_USER) or an access token (--token or CONCORD_TOKEN). " +
 		"'concord can' checks permissions."
@@ -67,6 +69,7 @@ var connectionHints = []struct{ text, hint string }{
 	{"x509: cannot validate certificate for", serverNameHint},
 	{"first record does not look like a TLS handshake", plainServerHint}, {"HTTP response to HTTPS client", plainServerHint},
 	{`malformed HTTP response "\x15`, tlsServerHint}, {`malformed HTTP response "\x00`, http2Hint}, {": EOF", otherServerHint},
+	{"use of closed network connection", silentServerHint}, {"handshake failed: context deadline exceeded", silentServerHint},
 	{"server preface", otherServerHint}, {"TLS handshake", otherServerHint}, {"handshake failed", otherServerHint},
 	{"frame too large", otherServerHint}, {"malformed HTTP", otherServerHint},
 	{"does not serve requests yet", startingHint}, {": the timeout of the client", noResponseHint}, {": timeout", noResponseHint},
