@@ -67,6 +67,12 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, error) {
+	for _, name := range []string{"CONSUL_NAMESPACE", "CONSUL_PARTITION"} {
+		if value := os.Getenv(name); value != "" && value != "default" {
+			return nil, cmdutil.Usage(fmt.Errorf("%s is %q, but the command cannot select a namespace or a partition", name, value),
+				"Unset the variable, or use 'consul kv export' and 'concord load'. Nothing was written.")
+		}
+	}
 	r := migrate.ConsulRequest{Prefix: prefix}
 	var err error
 	if r.Address, err = consulURL(address); err != nil {

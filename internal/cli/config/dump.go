@@ -134,7 +134,7 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 	case err != nil:
 		return lossError(err)
 	}
-	fmt.Fprintf(printer.Err, "OK, %d files in %s, revision %d\n", len(entries), dir, r.Revision)
+	fmt.Fprintf(printer.Err, "OK, %s in %s, revision %d\n", cmdutil.Count(len(entries), "file"), dir, r.Revision)
 	return nil
 }
 

@@ -71,8 +71,10 @@ func runLoad(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in io.Re
 		if err != nil {
 			return err
 		}
-		if lines, r.ID, err = load.Check(ctx, file, opts.prefix); err != nil {
+		if lines, r.ID, err = load.Check(ctx, file, opts.prefix); errors.As(err, new(*load.LineError)) {
 			return loadError(name, err, "Correct the line. Nothing was written.")
+		} else if err != nil {
+			return loadError(name, err, "Nothing was written.")
 		}
 		if _, err := file.Seek(start, io.SeekStart); err != nil {
 			return err
@@ -92,13 +94,16 @@ func runLoad(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in io.Re
 	r.Progress = count
 	sum, err := load.Run(ctx, s, in, r)
 	if err != nil {
-		hint := fmt.Sprintf("%d lines were written. Run the same command again to continue.", sum.Written)
-		if errors.As(err, new(*load.LineError)) { // the same command would fail again
-			hint = fmt.Sprintf("%d lines were written. Correct the line, and run the command again.", sum.Written)
-		} else if r.ID == "" {
-			hint = fmt.Sprintf("%d lines were written. The same command writes them again.", sum.Written)
+		written, next := fmt.Sprintf("%d lines were written. ", sum.Written), "Run the same command again to continue."
+		if sum.Written == 1 {
+			written = "1 line was written. "
 		}
-		return loadError(name, err, hint)
+		if errors.As(err, new(*load.LineError)) { // the same command would fail again
+			next = "Correct the line, and run the command again."
+		} else if r.ID == "" {
+			next = "The same command starts again at the first line."
+		}
+		return loadError(name, err, written+next)
 	}
 	return printLoad(printer, &sum)
 }
@@ -114,7 +119,7 @@ func printLoad(printer *cmdutil.Printer, sum *load.Summary) error {
 		return cmdutil.PrintJSON(printer.Out,
 			map[string]int64{"lines": sum.Lines, "written": sum.Written, "continued": sum.Continued, "reserved": sum.Reserved})
 	}
-	text := fmt.Sprintf("OK, %d lines written", sum.Written)
+	text := fmt.Sprintf("OK, %s written", cmdutil.Count(int(sum.Written), "line"))
 	if sum.Continued > 0 {
 		text += fmt.Sprintf(", and %d by an earlier import", sum.Continued)
 	}

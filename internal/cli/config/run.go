@@ -162,12 +162,17 @@ type runner struct {
 	entries []configfile.Entry
 	// emptyPrefixes had no keys at the last read.
 	emptyPrefixes []string
+	// nameless contains the keys that were equal to a prefix at the last read.
+	nameless []string
 }
 
 // notePrefixes reports the prefixes that are probably not what the user means.
 func (r *runner) notePrefixes() {
 	for _, prefix := range r.emptyPrefixes {
 		fmt.Fprintf(r.std.Err, "note: no keys start with %s\n", cmdutil.Printable([]byte(prefix)))
+	}
+	for _, key := range r.nameless {
+		fmt.Fprintf(r.std.Err, "note: %s\n", namelessText(key))
 	}
 	for _, prefix := range r.prefixes {
 		i := slices.IndexFunc(r.entries, func(e configfile.Entry) bool { return strings.HasPrefix(e.Key, "/") && prefixOf(e) == prefix })

@@ -23,7 +23,7 @@ func (e *readError) Unwrap() error { return e.error }
 func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, _ error) {
 	var all []configfile.Layer
 	err := r.keys.Read(ctx, func(s *follow.Snapshot) error {
-		r.emptyPrefixes = nil
+		r.emptyPrefixes, r.nameless = nil, nil
 		for _, prefix := range r.prefixes {
 			keys, err := s.Prefix(ctx, prefix)
 			if err != nil && kv.CodeOf(err) == kv.PermissionDenied {
@@ -34,11 +34,15 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 			}
 			layer := configfile.Layer{Name: prefix, Directory: true}
 			for _, k := range cmdutil.WithoutReserved(slices.Clone(keys), []byte(prefix)) {
-				if name := string(k.Key[len(prefix):]); name != "" && !isFolder(&k) {
+				switch name := string(k.Key[len(prefix):]); {
+				case isFolder(&k):
+				case name == "":
+					r.nameless = append(r.nameless, prefix)
+				default:
 					layer.Entries = append(layer.Entries, configfile.Entry{Key: name, Value: k.Value, Source: string(k.Key)})
 				}
 			}
-			if all = append(all, layer); len(layer.Entries) == 0 {
+			if all = append(all, layer); len(layer.Entries) == 0 && !slices.Contains(r.nameless, prefix) {
 				r.emptyPrefixes = append(r.emptyPrefixes, prefix)
 			}
 		}
@@ -53,9 +57,18 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 		for _, prefix := range r.prefixes {
 			names = append(names, cmdutil.Printable([]byte(prefix)))
 		}
-		err = &kv.Error{Code: kv.NotFound, Message: "no keys start with " + cmdutil.OneOf(names), Err: kv.ErrKeyNotFound}
+		message := "no keys start with " + cmdutil.OneOf(names)
+		if len(r.nameless) > 0 {
+			message = namelessText(r.nameless[0])
+		}
+		err = &kv.Error{Code: kv.NotFound, Message: message, Err: kv.ErrKeyNotFound}
 	}
 	return entries, revision, err
+}
+
+func namelessText(key string) string {
+	return fmt.Sprintf("the key %s has no name after the prefix, and is not used; to use it, specify a shorter --prefix",
+		cmdutil.Printable([]byte(key)))
 }
 
 // merge lets a file replace a directory of an earlier prefix, and the reverse. The variables TLS and TLS_CERT can both exist.
