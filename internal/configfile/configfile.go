@@ -252,6 +252,9 @@ func checkUnquoted(text string, line int) error {
 	switch {
 	case text == "":
 		return nil
+	case first == '`':
+		return fmt.Errorf("line %d: %s starts with a backtick, which is no quote here, and runs no command; write the text in single quotes",
+			line, shorten(text))
 	case strings.ContainsRune(textfile.TypographicQuotes, first):
 		return fmt.Errorf("line %d: %s starts with the typographic quote %c (%U); type quotes as \" or '. "+
 			"If the text really starts with this character, write the text in quotes", line, shorten(text), first, first)
@@ -270,7 +273,8 @@ func checkUnquoted(text string, line int) error {
 
 // invisible reports whether editors display r as a space or not at all.
 func invisible(r rune) bool {
-	return r == 0xa0 || r == 0xad || r == 0xfeff || r == 0x3000 || 0x2000 <= r && r <= 0x200f || 0x2028 <= r && r <= 0x202f || r == 0x2060
+	return r == 0xa0 || r == 0xad || r == 0xfeff || r == 0x3000 ||
+		0x2000 <= r && r <= 0x200f || 0x2028 <= r && r <= 0x202f || 0x205f <= r && r <= 0x2069
 }
 
 func shorten(text string) string {

@@ -32,13 +32,26 @@ type envParser struct {
 func parseEnv(text string) (File, error) {
 	p := envParser{rest: text, line: 1}
 	for ; p.rest != ""; p.line++ {
+		var err error
 		if line, rest, _ := strings.Cut(p.rest, "\n"); textfile.Content(line) == "" {
-			p.rest = rest
-		} else if err := p.variable(line); err != nil {
+			p.rest, err = rest, p.checkOneLine(strings.TrimSpace(line))
+		} else {
+			err = p.variable(line)
+		}
+		if err != nil {
 			return File{}, err
 		}
 	}
 	return p.out.File, nil
+}
+
+// checkOneLine returns an error if text follows a carriage return. Editors display it as a new line, which must not become
+// a part of a value or comment.
+func (p *envParser) checkOneLine(text string) error {
+	if strings.Contains(strings.TrimRight(text, " \t\r"), "\r") {
+		return fmt.Errorf("line %d: the line contains a carriage return; save the file with one kind of line ends", p.line)
+	}
+	return nil
 }
 
 // variable reads the variable that starts in line, which is the first line of p.rest.
@@ -70,6 +83,9 @@ func (p *envParser) variable(line string) error {
 
 // unquoted returns the value in text, which is the part of a line after the equals sign.
 func (p *envParser) unquoted(name, text string) (string, error) {
+	if err := p.checkOneLine(text); err != nil {
+		return "", err
+	}
 	comment := ""
 	if at := envComment.FindStringSubmatchIndex(text); at != nil {
 		text, comment = text[:at[0]], text[at[2]:]
@@ -80,8 +96,6 @@ func (p *envParser) unquoted(name, text string) (string, error) {
 		p.out.warnOfSyntax(p.line, name, '#')
 	case strings.HasPrefix(value, "#") && strings.ContainsAny(value, " \t"):
 		return "", fmt.Errorf("line %d: the text after = can be a value or a comment; write a value in quotes, or a space before #", p.line)
-	case strings.Contains(value, "\r"):
-		return "", fmt.Errorf("line %d: the line contains a carriage return; save the file with one kind of line ends", p.line)
 	}
 	return value, checkUnquoted(value, p.line)
 }
@@ -101,7 +115,7 @@ func (p *envParser) quoted(name, text string) (string, error) {
 			if looksLikeValue(end) {
 				p.out.warnOfSyntax(p.line, name, '#')
 			}
-			return b.String(), nil
+			return b.String(), p.checkOneLine(end)
 		case c == '\\' && quote == '"' && i+1 < len(text):
 			i++
 			if escape := strings.IndexByte(envEscapes, text[i]); escape >= 0 {

@@ -53,9 +53,15 @@ func (s Selector) Named(d Document) (named []Entry) {
 	return named
 }
 
-// elements returns the texts in a JSON list, or the parts of a text between its commas.
+// elements returns the values in a JSON list, or the parts of a text between its commas.
 func elements(value []byte) (list []string) {
-	if json.Unmarshal(value, &list) == nil {
+	var items []json.RawMessage
+	if json.Unmarshal(value, &items) == nil {
+		for _, item := range items {
+			text := string(item)
+			_ = json.Unmarshal(item, &text) // a number or boolean remains as written
+			list = append(list, text)
+		}
 		return list
 	}
 	list = strings.Split(string(value), ",")

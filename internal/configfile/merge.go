@@ -58,7 +58,7 @@ func (l layerEntries) beside(e *layerEntry) int {
 	return l.before(e.layer+1) - l.before(e.layer)
 }
 
-// level is a name in all layers. The keys a.b and a/b have the same level.
+// level is a name in all layers. The keys a.b, a[b] and a/b have the same level.
 type level struct {
 	below map[string]*level
 	// named contains the entries with this name, and values those of them that are not null.
@@ -79,10 +79,10 @@ type merger struct {
 
 // Merge returns the entries of all layers, and notes about the entries that a key with another name has replaced. For
 // each name, the last layer wins:
-//   - a.b and a/b are the same name, unless all layers are directories. The key has the form of the first layer.
+//   - a.b, a[b] and a/b are the same name, unless all layers are directories. The key has the form of the first layer.
 //   - A value replaces a map, and a map replaces a value, unless the earlier layer has both. Null replaces no map.
 //   - A name that starts with a slash is one name, so /api/v1 does not replace /api.
-//   - NAME[0], NAME[1] are one list.
+//   - NAME[0], NAME[1] are one list. A layer that sets only a later element of it is an error.
 //
 // The entries of one layer never replace each other.
 func Merge(layers ...Layer) (merged []Entry, notes []string, _ error) {
@@ -102,15 +102,17 @@ func Merge(layers ...Layer) (merged []Entry, notes []string, _ error) {
 	}
 	byKey := map[string]*layerEntry{}
 	for _, e := range all {
-		l := m.locate(e)
-		if l == nil {
+		l, err := m.locate(e)
+		if err != nil {
+			return nil, nil, err
+		} else if l == nil {
 			continue
 		}
 		l.forgetReplaced(e.layer, byKey)
 		earlier := byKey[e.Key]
 		if earlier == nil && len(l.merged) > 0 && l.merged[0].layer < e.layer {
 			if earlier = l.merged[0]; len(l.merged) > 1 || l.named.beside(e) > 1 {
-				return nil, nil, fmt.Errorf("%s cannot replace %s, because an input has this name in several forms",
+				return nil, nil, fmt.Errorf("%s cannot replace %s, because an input has this name in several forms; use only one",
 					m.describe(e), m.describe(earlier))
 			}
 			m.note(e, "is the new value of", earlier)
@@ -151,14 +153,24 @@ func (l *level) forgetReplaced(layer int, byKey map[string]*layerEntry) {
 // levels yields each level of a key with the rest of the key, which starts with its separator.
 func (m *merger) levels(key string) iter.Seq2[*level, string] {
 	return func(yield func(*level, string) bool) {
-		for l, start := &m.root, 0; start <= len(key); {
+		lastBracket := -1
+		if strings.Contains(m.separators, "[") {
+			lastBracket = strings.LastIndexByte(key, ']')
+		}
+		for l, start, inBrackets := &m.root, 0, false; start <= len(key); {
+			if start > 0 && start < lastBracket && key[start] == '[' { // a/[b] is a[b]
+				start++
+			}
 			end := len(key)
 			if i := strings.IndexAny(key[start:], m.separators); i >= 0 {
 				end = start + i
 			}
-			name := key[start:end]
-			if start > 0 && key[start-1] == '[' {
-				name = key[start-1 : end]
+			name, rest := key[start:end], key[end:]
+			if inBrackets || start > 0 && start <= lastBracket && key[start-1] == '[' {
+				name, inBrackets = strings.TrimSuffix(name, "]"), !strings.Contains(name, "]")
+			}
+			if inBrackets { // a[b/c] makes a[b] no map
+				rest = "."
 			}
 			if l.below == nil {
 				l.below = map[string]*level{}
@@ -166,7 +178,7 @@ func (m *merger) levels(key string) iter.Seq2[*level, string] {
 			if l.below[name] == nil {
 				l.below[name] = new(level)
 			}
-			if l, start = l.below[name], end+1; !yield(l, key[end:]) {
+			if l, start = l.below[name], end+1; !yield(l, rest) {
 				return
 			}
 		}
@@ -195,7 +207,7 @@ func (m *merger) inList(e *layerEntry, rest string) bool {
 }
 
 // locate sets e.replacedBy, and returns the level of e. It returns nil if e is null and a map remains in its place.
-func (m *merger) locate(e *layerEntry) (l *level) {
+func (m *merger) locate(e *layerEntry) (l *level, _ error) {
 	var rest string
 	for l, rest = range m.levels(cmp.Or(e.outline, e.Key)) {
 		switch {
@@ -204,7 +216,22 @@ func (m *merger) locate(e *layerEntry) (l *level) {
 		case rest == "" || l.values.beside(e) > 0:
 		case rest[0] == '/':
 			e.replaceBy(l.values)
-		case m.inList(e, rest):
+			if l.lists.beside(e) == 0 {
+				e.replaceBy(l.lists)
+			}
+		case !m.inList(e, rest):
+		case l.lists.beside(e) > 0:
+			e.replaceBy(l.named, l.lists)
+			if l.maps.beside(e) == 0 {
+				e.replaceBy(l.maps)
+			}
+		default: // a map with numbers as names, or a part of a list
+			for _, earlier := range []layerEntries{l.lists, l.values} {
+				if n := earlier.before(e.layer); n > 0 {
+					return nil, fmt.Errorf("%s changes one element of %s, but a list is one value; write all elements, from [0]",
+						m.describe(e), m.describe(earlier[n-1]))
+				}
+			}
 			e.replaceBy(l.named, l.lists)
 		}
 	}
@@ -212,9 +239,9 @@ func (m *merger) locate(e *layerEntry) (l *level) {
 		if e.replacedBy == nil {
 			m.note(e, "has no value, and does not remove", l.maps[len(l.maps)-1])
 		}
-		return nil
+		return nil, nil
 	}
-	return l
+	return l, nil
 }
 
 func (m *merger) describe(e *layerEntry) string {

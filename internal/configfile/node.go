@@ -25,7 +25,7 @@ type node struct {
 	literal bool
 	// null is true if the value is missing; text is then empty.
 	null bool
-	// swallowed is # or & if a comment or an anchor is in the place of the missing value, otherwise 0.
+	// swallowed is the first character of syntax that looks like the missing value, such as a comment, otherwise 0.
 	swallowed byte
 	// children contains the values of a list or map, in file order. names contains the keys of a map,
 	// in the same order. index maps each key to its position.
@@ -90,11 +90,25 @@ func (n *node) flatten(path, outline []byte, out *collector) error {
 			return err
 		}
 		value = b.String()
-	case n.swallowed != 0:
-		out.warnOfSyntax(n.line, string(path), n.swallowed)
 	}
 	e := Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line), Null: n.null}
+	n.warnOfSwallowed(e.Key, out)
 	return out.add(e.withOutline(string(outline)))
+}
+
+// warnOfSwallowed adds the warnings for a leaf, and for the values in it.
+func (n *node) warnOfSwallowed(key string, out *collector) {
+	if n.swallowed == ':' {
+		out.warn(n.line, "a name with a colon has no value in %q; if the value follows the colon, write a space before it", key)
+	} else if n.swallowed != 0 {
+		out.warnOfSyntax(n.line, key, n.swallowed)
+	}
+	if len(n.children) > 0 {
+		key = shorten(key) // a list can have a warning for each value
+	}
+	for _, child := range n.children {
+		child.warnOfSwallowed(key, out)
+	}
 }
 
 func (n *node) writeJSON(b *strings.Builder) error {

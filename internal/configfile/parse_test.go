@@ -57,6 +57,8 @@ func TestParse(t *testing.T) {
 		{JSON, "// x \"\n{/* a\n*/ \"a\": \"//b/*\\\"\", // c\n\"d\": [1, /**/ ],\n} // end\n", `a=//b/*";d=[1]`},
 		{Properties, "# a\\\n! b\n\n a.b = x y \nc:1\nd 2\ne\nf==:#\ng\\ \\=h=\\ i\nj=1,\\\n   #2\\\\\nk=é\\u00e9\\\n", `a.b=x y ;c=1;d=2;e=;f==:#;g =h= i;j=1,#2\;k=éé`},
 		{Properties, "a=1\nb=\"x\"\na=2\n #---\n#----\nc=${a}\n", `a=2;b="x";c=${a}`},
+		{Properties, "\\\n#a=1\n \\\n b=2\n", "b=2"},
+		{Properties, "a=1\\\r\r\nb=2\n", "a=1;b=2"},
 		// Quotes inside of a value are part of the value.
 		{YAML, "a: \"“x”\"\nb: say “x”\n", "a=“x”;b=say “x”"},
 		{YAML, "# only a comment\n", ""}, {JSON, "\n", ""}, {TOML, "# only a comment\n", ""}, {Env, "\n", ""},
@@ -99,6 +101,8 @@ func TestParseErrors(t *testing.T) {
 		{Properties, "a=1\nb=caf\xe9\n", `line 2: the character after "b=caf" is not in UTF-8`},
 		{Properties, "a=1\n=2\n", "line 2: the name is empty"},
 		{Properties, "a=1\n#---\na=2\n", "line 2: a second document starts here"},
+		{Properties, "a=\\\n#1\n#---\n! c\na=2\n", "line 3: a second document starts here"},
+		{Env, "A=`x`\n", "line 1: `x` starts with a backtick"},
 		{JSON, "{\n “a”: 1}", "line 2: typographic quote “ (U+201C); type quotes as \""},
 		{JSON, "{\n 'a': 1}", "line 2: JSON requires double quotes"},
 		{JSON, "{\"a\": 1,\n \"a\": 2}", `line 2: the name "a" exists already, in line 1`},
@@ -149,6 +153,15 @@ func TestFormatOf(t *testing.T) {
 	for name, want := range map[string]string{"x.csv": "must end with .yaml", "config": "must end with .yaml", "x.jsonl": "concord load"} {
 		if _, err := FormatOf(name); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", name, err, want)
+		}
+	}
+}
+
+func TestSelectByListElement(t *testing.T) {
+	d := Document{File: File{Entries: []Entry{{Key: "a", Value: []byte(`[1,"x",true]`)}}}}
+	for selector, want := range map[Selector]bool{"a=1": true, "a=x": true, "a=true": true, "a=[1": false, `a="x"`: false} {
+		if got := selector.Matches(d); got != want {
+			t.Errorf("%s: got %t, want %t", selector, got, want)
 		}
 	}
 }

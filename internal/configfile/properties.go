@@ -25,14 +25,16 @@ func parseProperties(text string) ([]Document, error) {
 		}
 		out, start = collector{}, line
 	}
-	lines := propertiesLines{rest: strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text)}
+	lines := propertiesLines{rest: strings.ReplaceAll(text, "\r", "\n")} // CR LF is already LF
 	for lines.rest != "" {
 		line := lines.next()
 		content, number := strings.TrimLeft(line, propertiesSpace), lines.number
 		switch {
-		case content == line && len(line) > 3 && strings.ContainsAny(line[:1], "#!") && strings.TrimRight(line[1:], propertiesSpace) == "---":
+		case isSeparator(line) && len(out.Entries) > 0 && lines.besideComment(line[0]):
+			out.warn(number, "%s is next to a comment, so it starts no document, as in Spring; to start one, add an empty line", line[:4])
+		case isSeparator(line):
 			endDocument(number)
-		case content == "" || content[0] == '#' || content[0] == '!':
+		case content == "" || content == `\` || content[0] == '#' || content[0] == '!':
 		case values == maxValues:
 			return nil, fmt.Errorf("line %d: %w", number, errTooManyValues)
 		default:
@@ -46,15 +48,31 @@ func parseProperties(text string) ([]Document, error) {
 	return documents, nil
 }
 
+func isSeparator(line string) bool {
+	line = strings.TrimRight(line, propertiesSpace)
+	return line == "#---" || line == "!---"
+}
+
 type propertiesLines struct {
 	rest   string
 	number int // of the last line that was read
+	// last and previous are the last two lines that were read. A continued line counts as empty.
+	last, previous string
 }
 
-func (l *propertiesLines) next() (line string) {
-	l.number++
-	line, l.rest, _ = strings.Cut(l.rest, "\n")
-	return line
+func (l *propertiesLines) next() string {
+	l.number, l.previous = l.number+1, l.last
+	l.last, l.rest, _ = strings.Cut(l.rest, "\n")
+	return l.last
+}
+
+// besideComment reports whether the line before or after the last one is a comment that starts with mark.
+func (l *propertiesLines) besideComment(mark byte) bool {
+	isComment := func(line string) bool {
+		return strings.HasPrefix(strings.TrimLeft(line, propertiesSpace), string(mark)) && !isSeparator(line)
+	}
+	following, _, _ := strings.Cut(l.rest, "\n")
+	return isComment(l.previous) || isComment(following)
 }
 
 // continued appends the next line as long as the line ends with an odd number of backslashes.
@@ -63,6 +81,7 @@ func (l *propertiesLines) continued(line string) string {
 	for (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 {
 		b.WriteString(line[:len(line)-1])
 		line = strings.TrimLeft(l.next(), propertiesSpace)
+		l.last = ""
 	}
 	return b.String() + line
 }
@@ -85,9 +104,6 @@ func splitProperty(line string) (name, value string) {
 }
 
 func (c *collector) addProperty(line string, number int) error {
-	if line == "" { // it had only a backslash
-		return nil
-	}
 	name, value := splitProperty(line)
 	if i := strings.IndexFunc(name, invisible); i >= 0 {
 		r, _ := utf8.DecodeRuneInString(name[i:])

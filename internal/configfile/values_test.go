@@ -37,6 +37,8 @@ func TestValuesInAllPositions(t *testing.T) {
 			{"0644", "0644", ""}, {".inf", ".inf", ""}, {"!!str 1", "1", ""}, {"1\u00a0# comment", fails, ""},
 			{"18446744073709551616", "18446744073709551616", "18446744073709551616"},
 			{"! 12", "12", ""}, {"! null", "null", ""}, {"&x ! true", "true", ""}, {"! &x ~", "~", ""}, {"&x 12", "12", "12"},
+			{"&x?y z", "z", ""}, {"&x:y", fails, ""}, {"!!str &x:y z", fails, ""}, {"&x :y", ":y", ""}, {"?x", "?x", ""}, {"'a? \\?'", `a? \?`, ""},
+			{"1e999", "1e999", "1e999"}, {"! 1e999", "1e999", ""}, {"!<!> 1", "1", ""}, {"\u2066x", fails, ""}, {"\"a\ufeffb\"", "a\ufeffb", ""},
 		},
 		JSON: {
 			{`"\ud83d\ude00"`, "😀", ""}, {`"\\ud800"`, `\ud800`, ""}, {`"\\ufffd\ud800"`, fails, ""}, {`"\ude00\ud83d"`, fails, ""},
@@ -50,6 +52,7 @@ func TestValuesInAllPositions(t *testing.T) {
 		},
 		Env: {
 			{"#1e90ff", "#1e90ff", ""}, {"#", "#", ""}, {"# text", fails, ""}, {"x\u00a0", fails, ""}, {"1\rb=2", fails, ""},
+			{"\rb=2", fails, ""}, {"1 # c\rb=2", fails, ""}, {"'1' # c\rb=2", fails, ""}, {"1\n# c\rb=2", fails, ""},
 			{"\"\\`a\\\nb\"", "`ab", ""}, {`"\n"`, "\n", ""},
 		},
 	}
@@ -115,6 +118,44 @@ func TestYAMLSyntax(t *testing.T) {
 	}
 }
 
+// TestYAMLVersions has the syntax that YAML 1.2 and the library, or common programs, read differently.
+func TestYAMLVersions(t *testing.T) {
+	const maps = "a: &a {x: 1}\nb: &b {x: 2}\nc:\n  <<: *a\n"
+	for _, c := range [][2]string{
+		{"a: [?x, /p?q=1, why?, ? y]\n", `a=["?x","/p?q=1","why?",{"y":null}]`},
+		{"a: {?x: 1, ? y : 2}\n? b\n: 3\n", "a/?x=1;a/y=2;b=3"},
+		{"a: &x?y 1\nb: *x?y\n", "a=1;b=1"},
+		{"a: *x?y\n", "line 1: unknown anchor 'x?y'"},
+		{"a: 1\nb: [C:, D]\n", `line 2: "C:" can be a text or a name`},
+		{"a: [&x :b]\n", "line 1: the name is empty"},
+		{"a: {b:}\n", `line 1: "b:" can be a text or a name`},
+		{"a: {b: , c:: 1, 'd:': 2}\n", "a/b=;a/c:=1;a/d:=2"},
+		{"a: [::1]\n", "line 1: did not find expected node content; write a text that starts with a colon"},
+		{"a: 1\n\ufeff# c\nb: 2\n", "line 2: the line contains the invisible character U+FEFF"},
+		{"\ufeff\ufeffa: [! 1]\n", `a=["1"]`},
+		{maps + "  <<: *b\n", `line 5: the << in line 4 also sets "x"`},
+		{maps + "  <<: *b\n  x: 3\n", "a/x=1;b/x=2;c/x=3"},
+		{maps + "  <<: {x: 1, y: 4}\n", "a/x=1;b/x=2;c/x=1;c/y=4"},
+		{"a:\n  <<: [{x: 1}, {x: 2}]\n", "a/x=1"},
+	} {
+		got, err := Parse(YAML, []byte(c[0]))
+		if err == nil && text(got.Entries) != c[1] || err != nil && !strings.HasPrefix(err.Error(), c[1]) {
+			t.Errorf("%q: got %q, %v; want %q", c[0], text(got.Entries), err, c[1])
+		}
+	}
+}
+
+// The result must not depend on the position of U+FEFF in the buffer of the library, which reads 512 bytes at a time.
+func TestYAMLByteOrderMarkInValue(t *testing.T) {
+	for size := 490; size < 520; size++ {
+		value := strings.Repeat("x", size) + "\ufeff"
+		got, err := Parse(YAML, []byte("a: '"+value+"'\nport: 1\n"))
+		if want := "a=" + value + ";port=1"; err != nil || text(got.Entries) != want {
+			t.Errorf("%d bytes: got %q, %v", size, strings.TrimLeft(text(got.Entries), "a=x"), err)
+		}
+	}
+}
+
 func TestWarnings(t *testing.T) {
 	const empty, comment = `line 2: the map "a/b" is empty`, `line 2: the text that starts with # is not stored in "b"`
 	for _, c := range []struct {
@@ -127,6 +168,11 @@ func TestWarnings(t *testing.T) {
 		{Properties, "a=1\na=2\n", `line 2: this value of "a" replaces the value in line 1`}, {Properties, "a=1\na=1\nb=\\:\n", ""},
 		{Properties, "a=1\nb=C:\\dir\\sub\n", "line 2: the backslash before d is not stored"},
 		{YAML, "a: 1\nb: &secret\n", `line 2: the text that starts with & is not stored in "b"`},
+		{YAML, "b:\n- #1e90ff\n- x\n", comment}, {YAML, "b:\n- c: #1e90ff\n", comment}, {YAML, "b:\n- #\n- # none\n- #map\n  c: 1\n", ""},
+		{YAML, "b: >5\n", "line 1: the text that starts with > is not stored"}, {YAML, "b:\n- |\n", "line 2: the text that starts with |"},
+		{YAML, "b: {port:80}\n", `line 1: a name with a colon has no value in "b/port:80"`}, {YAML, "b:80:\nc: ''\n", ""},
+		{Properties, "a=1\n# title\n#---\nb=2\n", "line 3: #--- is next to a comment"},
+		{Properties, "a=1\n!---\n! title\nb=2\n", "line 2: !--- is next to a comment"},
 		{YAML, "a: [{}]\nb: # none\nc: 1 #one\nd: #map\n  e: []\n", ""}, {Env, "a= # none\nb=1 #one\n", ""}, {JSON, "{}", ""},
 	} {
 		got, err := Parse(c.format, []byte(c.input))

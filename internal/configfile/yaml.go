@@ -78,6 +78,9 @@ func (t *yamlTree) value(n *yaml.Node) (*node, error) {
 }
 
 func (t *yamlTree) convert(n *yaml.Node) (*node, error) {
+	if err := checkFlowColons(n); err != nil {
+		return nil, err
+	}
 	switch n.Kind {
 	case yaml.ScalarNode:
 		return yamlScalar(n)
@@ -90,36 +93,86 @@ func (t *yamlTree) convert(n *yaml.Node) (*node, error) {
 		if err != nil {
 			return nil, err
 		}
+		child.swallowed = swallowed(item, "")
 		out.children = append(out.children, child)
 	}
 	return out, checkTag(n, "!!seq")
 }
+
+// checkFlowColons rejects texts such as a: in [a:, b] and {a:}. YAML 1.2 reads a name without a value, and the library
+// reads a text with a colon. For :b in [&a :b], it is the reverse.
+func checkFlowColons(n *yaml.Node) error {
+	if n.Style&yaml.FlowStyle == 0 {
+		return nil
+	}
+	for i, child := range n.Content {
+		isName := n.Kind == yaml.MappingNode && i%2 == 0
+		if isName && isPlain(child) && child.Value == "" {
+			return fmt.Errorf("line %d: the name is empty; write a text that starts with a colon in quotes", child.Line)
+		}
+		hasValue := isName && !isOmitted(n.Content[i+1])
+		if isPlain(child) && strings.HasSuffix(child.Value, ":") && !hasValue {
+			return fmt.Errorf("line %d: %q can be a text or a name without a value; write it in quotes, or a space after the colon",
+				child.Line, shorten(child.Value))
+		}
+	}
+	return nil
+}
+
+// isPlain reports whether n is a scalar without quotes, and not a block that starts with | or >.
+func isPlain(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Style&^yaml.TaggedStyle == 0 }
 
 func (t *yamlTree) mapping(n *yaml.Node) (*node, error) {
 	if err := checkTag(n, "!!map"); err != nil {
 		return nil, err
 	}
 	out := &node{kind: mapNode, line: n.Line}
-	var merged []*node
+	var merged []mergedMap
 	for pair := range slices.Chunk(n.Content, 2) {
 		name, child, err := t.pair(pair[0], pair[1])
-		if err == nil && pair[0].ShortTag() == "!!merge" {
-			merged, err = t.appendMerged(merged, child)
-		} else if err == nil {
+		if err != nil {
+			return nil, err
+		}
+		if n.Style&yaml.FlowStyle != 0 && isPlain(pair[0]) && strings.Contains(name, ":") && isOmitted(pair[1]) {
+			child.swallowed = ':'
+		}
+		if pair[0].ShortTag() == "!!merge" {
+			merged, err = t.appendMerged(merged, pair[0], child)
+		} else {
 			err = out.set(name, child)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	for _, m := range merged { // earlier values have priority (yaml.org/type/merge.html)
+	return out, addMerged(out, merged)
+}
+
+// mergedMap is a map in the value of a merge key (<<).
+type mergedMap struct {
+	*node
+	key *yaml.Node
+}
+
+// addMerged adds the names that out lacks. In the list of one merge key, earlier maps have priority
+// (yaml.org/type/merge.html). Programs disagree about the priority of several merge keys.
+func addMerged(out *node, merged []mergedMap) error {
+	origins := map[string]*yaml.Node{}
+	for _, m := range merged {
 		for i, name := range m.names {
-			if out.child(name) == nil {
-				_ = out.set(name, m.children[i]) // the name does not exist yet
+			first, value, origin := out.child(name), m.children[i], origins[name]
+			switch {
+			case first == nil:
+				origins[name] = m.key
+				_ = out.set(name, value) // the name does not exist yet
+			case origin == nil || origin == m.key || first == value:
+			case first.kind != scalarNode || value.kind != scalarNode || first.text != value.text:
+				return fmt.Errorf("line %d: the << in line %d also sets %q; write <<: [*a, *b], in which the first map wins",
+					m.key.Line, origin.Line, shorten(name))
 			}
 		}
 	}
-	return out, nil
+	return nil
 }
 
 // pair converts a name in a map and its value.
@@ -143,26 +196,32 @@ func (t *yamlTree) pair(key, value *yaml.Node) (string, *node, error) {
 	if err != nil {
 		return "", nil, err
 	}
-	child.swallowed = swallowed(key, value)
+	child.swallowed = swallowed(value, key.LineComment)
 	return name.text, child, t.budget.spend(name.line, len(name.text))
 }
 
-// swallowed returns the first character of a text such as #1e90ff or &secret that is in the place of a
-// value, but is a comment or an anchor. Otherwise it returns 0.
-func swallowed(key, value *yaml.Node) byte {
+// swallowed returns the first character of a text such as #1e90ff, &secret or >5 that is in the place of a value, but
+// is syntax. Otherwise it returns 0. keyComment is the comment after the name of the value.
+func swallowed(value *yaml.Node, keyComment string) byte {
 	switch {
+	case value.Kind != yaml.ScalarNode || value.Value != "":
+		return 0
+	case value.Style&yaml.FoldedStyle != 0:
+		return '>'
+	case value.Style&yaml.LiteralStyle != 0:
+		return '|'
 	case !isOmitted(value):
 		return 0
 	case value.Anchor != "":
 		return '&'
-	case looksLikeValue(key.LineComment + value.LineComment):
+	case looksLikeValue(keyComment), looksLikeValue(value.LineComment):
 		return '#'
 	}
 	return 0
 }
 
 // appendMerged appends the maps of a merge key (<<), whose value is a map or a list of maps.
-func (t *yamlTree) appendMerged(merged []*node, value *node) ([]*node, error) {
+func (t *yamlTree) appendMerged(merged []mergedMap, key *yaml.Node, value *node) ([]mergedMap, error) {
 	maps := []*node{value}
 	if value.kind == listNode {
 		maps = value.children
@@ -176,15 +235,16 @@ func (t *yamlTree) appendMerged(merged []*node, value *node) ([]*node, error) {
 				return nil, err
 			}
 		}
+		merged = append(merged, mergedMap{m, key})
 	}
-	return append(merged, maps...), nil
+	return merged, nil
 }
 
 // yamlScalar returns the text as written, for example "no", "0x10" or "1e3". Other YAML libraries
 // could convert these values.
 func yamlScalar(n *yaml.Node) (*node, error) {
 	out := &node{line: n.Line, text: n.Value}
-	if n.Style&(yaml.SingleQuotedStyle|yaml.DoubleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) == 0 {
+	if isPlain(n) {
 		if err := checkUnquoted(n.Value, n.Line); err != nil {
 			return nil, err
 		}
@@ -206,6 +266,7 @@ func yamlScalar(n *yaml.Node) (*node, error) {
 	case "!!bool":
 		out.text, out.literal = n.Value, n.Value == "true" || n.Value == "false"
 	default:
+		out.literal = n.Style == 0 && isNumber(n.Value) // for the library, a number such as 1e999 is a text
 		return out, checkTag(n, "!!str", "!!timestamp", "!!merge")
 	}
 	return out, nil

@@ -2,7 +2,6 @@ package configfile
 
 import (
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -22,11 +21,23 @@ func yamlDocuments(text string) ([]*yaml.Node, error) {
 	masked := mask.hide(text)
 	documents, err := decodeYAML(masked)
 	if err != nil {
-		return nil, errors.New(strings.ReplaceAll(yamlError(masked, err).Error(), string(mask), `\`))
+		return nil, errors.New(mask.reveal(yamlError(text, masked, err).Error(), false))
 	}
-	MarkYAMLTexts(masked, documents...)
+	source := newYAMLSource(masked)
+	complete := func(n *yaml.Node) error {
+		source.markText(n)
+		if isOmitted(n) { // the library attaches this comment to one of several nodes
+			n.LineComment = commentStart(source.at(n))
+		}
+		if n.Anchor != "" && anchorWithColon.MatchString(source.at(n)) { // the library ends the name at the colon
+			return fmt.Errorf("line %d: the name of an anchor cannot contain a colon; write a text that starts with & in quotes", n.Line)
+		}
+		n.Value = mask.reveal(n.Value, n.Style&yaml.DoubleQuotedStyle != 0)
+		n.Tag, n.Anchor = mask.reveal(n.Tag, false), mask.reveal(n.Anchor, false) // for error messages
+		return nil
+	}
 	for _, d := range documents {
-		if err := walkYAML(d, mask.restore); err != nil {
+		if err := walkYAML(d, complete); err != nil {
 			return nil, err
 		}
 	}
@@ -47,34 +58,55 @@ func decodeYAML(text string) (documents []*yaml.Node, err error) {
 	}
 }
 
-var nonSpecificTag = regexp.MustCompile(`\A(?:&[\w-]+\s+(?:#.*\s+)*)?!(?:\s|\z)`)
+var (
+	nonSpecificTag  = regexp.MustCompile(`\A(?:&[\w-]+\s+(?:#.*\s+)*)?!(?:<!>)?(?:\s|\z)`)
+	anchorWithColon = regexp.MustCompile(`\A(?:!\S*\s+(?:#.*\s+)*)?&[\w-]+:`)
+)
 
-// MarkYAMLTexts gives the type !!str to the values with the tag "!", as in "! 12" (YAML 1.2, 6.9.1). The library
-// drops this tag, so the function reads it from source, the text from which the documents were decoded.
-func MarkYAMLTexts(source string, documents ...*yaml.Node) {
-	if !strings.Contains(source, "!") {
+// yamlSource finds the text of nodes, for the syntax that the library drops. It only moves forward.
+type yamlSource struct {
+	rest         string
+	line, column int // of the start of rest
+}
+
+func newYAMLSource(text string) *yamlSource { return &yamlSource{rest: text, line: 1, column: 1} }
+
+// at returns the rest of the file from the start of n, which includes its anchor and tag.
+func (s *yamlSource) at(n *yaml.Node) string {
+	for s.rest != "" && (s.line < n.Line || s.line == n.Line && s.column < n.Column) {
+		r, size := utf8.DecodeRuneInString(s.rest)
+		s.rest, s.column = s.rest[size:], s.column+1
+		if r == '\n' || r == 0x85 || r == 0x2028 || r == 0x2029 || r == '\r' && !strings.HasPrefix(s.rest, "\n") {
+			s.line, s.column = s.line+1, 1
+		}
+	}
+	return s.rest
+}
+
+func (s *yamlSource) markText(n *yaml.Node) {
+	if n.Kind != yaml.ScalarNode || n.Style != 0 {
 		return
 	}
-	line, column := 1, 1 // the position of source, which advances with the nodes
-	mark := func(n *yaml.Node) error {
-		if n.Kind != yaml.ScalarNode || n.Style != 0 {
-			return nil
-		}
-		for source != "" && (line < n.Line || line == n.Line && column < n.Column) {
-			r, size := utf8.DecodeRuneInString(source)
-			source, column = source[size:], column+1
-			if strings.ContainsRune("\n\u0085\u2028\u2029", r) || r == '\r' && !strings.HasPrefix(source, "\n") {
-				line, column = line+1, 1
-			}
-		}
-		if source != "" && (source[0] == '!' || source[0] == '&') && nonSpecificTag.MatchString(source) {
-			n.Tag, n.Style = "!!str", yaml.TaggedStyle
-		}
-		return nil
+	if text := s.at(n); text != "" && (text[0] == '!' || text[0] == '&') && nonSpecificTag.MatchString(text) {
+		n.Tag, n.Style = "!!str", yaml.TaggedStyle
 	}
+}
+
+// MarkYAMLTexts gives the type !!str to the values with the tag "!", as in "! 12" (YAML 1.2, 6.9.1). The library
+// drops this tag, so the function reads it from text, from which the documents were decoded.
+func MarkYAMLTexts(text string, documents ...*yaml.Node) {
+	source := newYAMLSource(text)
 	for _, d := range documents {
-		_ = walkYAML(d, mark) // mark returns no error
+		_ = walkYAML(d, func(n *yaml.Node) error { source.markText(n); return nil })
 	}
+}
+
+// commentStart returns the first two bytes of a comment that follows the spaces at the start of text, or "".
+func commentStart(text string) string {
+	if text = strings.TrimLeft(text, " \t"); strings.HasPrefix(text, "#") {
+		return strings.TrimRight(text[:min(2, len(text))], "\r\n")
+	}
+	return ""
 }
 
 // isOmitted reports whether the file contains no text for the value n.
@@ -93,8 +125,11 @@ func walkYAML(n *yaml.Node, visit func(*yaml.Node) error) error {
 	return nil
 }
 
-// yamlMask is a random word that hides syntax of YAML 1.2 from the library, which reads YAML 1.1. The
-// library rejects JSON's escapes \/ and \ud83d\ude00, and replaces the character U+0085 by a space.
+// yamlMask is a random word that hides text from the library, which reads YAML 1.1. The library
+//   - rejects JSON's escapes \/ and \ud83d\ude00,
+//   - replaces the character U+0085 by a space,
+//   - treats each ? in brackets or after an anchor as syntax, and
+//   - drops the first character of the following lines if U+FEFF is at the start of its buffer.
 type yamlMask string
 
 var (
@@ -103,40 +138,62 @@ var (
 )
 
 func (m yamlMask) hide(text string) string {
-	text = yamlVersion.ReplaceAllString(text, "${1}1")
+	text = yamlVersion.ReplaceAllString(strings.TrimLeft(text, "\uFEFF"), "${1}1")
 	text = jsonEscape.ReplaceAllStringFunc(text, func(escape string) string {
 		if escape == `\\` {
 			return escape
 		}
 		return string(m) + strings.ReplaceAll(escape[1:], `\`, "_")
 	})
-	return strings.ReplaceAll(text, "\u0085", string(m)+"N")
+	return strings.NewReplacer("\u0085", string(m)+"N", "\uFEFF", string(m)+"B").Replace(m.hideQuestionMarks(text))
 }
 
-// restore reverses hide for the value of n. Escapes have a meaning only in double quotes.
-func (m yamlMask) restore(n *yaml.Node) error {
-	n.Tag = strings.ReplaceAll(n.Tag, string(m), `\`) // for error messages
-	if !strings.Contains(n.Value, string(m)) {
-		return nil
+// hideQuestionMarks hides each ? that cannot start an explicit name, as in "? name".
+func (m yamlMask) hideQuestionMarks(text string) string {
+	const space = " \t\r\n"
+	var b strings.Builder
+	b.Grow(len(text))
+	for i := range len(text) {
+		if text[i] == '?' && (i > 0 && strings.IndexByte(space+"[{,", text[i-1]) < 0 ||
+			i+1 < len(text) && strings.IndexByte(space+",]}", text[i+1]) < 0) {
+			b.WriteString(string(m) + "Q")
+		} else {
+			b.WriteByte(text[i])
+		}
 	}
-	parts := strings.Split(n.Value, string(m))
+	return b.String()
+}
+
+// reveal reverses hide for a part of the file. Escapes have a meaning only in double quotes.
+func (m yamlMask) reveal(text string, doubleQuoted bool) string {
+	if !strings.Contains(text, string(m)) {
+		return text
+	}
+	parts := strings.Split(text, string(m))
 	for i := 1; i < len(parts); i++ {
 		size := 1
 		if parts[i][0] == 'u' {
 			size = len("ud83d_ude00")
 		}
-		text := `\` + strings.ReplaceAll(parts[i][:size], "_", `\`)
-		if text == `\N` {
-			text = "\u0085"
-		} else if n.Style&yaml.DoubleQuotedStyle != 0 {
-			if err := json.Unmarshal([]byte(`"`+text+`"`), &text); err != nil {
-				return fmt.Errorf("line %d: %w", n.Line, err)
-			}
+		var hidden string
+		switch code := strings.ReplaceAll(parts[i][:size], "_", `\`); {
+		case code == "N":
+			hidden = "\u0085"
+		case code == "B":
+			hidden = "\uFEFF"
+		case code == "Q":
+			hidden = "?"
+		case !doubleQuoted:
+			hidden = `\` + code
+		case code == "/":
+			hidden = code
+		default:
+			r, _ := unicodeEscape(code)
+			hidden = string(r)
 		}
-		parts[i] = text + parts[i][size:]
+		parts[i] = hidden + parts[i][size:]
 	}
-	n.Value = strings.Join(parts, "")
-	return nil
+	return strings.Join(parts, "")
 }
 
 // checkSeparators returns an error if the documents depend on whether U+2028 and U+2029 end a line, as in YAML 1.1,
@@ -165,8 +222,8 @@ var yamlLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 // maxSearchBytes is the size of the largest file in which [failingLine] searches.
 const maxSearchBytes = 1 << 20
 
-// yamlError rewrites an error of the YAML library, so that it contains the line and the probable cause.
-func yamlError(text string, err error) error {
+// yamlError rewrites the library's error for the masked text, so that it contains the line and the probable cause.
+func yamlError(text, masked string, err error) error {
 	message := err.Error()
 	prefix := yamlLine.FindStringSubmatch(message)
 	if prefix == nil {
@@ -175,7 +232,7 @@ func yamlError(text string, err error) error {
 	message = message[len(prefix[0]):]
 	number, _ := strconv.Atoi(prefix[1]) // 0 without a line
 	if len(text) <= maxSearchBytes {
-		number = failingLine(text)
+		number = failingLine(masked)
 	}
 	if number == 0 {
 		return errors.New(message)
@@ -200,6 +257,9 @@ func yamlError(text string, err error) error {
 	}
 	if strings.HasSuffix(message, "cannot start any token") {
 		message += "; write a text that starts with @, % or ` in quotes"
+	}
+	if strings.HasSuffix(message, "expected node content") {
+		message += "; write a text that starts with a colon, a comma or a bracket in quotes"
 	}
 	return fmt.Errorf("line %d: %s", number, message)
 }

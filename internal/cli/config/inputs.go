@@ -80,7 +80,7 @@ func (in *inputs) read(std cmdutil.Streams) ([]configfile.Entry, error) {
 	}
 	merged, notes, err := configfile.Merge(all...)
 	if err != nil {
-		return nil, cmdutil.Usage(err, "Write the name in the same form in all inputs. Nothing was written.")
+		return nil, cmdutil.Usage(err, "Nothing was written.")
 	}
 	for _, note := range notes {
 		fmt.Fprintf(std.Err, "note: %s\n", note)
