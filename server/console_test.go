@@ -176,6 +176,22 @@ func TestLoginCookie(t *testing.T) {
 	}
 }
 
+func TestDeleteOnlyListedKeysOfOneCluster(t *testing.T) {
+	node, b, token := startWithUsers(t)
+	b.expect("GET /v1/keys/app/a", "Concord-Cluster: 1\nAuthorization: "+token, "", 409, "another cluster")
+	b.expect("POST /v1/login", withCookie, `{"user":"alice","password":"pw-alice"}`, 200, "")
+	here := withCookie + "\nConcord-Cluster: " + node.Status().Cluster.String()
+	revision := func(r *http.Response) string { return strings.Trim(r.Header.Get("ETag"), `"`) }
+	first := revision(b.expect("PUT /v1/keys/app/a", here, "1", 201, ""))
+	second := revision(b.expect("PUT /v1/keys/app/b", here, "1", 201, ""))
+	b.expect("PUT /v1/keys/app/a", here, "2", 200, "")
+	b.expect("DELETE /v1/keys?prefix=app/", withCookie+"\nConcord-Cluster: 1", "", 409, "another cluster")
+	b.expect("DELETE /v1/keys?key=app/a&listed-at="+first, here, "", 400, "needs")
+	b.expect("DELETE /v1/keys?prefix=app/&listed-at="+first, here, "", 412, "created after revision "+first)
+	b.expect("DELETE /v1/keys?prefix=app/&listed-at="+second, here, "", 200, `"deleted":2`)
+	b.expect("DELETE /v1/keys?prefix=app/&listed-at=9223372036854775807", here, "", 200, `"deleted":0`)
+}
+
 func TestUsersLeasesAndAlarms(t *testing.T) {
 	node, b, _ := startWithUsers(t)
 	b.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")

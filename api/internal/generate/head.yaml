@@ -16,6 +16,10 @@ info:
     /v1/keys. Other requests with these headers receive the status 400, except reads with
     ETags in If-None-Match.
 
+    A cluster that is created again repeats revisions. To exclude this, send the cluster_id
+    of GET /v1/cluster/status in the header Concord-Cluster. A member of another cluster
+    then responds with the status 409, and does nothing.
+
     If authentication is enabled, every request needs the header Authorization with
     "Bearer " and a token: an access token, or a login token of etcd's method
     Authenticate (POST /v3/auth/authenticate). Browsers can use the cookie of POST /v1/login

@@ -128,6 +128,7 @@ paths:
       parameters:
         - {$ref: "#/components/parameters/key"}
         - {name: prefix, in: query, schema: {type: string}, description: Delete the keys that start with this text.}
+        - {name: listed-at, in: query, schema: {type: integer, minimum: 0}, description: "With prefix: the revision of a list. If one of the keys was created after it, nothing is deleted, and the status is 412. This needs the permission to read."}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
       responses:

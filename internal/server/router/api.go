@@ -134,6 +134,9 @@ func (p *Router) countREST(route *httpapi.Route, pattern string) func(w http.Res
 
 func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.Request, name string) (status int) {
 	ctx, err := p.authorizeREST(route, r)
+	if err == nil {
+		err = p.checkCluster(r)
+	}
 	if err != nil {
 		return route.WriteError(w, r, err)
 	}
@@ -145,6 +148,21 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	request := httpapi.NewRequest(ctx, r, store, p.streams)
 	request.Name = name
 	return route.Handle(w, request)
+}
+
+// checkCluster rejects a request that names another cluster. A cluster that is created again repeats
+// revisions, so the conditions of such a request could be true by chance.
+func (p *Router) checkCluster(r *http.Request) error {
+	named := r.Header["Concord-Cluster"]
+	if len(named) == 0 {
+		return nil
+	}
+	if own := p.gate.Config().Cluster.Status().Cluster.String(); named[0] != own {
+		return kv.WithNextStep(
+			kv.Errorf(kv.FailedPrecondition, "the request is for another cluster: this member belongs to cluster %s; nothing was done", own),
+			"check the address; if the cluster was restored or created again, read its data again")
+	}
+	return nil
 }
 
 // authorizeREST returns a context with the caller, or an error if the caller lacks the right that the

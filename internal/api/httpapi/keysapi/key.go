@@ -4,11 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"strconv"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -185,9 +187,13 @@ func (a *api) delete(w http.ResponseWriter, r *httpapi.Request) error {
 
 func (a *api) deleteOrClear(w http.ResponseWriter, r *httpapi.Request) error {
 	if !r.Params.Has("prefix") {
+		if r.Params.Has("listed-at") {
+			return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the parameter \"listed-at\" needs \"prefix\"; nothing was done"),
+				"for one key, use the header If-Match")
+		}
 		return a.delete(w, r)
 	}
-	prefix := []byte(r.Params.Text("prefix"))
+	prefix, listedAt := []byte(r.Params.Text("prefix")), r.Params.Number("listed-at")
 	switch err := r.Params.Err(); {
 	case err != nil:
 		return err
@@ -199,9 +205,19 @@ func (a *api) deleteOrClear(w http.ResponseWriter, r *httpapi.Request) error {
 	if err := r.RejectConditions(); err != nil {
 		return err
 	}
-	res, err := r.Store.Txn(r.Context(), kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: prefix, End: kv.Prefix(prefix)}}})
+	end := kv.Prefix(prefix)
+	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: prefix, End: end}}}
+	if r.Params.Has("listed-at") {
+		next := min(listedAt, math.MaxInt64-1) + 1
+		t.Compare = []kv.Compare{{Key: prefix, End: end, Target: kv.CompareCreate, Relation: kv.Less, Number: next}}
+	}
+	res, err := r.Store.Txn(r.Context(), t)
 	if err != nil {
 		return err
+	}
+	if !res.Succeeded {
+		err := fmt.Errorf("%w, because a key was created after revision %d; nothing was deleted", wire.ErrConditionFailed, listedAt)
+		return kv.WithNextStep(err, "list the keys again, and send the revision of that list")
 	}
 	writeDeleted(w, &res)
 	return nil

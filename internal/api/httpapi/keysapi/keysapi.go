@@ -65,7 +65,7 @@ func Routes(cfg Config) []httpapi.Route {
 			r.Serve = a.withHistory(a.getOrList)
 			r.Params = append(r.Params, "prefix", "limit", "delimiter", "keys-only", "sizes", "where", "start-after")
 		case http.MethodDelete:
-			r.Serve, r.Params = a.deleteOrClear, append(r.Params, "prefix")
+			r.Serve, r.Params = a.deleteOrClear, append(r.Params, "prefix", "listed-at")
 		}
 		all = append(all, r)
 	}
