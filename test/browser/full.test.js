@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { click, confirm, dialog, logInWithToken, openPage, row, see, startCluster, typeInLine, visit } from './browser.js';
@@ -54,23 +54,6 @@ test('the console follows the loss of the leader and of the quorum', async (t) =
     await page.getByRole('dialog').waitFor({ state: 'detached', timeout: 3000 });
   });
   await see(page, '2 of 2 voters');
-});
-
-test('the editor does not overwrite a key that has the same revision in a new cluster', async (t) => {
-  const cluster = await startCluster(t);
-  const { revision } = await cluster.put('a', '1\n2\n3');
-  const page = await openPage(t, `${cluster.url}/ui/#/keys?key=a&edit`);
-  await typeInLine(page, 0, ' mine');
-  await cluster.members[0].kill();
-  rmSync(join(cluster.directory, 'n1'), { recursive: true });
-  cluster.members[0].start();
-  await eventually(() => cluster.api('GET', 'keys?limit=1'));
-  assert.equal((await cluster.put('a', '1\n2\n3 theirs')).revision, revision);
-  for (const want of ['1\n2\n3 theirs', '1 mine\n2\n3 theirs']) {
-    await click(page, 'Review and save');
-    await confirm(page, 'Save');
-    assert.equal((await cluster.get('a')).value, want);
-  }
 });
 
 test('the console works behind nginx with a path', async (t) => {

@@ -76,3 +76,21 @@ test('a lock shows its program, and a revocation the current keys of the lease',
   await cluster.run(['put', 'late', 'v', '--lease', lease]);
   await eventually(async () => assert.match(await dialog(page).innerText(), /This deletes 2 keys[^]*late/));
 });
+
+test('a permission for a range is named, and its keys are found and followed', async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.put('b/x', 'first');
+  await cluster.enableAuth();
+  const page = await openWith(t, cluster, 'range', [{ access: 'read', key: 'a', end: 'c' }]);
+  await click(page, 'Keys', 'link');
+  await see(page, 'a range of keys');
+  await page.getByLabel('Kind of search').selectOption('jump');
+  for (const [name, before, after] of [['b/', 'first', 'second'], ['b/x', 'second', 'third']]) {
+    await page.getByLabel('Search keys').fill(name);
+    await page.keyboard.press('Enter');
+    const pane = name === 'b/' ? page.getByRole('table') : page.getByLabel('Value', { exact: true });
+    await see(pane, before);
+    await cluster.put('b/x', after);
+    await see(pane, after);
+  }
+});

@@ -131,5 +131,6 @@ test('the console names missing permissions, outer spaces, single keys and the h
     await visit(restricted, `#/${view}`);
     await restricted.getByRole('heading', { level: 1, name: view }).waitFor();
     await see(restricted, 'Your permissions hide');
+    assert.equal(await restricted.getByText(/^No (services|client|recorded)/).count(), 0);
   }
 });

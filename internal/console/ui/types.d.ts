@@ -65,7 +65,7 @@ interface LockClient {
 interface Lease { id: string; ttl_ms: number; left_ms: number; key_count: number; keys: Item[] }
 
 /** A key as the console has read it. The value is missing if it is too large to show. */
-interface Entry { item: Item; value?: Bytes; size: number; readAt: number }
+interface Entry { item: Item; value?: Bytes; size: number; readAt: number; cluster: string }
 /** Unsaved text. base is the entry that the user has started from, or null for a new key. */
 interface Draft { base: Entry | null; text: string; name?: string; ttl?: string; message?: string; conflicts?: number }
 

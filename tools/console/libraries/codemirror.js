@@ -2,9 +2,8 @@ export { defaultKeymap, history, historyKeymap, invertedEffects } from '@codemir
 export { json } from '@codemirror/lang-json';
 export { yaml } from '@codemirror/lang-yaml';
 export { bracketMatching, HighlightStyle, syntaxHighlighting } from '@codemirror/language';
-export { setDiagnostics } from '@codemirror/lint';
 export { Chunk, diff, MergeView, unifiedMergeView } from '@codemirror/merge';
 export { search, searchKeymap } from '@codemirror/search';
 export { Compartment, EditorState, StateEffect, StateField, Text } from '@codemirror/state';
-export { EditorView, highlightSpecialChars, keymap, lineNumbers } from '@codemirror/view';
+export { Decoration, EditorView, highlightSpecialChars, keymap, lineNumbers } from '@codemirror/view';
 export { tags } from '@lezer/highlight';

@@ -6,6 +6,11 @@ import { Store } from './store.js';
 /** Is true after a response with the status 401, until the next login. */
 export const loginNeeded = new Store(false);
 
+/** The cluster whose data the page shows. Members of another cluster reject the requests of the page. */
+export const clusterID = new Store('');
+/** The routes that find out which cluster responds. */
+const anyCluster = ['login', 'auth/self', 'cluster/status', 'cluster/identity'];
+
 /** The milliseconds by which the clock of the member is ahead of the clock of the browser. */
 let clockOffset = 0;
 
@@ -57,6 +62,7 @@ export const urlOf = (/** @type {string} */ path, /** @type {Params} */ params =
 export async function send(method, path, { params, json, body, headers, signal } = {}) {
   // Some routes accept a client certificate only with this content type.
   const always = { 'Concord-Cookie': 'true', 'Content-Type': 'application/json', Accept: 'application/json' };
+  if (clusterID.value && !anyCluster.includes(path)) headers = { 'Concord-Cluster': clusterID.value, ...headers };
   let response;
   try {
     response = await fetch(urlOf(path, params), {
@@ -91,9 +97,11 @@ async function errorOf(response) {
  * @param {string} method @param {string} path @param {Options} [options] @returns {Promise<any>}
  */
 export async function call(method, path, options) {
-  const response = await send(method, path, options);
-  return response.json().catch(() => Promise.reject(noResponse(method)));
+  return jsonOf(await send(method, path, options), method);
 }
+
+/** A response that ends early counts as lost. @param {Response} response @returns {Promise<any>} */
+export const jsonOf = (response, method = 'GET') => response.json().catch(() => Promise.reject(noResponse(method)));
 
 /** @param {string} path @param {Params} [params] @param {AbortSignal} [signal] */
 export const get = (path, params, signal) => call('GET', path, { params, signal });

@@ -21,7 +21,10 @@ export function quote(bytes) {
   return `$'${bytes.replace(/[^ -~]|['\\!]/g, (c) => `\\x${hex(c)}`)}'`;
 }
 
-/** Returns the address for the command concord, which cannot use a proxy with a path. */
+/**
+ * Returns the address for the command concord, which cannot use a proxy with a path. Commands name even the default
+ * address, because they would otherwise reach the cluster of a profile.
+ */
 function endpoint() {
   if (location.pathname !== '/ui/') return toBytes(ownMember()?.client_addrs[0] ?? '');
   const secure = location.protocol === 'https:';
@@ -35,7 +38,7 @@ function endpoint() {
 export function concord(command, args = [], flags = {}) {
   const [profile, address] = [profileName(), endpoint()];
   /** @type {Params} */
-  const all = { ...flags, profile, endpoints: !profile && !['', '127.0.0.1:2379', 'localhost:2379'].includes(address) && address };
+  const all = { ...flags, profile, endpoints: (!profile && address) || undefined };
   const options = Object.entries(all).flatMap(([name, value]) => {
     if (value === undefined || value === false) return [];
     return value === true ? [`--${name}`] : [value].flat().flatMap((one) => [`--${name}`, String(one)]);

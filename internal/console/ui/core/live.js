@@ -96,7 +96,7 @@ async function follow(scopes, signal) {
       await sleep(1000, signal);
     }
     await untilVisible();
-    if (!signal.aborted && liveState.value === 'polling') announce();
+    if (!signal.aborted && liveState.value !== 'live') announce();
   }
 }
 

@@ -1,8 +1,8 @@
 // Hooks that load data and run changes.
 
 import { useLayoutEffect, useMemo, useRef, useState } from '../lib/preact.js';
-import { isTemporary, loginNeeded } from './api.js';
-import { epoch } from './session.js';
+import { ApiError, isTemporary, loginNeeded } from './api.js';
+import { epoch, pageProblem } from './session.js';
 import { useStore } from './store.js';
 import { untilVisible } from './wait.js';
 
@@ -92,10 +92,15 @@ export function useQuery(load, inputs, { every = Infinity, costly = false } = {}
   return { data, error, reload: () => loader.schedule(0), refresh: () => loader.schedule(costly ? loader.rested : 0) };
 }
 
-/** Returns the state of a change that the user starts. run ignores a second click while the change is running. */
-export function useAction() {
+/**
+ * Returns the state of a change that the user starts. run ignores a second click while the change is running.
+ * @param {string} name Names the change if it fails after the user has left its dialog or view.
+ */
+export function useAction(name) {
   const [state, setState] = useState({ busy: false, error: /** @type {unknown} */ (undefined) });
   const running = useRef(false);
+  const left = useRef(false);
+  useLayoutEffect(() => () => void (left.current = true), []);
   /** @param {() => Promise<unknown>} action */
   async function run(action) {
     if (running.current) return;
@@ -106,6 +111,8 @@ export function useAction() {
       setState({ busy: false, error: undefined });
     } catch (error) {
       setState({ busy: false, error });
+      const { message, next } = /** @type {ApiError} */ (error);
+      if (left.current) pageProblem.set(new ApiError(0, { message: `${name}: ${message}`, next }));
     }
     running.current = false;
   }

@@ -68,5 +68,12 @@ export function readableScopes() {
   return largest;
 }
 
+/** Reports whether the caller may read keys outside of readableScopes, because a permission is a range. */
+export function readsUnlisted() {
+  const prefixes = readableScopes().filter((scope) => scope.prefix);
+  return permissionsFor('read').filter((permission) => !scopeOf(permission)).map(rangeOf).some(({ key, end }) =>
+    !prefixes.some((scope) => contains(scope, key) && (scope.name === '' || (end !== '\0' && end <= prefixEnd(scope.name)))));
+}
+
 /** @param {Scope} scope @param {Bytes} key */
 export const contains = (scope, key) => (scope.prefix ? key.startsWith(scope.name) : key === scope.name);

@@ -1,6 +1,7 @@
 // The caller and the cluster status, which every view needs.
 
-import { call, get, isTemporary, loginNeeded, statusOf, urlOf } from './api.js';
+import { call, clusterID, get, isTemporary, loginNeeded, statusOf, urlOf } from './api.js';
+import { amend, route } from './route.js';
 import { Store } from './store.js';
 import { sleep, untilVisible } from './wait.js';
 
@@ -14,6 +15,8 @@ export const identity = new Store(/** @type {Identity | undefined} */ (undefined
 export const certificate = new Store(/** @type {string | undefined} */ (undefined));
 /** The error of the last request for the status. While it is set, the status is outdated. */
 export const outage = new Store(/** @type {unknown} */ (undefined));
+/** A problem that no open view or dialog can show. It remains until the user hides it. */
+export const pageProblem = new Store(/** @type {unknown} */ (undefined));
 /** Increases when all views must load their data again, for example after a login or the loss of the quorum. */
 export const epoch = new Store(0);
 
@@ -50,6 +53,16 @@ async function readCertificate(signal) {
   else if (response.ok) certificate.set((await response.json()).name);
 }
 
+/** Makes the page show a cluster. The revisions in the address have another meaning in a new one. @param {string} id */
+function adoptCluster(id) {
+  if (clusterID.value) {
+    if (route.value.view === 'keys') amend({ rev: undefined, from: undefined, to: undefined });
+    pageProblem.set('another cluster now responds at this address, for example after a restore. ' +
+      'The page shows its data, and has closed all dialogs. Unsaved text remains.');
+  }
+  clusterID.set(id);
+}
+
 export async function refreshCluster() {
   const before = self.value && circumstances();
   try {
@@ -58,7 +71,9 @@ export async function refreshCluster() {
       get('auth/self', {}, signal), get('cluster/status', {}, signal), identity.value ?? readIdentity(signal),
       certificate.value ?? readCertificate(signal).catch(() => {}),
     ]);
-    identity.set(known);
+    const replaced = clusterID.value && clusterID.value !== cluster.cluster_id;
+    identity.set(replaced ? await readIdentity(signal) : known);
+    if (clusterID.value !== cluster.cluster_id) adoptCluster(cluster.cluster_id);
     if (JSON.stringify(caller) !== JSON.stringify(self.value)) self.set(caller);
     status.set(cluster);
     outage.set(undefined);

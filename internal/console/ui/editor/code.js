@@ -3,9 +3,12 @@
 import * as cm from '../lib/codemirror.js';
 import { html, useLayoutEffect, useRef } from '../lib/preact.js';
 import { Store, useStore } from '../core/store.js';
-import { collapseUnchanged, common, editing, language, mountIn, readOnly } from './extensions.js';
+import { collapseUnchanged, common, editing, language, mountIn, readOnly, setProblem } from './extensions.js';
 import { diffConfig, docOf, keepLayout, layoutOf, setLayout } from './lineends.js';
 import { plain } from './values.js';
+
+// Browsers never repeat a failed import, so the merge must be loaded before there is text to lose.
+export { merge } from './merge.js';
 
 const narrow = matchMedia('(max-width: 1100px)');
 
@@ -91,13 +94,7 @@ export function Code(props) {
     const view = editor.current;
     if (view && languageSlot.get(view.state) !== language(format)) view.dispatch({ effects: languageSlot.reconfigure(language(format)) });
   }, [format]);
-  useLayoutEffect(() => {
-    const view = editor.current;
-    if (!view || !onText) return;
-    const to = Math.min((problem?.at ?? -1) + 1, view.state.doc.length);
-    const marks = problem && to > 0 ? [{ from: to - 1, to, severity: /** @type {const} */ ('error'), message: problem.message }] : [];
-    view.dispatch(cm.setDiagnostics(view.state, marks));
-  }, [problem]);
+  useLayoutEffect(() => editor.current?.dispatch({ effects: setProblem.of(problem) }), [problem, theirs, inline]);
   return html`<div class="code ${theirs === undefined ? '' : 'merge'}" ref=${host}></div>`;
 }
 
@@ -106,10 +103,11 @@ export function Diff({ before, after, format }) {
   const host = useRef(/** @type {HTMLElement | null} */ (null));
   const whole = before === '' ? 'added' : after === '' ? 'removed' : ''; // an empty text would count as one changed line
   useLayoutEffect(() => {
-    const original = docOf(before);
+    const [old, changed] = [before, after].map((text) => text.replaceAll('\r', '␍')); // CodeMirror marks nothing in removed lines
+    const original = docOf(old);
     const merge = whole ? [] : cm.unifiedMergeView({ original, mergeControls: false, diffConfig, collapseUnchanged });
     const extensions = [common('Difference'), language(format), readOnly, merge];
-    const view = new cm.EditorView({ doc: after || before, extensions, ...mountIn(host.current) });
+    const view = new cm.EditorView({ doc: changed || old, extensions, ...mountIn(host.current) });
     return () => view.destroy();
   }, [before, after, format]);
   return html`<div class="code diff ${whole}" ref=${host}></div>`;

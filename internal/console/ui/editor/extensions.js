@@ -20,7 +20,9 @@ const theme = cm.EditorView.theme({
   '.cm-gutters': { background: 'transparent', border: 'none', color: 'var(--muted)' },
   '.cm-lineNumbers .cm-gutterElement': { minWidth: '36px', padding: '0 8px' },
   '.cm-specialChar': { color: 'var(--bad)' },
-  '.cm-panels, .cm-tooltip': { background: 'var(--sunken)', color: 'var(--text)', borderColor: 'var(--line)' },
+  '.cm-problemLine': { boxShadow: 'inset 3px 0 var(--bad)' },
+  '.cm-problem': { textDecoration: 'underline wavy var(--bad)' },
+  '.cm-panels': { background: 'var(--sunken)', color: 'var(--text)', borderColor: 'var(--line)' },
   '.cm-panels .cm-button, .cm-panels .cm-textfield': { background: 'var(--surface)', color: 'inherit', border: '1px solid var(--line)' },
   '&.cm-merge-b .cm-changedLine': { background: 'var(--good-soft)' },
   '&.cm-merge-a .cm-changedLine, .cm-deletedChunk': { background: 'var(--bad-soft)' },
@@ -41,16 +43,35 @@ export const language = (format) => languages[format];
 /** The extensions of all editors and viewers. @param {string} label */
 export const common = (label) => [
   theme, cm.syntaxHighlighting(colors), cm.lineNumbers(), cm.highlightSpecialChars(), cm.EditorView.lineWrapping,
-  cm.EditorState.lineSeparator.of('\n'), // a difference shows each CR
+  cm.EditorState.lineSeparator.of('\n'),
   cm.EditorView.contentAttributes.of({ 'aria-label': label, tabindex: '0' }),
   cm.search({ top: true }), cm.keymap.of(cm.searchKeymap),
 ];
 
 export const readOnly = [cm.EditorState.readOnly.of(true), cm.EditorView.editable.of(false)];
 
+/** @type {ReturnType<typeof cm.StateEffect.define<import('./syntax.js').SyntaxProblem | undefined>>} */
+export const setProblem = cm.StateEffect.define();
+
+/** Marks the line and the character of a syntax error. */
+const problemMarks = cm.StateField.define({
+  create: () => cm.Decoration.none,
+  update(marks, { effects, changes, newDoc }) {
+    const effect = effects.find((one) => one.is(setProblem));
+    if (!effect) return marks.map(changes);
+    const to = Math.min((effect.value?.at ?? -1) + 1, newDoc.length);
+    return cm.Decoration.set(to < 1 ? [] : [
+      cm.Decoration.line({ class: 'cm-problemLine' }).range(newDoc.lineAt(to - 1).from),
+      cm.Decoration.mark({ class: 'cm-problem', attributes: { title: effect.value?.message ?? '' } }).range(to - 1, to),
+    ], true);
+  },
+  provide: (field) => cm.EditorView.decorations.from(field),
+});
+
 /** The extensions for changing text. The tab key is not bound, so that it moves the focus. */
 export const editing = [
-  cm.history(), cm.bracketMatching(), cm.keymap.of([...cm.defaultKeymap.filter(({ key }) => key !== 'Mod-Enter'), ...cm.historyKeymap]),
+  problemMarks, cm.history(), cm.bracketMatching(),
+  cm.keymap.of([...cm.defaultKeymap.filter(({ key }) => key !== 'Mod-Enter'), ...cm.historyKeymap]),
 ];
 
 export const collapseUnchanged = { margin: 3, minSize: 4 };

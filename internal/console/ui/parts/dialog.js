@@ -46,9 +46,13 @@ export function Dialog({ title, wide, onClose, children }) {
  * @property {Children} children
  */
 
+// A double click or a held key would confirm a preview that has only just appeared.
+const ignoreSecondClick = (/** @type {MouseEvent} */ event) => void (event.detail > 1 && event.preventDefault());
+const ignoreHeldEnter = (/** @type {KeyboardEvent} */ event) => void (event.repeat && event.key === 'Enter' && event.preventDefault());
+
 /** A dialog that describes a change, and makes it after the user has agreed. @param {ConfirmProps} props */
 export function Confirm({ title, verb, run, onClose, equivalent, danger, wide, disabled, children }) {
-  const action = useAction();
+  const action = useAction(title);
   /** @param {Event} event */
   function onSubmit(event) {
     event.preventDefault();
@@ -56,15 +60,17 @@ export function Confirm({ title, verb, run, onClose, equivalent, danger, wide, d
   }
   return html`
     <${Dialog} title=${title} wide=${wide} onClose=${onClose}>
-      <form onSubmit=${onSubmit}>
+      <form onSubmit=${onSubmit} onKeyDown=${ignoreHeldEnter}>
         <div class="dialog-body stack">
           ${children}
           <${Problem} error=${action.error} />
           ${equivalent && html`<${Commands} ...${equivalent} />`}
         </div>
         <footer>
-          <button type="button" onClick=${onClose}>Cancel</button>
-          <button class=${danger ? 'danger' : 'primary'} disabled=${disabled} aria-busy=${action.busy}>${verb}</button>
+          <button type="button" onClick=${onClose}>${action.busy ? 'Do not wait' : 'Cancel'}</button>
+          <button class=${danger ? 'danger' : 'primary'} disabled=${disabled} aria-busy=${action.busy} onClick=${ignoreSecondClick}>
+            ${verb}
+          </button>
         </footer>
       </form>
     <//>`;
@@ -77,7 +83,12 @@ export function Confirm({ title, verb, run, onClose, equivalent, danger, wide, d
  */
 export function useDialog() {
   const [dialog, setDialog] = useState(/** @type {Children} */ (null));
-  return [dialog, (component, props) => setDialog(html`<${component} ...${props} onClose=${() => setDialog(null)} />`)];
+  return [dialog, (component, props) => {
+    const onClose = () => setDialog((/** @type {Children} */ open) => (open === own ? null : open)); // a slow change can end late
+    /** @type {Children} */
+    const own = html`<${component} ...${props} onClose=${onClose} />`;
+    setDialog(own);
+  }];
 }
 
 /**
@@ -90,6 +101,20 @@ export const Field = ({ label, hint, value, onValue, ...attributes }) => html`
     <input value=${value} spellcheck=${false} autocapitalize="off" autocomplete="off" ...${attributes}
       onInput=${(/** @type {Event} */ event) => onValue(valueOf(event))} />
   </label>`;
+
+/** @param {{onFile: (file: File | undefined) => void}} props */
+export function FileField({ onFile }) {
+  const inputOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.currentTarget);
+  /** Browsers report no change if the user corrects a file and chooses it again. @param {Event} event */
+  function forget(event) {
+    inputOf(event).value = '';
+    onFile(undefined);
+  }
+  return html`
+    <label class="field"><span>File</span>
+      <input type="file" onClick=${forget} onChange=${(/** @type {Event} */ event) => onFile(inputOf(event).files?.[0])} />
+    </label>`;
+}
 
 /** Returns the value of the input or selection that has caused an event. @param {Event} event */
 export const valueOf = (event) => /** @type {HTMLInputElement} */ (event.currentTarget).value;

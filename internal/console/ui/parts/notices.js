@@ -12,12 +12,12 @@ export const Notice = ({ tone, children, action }) => html`
     <${Icon} name=${tone} /><div class="grow">${children}</div>${action}
   </div>`;
 
-/** Shows an error with its next step, or nothing without an error. @param {{error: unknown}} props */
-export function Problem({ error }) {
+/** Shows an error with its next step, or nothing without an error. @param {{error: unknown, action?: Children}} props */
+export function Problem({ error, action }) {
   if (!error) return null;
   const next = error instanceof ApiError && error.next;
   return html`
-    <${Notice} tone="bad">
+    <${Notice} tone="bad" action=${action}>
       <p class="lines">${sentence(error instanceof Error ? error.message : String(error))}</p>
       ${next && html`<p class="muted"><${Advice} text=${next} /></p>`}
     <//>`;

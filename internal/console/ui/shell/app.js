@@ -1,12 +1,12 @@
 // The frame around all views.
 
 import { html, useEffect, useErrorBoundary, useRef, useState } from '../lib/preact.js';
-import { isStarting, loginNeeded } from '../core/api.js';
+import { clusterID, isStarting, loginNeeded } from '../core/api.js';
 import { route } from '../core/route.js';
 import { outage, self } from '../core/session.js';
 import { useStore } from '../core/store.js';
 import { Empty, Loading, Problem, Toast } from '../parts/notices.js';
-import { Banner } from './banner.js';
+import { Banner, PageProblem } from './banner.js';
 import { LoginDialog, LoginPage } from './login.js';
 import { Sidebar } from './sidebar.js';
 import { views } from './views.js';
@@ -25,6 +25,13 @@ function CurrentView({ name }) {
     view?.load().then(setLoaded, () => setLoaded({ error: 'the console cannot load this view; reload the page' }));
   }, []);
   if (!view) return html`<${Empty} icon="search" title="This page does not exist"><p><a href="#/">Open the overview</a></p><//>`;
+  if (view.listed?.() === false) {
+    return html`
+      <header class="page-head"><h1>${view.title}</h1></header>
+      <${Empty} icon=${name} title="Your permissions hide the content of this view">
+        <p><a href="#/permissions?tab=self">Show your permissions</a></p>
+      <//>`;
+  }
   if (crash || loaded.error) return html`<div class="page-body"><${Problem} error=${crash ?? loaded.error} /></div>`;
   return loaded.View ? html`<${loaded.View} params=${params} />` : html`<${Loading} />`;
 }
@@ -41,7 +48,7 @@ const StartingPage = ({ error }) => html`
 
 export function App() {
   const [caller, expired, error] = [useStore(self), useStore(loginNeeded), useStore(outage)];
-  const { view } = useStore(route);
+  const [{ view }, cluster] = [useStore(route), useStore(clusterID)];
   const main = useRef(/** @type {HTMLElement | null} */ (null));
   if (!caller && isStarting(error)) return html`<${StartingPage} error=${error} />`;
   // Without a quorum, a member cannot tell whether an unknown token is invalid. An access token can then replace it.
@@ -50,7 +57,9 @@ export function App() {
     <div class="app">
       <button class="skip" onClick=${() => main.current?.focus()}>Skip to the content</button>
       <${Sidebar} />
-      <main ref=${main} tabindex="-1"><${Banner} /><${CurrentView} key=${view} name=${view} /><${Toast} /></main>
+      <main ref=${main} tabindex="-1">
+        <${PageProblem} /><${Banner} /><${CurrentView} key="${cluster}:${view}" name=${view} /><${Toast} />
+      </main>
       ${expired && html`<${LoginDialog} />`}
     </div>`;
 }

@@ -11,7 +11,7 @@ function LoginForm({ onClose }) {
   const [withToken, setWithToken] = useState(false);
   const [user, setUser] = useState('');
   const [secret, setSecret] = useState('');
-  const action = useAction();
+  const action = useAction('Log in');
   /** @param {Event} event */
   function onSubmit(event) {
     event.preventDefault();

@@ -37,8 +37,16 @@ const useLeases = (params) => useQuery((signal) => get('leases', params, signal)
 /** @param {{chosen: Lease, params: Params, done: () => void, onClose: () => void}} props */
 function Revoke({ chosen, params, done, onClose }) {
   // The revocation also deletes the keys that were attached after the click.
-  const lease = useLeases(params).data?.leases.find(({ id }) => id === chosen.id) ?? chosen;
+  const query = useLeases(params);
+  const find = (/** @type {LeasePage | undefined} */ page) => page?.leases.find(({ id }) => id === chosen.id);
+  const lease = find(query.data) ?? chosen;
   async function run() {
+    const now = find(await get('leases', params));
+    if (!now) throw new Error('the lease is no longer in this list; nothing was revoked');
+    if (now.key_count !== lease.key_count || JSON.stringify(now.keys) !== JSON.stringify(lease.keys)) {
+      query.reload();
+      throw new Error('the keys of the lease have just changed; nothing was revoked. Check the new list.');
+    }
     await call('DELETE', `leases/${lease.id}`);
     toast(`Revoked the lease ${lease.id}`);
     done();

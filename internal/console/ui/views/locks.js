@@ -49,7 +49,9 @@ function BreakLock({ client, done, onClose }) {
     toast(`Broke the lock ${client.name}`);
     done();
   }
-  const equivalent = { concord: concord('lock break', [toBytes(client.name)]), curl: curl('POST', 'txn', { json }) };
+  // 'lock break' would also end the other holders of a shared lock.
+  const line = client.mode === 'exclusive' ? concord('lock break', [toBytes(client.name)]) : concord('del', [toBytes(client.key)]);
+  const equivalent = { concord: line, curl: curl('POST', 'txn', { json }) };
   return html`
     <${Confirm} title="Break the lock ${show(toBytes(client.name))}" verb="Break lock" danger ...${{ run, onClose, equivalent }}>
       <p><strong>${describe(client)}</strong> loses the lock, and the next client acquires it.</p>
@@ -68,7 +70,7 @@ export function View() {
   const [dialog, open] = useDialog();
   useStore(status); // advances the ages
   useStream(prefixes());
-  useLive(query, (key) => /\/[\da-f]{10,16}$/.test(key) || Boolean(query.data?.some((client) => toBytes(client.key) === key)));
+  useLive(query, (key) => /\/[\da-f]{1,16}$/.test(key) || Boolean(query.data?.some((client) => toBytes(client.key) === key)));
   /** @param {LockClient[]} all */
   function list(all) {
     if (all.length === 0) return html`<${NoLocks} />`;

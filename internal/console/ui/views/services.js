@@ -1,7 +1,7 @@
 import { html, useState } from '../lib/preact.js';
 import { call, get } from '../core/api.js';
 import { percentEncode, toBytes } from '../core/bytes.js';
-import { concord, curl } from '../core/commands.js';
+import { concord, curl, sequence } from '../core/commands.js';
 import { count } from '../core/format.js';
 import { announce, useLive, useStream } from '../core/live.js';
 import { useQuery } from '../core/query.js';
@@ -12,22 +12,28 @@ import { Confirm, Field, useDialog } from '../parts/dialog.js';
 import { Filter, filterText, passesFilter } from '../parts/filter.js';
 import { Card, Page, Table } from '../parts/layout.js';
 import { Badge, Empty, Loaded, Notice, State, toast } from '../parts/notices.js';
+import { isLevel, nameOf, read } from './keys/data.js';
 
 const root = '_concord/services/';
 const maxServices = 100;
 const maxInstances = 200;
 
-/** Returns the services that a restricted caller may read, or undefined if it may read all. */
-function ownServices() {
+/** Returns the prefixes that cover whole services for a restricted caller, or undefined if it may read all. */
+function ownScopes() {
   if (may('read', prefixScope(root))) return undefined;
-  return readableScopes().flatMap(({ name, prefix }) => (prefix && /^_concord\/services\/([\w-]+)\/?$/.exec(name)?.[1]) || []);
+  return readableScopes().filter(({ name, prefix }) => prefix && /^_concord\/services\/[^/]+\/?$/.test(name));
 }
 
 /** @param {AbortSignal} signal @returns {Promise<Service[]>} */
 async function loadServices(signal) {
   const params = { all: true, consistency: consistency() };
-  const own = ownServices();
-  return own ? Promise.all(own.map((name) => get(`services/${name}`, params, signal))) : (await get('services', params, signal)).services;
+  const own = ownScopes();
+  if (!own) return (await get('services', params, signal)).services;
+  /** A prefix without a final slash can cover several services. @param {Scope} scope @returns {Promise<string[]>} */
+  const foldersOf = async ({ name }) => (name.endsWith('/') ? [name]
+    : (await read({ prefix: name, delimiter: '/', 'keys-only': true }, signal)).keys.filter(isLevel).map(nameOf));
+  const folders = (await Promise.all(own.map(foldersOf))).flat();
+  return Promise.all(folders.map((folder) => get(`services/${percentEncode(folder.slice(root.length, -1))}`, params, signal)));
 }
 
 /** @param {{service: string, id: string, disabled: boolean, onClose: () => void}} props */
@@ -111,8 +117,8 @@ const NoServices = () => html`
 export function View() {
   const query = useQuery(loadServices, [], { costly: true });
   const [dialog, open] = useDialog();
-  const own = ownServices();
-  useStream(own?.map((name) => prefixScope(`${root}${name}/`)) ?? [prefixScope(root)]);
+  const own = ownScopes();
+  useStream(own ?? [prefixScope(root)]);
   useLive(query, () => true);
   /** @param {Service[]} all */
   function list(all) {
@@ -123,10 +129,9 @@ export function View() {
       ${shown.length > maxServices && html`<p class="muted">${count(shown.length - maxServices, 'more service')}. Use the filter.</p>`}
       ${shown.length === 0 && html`<p class="muted">No service matches “${filterText()}”.</p>`}`;
   }
-  const only = own?.slice(0, 1) ?? [];
-  const equivalent = {
+  const equivalent = sequence((own ? query.data?.map(({ name }) => [name]) ?? [] : [[]]).map((only) => ({
     concord: concord('service ls', only, { all: true }), curl: curl('GET', ['services', ...only].join('/'), { params: { all: true } }),
-  };
+  })));
   return html`
     <${Page} title="Services" actions=${html`<${Filter} label="Filter services" />`} equivalent=${equivalent}>
       <${Loaded} query=${query}>${list}<//>${dialog}

@@ -35,6 +35,7 @@ function Record({ record: { revision, time, author, changes = [], total }, scope
         ${changes.slice(0, limit).map((change) => html`<${Change} key=${field(change, 'key')} change=${change} rev=${revision} links />`)}
         ${changes.length > limit && html`
           <button class="small" onClick=${() => setLimit(limit + 100)}>${count(changes.length - limit, 'more key')}</button>`}
+        ${total > changes.length && html`<p class="muted small">This revision has changed ${count(total, 'key')} in total.</p>`}
       </div>
       ${reverts && html`
         <button class="small" aria-label="Undo revision ${revision}" onClick=${() => open(Undo, { scope, revision })}>

@@ -69,7 +69,8 @@ export function View({ params }) {
   };
   const equivalent = tab === 'compare'
     ? sequence(compared.map((part) => diffCommands(part, at ?? '1h')))
-    : { concord: concord('history', [], { prefix }), curl: curl('GET', 'history', { params: { prefix, ...filter } }) };
+    : { concord: concord('history', [], { prefix, all: busy !== undefined }),
+      curl: curl('GET', 'history', { params: { prefix, ...filter } }) };
   return html`
     <${Page} title="History" actions=${html`<${PrefixForm} params=${params} />`} equivalent=${equivalent}>
       <div class="tab-bar">

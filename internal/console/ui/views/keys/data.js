@@ -1,6 +1,6 @@
 // Reads and writes of keys.
 
-import { call, send, statusOf } from '../../core/api.js';
+import { ApiError, call, clusterID, jsonOf, send, statusOf } from '../../core/api.js';
 import { field, percentEncode, toBytes } from '../../core/bytes.js';
 import { announce } from '../../core/live.js';
 import { may, prefixScope } from '../../core/rights.js';
@@ -18,7 +18,7 @@ export async function read(params, signal) {
   const response = await send('GET', 'keys', { params: { ...params, consistency: consistency() }, signal });
   const text = response.headers.get('Concord-History-Gap');
   if (text) historyGap.set({ rev: String(params.rev), text });
-  return response.json();
+  return jsonOf(response);
 }
 
 /** @param {Item} item */
@@ -31,16 +31,17 @@ export const nameOf = (item) => field(item, isLevel(item) ? 'prefix' : 'key');
  * @param {Bytes} key @param {string} [rev] @param {AbortSignal} [signal] @returns {Promise<Entry | null>}
  */
 export async function readEntry(key, rev, signal) {
+  const cluster = clusterID.value;
   if (may('read', prefixScope(key))) { // a list tells the size without the value
     const [item] = (await read({ prefix: key, limit: 1, 'keys-only': true, sizes: true, rev }, signal)).keys;
     if (!item || nameOf(item) !== key) return null;
     const size = item.value_bytes ?? 0;
-    if (size > maxShownBytes) return { item, size, readAt: Date.now() };
+    if (size > maxShownBytes) return { item, size, readAt: Date.now(), cluster };
   }
   try {
     const item = await read({ key, rev }, signal);
     const value = field(item, 'value');
-    return { item, value: value.length > maxShownBytes ? undefined : value, size: value.length, readAt: Date.now() };
+    return { item, value: value.length > maxShownBytes ? undefined : value, size: value.length, readAt: Date.now(), cluster };
   } catch (error) {
     if (statusOf(error) === 404) return null;
     throw error;
@@ -57,14 +58,28 @@ export function lifetimeOf(entry) {
 export const conditionOf = (base) => (base ? ['If-Match', `"${base.item.mod_revision}"`] : ['If-None-Match', '*']);
 
 /**
- * Replaces base with a value, and returns the new revision. The error has the status 412 if the key has changed.
- * @param {Bytes} key @param {BodyInit} body @param {Entry | null} base @param {{message?: string, ttl?: string}} options
- * @returns {Promise<number>}
+ * Reads a key again, and fails like a write if it differs from base. The revision alone can repeat in a new cluster,
+ * and after a member has started with an old copy of its data.
+ * @param {Bytes} key @param {Entry} base
  */
-export async function write(key, body, base, { message, ttl } = {}) {
+async function readUnchanged(key, base) {
+  const now = await readEntry(key);
+  if (now?.cluster === base.cluster && now.item.mod_revision === base.item.mod_revision && now.value === base.value) return now;
+  throw new ApiError(412, { message: 'the key has changed' });
+}
+
+/**
+ * Replaces or deletes base. The error has the status 412 if the key has changed.
+ * @param {'PUT' | 'DELETE'} method @param {Bytes} key @param {Entry | null} base
+ * @param {{body?: BodyInit, message?: string, ttl?: string}} options
+ * @returns {Promise<number>} The new revision.
+ */
+export async function changeKey(method, key, base, { body, message, ttl } = {}) {
   const headers = Object.fromEntries([conditionOf(base), ...message ? [['Concord-Message', percentEncode(toBytes(message))]] : []]);
   try {
-    return (await call('PUT', 'keys', { params: { key, ...lifetimeOf(base), ...(ttl && { ttl }) }, body, headers })).revision;
+    const now = base && await readUnchanged(key, base);
+    const lifetime = method === 'PUT' && { ...lifetimeOf(now), ...(ttl && { ttl }) };
+    return (await call(method, 'keys', { params: { key, ...lifetime }, body, headers })).revision;
   } finally {
     announce([key]);
   }

@@ -7,7 +7,7 @@ import { announce } from '../../core/live.js';
 import { useQuery } from '../../core/query.js';
 import { Confirm } from '../../parts/dialog.js';
 import { Loaded, Notice, toast } from '../../parts/notices.js';
-import { conditionOf, isLevel, nameOf, read, reservedPrefix } from './data.js';
+import { changeKey, conditionOf, isLevel, nameOf, read, reservedPrefix } from './data.js';
 
 const listedItems = 8;
 
@@ -17,19 +17,17 @@ const ReservedWarning = ({ name }) => name.startsWith(reservedPrefix) && html`
 
 /** @param {{name: Bytes, entry: Entry, onClose: () => void}} props */
 export function DeleteKey({ name: key, entry, onClose }) {
-  const condition = conditionOf(entry);
   async function run() {
     try {
-      await call('DELETE', 'keys', { params: { key }, headers: Object.fromEntries([condition]) });
+      await changeKey('DELETE', key, entry);
     } catch (error) {
       throw statusOf(error) === 412 ? new Error('another client has just changed the key; nothing was deleted') : error;
     }
     toast(`Deleted ${show(key)}`);
-    announce([key]);
   }
   const equivalent = {
     concord: concord('del', [key], { 'if-rev': entry.item.mod_revision }),
-    curl: curl('DELETE', 'keys', { params: { key }, header: condition.join(': ') }),
+    curl: curl('DELETE', 'keys', { params: { key }, header: conditionOf(entry).join(': ') }),
   };
   return html`
     <${Confirm} title="Delete a key" verb="Delete key" danger ...${{ run, onClose, equivalent }}>
@@ -40,9 +38,17 @@ export function DeleteKey({ name: key, entry, onClose }) {
 /** @param {{prefix: Bytes, onClose: () => void}} props */
 export function DeletePrefix({ prefix, onClose }) {
   const query = useQuery((signal) => read({ prefix, delimiter: '/', 'keys-only': true, limit: 10_000 }, signal), [prefix]);
+  const params = { prefix, 'listed-at': query.data?.revision };
   async function run() {
-    toast(`Deleted ${count((await call('DELETE', 'keys', { params: { prefix } })).deleted, 'key')}`);
-    announce();
+    try {
+      toast(`Deleted ${count((await call('DELETE', 'keys', { params })).deleted, 'key')}`);
+    } catch (error) {
+      query.reload();
+      throw statusOf(error) !== 412 ? error : new Error('another client has created a key since the preview; nothing was deleted. ' +
+        'Check the new preview. The concord command also deletes new keys.');
+    } finally {
+      announce();
+    }
   }
   /** @param {KeyList} list */
   const summary = ({ keys, more }) => html`
@@ -55,7 +61,7 @@ export function DeletePrefix({ prefix, onClose }) {
         <li>${show(nameOf(item))}${isLevel(item) && html` <span class="muted">${count(item.count ?? 0, 'key')}</span>`}</li>`)}
       ${keys.length > listedItems && html`<li>…</li>`}
     </ul>`;
-  const equivalent = { concord: concord('del', [prefix], { prefix: true }), curl: curl('DELETE', 'keys', { params: { prefix } }) };
+  const equivalent = { concord: concord('del', [prefix], { prefix: true }), curl: curl('DELETE', 'keys', { params }) };
   return html`
     <${Confirm} title="Delete a prefix" verb="Delete keys" danger disabled=${!query.data} ...${{ run, onClose, equivalent }}>
       <${Loaded} query=${query}>${summary}<//><${ReservedWarning} name=${prefix} />

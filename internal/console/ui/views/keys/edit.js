@@ -1,7 +1,7 @@
 // The editor for the value of an existing key.
 
-import { html, useMemo, useState } from '../../lib/preact.js';
-import { statusOf } from '../../core/api.js';
+import { html, useLayoutEffect, useMemo, useState } from '../../lib/preact.js';
+import { clusterID, statusOf } from '../../core/api.js';
 import { show, toArray, toBytes } from '../../core/bytes.js';
 import { count } from '../../core/format.js';
 import { useAction, useQuery } from '../../core/query.js';
@@ -13,7 +13,7 @@ import { editable, lineEndsOf, plain } from '../../editor/values.js';
 import { Confirm, Field, useDialog } from '../../parts/dialog.js';
 import { Notice, Problem, State, toast } from '../../parts/notices.js';
 import { useHistoryEnabled } from '../history/data.js';
-import { readEntry, write } from './data.js';
+import { changeKey, readEntry } from './data.js';
 import { drafts, setDraft } from './drafts.js';
 import { describe, formatNames, putCommands, useProblem, Validity } from './editparts.js';
 import { keysLink } from './links.js';
@@ -23,11 +23,17 @@ const textOf = (entry) => editable(entry?.value)?.stored ?? '';
 
 /** Bases the draft on the current value, and takes over the changes of the other client. @param {Bytes} name */
 async function mergeDraft(name) {
-  const [theirs, { merge }] = await Promise.all([readEntry(name), import('../../editor/merge.js')]);
+  const [theirs, { merge }] = await Promise.all([readEntry(name), import('../../editor/code.js')]);
   const draft = drafts.value.get(name);
   if (!draft) return;
+  if (editable(theirs?.value)?.stored === draft.text) { // also after a save whose response was lost
+    setDraft(name, undefined);
+    toast('The key already has your text');
+    return;
+  }
   const merged = editable(theirs?.value) ? merge(textOf(draft.base), draft.text, textOf(theirs)) : { text: draft.text, conflicts: 1 };
-  setDraft(name, { ...draft, base: theirs, ...merged });
+  // The overlaps of an earlier merge can still be unresolved.
+  setDraft(name, { ...draft, base: theirs, text: merged.text, conflicts: Math.max(merged.conflicts, draft.conflicts ?? 0) });
 }
 
 /** @param {{name: Bytes, draft: Draft, format: Format, onSaved: (entry: Entry) => void, onClose: () => void}} props */
@@ -41,18 +47,16 @@ function Review({ name, draft, format, onSaved, onClose }) {
   const problem = useQuery(() => check(format, shown), []).data;
   const recorded = useHistoryEnabled();
   async function run() {
-    const now = await readEntry(name); // a new cluster repeats revisions
-    if (now?.item.mod_revision === base?.item.mod_revision && now?.value !== base?.value) return mergeDraft(name);
     const value = toBytes(text);
     let revision;
     try {
-      revision = await write(name, toArray(value), base, { message });
+      revision = await changeKey('PUT', name, base, { body: toArray(value), message });
     } catch (error) {
       if (statusOf(error) !== 412) throw error;
       return mergeDraft(name);
     }
     const item = { ...base?.item, mod_revision: revision, version: (base?.item.version ?? 0) + 1 };
-    const saved = { item, value, size: value.length, readAt: base?.readAt ?? Date.now() };
+    const saved = { item, value, size: value.length, readAt: base?.readAt ?? Date.now(), cluster: clusterID.value };
     const newer = drafts.value.get(name)?.text ?? text; // the user may have closed this dialog and continued
     onSaved(saved);
     setDraft(name, newer === text ? undefined : { base: saved, text: newer });
@@ -77,8 +81,9 @@ const Discard = ({ name, onClose }) => html`
 
 /** @param {{name: Bytes, draft: Draft, entry: Entry | null | undefined}} props */
 function Conflict({ name, draft: { base, conflicts }, entry }) {
-  const merging = useAction();
-  const outdated = entry !== undefined && (entry ? (entry.item.mod_revision ?? 0) > (base?.item.mod_revision ?? 0) : base !== null);
+  const merging = useAction('Merge');
+  const newer = entry && (entry.cluster !== base?.cluster || (entry.item.mod_revision ?? 0) > (base.item.mod_revision ?? 0));
+  const outdated = newer || (entry === null && base !== null);
   if (outdated) {
     return html`
       <${Notice} tone="warn" action=${html`<button class="small" onClick=${() => merging.run(() => mergeDraft(name))}>Merge</button>`}>
@@ -123,14 +128,19 @@ export function Editor({ name, entry, onSaved }) {
     go(keysLink({ key: name, edit: true })); // keeps the editor open after saving
     open(Review, { name, draft, format, onSaved });
   }
-  /** @param {KeyboardEvent} event */
-  function onKeyDown(event) {
-    if (!(event.ctrlKey || event.metaKey) || (event.key !== 's' && event.key !== 'Enter')) return;
-    event.preventDefault();
-    review();
-  }
+  useLayoutEffect(() => {
+    /** Ctrl-S also works while the focus is outside of the editor. @param {KeyboardEvent} event */
+    function onKeyDown(event) {
+      const inside = event.target instanceof Element && event.target.closest('.editor');
+      if (!(event.ctrlKey || event.metaKey) || (event.key !== 's' && !(inside && event.key === 'Enter'))) return;
+      event.preventDefault();
+      if (!document.querySelector('dialog')) review();
+    }
+    addEventListener('keydown', onKeyDown);
+    return () => removeEventListener('keydown', onKeyDown);
+  });
   return html`
-    <div class="editor" onKeyDown=${onKeyDown}>
+    <div class="editor">
       ${draft && html`<${Conflict} ...${{ name, draft, entry }} />`}
       <${Code} key="code" label="Edit the value" ...${{ text, lineEnd, format, problem, onText }}
         theirs=${merged && editable(base?.value) ? original : undefined} />

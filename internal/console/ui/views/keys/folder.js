@@ -23,13 +23,21 @@ import { keysLink, parentOf } from './links.js';
 const maxKeys = 50;
 const maxPreviewBytes = 512 << 10;
 
-/** Reads the values only of those first keys that are small enough together. @param {Params} params @param {AbortSignal} signal */
+/** Reads only those values that are small enough together. @param {Params} params @param {AbortSignal} signal */
 async function readPreview(params, signal) {
   const list = await read({ ...params, limit: maxKeys, 'keys-only': true, sizes: true }, signal);
-  let total = 0;
-  const limit = list.keys.filter((item) => (total += item.value_bytes ?? Infinity) <= maxPreviewBytes).length;
-  if (limit > 0) list.keys.splice(0, limit,
-    ...(await read({ ...params, limit, sizes: true, rev: params.rev ?? list.revision }, signal)).keys);
+  let [free, first] = [maxPreviewBytes, 0];
+  for (let i = 0; i <= list.keys.length; i++) {
+    const bytes = list.keys[i]?.value_bytes ?? Infinity;
+    if (bytes <= free) {
+      free -= bytes;
+      continue;
+    }
+    const start = first > 0 && { 'start-after': nameOf(list.keys[first - 1]) };
+    const run = { ...params, ...start, limit: i - first, sizes: true, rev: params.rev ?? list.revision };
+    if (run.limit > 0) list.keys.splice(first, run.limit, ...(await read(run, signal)).keys);
+    first = i + 1;
+  }
   return list;
 }
 
@@ -57,7 +65,7 @@ function previewOf(item) {
 export function Folder({ prefix, rev }) {
   const query = useQuery((signal) => readFolder(prefix, rev, signal), [prefix, rev]);
   const [dialog, open] = useDialog();
-  const exporting = useAction();
+  const exporting = useAction('Export');
   const last = query.data?.more && query.data.keys.at(-1);
   useLive(query, (key) => key.startsWith(prefix) && (!last || key <= nameOf(last)));
   const start = parentOf(prefix).length;

@@ -1,14 +1,14 @@
 // Writes the keys of a file, after a preview.
 
 import { html, useState } from '../../lib/preact.js';
-import { call, get, statusOf } from '../../core/api.js';
+import { call, get, isTemporary, statusOf } from '../../core/api.js';
 import { field, show, toField } from '../../core/bytes.js';
 import { concord } from '../../core/commands.js';
 import { count, size } from '../../core/format.js';
 import { announce } from '../../core/live.js';
 import { useQuery } from '../../core/query.js';
 import { keyScope, mayChange } from '../../core/rights.js';
-import { Confirm } from '../../parts/dialog.js';
+import { Confirm, FileField } from '../../parts/dialog.js';
 import { Loaded, Notice, toast } from '../../parts/notices.js';
 import { ChangeList } from '../history/changes.js';
 import { parseLines, putOf } from './jsonlines.js';
@@ -56,7 +56,10 @@ async function plan(file, signal) {
   }
   const free = lines.filter(({ old }) => !old?.lease);
   const writes = free.filter(({ old, value, ttl }) => !old || field(old, 'value') !== value || ttl || old.ttl_ms);
-  return { writes, batches: batchesOf(writes, limits), unchanged: free.length - writes.length, leased: all.length - free.length };
+  return {
+    writes, batches: batchesOf(writes, limits), unchanged: free.length - writes.length, leased: all.length - free.length,
+    repeated: free.filter((line) => line.repeated),
+  };
 }
 
 /** Each transaction fails if one of its keys has changed since the preview. @param {Write[][]} batches */
@@ -70,8 +73,8 @@ async function commit(batches) {
     }
   } catch (error) {
     const cause = statusOf(error) === 412 ? 'another client has changed a key' : /** @type {Error} */ (error).message;
-    throw new Error(`the import stopped after ${count(written, 'key')}: ${cause}. Check the new preview, and import again.`,
-      { cause: error });
+    throw new Error(`the import stopped after ${isTemporary(error) ? 'at least ' : ''}${count(written, 'key')}: ${cause}. ` +
+      'Check the new preview, and import again.', { cause: error });
   } finally {
     announce();
   }
@@ -84,14 +87,23 @@ const changeOf = ({ key, value, old }) => ({
   new: { mod_revision: 0, ...toField('value', value) },
 });
 
+/** @param {string} text @param {Write[]} lines */
+const warning = (text, lines) => lines.length > 0 && html`
+  <${Notice} tone="warn">
+    ${text} ${count(lines.length, 'key')}: ${lines.slice(0, 5).map(({ key }) => show(key)).join(', ')}${lines.length > 5 && ', …'}
+  <//>`;
+
 /** @param {Awaited<ReturnType<plan>>} planned */
-function preview({ writes, batches, unchanged, leased }) {
+function preview({ writes, batches, unchanged, leased, repeated }) {
   const replaced = writes.filter((write) => write.old);
   const listed = [...replaced, ...writes.filter((write) => !write.old)].slice(0, listedKeys);
   return html`
     <p><strong>${count(writes.length - replaced.length, 'new key')}, ${replaced.length} changed, ${unchanged} unchanged.</strong></p>
     ${leased > 0 && html`
       <${Notice} tone="warn">The import skips ${count(leased, 'key')} with a lease, which belongs to a running client.<//>`}
+    ${warning('The import uses the last of several lines for', repeated)}
+    ${warning('The import sets the TTL of', writes.filter(({ ttl }) => ttl))}
+    ${warning('The import removes the TTL of', writes.filter(({ ttl, old }) => !ttl && old?.ttl_ms))}
     ${batches.length > 1 && html`<${Notice} tone="warn">The import needs ${batches.length} transactions; clients can see a part of it.<//>`}
     <${ChangeList} changes=${listed.map(changeOf)} total=${writes.length} />`;
 }
@@ -101,16 +113,15 @@ export function Import({ onClose }) {
   const [{ file, turn }, setChoice] = useState({ file: /** @type {File | undefined} */ (undefined), turn: 0 });
   const query = useQuery(async (signal) => file && plan(file, signal), [turn]);
   const run = () => commit(query.data?.batches ?? []).catch((error) => {
-    setChoice({ file, turn: turn + 1 });
+    setChoice((old) => ({ ...old, turn: old.turn + 1 }));
     throw error;
   });
-  /** @param {Event} event */
-  const onChange = (event) => setChoice({ file: /** @type {HTMLInputElement} */ (event.currentTarget).files?.[0], turn: turn + 1 });
+  const onFile = (/** @type {File | undefined} */ chosen) => setChoice((old) => ({ file: chosen, turn: old.turn + 1 }));
   return html`
     <${Confirm} title="Import keys" verb="Import keys" wide disabled=${!query.data?.writes.length} ...${{ run, onClose }}
       equivalent=${{ concord: concord('load', ['keys.jsonl']) }}>
       <p>Choose an exported file. It has one key per line, as in <code>${'{"key":"app/port","value":"8080"}'}</code>.</p>
-      <label class="field"><span>File</span><input type="file" onChange=${onChange} /></label>
+      <${FileField} onFile=${onFile} />
       ${file && html`<${Loaded} query=${query}>${preview}<//>`}
     <//>`;
 }

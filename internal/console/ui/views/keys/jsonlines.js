@@ -1,8 +1,8 @@
 // Parses the files of the export, of 'concord dump -o jsonl' and of 'concord get -o jsonl'.
 
-import { field, show, toField } from '../../core/bytes.js';
+import { field, toField } from '../../core/bytes.js';
 
-/** @typedef {{key: Bytes, value: Bytes, ttl?: string, leased: boolean}} Line */
+/** @typedef {{key: Bytes, value: Bytes, ttl?: string, leased: boolean, repeated?: boolean}} Line */
 
 const textFields = ['key', 'key_base64', 'value', 'value_base64', 'lease'];
 const numberFields = ['ttl_ms', 'create_revision', 'mod_revision', 'version'];
@@ -44,7 +44,7 @@ function parseLine(text) {
   return { key, value: field(line, 'value'), ttl: line.ttl_ms ? `${line.ttl_ms}ms` : undefined, leased: Boolean(line.lease) };
 }
 
-/** Throws an error that names the first invalid line. @param {Uint8Array} bytes */
+/** Returns the last line of each key. An error names the first invalid line. @param {Uint8Array} bytes */
 export function parseLines(bytes) {
   /** @type {Map<Bytes, Line>} */
   const lines = new Map();
@@ -52,8 +52,7 @@ export function parseLines(bytes) {
     if (/^\s*(#|$)/.test(text)) return;
     try {
       const line = parseLine(text);
-      if (lines.has(line.key)) throw new Error(`the key ${show(line.key)} occurs twice`);
-      lines.set(line.key, line);
+      lines.set(line.key, { ...line, repeated: lines.has(line.key) });
     } catch (error) {
       throw new Error(`line ${i + 1}: ${/** @type {Error} */ (error).message}`, { cause: error });
     }

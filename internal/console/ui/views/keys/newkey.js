@@ -9,7 +9,7 @@ import { Code } from '../../editor/lazy.js';
 import { formatOf } from '../../editor/syntax.js';
 import { Field } from '../../parts/dialog.js';
 import { Notice, Problem, toast } from '../../parts/notices.js';
-import { write } from './data.js';
+import { changeKey } from './data.js';
 import { drafts, setDraft } from './drafts.js';
 import { useProblem, Validity } from './editparts.js';
 import { keysLink } from './links.js';
@@ -22,7 +22,7 @@ export function NewKey({ prefix }) {
   const [chosen, setFormat] = useState(/** @type {Format | undefined} */ (undefined));
   const format = chosen ?? formatOf(key, text);
   const problem = useProblem(format, text);
-  const action = useAction();
+  const action = useAction(`Create ${show(key)}`);
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
   useLayoutEffect(() => {
     form.current?.querySelector('input')?.focus();
@@ -30,13 +30,13 @@ export function NewKey({ prefix }) {
   }, []);
   async function create() {
     try {
-      await write(key, text, null, { ttl: toBytes(ttl.trim()) });
+      await changeKey('PUT', key, null, { body: text, ttl: toBytes(ttl.trim()) });
     } catch (error) {
       throw statusOf(error) === 412 ? new Error(`the key ${show(key)} already exists; choose another name`) : error;
     }
     if (drafts.value.get('')?.text === text) setDraft('', undefined);
     toast(`Created ${show(key)}`);
-    go(link('keys', { key }));
+    if (form.current) go(link('keys', { key })); // unless the user has moved on
   }
   const forbidden = key !== '' && !mayChange(keyScope(key));
   return html`

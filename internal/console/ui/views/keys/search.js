@@ -6,7 +6,7 @@ import { concord, curl, sequence } from '../../core/commands.js';
 import { count, sentence } from '../../core/format.js';
 import { useLive } from '../../core/live.js';
 import { useQuery } from '../../core/query.js';
-import { keyScope, may, prefixScope, readableScopes } from '../../core/rights.js';
+import { contains, keyScope, may, prefixScope, readableScopes } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
 import { valueOf } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
@@ -48,6 +48,12 @@ export function searchCommands(params) {
   })));
 }
 
+/** Returns the parameters that open a readable name for which the tree has no folder. @param {Bytes} name */
+function outsideOfTree(name) {
+  if (readableScopes().some((scope) => scope.prefix && contains(scope, name))) return {};
+  return name.endsWith('/') && may('read', prefixScope(name)) ? { prefix: name } : { key: may('read', keyScope(name)) && name };
+}
+
 /** @param {Props} props */
 export function SearchForm({ params }) {
   const [text, setText] = useState('');
@@ -60,7 +66,7 @@ export function SearchForm({ params }) {
     const name = toBytes(q);
     if (!q) go(link('keys', { key, prefix: key ? undefined : prefix ?? params.within, rev, at }));
     else if (chosen !== 'jump') go(link('keys', { q: name, mode: chosen, within: prefix ?? params.within, rev, at }));
-    else go(link('keys', { q: name, mode: chosen, key: !may('read', prefixScope(name)) && may('read', keyScope(name)) && name, rev, at }));
+    else go(link('keys', { q: name, mode: chosen, ...outsideOfTree(name), rev, at }));
   }
   /** @param {Event} event */
   function onInput(event) {
@@ -103,6 +109,7 @@ export function Results({ params, selected }) {
     const names = [...lists.flatMap((list) => list.keys).map(nameOf), ...singles.filter(matchesName)].sort();
     const rows = names.map((name) => ({ kind: 'key', name, label: show(name), depth: 0 }));
     const more = lists.some((list) => list.more);
+    const skipped = lists.reduce((sum, list) => sum + (list.skipped ?? 0), 0);
     const hint = lists.find((list) => list.hint)?.hint;
     return html`
       <p class="list-note" role="status">
@@ -112,6 +119,7 @@ export function Results({ params, selected }) {
       </p>
       ${!byName && singles.length > 0 && html`
         <p class="list-note">This search omits ${count(singles.length, 'key')} outside of your prefixes.</p>`}
+      ${skipped > 0 && html`<p class="list-note">The search cannot check the value of ${count(skipped, 'key')}.</p>`}
       ${hint && html`<p class="list-note">${sentence(hint)}</p>`}
       ${rows.length > 0 && html`
         <${RowList} label="Results" rows=${rows} selected=${selected}

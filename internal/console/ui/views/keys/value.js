@@ -8,9 +8,9 @@ import { Code } from '../../editor/lazy.js';
 import { formatOf, indentJSON } from '../../editor/syntax.js';
 import { editable, hexDump, lineEndsOf, looksSecret, maxShownBytes } from '../../editor/values.js';
 import { CopyButton } from '../../parts/copy.js';
-import { Confirm } from '../../parts/dialog.js';
+import { Confirm, FileField } from '../../parts/dialog.js';
 import { Empty, toast } from '../../parts/notices.js';
-import { write } from './data.js';
+import { changeKey } from './data.js';
 import { formatNames, putCommands } from './editparts.js';
 
 /** Names the characters that the editor hides. @param {string} stored */
@@ -58,7 +58,7 @@ export function Upload({ name, entry, onClose }) {
   const [file, setFile] = useState(/** @type {File | undefined} */ (undefined));
   async function run() {
     try {
-      if (file) toast(`Saved as revision ${await write(name, file, entry)}`);
+      if (file) toast(`Saved as revision ${await changeKey('PUT', name, entry, { body: file })}`);
     } catch (error) {
       throw statusOf(error) === 412 ? new Error('another client has just changed the key; nothing was written') : error;
     }
@@ -67,9 +67,6 @@ export function Upload({ name, entry, onClose }) {
     <${Confirm} title="Replace the value with a file" verb="Replace value" disabled=${!file} equivalent=${putCommands(name, entry)}
       ...${{ run, onClose }}>
       <p><code>${show(name)}</code> has ${size(entry.size)}${file && `, and will have ${size(file.size)}`}.</p>
-      <label class="field"><span>File</span>
-        <input type="file"
-          onChange=${(/** @type {Event} */ event) => setFile(/** @type {HTMLInputElement} */ (event.currentTarget).files?.[0])} />
-      </label>
+      <${FileField} onFile=${setFile} />
     <//>`;
 }

@@ -7,7 +7,7 @@ import { concord, curl } from '../../core/commands.js';
 import { zonedTime } from '../../core/format.js';
 import { useStream } from '../../core/live.js';
 import { useQuery } from '../../core/query.js';
-import { mayChange, mayChangeSomething, prefixScope, readableScopes } from '../../core/rights.js';
+import { contains, keyScope, may, mayChange, mayChangeSomething, prefixScope, readableScopes } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
 import { self } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
@@ -92,7 +92,9 @@ function Keys({ params }) {
   const prefix = params.prefix ?? params.within ?? roots.find((scope) => scope.prefix)?.name;
   const creates = params.new !== undefined;
   const [dialog, open] = useDialog();
-  useStream(rev ? [] : roots);
+  const shown = key ? keyScope(key) : prefixScope(prefix ?? '');
+  const unlisted = may('read', shown) && !roots.some((root) => contains(root, shown.name));
+  useStream(rev ? [] : unlisted ? [...roots, shown] : roots);
   useStore(drafts); // the commands for a new key contain its name
   /** @param {string} at */
   const showPast = async (at) => go(link('keys', { key, prefix: params.prefix, at, rev: (await get('revision', { at })).revision }));

@@ -1,6 +1,6 @@
 // The list of access tokens, their creation and their revocation.
 
-import { html, useState } from '../../lib/preact.js';
+import { html, useLayoutEffect, useState } from '../../lib/preact.js';
 import { call, get } from '../../core/api.js';
 import { toBytes } from '../../core/bytes.js';
 import { concord, curl } from '../../core/commands.js';
@@ -17,6 +17,8 @@ import { Card, Table } from '../../parts/layout.js';
 import { Empty, Loaded, Notice, toast } from '../../parts/notices.js';
 import { Permissions, predefinedRoles, Roles } from './grants.js';
 
+/** @typedef {{token: Token, secret: string, listed?: boolean}} NewToken */
+
 const maxRows = 500;
 const lifetimes = [['1', '1 hour'], ['24', '1 day'], ['720', '30 days'], ['8760', '1 year'], ['0', 'Never']];
 const accesses = [['read', 'Read'], ['write', 'Write'], ['readwrite', 'Read and write']];
@@ -32,7 +34,7 @@ const Choice = ({ label, name, options }) => html`
     </select>
   </label>`;
 
-/** @param {{done: (secret: string) => void, onClose: () => void}} props */
+/** @param {{done: (token: NewToken) => void, onClose: () => void}} props */
 function CreateToken({ done, onClose }) {
   const { name, prefix, access, role, hours } = useStore(form);
   /** @type {Role[]} */
@@ -42,7 +44,7 @@ function CreateToken({ done, onClose }) {
     name, roles: role ? [role] : undefined, permissions: prefix ? [{ access, prefix }] : undefined, ttl_ms: Number(hours) * 3_600_000,
   };
   async function run() {
-    done((await call('POST', 'auth/tokens', { json })).secret);
+    done(await call('POST', 'auth/tokens', { json }));
     form.set(emptyForm);
   }
   const flags = {
@@ -85,10 +87,15 @@ function RevokeToken({ token, done, onClose }) {
 
 export function Tokens() {
   const query = useQuery(async (signal) => (await get('auth/tokens', {}, signal)).tokens, [], { every: 3000 });
-  const [secret, setSecret] = useState('');
+  const [fresh, setFresh] = useState(/** @type {NewToken | undefined} */ (undefined));
+  const listed = Boolean(query.data?.some((/** @type {Token} */ token) => token.id === fresh?.token.id));
+  useLayoutEffect(() => { // hides the secret after a revocation
+    if (fresh && query.data && listed !== Boolean(fresh.listed)) setFresh(listed ? { ...fresh, listed } : undefined);
+  });
+  const secret = fresh?.secret;
   const [dialog, open] = useDialog();
-  const created = (/** @type {string} */ text) => {
-    setSecret(text);
+  const created = (/** @type {NewToken} */ token) => {
+    setFresh(token);
     query.reload();
   };
   const create = html`
@@ -122,7 +129,7 @@ export function Tokens() {
   }
   return html`
     ${secret && html`
-      <${Notice} tone="good" action=${html`<button class="small" onClick=${() => setSecret('')}>Hide</button>`}>
+      <${Notice} tone="good" action=${html`<button class="small" onClick=${() => setFresh(undefined)}>Hide</button>`}>
         <p><strong>Copy the new token now.</strong> The cluster stores only its hash, and cannot show it again.</p>
         <p class="secret"><code>${secret}</code><${CopyButton} text=${secret} label="Copy the token" /></p>
       <//>`}
