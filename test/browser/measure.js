@@ -42,6 +42,10 @@ test('measure', async (t) => {
   const alone = await loadOf(cluster);
 
   const page = await openPage(t, `${cluster.url}/livez`);
+  await sleep(5000); // Chromium is still busy with its start
+  await page.goto(`${cluster.url}/livez`, { waitUntil: 'commit' });
+  const empty = await page.evaluate(() => new Promise(requestAnimationFrame).then(() => performance.now()));
+  t.diagnostic(`empty page: ${Math.round(empty)} ms`);
   await page.goto(`${cluster.url}/ui/`, { waitUntil: 'commit' });
   const first = await page.evaluate(async () => {
     while (!document.querySelector('.verdict')) await new Promise(requestAnimationFrame);
