@@ -36,7 +36,11 @@ func TestMain(m *testing.M) {
 	}
 	ctx, _ := childprocess.NotifyContext(context.Background())
 	o := childprocess.Options{WholeGroup: os.Getenv("WHOLE_GROUP") != "", Interrupted: ctx}
-	o.OnRemaining = func() { os.Stderr.WriteString("remaining\n") }
+	o.OnRemaining = func() {
+		delay, _ := time.ParseDuration(os.Getenv("REPORT_DELAY"))
+		time.Sleep(delay)
+		os.Stderr.WriteString("remaining\n")
+	}
 	if file := os.Getenv("EXPIRED_IF"); file != "" {
 		o.Deadline = func() time.Time {
 			if _, err := os.Stat(file); err == nil {

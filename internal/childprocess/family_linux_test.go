@@ -207,9 +207,16 @@ func TestSlowShutdown(t *testing.T) {
 	r.awaitExit(143)
 }
 
-// TestClosedOutput checks that a message to a closed pipe does not end this process before the group.
+// TestClosedOutput checks that a message to a closed pipe does not end this process, neither before nor
+// after the end of the group.
 func TestClosedOutput(t *testing.T) {
-	r := newRunner(t, `sh -c "$SLEEPER" & exit 7`, "WHOLE_GROUP=1")
+	for _, delay := range []string{"0", "300ms"} {
+		t.Run(delay, func(t *testing.T) { testClosedOutput(t, delay) })
+	}
+}
+
+func testClosedOutput(t *testing.T, delay string) {
+	r := newRunner(t, `sh -c "$SLEEPER" & exit 7`, "WHOLE_GROUP=1", "REPORT_DELAY="+delay)
 	closed, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

@@ -265,7 +265,13 @@ func (p *process) finished(ctx context.Context) bool {
 // After a request to stop, the processes first get a moment to end.
 func (p *process) reportRemaining() {
 	if p.OnRemaining != nil && p.kill == nil && (!p.stopping || p.delay == maxPoll) {
-		p.reports.Go(p.OnRemaining)
+		report := p.OnRemaining
+		p.reports.Go(func() {
+			closed := make(chan os.Signal, 1) // Run can release its signals before the write
+			signal.Notify(closed, syscall.SIGPIPE)
+			defer signal.Stop(closed)
+			report()
+		})
 		p.OnRemaining = nil
 	}
 }
