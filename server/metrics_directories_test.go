@@ -2,7 +2,6 @@ package server_test
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // brokenDirectories runs a member whose directories for the journal and the backups are files at first.
@@ -24,7 +24,10 @@ func brokenDirectories(l *metricsWatcher) {
 	l.Cleanup(func() { _ = n.Close() })
 	store := must(destination.Open(backups, destination.Options{}))(l.T)
 	history := filepath.Join(dir, journal.DirName)
-	must(struct{}{}, errors.Join(os.RemoveAll(history), os.WriteFile(history, nil, 0o600), os.WriteFile(backups, nil, 0o600)))(l.T)
+	poll.Until(l.T, "a file in place of the journal", func() bool { // the member can create the directory at any time
+		return os.RemoveAll(history) == nil && os.WriteFile(history, nil, 0o600) == nil
+	})
+	must(struct{}{}, os.WriteFile(backups, nil, 0o600))(l.T)
 	l.serve(n, server.Config{})
 	must(n.Put(l.Context(), "a", "1"))(l.T)
 

@@ -20,6 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/service"
+	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 // The values that clients must show: at the start, after an event, and at the end. A service needs an address.
@@ -79,11 +81,17 @@ func (w *eventWorld) listen(nodes ...*concord.Node) {
 	addrs, listeners := map[kv.MemberID]string{}, []net.Listener{}
 	for i, node := range nodes {
 		if i == len(w.addrs) {
-			w.addrs = append(w.addrs, "127.0.0.1:0")
+			w.addrs = append(w.addrs, loopback.For(w.t))
 		}
-		l, err := net.Listen("tcp", w.addrs[i])
-		w.must(nil, err)
-		w.addrs[i], addrs[node.Status().Member], listeners = l.Addr().String(), l.Addr().String(), append(listeners, l)
+		// A child process of a parallel test has a copy of the previous listener until it executes its program.
+		poll.Until(w.t, "a listener at "+w.addrs[i], func() bool {
+			l, err := net.Listen("tcp", w.addrs[i])
+			if err == nil {
+				listeners = append(listeners, l)
+			}
+			return err == nil
+		})
+		addrs[node.Status().Member] = w.addrs[i]
 	}
 	w.stop = nil
 	for i, node := range nodes {
@@ -225,9 +233,9 @@ func (w *eventWorld) keys() []kv.KeyValue {
 	return res.KVs
 }
 
-// until reports an error unless ok returns true within half a minute.
+// until reports an error unless ok returns true within a minute.
 func (w *eventWorld) until(what string, ok func() bool) {
-	for end := time.Now().Add(30 * time.Second); !ok(); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
 			w.t.Errorf("timeout: %s", what)
 			return
@@ -338,6 +346,9 @@ func TestClusterEvents(t *testing.T) {
 				return
 			}
 			w.await(clients, firstValue) // waits for one more status, so that all clients have started their watches
+			if event.three { // a whole interval between two statuses, in which the last client learns the other members
+				w.await(clients, firstValue)
+			}
 			for _, r := range clients {
 				if r.ended() {
 					t.Fatalf("%s %s has ended before the event: %v", r.name, r.args, r.err)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -10,6 +9,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/loopback"
 )
 
 // If the source or the target is created again, the target no longer has a copy of the source. A restart changes nothing.
@@ -24,10 +24,7 @@ func TestImportWatchReportsReplacedCluster(t *testing.T) {
 			}
 			open(source, "data")
 			open(target, "data")
-			l, err := net.Listen("tcp", "127.0.0.1:0")
-			source.must(nil, err)
-			source.must(nil, l.Close())
-			stopped := l.Addr().String() + "," // the first endpoint of each list is a stopped member
+			stopped := loopback.For(t) + "," // the first endpoint of each list is a stopped member
 			args := []string{"import", "etcd", "--watch", "--endpoint", stopped + source.addrs[0], "--endpoints", stopped + target.addrs[0], "--timeout", "1m"}
 
 			ctx, cancel := context.WithCancel(t.Context())

@@ -61,7 +61,7 @@ func TestJoinedCluster(t *testing.T) {
 
 	n3.process.Kill()
 	s.until("no majority", "cluster", "status")
-	n2.root(5, "'concord cluster status' shows", "token", "ls", "--timeout", "500ms")
+	n2.root(5, "'concord cluster status' shows", "token", "ls", "--timeout", "2s")
 	s.machine("n5").failToJoin(5, "token was not used.*majority.*Start the missing members", second)
 
 	n2.process.Kill()

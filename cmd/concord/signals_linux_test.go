@@ -432,7 +432,7 @@ func TestKeyboardEndsWorker(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			c := server.command(t, "queue work NAME --max-attempts 1 --until-empty -- sh job")
-			script := "ulimit -c 0\n" + test.trap + "\nexec </dev/tty; read line; echo \"read $line\"; read line\n"
+			script := "ulimit -c 0\n" + test.trap + "\nexec </dev/tty; read line; echo \"program $$. read $line\"; read line\n"
 			c.check(os.WriteFile(filepath.Join(c.cmd.Dir, "job"), []byte(script), 0o600))
 			queue := coord.NewQueue(server.node, c.name)
 			_, err := queue.Add(t.Context(), nil)
@@ -442,6 +442,9 @@ func TestKeyboardEndsWorker(t *testing.T) {
 			_, err = c.keyboard.WriteString("yes\n")
 			c.check(err)
 			c.awaitOutput("read yes")
+			pid, _ := strconv.Atoi(jobProcess.FindStringSubmatch(c.output.Output())[2])
+			// dash delays the trap for a signal that arrives immediately before its read.
+			processtest.Await(t, "the second read", func() bool { return processtest.State(pid) == 'S' })
 			_, err = c.keyboard.WriteString(test.key)
 			c.check(err)
 			c.wantEnd(test.code)

@@ -170,8 +170,8 @@ func TestMaintenanceDoesNotCountForRemoval(t *testing.T) {
 	e.status.Store(http.StatusNotFound)
 	enough := e.requests.Load() + 16 // three tests until the instance is down, and then more than RemoveAfter
 	eventually(t, "true", func() string { return fmt.Sprint(e.requests.Load() >= enough) })
-	must(t, service.Enable(t.Context(), s, "web", "a"))
 	enabled := time.Now()
+	must(t, service.Enable(t.Context(), s, "web", "a"))
 	eventually(t, "0 keys", keys(t, s, layout.Root))
 	if got := time.Since(enabled); got < time.Second/2 {
 		t.Errorf("the instance was removed %v after the maintenance, want about one second", got)
