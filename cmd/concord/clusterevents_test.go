@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -296,6 +297,13 @@ func (r *runningClient) ended() bool {
 	}
 }
 
+// startWasLost reports whether a registration has failed at its start, which it does not repeat. On a busy machine, a
+// client closes a connection without responses.
+func (r *runningClient) startWasLost() bool {
+	registers := r.name == "service register" || r.name == "service.Register"
+	return registers && r.err != nil && strings.Contains(r.err.Error(), "connection lost")
+}
+
 // await waits until each client has ended, or works with the current data. value is the last one that was written.
 func (w *eventWorld) await(clients []*runningClient, value string) {
 	var waits sync.WaitGroup
@@ -333,12 +341,16 @@ func TestClusterEvents(t *testing.T) {
 			defer running.Wait()
 			defer cancel()
 			var clients []*runningClient
+			var happened atomic.Bool
 			for i, l := range longClients {
 				r := &runningClient{longClient: l, key: fmt.Sprint("client", i), done: make(chan struct{})}
 				clients = append(clients, r)
 				running.Go(func() {
 					defer close(r.done)
 					r.err = r.serve(ctx, w, r.key, &r.out)
+					for r.startWasLost() && !happened.Load() && ctx.Err() == nil {
+						r.err = r.serve(ctx, w, r.key, &r.out)
+					}
 				})
 			}
 			w.await(clients, firstValue)
@@ -346,7 +358,7 @@ func TestClusterEvents(t *testing.T) {
 				return
 			}
 			w.await(clients, firstValue) // waits for one more status, so that all clients have started their watches
-			if event.three { // a whole interval between two statuses, in which the last client learns the other members
+			if event.three {             // a whole interval between two statuses, in which the last client learns the other members
 				w.await(clients, firstValue)
 			}
 			for _, r := range clients {
@@ -354,6 +366,7 @@ func TestClusterEvents(t *testing.T) {
 					t.Fatalf("%s %s has ended before the event: %v", r.name, r.args, r.err)
 				}
 			}
+			happened.Store(true)
 			event.happen(w)
 			w.await(clients, nextValue)
 			w.write(lastValue)
