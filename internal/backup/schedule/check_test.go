@@ -13,26 +13,26 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/test/poll"
 )
 
-// startWithUploads returns a member whose destination has a full backup and two uploads.
-func startWithUploads(t *testing.T) *fixture {
-	f := newFixture(t, 1)
-	f.run(0)
-	f.await()
-	for range 2 {
-		f.put("a", "1")
+// withUploads runs a test with a member whose destination has a full backup and two uploads.
+func withUploads(t *testing.T, test func(*testing.T, *fixture)) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.run(0)
 		f.await()
-	}
-	return f
+		for range 2 {
+			f.put("a", "1")
+			f.await()
+		}
+		test(t, f)
+	})
 }
 
 // checkRepair waits until the member reports cause without any age, while it cannot write. Then it lets the member
 // write, and restores the current state.
 func (f *fixture) checkRepair(cause string) {
 	f.t.Helper()
-	poll.Until(f.t, "the status has the cause and no ages", func() bool {
+	f.until("the status has the cause and no ages", func() bool {
 		s := f.status(0)
 		return strings.Contains(s.Problem, cause) && s.VerifiedAgeMillis < 0 && s.UploadAgeMillis < 0
 	})
@@ -46,7 +46,7 @@ func (f *fixture) checkRepair(cause string) {
 
 func (f *fixture) awaitHealthy() {
 	f.t.Helper()
-	poll.Until(f.t, "the status has no problem", func() bool {
+	f.until("the status has no problem", func() bool {
 		s := f.status(0)
 		return s.Problem == "" && s.VerifiedAgeMillis >= 0
 	})
@@ -79,11 +79,12 @@ func TestLostObjectsAreReplaced(t *testing.T) {
 		}, "no longer matches its checksum"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := startWithUploads(t)
-			f.awaitHealthy()
-			f.blockFulls()
-			must(t, c.change(f, f.series()))
-			f.checkRepair(c.cause)
+			withUploads(t, func(t *testing.T, f *fixture) {
+				f.awaitHealthy()
+				f.blockFulls()
+				must(t, c.change(f, f.series()))
+				f.checkRepair(c.cause)
+			})
 		})
 	}
 }
@@ -95,73 +96,76 @@ func TestOtherHistory(t *testing.T) {
 		restart bool
 	}{"behind": {50, true}, "other entries": {0, true}, "running": {50, false}} {
 		t.Run(name, func(t *testing.T) {
-			f := startWithUploads(t)
-			f.cfg.Retention = &series.Retention{}
-			f.blockFulls()
-			if c.restart {
-				f.stop[0]()
-			}
-			foreign := f.series().Newest()
-			foreign.Last, foreign.Sum = foreign.Last+c.ahead, foreign.Sum+1
-			f.plant(foreign)
-			abandoned := f.series()
-			if c.restart {
-				f.run(0)
-			}
-			f.checkRepair("old copy")
-			must(t, f.verify())
-			if b := f.branches(); len(b) != 2 || !slices.Equal(b[0].Fulls, abandoned.Fulls) || !slices.Equal(b[0].Logs, abandoned.Logs) {
-				t.Errorf("got %d branches and the first one %+v, want 2 and %+v", len(b), b[0], abandoned)
-			}
+			withUploads(t, func(t *testing.T, f *fixture) {
+				f.cfg.Retention = &series.Retention{}
+				f.blockFulls()
+				if c.restart {
+					f.stop[0]()
+				}
+				foreign := f.series().Newest()
+				foreign.Last, foreign.Sum = foreign.Last+c.ahead, foreign.Sum+1
+				f.plant(foreign)
+				abandoned := f.series()
+				if c.restart {
+					f.run(0)
+				}
+				f.checkRepair("old copy")
+				must(t, f.verify())
+				if b := f.branches(); len(b) != 2 || !slices.Equal(b[0].Fulls, abandoned.Fulls) || !slices.Equal(b[0].Logs, abandoned.Logs) {
+					t.Errorf("got %d branches and the first one %+v, want 2 and %+v", len(b), b[0], abandoned)
+				}
+			})
 		})
 	}
 }
 
 // TestRunningCopy checks that a cluster continues its own branch while a copy of it uses the next one.
 func TestRunningCopy(t *testing.T) {
-	f := startWithUploads(t)
-	foreign := f.series().Fulls[0]
-	foreign.Branch, foreign.To = 1, time.Now()
-	f.plant(foreign)
-	poll.Until(t, "the member reports the copy", func() bool {
-		s := f.status(0)
-		return strings.Contains(s.Problem, "a copy of this cluster") && s.UploadAgeMillis < 0
-	})
-	f.put("a", "2")
-	poll.Until(t, "the next upload", func() bool { return f.branches()[0].Newest().Last == uint64(f.leader().Status().Applied) })
+	withUploads(t, func(t *testing.T, f *fixture) {
+		foreign := f.series().Fulls[0]
+		foreign.Branch, foreign.To = 1, time.Now()
+		f.plant(foreign)
+		f.until("the member reports the copy", func() bool {
+			s := f.status(0)
+			return strings.Contains(s.Problem, "a copy of this cluster") && s.UploadAgeMillis < 0
+		})
+		f.put("a", "2")
+		f.until("the next upload", func() bool { return f.branches()[0].Newest().Last == uint64(f.leader().Status().Applied) })
 
-	silent := foreign
-	silent.To = foreign.To.Add(-series.MaxSilence)
-	must(t, os.Rename(f.path(foreign), f.path(silent)))
-	poll.Until(t, "the next branch", func() bool { return f.series().Branch == 2 })
-	f.awaitHealthy()
-	f.checkRevision(time.Time{}, f.leader().Status().Revision)
+		silent := foreign
+		silent.To = foreign.To.Add(-series.MaxSilence)
+		must(t, os.Rename(f.path(foreign), f.path(silent)))
+		f.until("the next branch", func() bool { return f.series().Branch == 2 })
+		f.awaitHealthy()
+		f.checkRevision(time.Time{}, f.leader().Status().Revision)
+	})
 }
 
 func TestChangedRecipients(t *testing.T) {
-	f := startWithUploads(t)
-	for locked := range 2 { // encryption is turned on, and then its key is replaced
-		f.stop[0]()
-		key, err := age.GenerateX25519Identity()
-		must(t, err)
-		f.cfg.Recipients, f.keys = archive.Recipients{key.Recipient()}, archive.Identities{key}
-		f.put("a", "2")
-		f.blockFulls()
-		f.run(0)
-		f.checkRepair("recipients")
-		b, err := f.reader().Verify(t.Context())
-		must(t, err)
-		b.Close()
-		if b.Locked != 2*locked { // the uploads after the plain backup end with the first key
-			t.Errorf("got %d backups that need another key, want %d", b.Locked, 2*locked)
+	withUploads(t, func(t *testing.T, f *fixture) {
+		for locked := range 2 { // encryption is turned on, and then its key is replaced
+			f.stop[0]()
+			key, err := age.GenerateX25519Identity()
+			must(t, err)
+			f.cfg.Recipients, f.keys = archive.Recipients{key.Recipient()}, archive.Identities{key}
+			f.put("a", "2")
+			f.blockFulls()
+			f.run(0)
+			f.checkRepair("recipients")
+			b, err := f.reader().Verify(t.Context())
+			must(t, err)
+			b.Close()
+			if b.Locked != 2*locked { // the uploads after the plain backup end with the first key
+				t.Errorf("got %d backups that need another key, want %d", b.Locked, 2*locked)
+			}
 		}
-	}
-	if periods, _ := f.series().Periods(); len(periods) != 1 || periods[0].Fulls != 3 || !periods[0].Plain || !periods[0].Encrypted {
-		t.Errorf("got the periods %+v, want one that is partly encrypted and has three full backups", periods)
-	}
-	first := f.series().Fulls[0].To
-	_, err := f.revisionAt(first.Add(-time.Hour))
-	if limit, ok := errors.AsType[*series.LimitError](err); !ok || !limit.First.Equal(first) {
-		t.Errorf("before the first backup: got %v, want an error with the time %v", err, first)
-	}
+		if periods, _ := f.series().Periods(); len(periods) != 1 || periods[0].Fulls != 3 || !periods[0].Plain || !periods[0].Encrypted {
+			t.Errorf("got the periods %+v, want one that is partly encrypted and has three full backups", periods)
+		}
+		first := f.series().Fulls[0].To
+		_, err := f.revisionAt(first.Add(-time.Hour))
+		if limit, ok := errors.AsType[*series.LimitError](err); !ok || !limit.First.Equal(first) {
+			t.Errorf("before the first backup: got %v, want an error with the time %v", err, first)
+		}
+	})
 }

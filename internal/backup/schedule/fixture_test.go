@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/concord-kv/concord"
@@ -80,13 +81,25 @@ type fixture struct {
 	wrap  func(Member) Member
 }
 
-func newFixture(t *testing.T, members int) *fixture {
+// withFixture runs a test in virtual time. The tests depend on what happens within one tick, which a busy machine would skip.
+func withFixture(t *testing.T, members int, test func(*testing.T, *fixture)) {
 	t.Parallel()
-	dir, err := destination.Open(t.TempDir(), destination.Options{})
-	must(t, err)
-	f := &fixture{Cluster: concordtest.Start(t, members), t: t, store: &faultyStore{Store: dir, t: t}, stop: make([]func(), members)}
-	f.cfg = Config{Interval: time.Hour, UploadInterval: 200 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
-	return f
+	synctest.Test(t, func(t *testing.T) {
+		dir, err := destination.Open(t.TempDir(), destination.Options{})
+		must(t, err)
+		f := &fixture{Cluster: concordtest.Start(t, members), t: t, store: &faultyStore{Store: dir, t: t}, stop: make([]func(), members)}
+		f.cfg = Config{Interval: time.Hour, UploadInterval: 200 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
+		test(t, f)
+	})
+}
+
+// until waits for a condition. It checks the condition only while the members wait, so it sees no half of a step.
+func (f *fixture) until(what string, ok func() bool) {
+	f.t.Helper()
+	poll.Until(f.t, what, func() bool {
+		synctest.Wait()
+		return ok()
+	})
 }
 
 // run starts the backups of some members.
@@ -103,6 +116,7 @@ func (f *fixture) run(members ...int) {
 		f.stop[i] = func() {
 			cancel()
 			group.Wait()
+			time.Sleep(cfg.tick()) // a restart takes time, and the last mark can be a few milliseconds in the future
 		}
 		f.t.Cleanup(f.stop[i])
 	}
@@ -140,16 +154,19 @@ func (f *fixture) status(i int) wire.Backups {
 	return wire.Backups{VerifiedAgeMillis: -1}
 }
 
-// await waits until the destination can restore all writes so far, and returns a time after them.
+// await waits until the destination can restore all writes so far, and returns a time after them. An object is
+// visible before the leader has read it back, so await also waits until the leader has recorded it.
 func (f *fixture) await() time.Time {
 	f.t.Helper()
 	index := uint64(f.leader().Status().Applied)
 	var end series.Object
-	poll.Until(f.t, "the destination has all writes", func() bool {
+	f.until("the leader has stored all writes", func() bool {
 		s := f.series()
 		base, ok := s.NewestVerified()
 		end, _ = s.End(base)
-		return ok && end.Last >= index && time.Now().After(end.To)
+		stats := f.leader().Figures().Backups
+		recorded := !stats.Verified.Before(base.To) && !stats.Uploaded.Before(end.To)
+		return ok && recorded && end.Last >= index && time.Now().After(end.To)
 	})
 	return end.To
 }
