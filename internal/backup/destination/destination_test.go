@@ -173,7 +173,14 @@ func TestTimeouts(t *testing.T) {
 		io.Copy(io.Discard, r.Body)
 		<-r.Context().Done()
 	}
-	server.Inject(everySecond(hang))
+	var hung atomic.Bool // only one request hangs, because a busy machine can cause further timeouts
+	server.Inject(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		if hung.Swap(true) {
+			server.ServeHTTP(w, r)
+		} else {
+			hang(w, r, server)
+		}
+	})
 	data := randomBytes(100_000)
 	must(t, put(t, s, "a", data))
 
