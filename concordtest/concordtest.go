@@ -183,16 +183,17 @@ func (c *Cluster) leader(ctx context.Context) (int, error) {
 }
 
 var (
-	errNoLeader = errors.New("no leader is connected to a majority of the voters")
-	errNoVote   = errors.New("the member lost its data and has not become a voter again")
-	errStopped  = errors.New("the member is not running")
-	errChanging = errors.New("a membership change is in progress")
+	errNoLeader  = errors.New("no leader is connected to a majority of the voters")
+	errNoVote    = errors.New("the member lost its data and has not become a voter again")
+	errNoVersion = errors.New("the member has not yet written its version to the member list")
+	errStopped   = errors.New("the member is not running")
+	errChanging  = errors.New("a membership change is in progress")
 )
 
 // WaitReady waits until the given members serve requests; without arguments it waits
-// for all running members. A member is ready when it has caught up with the leader and,
-// after a loss of its data, is a voter again. A member without a connection to a
-// majority never becomes ready.
+// for all running members. A member is ready when it has caught up with the leader, has
+// written its version to the member list and, after a loss of its data, is a voter again.
+// A member without a connection to a majority never becomes ready.
 func (c *Cluster) WaitReady(members ...int) {
 	c.t.Helper()
 	if len(members) == 0 {
@@ -236,6 +237,9 @@ func ready(ctx context.Context, node *concord.Node) error {
 	for _, m := range all {
 		if m.Name == node.Name() && !m.Learner && m.ID != node.Status().Member {
 			return errNoVote
+		}
+		if m.ID == node.Status().Member && m.Version == "" {
+			return errNoVersion
 		}
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -70,6 +71,10 @@ func TestStart(t *testing.T) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			c := Start(t, n)
+			members, err := c.Node(0).Members(t.Context())
+			if err != nil || slices.ContainsFunc(members, func(m kv.Member) bool { return m.Version != concord.Version }) {
+				t.Errorf("got the members %+v and the error %v, want the version %s for all", members, err, concord.Version)
+			}
 			if l := c.Leader(); l < 0 || l >= n || c.Node(l).Status().Role != kv.LeaderRole {
 				t.Errorf("Leader() = %d, which is not the leader", l)
 			}
