@@ -18,6 +18,7 @@ import (
 	undo "github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/poll"
 )
 
 func withHistory() Option { return func(c *Config) { c.History = true } }
@@ -37,10 +38,16 @@ func historyOf(ctx context.Context, t *testing.T, n *Node, q kv.HistoryQuery) kv
 	return succeeds[kv.HistoryPage](t)(n.History().Records(ctx, q))
 }
 
+// waitPublished waits until a new member has written its version and its level, which adds a record to the audit.
+func waitPublished(t *testing.T, n *Node) {
+	t.Helper()
+	poll.Until(t, "the member list has the version", func() bool { return n.Ready(t.Context()) == nil && n.isPublished(n.memberEntry()) })
+}
+
 func TestHistorySurvivesRestartAndReplacement(t *testing.T) {
 	t.Parallel()
 	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
-	c := newTestCluster(t, 3, fastElections(), withHistory(), SnapshotEvery(16<<10))
+	c := newTestCluster(t, 3, withHistory(), SnapshotEvery(16<<10))
 	c.openAll()
 	author := kv.Author{Interface: kv.InterfaceHTTP, Address: netip.MustParseAddr("192.0.2.1"), Name: "alice@laptop", Message: "why"}
 	began := time.Now().Truncate(time.Millisecond)
@@ -82,10 +89,13 @@ func TestHistorySurvivesRestartAndReplacement(t *testing.T) {
 	if _, err := c.nodes[2].Range(ctx, kv.Range{Key: old.Key, Revision: old.Revision}); !errors.Is(err, kv.ErrCompacted) {
 		t.Errorf("ordinary read of a compacted revision: %v", err)
 	}
-	audit := historyOf(ctx, t, c.nodes[2], kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Author: "cluster"})
-	if !slices.ContainsFunc(audit.Records, func(r kv.HistoryRecord) bool { return r.Admin.Action == "member remove" && r.Admin.Target == "n3" }) {
-		t.Errorf("the audit lacks the removal of n3: %+v", audit.Records)
-	}
+	c.waitFor(func() error { // the member copies these records after those of the keys
+		audit, err := c.nodes[2].History().Records(ctx, kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Author: "cluster"})
+		if !slices.ContainsFunc(audit.Records, func(r kv.HistoryRecord) bool { return r.Admin.Action == "member remove" && r.Admin.Target == "n3" }) {
+			return fmt.Errorf("the audit lacks the removal of n3: %+v, %v", audit.Records, err)
+		}
+		return nil
+	})
 
 	c.close(2)
 	var purged kv.PurgeResult
@@ -107,6 +117,7 @@ func TestHistoryPermissions(t *testing.T) {
 	t.Parallel()
 	ctx, ok := t.Context(), succeeds[kv.Header](t)
 	n := open(t, t.TempDir(), withHistory())
+	waitPublished(t, n)
 	h := n.History()
 	ok(n.AddUser(ctx, kv.NewUser{Name: "root", NoPassword: true}))
 	ok(n.GrantRole(ctx, "root", "root"))
@@ -193,6 +204,7 @@ func TestHistoryIsOffUntilEnabled(t *testing.T) {
 	if level := n.Status().ClusterLevel; kv.CodeOf(err) != kv.InvalidArgument || level != 1 {
 		t.Errorf("invalid settings: error %v and cluster level %d", err, level)
 	}
+	waitPublished(t, n)
 	if err := h.ChangeHistory(ctx, kv.HistoryChange{Enabled: new(true), AddExclude: []string{"b", "a", "b"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -266,7 +278,7 @@ func TestHistoryAfterRecoveryAndRestore(t *testing.T) {
 func TestSkippedRevisionsAreAGap(t *testing.T) {
 	t.Parallel()
 	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
-	c := newTestCluster(t, 3, fastElections(), withHistory())
+	c := newTestCluster(t, 3, withHistory())
 	c.openAll()
 	key := []byte("password")
 	known := ok(c.nodes[0].Put(ctx, string(key), "old")).Revision
@@ -319,7 +331,7 @@ func TestSkippedRevisionsAreAGap(t *testing.T) {
 func TestRecoveryThatKeepsRevisionIsAGap(t *testing.T) {
 	t.Parallel()
 	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
-	c := newTestCluster(t, 2, fastElections(), withHistory())
+	c := newTestCluster(t, 2, withHistory())
 	c.openAll()
 	known := ok(c.nodes[0].Put(ctx, "a", "old")).Revision
 	c.close(1)
@@ -362,9 +374,13 @@ func TestRemovalKeepsLastCopyOfHistory(t *testing.T) {
 	c.open(1)
 	c.waitFor(func() error { return c.nodes[1].barrier(ctx, kv.Strong) })
 	for _, n := range c.nodes {
-		short, cancel := context.WithTimeout(ctx, time.Second)
-		err := n.RemoveMember(short, c.nodes[0].id)
-		cancel()
+		var err error
+		poll.Until(t, "a result before the deadline", func() bool {
+			short, cancel := context.WithTimeout(ctx, handoverCallTimeout) // a member that responds later counts as stopped
+			defer cancel()
+			err = n.RemoveMember(short, c.nodes[0].id)
+			return !errors.Is(err, context.DeadlineExceeded)
+		})
 		if kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(err.Error(), "history") {
 			t.Fatalf("%s removes the only copy: %v", n.Name(), err)
 		}

@@ -1,19 +1,19 @@
-package member
+package member_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
 )
 
-// putAfter advances the cluster time of the leader n by d, and writes a key.
-func putAfter(t *testing.T, n *Node, d time.Duration) kv.PutResult {
+// putAfter advances the cluster time by d, and writes a key.
+func putAfter(t *testing.T, c *concordtest.Cluster, d time.Duration) kv.PutResult {
 	t.Helper()
-	if err := (hooks{n}).AdvanceTo(t.Context(), n.replica.Leadership().Time+d.Milliseconds()); err != nil {
-		t.Fatal(err)
-	}
-	res, err := n.Put(t.Context(), "k", "v")
+	c.Advance(d)
+	res, err := c.Node(c.Leader()).Put(t.Context(), "k", "v")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,52 +23,47 @@ func putAfter(t *testing.T, n *Node, d time.Duration) kv.PutResult {
 // A member cannot know how long it was stopped.
 func TestRevisionAtAfterRestart(t *testing.T) {
 	t.Parallel()
-	c := newTestCluster(t, 1)
-	c.open(0)
-	putAfter(t, c.nodes[0], time.Minute)
-	last := putAfter(t, c.nodes[0], time.Minute)
-	c.close(0)
-	c.open(0)
-	now := putAfter(t, c.nodes[0], time.Minute)
-	revisionAt := c.nodes[0].Capabilities().RevisionAt
-	for at, want := range map[kv.Time]kv.Revision{last.Time - 30_000: 0, now.Time - 30_000: last.Revision, now.Time: now.Revision} {
-		if got := revisionAt(at); got != want {
-			t.Errorf("%d ms ago: got revision %d, want %d", now.Time-at, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		c := concordtest.Start(t, 1)
+		putAfter(t, c, time.Minute)
+		last := putAfter(t, c, time.Minute)
+		c.Kill(0)
+		c.Restart(0)
+		c.WaitReady()
+		now := putAfter(t, c, time.Minute)
+		revisionAt := c.Node(0).Capabilities().RevisionAt
+		for at, want := range map[kv.Time]kv.Revision{last.Time - 30_000: 0, now.Time - 30_000: last.Revision, now.Time: now.Revision} {
+			if got := revisionAt(at); got != want {
+				t.Errorf("%d ms ago: got revision %d, want %d", now.Time-at, got, want)
+			}
 		}
-	}
+	})
 }
 
 // A running member measures how long the cluster time has stopped before an election.
 func TestRevisionAtAfterElection(t *testing.T) {
 	t.Parallel()
-	nodes := openCluster(t, 3)
-	var leader, next *Node
-	for _, n := range nodes {
-		if s := n.Status(); s.Leader == s.Member {
-			leader = n
-		} else {
-			next = n
+	synctest.Test(t, func(t *testing.T) {
+		c := concordtest.Start(t, 3)
+		leader, next := c.Node(c.Leader()), c.Node((c.Leader()+1)%3)
+		first := putAfter(t, c, time.Minute)
+		last := putAfter(t, c, time.Minute)
+		time.Sleep(time.Second)
+		idle := time.Now()
+		time.Sleep(time.Second)
+		if err := leader.Admin().MoveLeader(t.Context(), next.Status().Member); err != nil {
+			t.Fatal(err)
 		}
-	}
-	first := putAfter(t, leader, time.Minute)
-	last := putAfter(t, leader, time.Minute)
-	time.Sleep(time.Second)
-	idle := time.Now()
-	time.Sleep(time.Second)
-	if err := leader.MoveLeader(t.Context(), next.id); err != nil {
-		t.Fatal(err)
-	}
-	if err := leader.Ready(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	now, err := leader.Put(t.Context(), "k", "v")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ago := kv.Time(time.Since(idle).Milliseconds())
-	for ago, want := range map[kv.Time]kv.Revision{ago: last.Revision, ago + 30_000: first.Revision} {
-		if got := leader.Capabilities().RevisionAt(now.Time - ago); got != want {
-			t.Errorf("%d ms ago: got revision %d, want %d", ago, got, want)
+		c.WaitReady()
+		now, err := leader.Put(t.Context(), "k", "v")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		ago := kv.Time(time.Since(idle).Milliseconds())
+		for ago, want := range map[kv.Time]kv.Revision{ago: last.Revision, ago + 30_000: first.Revision} {
+			if got := leader.Capabilities().RevisionAt(now.Time - ago); got != want {
+				t.Errorf("%d ms ago: got revision %d, want %d", ago, got, want)
+			}
+		}
+	})
 }
