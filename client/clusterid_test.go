@@ -23,11 +23,7 @@ func TestClusterIDOfEachConnection(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = node.Close() })
-		l, err := net.Listen("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, stop := serveCluster(t, node, node, server.Config{Listeners: []net.Listener{l}})
+		_, stop := serveCluster(t, node, node, server.Config{Listeners: []net.Listener{listenAt(t, addr)}})
 		return node, stop
 	}
 	first, stop := start()

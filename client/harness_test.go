@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/loopback"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -39,6 +40,15 @@ func (l singleMember) Members(context.Context) ([]kv.Member, error) {
 	return []kv.Member{{ID: l.id, Name: "n", PeerAddrs: []string{"127.0.0.1:1"}, ClientAddrs: []string{"127.0.0.1:2"}}}, nil
 }
 
+func listenAt(t testing.TB, addr string) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
 // serve serves a store until the test ends or stop is called. It returns the address.
 func serve(t testing.TB, store kv.Store, cfg server.Config) (addr string, stop func()) {
 	t.Helper()
@@ -48,11 +58,7 @@ func serve(t testing.TB, store kv.Store, cfg server.Config) (addr string, stop f
 func serveCluster(t testing.TB, store kv.Store, cluster kv.Cluster, cfg server.Config) (addr string, stop func()) {
 	t.Helper()
 	if cfg.Listeners == nil {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		cfg.Listeners = []net.Listener{l}
+		cfg.Listeners = []net.Listener{listenAt(t, loopback.For(t))} // after stop, no other test gets the address
 	}
 	cfg.Drain = cmp.Or(cfg.Drain, 200*time.Millisecond)
 	s, err := server.New(store, cluster, cfg)

@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/certstest"
+	"github.com/concord-kv/concord/test/loopback"
 	"github.com/concord-kv/concord/test/poll"
 )
 
@@ -41,15 +42,6 @@ func (m listedMember) Members(context.Context) (all []kv.Member, _ error) {
 	return all, nil
 }
 
-func listenAt(t *testing.T, addr string) net.Listener {
-	t.Helper()
-	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
-}
-
 func storeWith(t *testing.T, keysAndValues ...string) kv.Store {
 	s := kvtest.NewModel(kv.Limits{})
 	for i := 0; i < len(keysAndValues); i += 2 {
@@ -71,9 +63,9 @@ func TestLearnMembers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			first, second := listenAt(t, "127.0.0.1:0"), listenAt(t, "127.0.0.1:0")
+			first, second := listenAt(t, loopback.For(t)), listenAt(t, loopback.For(t))
 			addrs, lists := []string{first.Addr().String(), second.Addr().String()}, new(atomic.Int64)
-			cfg := client.Config{Endpoints: []string{addrs[0]}, LearnMembers: true}
+			cfg := client.Config{Endpoints: []string{addrs[0]}, LearnMembers: true, DialTimeout: time.Minute}
 			var secure *tls.Config
 			if c.useTLS {
 				secure, cfg.TLS = &tls.Config{Certificates: []tls.Certificate{cert}}, &tls.Config{RootCAs: pool}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
@@ -55,7 +56,7 @@ func (f *fixture) serve(cfg server.Config) {
 
 // as returns the fixture with another client.
 func (f *fixture) as(cfg client.Config) *fixture {
-	cfg.Endpoints = []string{f.addr}
+	cfg.Endpoints, cfg.Timeout = []string{f.addr}, time.Minute
 	c, err := client.New(cfg)
 	f.check(err)
 	f.Cleanup(func() { f.check(c.Close()) })
