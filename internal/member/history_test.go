@@ -115,10 +115,9 @@ func TestHistorySurvivesRestartAndReplacement(t *testing.T) {
 
 func TestHistoryPermissions(t *testing.T) {
 	t.Parallel()
-	ctx, ok := t.Context(), succeeds[kv.Header](t)
 	n := open(t, t.TempDir(), withHistory())
 	waitPublished(t, n)
-	h := n.History()
+	ctx, ok, h := t.Context(), succeeds[kv.Header](t), n.History()
 	ok(n.AddUser(ctx, kv.NewUser{Name: "root", NoPassword: true}))
 	ok(n.GrantRole(ctx, "root", "root"))
 	ok(n.AddUser(ctx, kv.NewUser{Name: "bob", NoPassword: true}))
