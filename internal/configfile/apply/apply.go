@@ -196,7 +196,9 @@ func (p *Plan) onlyDeletes() bool {
 }
 
 // ErrConflict means that another client has changed a key after [New] has read it. Nothing was written.
-var ErrConflict = errors.New("another client has changed the key at the same time; nothing was written")
+var ErrConflict = &kv.Error{
+	Code: kv.FailedPrecondition, Message: "another client has changed the key at the same time; nothing was written",
+}
 
 // Commit makes all changes at one revision, which it returns. If another client has changed one of the keys
 // since [New], it changes nothing and returns an error that wraps [ErrConflict].

@@ -116,8 +116,12 @@ func TestCommitDetectsConflicts(t *testing.T) {
 			t.Fatal(err)
 		}
 		change()
-		if _, err := p.Commit(t.Context(), store); !errors.Is(err, ErrConflict) {
+		_, err = p.Commit(t.Context(), store)
+		if !errors.Is(err, ErrConflict) {
 			t.Errorf("%s: got %v, want ErrConflict", name, err)
+		}
+		if code := kv.CodeOf(err); code != kv.FailedPrecondition {
+			t.Errorf("%s: got the code %v, want FailedPrecondition, which gives the exit code 4", name, code)
 		}
 	}
 }
