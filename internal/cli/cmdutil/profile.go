@@ -204,6 +204,11 @@ func NameProfile(cmd *cobra.Command, err error) error {
 	return ProfileError(cmd.Annotations[profileAnnotation], err)
 }
 
+// isOtherCluster reports whether a member has another cluster ID than the profile. gRPC passes on only the text of this error.
+func isOtherCluster(err error) bool {
+	return strings.Contains(err.Error(), "belongs to another cluster")
+}
+
 // ProfileError adds the name of a profile to err. It replaces hints whose flags or variables would turn the profile off.
 func ProfileError(name string, err error) error {
 	named, flag := fmt.Errorf("profile %s: %w", name, err), "--profile "+ShellQuote(name)
@@ -217,7 +222,7 @@ func ProfileError(name string, err error) error {
 			" and --token-file FILE or --user NAME, or save another profile with 'concord login'.")
 	case kv.CodeOf(err) != kv.Unavailable:
 		return named
-	case strings.Contains(text, "belongs to another cluster"):
+	case isOtherCluster(err):
 		return WithHint(named, "If the cluster was restored from a backup, run 'concord login --refresh "+flag+"'.")
 	case strings.Contains(text, "signed by unknown authority"):
 		return WithHint(named, "Another cluster has this address, or the authority was replaced. Run 'concord login' with a new code, "+

@@ -21,8 +21,8 @@ const (
 	quorumInterval = 3 * time.Second
 )
 
-// CheckQuorum returns [kv.ErrNoLeader] if no endpoint can serve a linearizable read. The caller must be
-// permitted to read key.
+// CheckQuorum returns [kv.ErrNoLeader] if no endpoint can serve a linearizable read, or the error of the read if a
+// member has another cluster ID than the profile. The caller must be permitted to read key.
 func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
@@ -33,26 +33,37 @@ func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	}
 	go read()
 	defer time.AfterFunc(secondReadAfter, read).Stop()
-	if kv.CodeOf(<-results) == kv.Unavailable {
-		return kv.ErrNoLeader
+	switch err := <-results; {
+	case kv.CodeOf(err) != kv.Unavailable:
+		return nil
+	case isOtherCluster(err):
+		return err
 	}
-	return nil
+	return kv.ErrNoLeader
 }
 
-// ReportOutages prints one warning for each period in which [CheckQuorum] fails, until stop is called. A
-// watch cannot detect such a period: it retries silently, and a member that is cut off from the majority
+// ReportOutages prints one warning for each cause and period in which [CheckQuorum] fails, until stop is called.
+// A watch cannot detect such a period: it retries silently, and a member that is cut off from the majority
 // still sends progress notifications.
 func ReportOutages(ctx context.Context, w io.Writer, s kv.KV, key []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		for reported := false; retry.Sleep(ctx, quorumInterval); {
-			failed := CheckQuorum(ctx, s, key) != nil
-			if failed && !reported && ctx.Err() == nil {
+		var reportedOutage, reportedOther bool
+		for retry.Sleep(ctx, quorumInterval) {
+			switch err := CheckQuorum(ctx, s, key); {
+			case err == nil || ctx.Err() != nil:
+				reportedOutage, reportedOther = false, false
+			case reportedOther:
+			case isOtherCluster(err):
+				reportedOther = true
+				fmt.Fprintf(w, "waiting: changes can be missing: %v\n  If the cluster was restored from a backup, "+
+					"run 'concord login --refresh', and then restart this command.\n", err)
+			case !reportedOutage:
+				reportedOutage = true
 				fmt.Fprintf(w, "waiting: no response from the cluster for %v, so changes can be missing; "+
 					"the command continues when a majority of the members is up and connected\n", quorumTimeout)
 			}
-			reported = failed
 		}
 	})
 	return func() {

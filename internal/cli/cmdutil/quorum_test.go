@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,4 +49,31 @@ func TestCheckQuorum(t *testing.T) {
 			}
 		})
 	}
+}
+
+// restoredCluster is stopped for ten seconds, and then has another cluster ID than the client expects.
+type restoredCluster struct {
+	kv.KV
+	stopped time.Time
+}
+
+func (s restoredCluster) Range(context.Context, kv.Range) (res kv.RangeResult, _ error) {
+	if time.Since(s.stopped) < 10*time.Second {
+		return res, kv.ErrUnavailable
+	}
+	return res, kv.Errorf(kv.Unavailable, "the member belongs to another cluster: its cluster ID is 2, not 1")
+}
+
+func TestReportOutagesNamesAnotherCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		stop := ReportOutages(t.Context(), &out, restoredCluster{stopped: time.Now()}, []byte("a"))
+		time.Sleep(time.Minute)
+		stop()
+		for _, want := range []string{"no response from the cluster", "its cluster ID is 2, not 1", "concord login --refresh"} {
+			if strings.Count(out.String(), want) != 1 {
+				t.Errorf("got %q, want %q once", out.String(), want)
+			}
+		}
+	})
 }
