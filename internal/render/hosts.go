@@ -38,6 +38,16 @@ func (c *hostCache) begin(afterFailure bool) {
 	c.used = map[string]host{}
 }
 
+// NextLookup returns the time until the oldest address of the last execution expires. It is at least
+// a second, so that names which expire in quick succession share one execution.
+func (t *Template) NextLookup() time.Duration {
+	next := DNSInterval
+	for _, h := range t.hosts.used {
+		next = min(next, DNSInterval-time.Since(h.resolved))
+	}
+	return max(next, time.Second)
+}
+
 // lookupIP returns the sorted IP addresses of a host; an unknown name has none. While DNS fails, a name
 // keeps its last addresses, and does not delay the changes of other instances.
 func (e *execution) lookupIP(name string) []string {

@@ -303,6 +303,33 @@ func TestTimeAndDNS(t *testing.T) {
 	})
 }
 
+// An execution that takes an address from the cache does not postpone the next lookup.
+func TestNextLookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		parsed, err := Parse("t", []byte(`{{lookupIP "db"}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var lookups []time.Duration
+		start := time.Now()
+		parsed.hosts.resolve = func(context.Context, string, string) ([]netip.Addr, error) {
+			lookups = append(lookups, time.Since(start))
+			return []netip.Addr{netip.IPv6Loopback()}, nil
+		}
+		for _, pause := range []func() time.Duration{
+			func() time.Duration { return 0 }, func() time.Duration { return 25 * time.Second }, parsed.NextLookup, parsed.NextLookup,
+		} {
+			time.Sleep(pause())
+			if _, err := parsed.Render(t.Context(), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if want := []time.Duration{0, DNSInterval, 2 * DNSInterval}; !slices.Equal(lookups, want) {
+			t.Errorf("lookups at %v; want %v", lookups, want)
+		}
+	})
+}
+
 // An execution that ends early does not forget the addresses of the remaining names.
 func TestAddressesSurviveFailedExecution(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

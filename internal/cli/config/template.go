@@ -203,7 +203,7 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 		})
 		var again <-chan time.Time
 		if r.template.UsesDNS() {
-			again = time.After(render.DNSInterval)
+			again = time.After(r.template.NextLookup())
 		}
 		repeat := false
 		switch {
