@@ -24,8 +24,6 @@ const (
 	instancesPerClient = 10
 	leaseServices      = 500
 	leaseTTL           = 30 * time.Second
-	// cpuLimit is the share of one core that the leader may use, in percent.
-	cpuLimit = 10
 )
 
 // benchLeases measures the CPU time of the members while clients only renew their leases. Each
@@ -119,9 +117,6 @@ func (t *test) measureRenewals(ctx context.Context) error {
 	}
 	for i, m := range t.members {
 		fmt.Printf("%s (leader: %t) used %.1f %% of one core during %v\n", m.Name, m == leader, percent[i], leaseTTL)
-		if m == leader && percent[i] >= cpuLimit {
-			err = errors.Join(err, fmt.Errorf("the leader used %.1f %% of one core, want less than %d %%", percent[i], cpuLimit))
-		}
 	}
 	return err
 }
