@@ -90,7 +90,11 @@ func (o *Overview) notes() (notes []string) {
 				o.label(a.Member))
 			continue
 		}
-		add("alarm %v was raised for %s; remove the cause, then clear the alarm with 'concord alarm clear'", a.Type, o.label(a.Member))
+		subject := "the cluster"
+		if a.Member != 0 {
+			subject = o.label(a.Member)
+		}
+		add("alarm %v was raised for %s; remove the cause, then clear the alarm with 'concord alarm clear'", a.Type, subject)
 	}
 	var versions []string
 	for i := range o.Members {

@@ -81,7 +81,7 @@ func TestHealthNotes(t *testing.T) {
 	if notes := o.Health().Notes; len(notes) > 0 {
 		t.Fatalf("a healthy cluster has the notes %q", notes)
 	}
-	o.Alarms = []Alarm{{Member: 2, Type: AlarmNoSpace}, {Member: 9, Type: AlarmCorrupt}, {Member: 1, Type: AlarmDataMismatch}}
+	o.Alarms = []Alarm{{Member: 2, Type: AlarmNoSpace}, {Member: 9, Type: AlarmCorrupt}, {Member: 1, Type: AlarmDataMismatch}, {Type: AlarmNoSpace}}
 	o.Members[0].Report.DiskFull = true
 	o.Members[0].Report.MemoryFull = true
 	o.Members[0].Report.Wrong = []Condition{{Name: "clock", Reason: "the clock is wrong", Next: "set it"}, {Name: "memory", Reason: "repeated"}}
@@ -93,6 +93,7 @@ func TestHealthNotes(t *testing.T) {
 		"alarm NOSPACE was raised for n2;",
 		"alarm CORRUPT was raised for 9;",
 		"n1 is quarantined",
+		"alarm NOSPACE was raised for the cluster;",
 		"the disk of n1 is full",
 		"the memory limit of n1 is reached",
 		"n1: the clock is wrong; set it",
