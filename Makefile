@@ -29,7 +29,7 @@ test: ## run all tests
 	go -C test/programs test -count=1 ./...
 
 race: ## run all tests except the simulator with the race detector
-	.ci/run race commandrace
+	RACE_SKIP='^$$' .ci/run race commandrace
 
 lint: ## check formatting, go vet, staticcheck and the rules of this project
 	.ci/run fmt vet staticcheck
