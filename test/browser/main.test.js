@@ -87,7 +87,8 @@ test('markup remains text, and copied commands work in a shell', async (t) => {
   const cluster = await startCluster(t);
   const markup = '<img src=x onerror=alert(1)><script>alert(2)</script>';
   const keys = [markup, "-it's a $(key) `x` & #1?", '../100%/ü+\n\u202e!'];
-  for (const key of keys) await cluster.put(key, markup);
+  const valueOf = (key) => markup + keys.indexOf(key);
+  for (const key of keys) await cluster.put(key, valueOf(key));
   await cluster.run(['put', 'noted', 'x', '--message', markup]);
   await cluster.api('POST', `locks/l?ttl=1h&owner=${encodeURIComponent(markup)}`);
   await cluster.api('PUT', 'services/web?ttl=1h', { address: '127.0.0.1', port: 1, meta: { note: markup } });
@@ -101,10 +102,10 @@ test('markup remains text, and copied commands work in a shell', async (t) => {
   }
   for (const key of keys) {
     await visit(page, `#/keys?key=${encodeURIComponent(key)}`);
-    await page.getByLabel('Value', { exact: true }).getByText(markup).waitFor();
+    await page.getByLabel('Value', { exact: true }).getByText(valueOf(key)).waitFor();
     const lines = await page.locator('.page-foot code').allTextContents();
     assert.equal(lines.length, 2);
-    for (const line of lines) assert.equal((await cluster.shell(line)).trim(), markup, line);
+    for (const line of lines) assert.equal((await cluster.shell(line)).trim(), valueOf(key), line);
   }
 });
 
