@@ -53,7 +53,7 @@ func (s Selector) Named(d Document) (named []Entry) {
 	return named
 }
 
-// elements returns the values in a JSON list, or the parts of a text between its commas.
+// elements splits a value such as ["dev","test"] or dev,test into dev and test.
 func elements(value []byte) (list []string) {
 	var items []json.RawMessage
 	if json.Unmarshal(value, &items) == nil {

@@ -25,7 +25,8 @@ type node struct {
 	literal bool
 	// null is true if the value is missing; text is then empty.
 	null bool
-	// swallowed is the first character of syntax that looks like the missing value, such as a comment, otherwise 0.
+	// swallowed is set if the author probably wrote a value that YAML reads as syntax, so that the value is empty. It is
+	// the character that has caused this: # in "color: #fff", or : in "{port:80}". It leads to a warning.
 	swallowed byte
 	// children contains the values of a list or map, in file order. names contains the keys of a map,
 	// in the same order. index maps each key to its position.

@@ -66,7 +66,8 @@ func (l *propertiesLines) next() string {
 	return l.last
 }
 
-// besideComment reports whether the line before or after the last one is a comment that starts with mark.
+// besideComment reports whether a comment is directly above or below the line that was just read. Only comments that
+// start with mark (# or !) count. Spring does not treat #--- as a document separator if it touches such a comment.
 func (l *propertiesLines) besideComment(mark byte) bool {
 	isComment := func(line string) bool {
 		return strings.HasPrefix(strings.TrimLeft(line, propertiesSpace), string(mark)) && !isSeparator(line)

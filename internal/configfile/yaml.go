@@ -200,8 +200,9 @@ func (t *yamlTree) pair(key, value *yaml.Node) (string, *node, error) {
 	return name.text, child, t.budget.spend(name.line, len(name.text))
 }
 
-// swallowed returns the first character of a text such as #1e90ff, &secret or >5 that is in the place of a value, but
-// is syntax. Otherwise it returns 0. keyComment is the comment after the name of the value.
+// swallowed detects an empty value whose author probably meant a text: YAML reads #1e90ff as a comment, &secret as an
+// anchor, and >5 as the start of a block. It returns the first character of that text, or 0. keyComment is the comment
+// after the name of the value.
 func swallowed(value *yaml.Node, keyComment string) byte {
 	switch {
 	case value.Kind != yaml.ScalarNode || value.Value != "":

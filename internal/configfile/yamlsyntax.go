@@ -63,7 +63,8 @@ var (
 	anchorWithColon = regexp.MustCompile(`\A(?:!\S*\s+(?:#.*\s+)*)?&[\w-]+:`)
 )
 
-// yamlSource finds the text of nodes, for the syntax that the library drops. It only moves forward.
+// yamlSource finds nodes in the text of a file, to read syntax that the library does not keep, such as the tag "!".
+// Callers must ask for the nodes in the order of the file.
 type yamlSource struct {
 	rest         string
 	line, column int // of the start of rest
@@ -71,7 +72,7 @@ type yamlSource struct {
 
 func newYAMLSource(text string) *yamlSource { return &yamlSource{rest: text, line: 1, column: 1} }
 
-// at returns the rest of the file from the start of n, which includes its anchor and tag.
+// at returns the text from the start of n to the end of the file. A node starts at its anchor or tag, if it has one.
 func (s *yamlSource) at(n *yaml.Node) string {
 	for s.rest != "" && (s.line < n.Line || s.line == n.Line && s.column < n.Column) {
 		r, size := utf8.DecodeRuneInString(s.rest)
@@ -93,7 +94,7 @@ func (s *yamlSource) markText(n *yaml.Node) {
 }
 
 // MarkYAMLTexts gives the type !!str to the values with the tag "!", as in "! 12" (YAML 1.2, 6.9.1). The library
-// drops this tag, so the function reads it from text, from which the documents were decoded.
+// does not keep this tag in its nodes, so the function looks for it in text, which must be the source of the documents.
 func MarkYAMLTexts(text string, documents ...*yaml.Node) {
 	source := newYAMLSource(text)
 	for _, d := range documents {
@@ -222,7 +223,8 @@ var yamlLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 // maxSearchBytes is the size of the largest file in which [failingLine] searches.
 const maxSearchBytes = 1 << 20
 
-// yamlError rewrites the library's error for the masked text, so that it contains the line and the probable cause.
+// yamlError adds the line and the probable cause to a syntax error of the YAML library. text is the user's file, and
+// masked is the version from [yamlMask.hide] that the library has parsed.
 func yamlError(text, masked string, err error) error {
 	message := err.Error()
 	prefix := yamlLine.FindStringSubmatch(message)

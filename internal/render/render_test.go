@@ -303,7 +303,7 @@ func TestTimeAndDNS(t *testing.T) {
 	})
 }
 
-// An execution that takes an address from the cache does not postpone the next lookup.
+// lookupIP asks DNS every 30 s, also if the template is rendered in between with the cached address.
 func TestNextLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parsed, err := Parse("t", []byte(`{{lookupIP "db"}}`))

@@ -154,8 +154,9 @@ func (f *fixture) status(i int) wire.Backups {
 	return wire.Backups{VerifiedAgeMillis: -1}
 }
 
-// await waits until the destination can restore all writes so far, and returns a time after them. An object is
-// visible before the leader has read it back, so await also waits until the leader has recorded it.
+// await waits until the destination can restore all writes so far, and returns a time after them. The leader
+// verifies each upload by reading it back, and repeats it if the file is gone. await also waits for this verification,
+// so that a test can then delete or change the file.
 func (f *fixture) await() time.Time {
 	f.t.Helper()
 	index := uint64(f.leader().Status().Applied)
