@@ -204,8 +204,8 @@ func NameProfile(cmd *cobra.Command, err error) error {
 	return ProfileError(cmd.Annotations[profileAnnotation], err)
 }
 
-// isOtherCluster reports whether a member has another cluster ID than the profile. gRPC passes on only the text of this error.
-func isOtherCluster(err error) bool {
+// IsOtherCluster reports whether a member has another cluster ID than the profile. gRPC passes on only the text of this error.
+func IsOtherCluster(err error) bool {
 	return strings.Contains(err.Error(), "belongs to another cluster")
 }
 
@@ -222,7 +222,7 @@ func ProfileError(name string, err error) error {
 			" and --token-file FILE or --user NAME, or save another profile with 'concord login'.")
 	case kv.CodeOf(err) != kv.Unavailable:
 		return named
-	case isOtherCluster(err):
+	case IsOtherCluster(err):
 		return WithHint(named, "If the cluster was restored from a backup, run 'concord login --refresh "+flag+"'.")
 	case strings.Contains(text, "signed by unknown authority"):
 		return WithHint(named, "Another cluster has this address, or the authority was replaced. Run 'concord login' with a new code, "+

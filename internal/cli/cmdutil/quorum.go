@@ -36,7 +36,7 @@ func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	switch err := <-results; {
 	case kv.CodeOf(err) != kv.Unavailable:
 		return nil
-	case isOtherCluster(err):
+	case IsOtherCluster(err):
 		return err
 	}
 	return kv.ErrNoLeader
@@ -55,7 +55,7 @@ func ReportOutages(ctx context.Context, w io.Writer, s kv.KV, key []byte) (stop 
 			case err == nil || ctx.Err() != nil:
 				reportedOutage, reportedOther = false, false
 			case reportedOther:
-			case isOtherCluster(err):
+			case IsOtherCluster(err):
 				reportedOther = true
 				fmt.Fprintf(w, "waiting: changes can be missing: %v\n  If the cluster was restored from a backup, "+
 					"run 'concord login --refresh', and then restart this command.\n", err)

@@ -33,7 +33,7 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 	}
 	// The old cluster is preferred, because a restored copy can have one of its addresses.
 	advertised, err := update(ctx, cfg, p)
-	if err != nil && strings.Contains(err.Error(), "belongs to another cluster") {
+	if err != nil && cmdutil.IsOtherCluster(err) {
 		cfg.ClusterID = 0
 		if advertised, err = update(ctx, cfg, p); errors.Is(err, kv.ErrInvalidAuthToken) {
 			err = cmdutil.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),
