@@ -187,7 +187,8 @@ bench-restart: build ## measure the restart time and the memory of a member with
 	go -C test/bench run ./restart -binary "$(CURDIR)/bin/concord" -keys $(KEYS)
 
 .PHONY: bench bench-client
-bench: bench-client bench-peers bench-history bench-journal bench-locks bench-handover bench-config bench-embedded bench-restart ## measure the main figures of docs/BENCHMARKS.md
+bench: bench-client bench-peers bench-history bench-journal bench-locks bench-handover
+bench: bench-config bench-embedded bench-restart ## measure the main figures of docs/BENCHMARKS.md
 
 bench-client: build ## compare Concord's Go client on Concord with etcd's client on etcd, with 1,000 goroutines
 	for members in 1 3; do for store in concord-own-nohistory concord-own; do \

@@ -81,7 +81,9 @@ func TestHealthNotes(t *testing.T) {
 	if notes := o.Health().Notes; len(notes) > 0 {
 		t.Fatalf("a healthy cluster has the notes %q", notes)
 	}
-	o.Alarms = []Alarm{{Member: 2, Type: AlarmNoSpace}, {Member: 9, Type: AlarmCorrupt}, {Member: 1, Type: AlarmDataMismatch}, {Type: AlarmNoSpace}}
+	o.Alarms = []Alarm{
+		{Member: 2, Type: AlarmNoSpace}, {Member: 9, Type: AlarmCorrupt}, {Member: 1, Type: AlarmDataMismatch}, {Type: AlarmNoSpace},
+	}
 	o.Members[0].Report.DiskFull = true
 	o.Members[0].Report.MemoryFull = true
 	o.Members[0].Report.Wrong = []Condition{{Name: "clock", Reason: "the clock is wrong", Next: "set it"}, {Name: "memory", Reason: "repeated"}}

@@ -91,7 +91,8 @@ func TestHistorySurvivesRestartAndReplacement(t *testing.T) {
 	}
 	c.waitFor(func() error { // the member copies these records after those of the keys
 		audit, err := c.nodes[2].History().Records(ctx, kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Author: "cluster"})
-		if !slices.ContainsFunc(audit.Records, func(r kv.HistoryRecord) bool { return r.Admin.Action == "member remove" && r.Admin.Target == "n3" }) {
+		removal := func(r kv.HistoryRecord) bool { return r.Admin.Action == "member remove" && r.Admin.Target == "n3" }
+		if !slices.ContainsFunc(audit.Records, removal) {
 			return fmt.Errorf("the audit lacks the removal of n3: %+v, %v", audit.Records, err)
 		}
 		return nil

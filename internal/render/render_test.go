@@ -175,8 +175,9 @@ func TestErrors(t *testing.T) {
 		`service ".web"`: "invalid tag", `service "http\n.web"`: "invalid tag", `service "web@eu.west"`: "invalid tag",
 		`service "web~node.example.com"`: "distances", `parseYAML "a: 1\n---\nb: 2"`: "several documents", `hostPort "h" ""`: "65535",
 		`range service "web"}}{{.NodeMeta.zone}}{{end`: "use ServiceMeta", `range service "web"}}{{range .Checks}}{{end}}{{end`: "use Status",
-		`range service "web"}}{{.NodeTaggedAddresses.wan}}{{end`: "use Address", `(index (service "web") 0).ServiceTaggedAddresses`: "use Address",
-		`range ls "site"}}{{.Session}}{{end`: "no flags or sessions", `range ls "site"}}{{.Flags}}{{end`: "no flags or sessions",
+		`range service "web"}}{{.NodeTaggedAddresses.wan}}{{end`: "use Address",
+		`(index (service "web") 0).ServiceTaggedAddresses`:       "use Address",
+		`range ls "site"}}{{.Session}}{{end`:                     "no flags or sessions", `range ls "site"}}{{.Flags}}{{end`: "no flags or sessions",
 		`mergeMap (parseYAML "p: {a: 1}") (parseYAML "p: {80: 1}")`:                          "another type",
 		`$a := parseJSON "{}"}}{{scratch.MapSet "m" "a" $a}}{{mergeMap $a (scratch.Get "m")`: "contains itself",
 
