@@ -46,7 +46,7 @@ generate: proto ## write all generated files
 proto: ## generate the Go code and descriptors from api/*.proto
 	go -C tools generate ./protogen
 
-# Fuzz tests of the decoders that process unauthenticated input; see docs/SECURITY.md.
+# Fuzz tests of the decoders that process unauthenticated input; see docs/reference/security.md.
 UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection ./internal/api/gate:FuzzJWT ./internal/api/etcdapi:FuzzExtensions \
 	./internal/invitation:FuzzParse ./kv:FuzzParseSecretToken ./internal/api/httpapi/adminapi:FuzzRead ./internal/api/httpapi/adminapi:FuzzToken ./internal/member:FuzzPeerRequest ./internal/cluster/transport:FuzzFrames ./internal/cluster/transport:FuzzHandshake ./internal/cluster/transport:FuzzEndpoint \
 	./internal/api/httpapi/keysapi:FuzzMergeJSON ./internal/api/httpapi/keysapi:FuzzETags ./internal/api/dnsapi:FuzzRespond \
@@ -188,7 +188,7 @@ bench-restart: build ## measure the restart time and the memory of a member with
 
 .PHONY: bench bench-client
 bench: bench-client bench-peers bench-history bench-journal bench-locks bench-handover
-bench: bench-config bench-embedded bench-restart ## measure the main figures of docs/BENCHMARKS.md
+bench: bench-config bench-embedded bench-restart ## measure the main figures of docs/contributing/benchmarks.md
 
 bench-client: build ## compare Concord's Go client on Concord with etcd's client on etcd, with 1,000 goroutines
 	for members in 1 3; do for store in concord-own-nohistory concord-own; do \
@@ -258,7 +258,7 @@ bench-leases: build ## measure puts with 100,000 leases that clients renew; with
 
 .PHONY: compat-kubernetes compat-kube-apiserver compat-npm compat-python compat-coredns compat-patroni compat compat-differential compat-common compat-rights compat-etcdctl compat-clientv3 compat-coord compat-migrate compat-shim compat-gateway
 
-compat: compat-differential compat-common compat-rights compat-etcdctl compat-clientv3 compat-coord compat-migrate compat-shim compat-gateway compat-npm compat-coredns ## run etcd's clients with Concord, and compare the responses of etcd and Concord (downloads etcd); see docs/COMPATIBILITY.md
+compat: compat-differential compat-common compat-rights compat-etcdctl compat-clientv3 compat-coord compat-migrate compat-shim compat-gateway compat-npm compat-coredns ## run etcd's clients with Concord, and compare the responses of etcd and Concord (downloads etcd); see docs/reference/compatibility.md
 
 compat-differential: ## compare the responses to OPERATIONS (60000) random operations with seed SEED, and all errors
 	go -C test/compat test ./differential -count=1 -v -timeout 60m -args -operations $(OPERATIONS) -seed $(SEED)

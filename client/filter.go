@@ -32,7 +32,7 @@ type FindResult struct {
 //
 //	role == "web" && weight > 0
 //
-// docs/CONFIGURATION.md describes the syntax. The member that receives the request reads the keys and
+// docs/reference/keys.md describes the syntax. The member that receives the request reads the keys and
 // returns only those that match; r.Limit is the maximum number of matching keys. If the server does
 // not support conditions, the client reads the range and selects the keys itself.
 func (c *Client) Find(ctx context.Context, r kv.Range, where string) (FindResult, error) {

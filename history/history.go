@@ -1,5 +1,5 @@
 // Package history compares, attributes and reverts the changes of keys. It works with a client of a cluster
-// and with an embedded member; docs/HISTORY.md describes the behaviour.
+// and with an embedded member; docs/reference/history.md describes the behaviour.
 //
 //	plan, err := history.PlanUndo(ctx, c, history.UndoRequest{Revisions: []kv.Revision{17}})
 //	if err == nil {

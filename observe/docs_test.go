@@ -8,15 +8,15 @@ import (
 	"testing"
 )
 
-// The table of events in docs/TELEMETRY.md must be complete.
+// The table of events in docs/reference/telemetry.md must be complete.
 func TestDocsListAllEvents(t *testing.T) {
-	page, err := os.ReadFile("../docs/TELEMETRY.md")
+	page, err := os.ReadFile("../docs/reference/telemetry.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, section, found := strings.Cut(string(page), "\n## Events\n")
 	if !found {
-		t.Fatal("docs/TELEMETRY.md has no section Events")
+		t.Fatal("docs/reference/telemetry.md has no section Events")
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	name := regexp.MustCompile("`([a-z_.]+)`")
@@ -31,6 +31,6 @@ func TestDocsListAllEvents(t *testing.T) {
 	}
 	slices.Sort(listed)
 	if want := Names(); !slices.Equal(listed, want) {
-		t.Errorf("events in docs/TELEMETRY.md:\n got  %v\n want %v", listed, want)
+		t.Errorf("events in docs/reference/telemetry.md:\n got  %v\n want %v", listed, want)
 	}
 }

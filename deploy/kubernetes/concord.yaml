@@ -1,4 +1,4 @@
-# Generated from deploy/helm/concord by 'go -C test/kubernetes generate'. See docs/KUBERNETES.md.
+# Generated from deploy/helm/concord by 'go -C test/kubernetes generate'. See docs/guides/kubernetes.md.
 # Settings that depend on the number of members. A member uses them only at its first start.
 # They are not in the pod template, so that scaling does not restart the running members.
 apiVersion: v1

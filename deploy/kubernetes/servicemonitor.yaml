@@ -1,4 +1,4 @@
-# Generated from deploy/helm/concord by 'go -C test/kubernetes generate'. See docs/KUBERNETES.md.
+# Generated from deploy/helm/concord by 'go -C test/kubernetes generate'. See docs/guides/kubernetes.md.
 # Prometheus scrapes all members, also members that are not ready.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

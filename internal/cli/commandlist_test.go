@@ -9,14 +9,14 @@ import (
 )
 
 func TestManualListsAllCommands(t *testing.T) {
-	page, err := os.ReadFile("../../docs/COMMANDS.md")
+	page, err := os.ReadFile("../../docs/reference/commands.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, cmd := range NewRootCommand(cmdutil.Streams{}).Commands() {
 		inFirstColumn := regexp.MustCompile(`(?m)^\|[^|]*` + "`" + cmd.Name() + "[ `]")
 		if !cmd.Hidden && cmd.Name() != "help" && !inFirstColumn.Match(page) {
-			t.Errorf("add 'concord %s' to the table of commands in docs/COMMANDS.md", cmd.Name())
+			t.Errorf("add 'concord %s' to the table of commands in docs/reference/commands.md", cmd.Name())
 		}
 	}
 }

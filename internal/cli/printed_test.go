@@ -113,7 +113,7 @@ func commandsInFiles(t *testing.T) (all []shownCommand) {
 			return err
 		}
 		kind := filepath.Ext(name)
-		describesOtherVersions := name == "CHANGELOG.md" || name == "CONTRIBUTING.md"
+		describesOtherVersions := name == "CHANGELOG.md" || strings.HasSuffix(filepath.ToSlash(path), "docs/contributing/README.md")
 		if !slices.Contains([]string{".go", ".md", ".service", ".yaml", ".yml"}, kind) || strings.HasSuffix(name, "_test.go") || describesOtherVersions {
 			return nil
 		}

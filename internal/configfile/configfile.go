@@ -95,7 +95,7 @@ type Document struct {
 
 // Parse converts the content of a configuration file with one document to entries, one for each leaf of its nested
 // maps. The key of an entry is the path to the leaf, with "/" between the names.
-// docs/CONFIGURATION.md describes how values are converted. An error contains the line number.
+// docs/reference/input-files.md describes how values are converted. An error contains the line number.
 func Parse(format Format, data []byte) (File, error) {
 	documents, err := ParseDocuments(format, data)
 	switch {

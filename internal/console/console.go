@@ -1,5 +1,5 @@
 // Package console serves the web console: the static files in the directory ui, which use only the
-// public HTTP API. docs/CONSOLE.md describes how to change them.
+// public HTTP API. docs/contributing/console.md describes how to change them.
 package console
 
 import (

@@ -10,5 +10,5 @@
 // No error of a file stops the journal. It logs the error, and the affected records become a gap, which
 // [Journal.Fill] copies from other members.
 //
-// The package starts no goroutines and reads no clock. docs/FORMATS.md describes the files.
+// The package starts no goroutines and reads no clock. docs/contributing/formats.md describes the files.
 package journal

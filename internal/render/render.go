@@ -1,5 +1,5 @@
 // Package render renders Go templates from keys and services. The functions have the names and results of those
-// of consul-template (github.com/hashicorp/consul-template, docs/templating-language.md).
+// of consul-template (github.com/hashicorp/consul-template/blob/main/docs/templating-language.md).
 package render
 
 import (

@@ -61,7 +61,7 @@ test('the console works behind nginx with a path', async (t) => {
   await cluster.put('a', 'first');
   await cluster.enableAuth();
   const [port] = await freePorts(1);
-  const manual = readFileSync(join(import.meta.dirname, '../../docs/CONSOLE.md'), 'utf8');
+  const manual = readFileSync(join(import.meta.dirname, '../../docs/reference/console.md'), 'utf8');
   const location = /```nginx\n([^`]+)```/.exec(manual)[1].replace('127.0.0.1:2379', cluster.members[0].address);
   const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`).join(' ');
   writeFileSync(join(cluster.directory, 'nginx.conf'), `daemon off; master_process off; pid nginx.pid; error_log stderr; events {}

@@ -2,5 +2,5 @@
 // differential sends the same requests to both servers; packages etcdctl and clientv3
 // run the clients of etcd. This is a separate module, so that users of Concord do not
 // download etcd. The targets compat-* of the Makefile run the programs, and
-// docs/COMPATIBILITY.md lists them.
+// docs/reference/compatibility.md lists them.
 package compat

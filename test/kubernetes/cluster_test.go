@@ -20,7 +20,7 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// TestScaling follows docs/KUBERNETES.md: it installs the chart, scales to five members and back, and upgrades.
+// TestScaling follows docs/reference/kubernetes.md: it installs the chart, scales to five members and back, and upgrades.
 func TestScaling(t *testing.T) {
 	t.Parallel()
 	k := newKube(t)
@@ -85,7 +85,7 @@ func TestFailures(t *testing.T) {
 	check()
 }
 
-// TestEtcd follows the section of docs/KUBERNETES.md about etcd.
+// TestEtcd follows the section of docs/reference/kubernetes.md about etcd.
 func TestEtcd(t *testing.T) {
 	t.Parallel()
 	k := newKube(t)

@@ -114,7 +114,7 @@ func template(name string, flags ...string) (map[string]string, error) {
 // Manifests returns the content of the files in deploy/kubernetes, by their path from this directory. They
 // are the output of the chart without a namespace, so that 'kubectl apply' can select one.
 func Manifests() (map[string]string, error) {
-	const header = "# Generated from " + chartDir + " by 'go -C test/kubernetes generate'. See docs/KUBERNETES.md.\n"
+	const header = "# Generated from " + chartDir + " by 'go -C test/kubernetes generate'. See docs/guides/kubernetes.md.\n"
 	plain, err := template("concord")
 	if err != nil {
 		return nil, err

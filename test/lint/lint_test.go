@@ -145,7 +145,7 @@ func compiledImports(t *testing.T, fset *token.FileSet, packages ...string) type
 }
 
 // maxDependencies is the maximum number of packages from other modules that a program
-// compiles if it embeds Concord. To increase it, describe the reason in docs/adr.
+// compiles if it embeds Concord. To increase it, describe the reason in docs/contributing/adr.
 const maxDependencies = 56
 
 // apiOnly lists dependencies of the API layer, which embedding programs must not need.

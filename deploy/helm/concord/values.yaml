@@ -1,4 +1,4 @@
-# Settings of the chart and their defaults. docs/KUBERNETES.md describes the installation.
+# Settings of the chart and their defaults. docs/guides/kubernetes.md describes the installation.
 
 # Command that runs in the pods:
 #   serve  'concord serve': members join automatically, and every request needs a token.
@@ -43,7 +43,7 @@ tls:
   peerSecretName: ""
 
 persistence:
-  # The log and the snapshots need about three times the size of the data. docs/KUBERNETES.md describes how
+  # The log and the snapshots need about three times the size of the data. docs/reference/kubernetes.md describes how
   # to enlarge existing volumes.
   size: 4Gi
   storageClass: "" # default: the default class of the Kubernetes cluster
@@ -53,7 +53,7 @@ resources:
   requests: {cpu: 100m, memory: 1Gi}
   limits: {memory: 1Gi}
 
-# Scheduled backups, only in the mode serve; see docs/BACKUP.md. Empty values have the defaults of 'concord serve'.
+# Scheduled backups, only in the mode serve; see docs/reference/backups.md. Empty values have the defaults of 'concord serve'.
 backup:
   # s3://BUCKET/PREFIX, or a directory in extraVolumeMounts that all pods share. Empty: no scheduled backups.
   to: ""

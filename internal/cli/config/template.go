@@ -32,7 +32,7 @@ the command is interrupted. All values are from one revision. For example:
 
 The functions have the names and results of those of consul-template: key, keyOrDefault,
 keyExists, ls, tree, service, services, env, parseJSON, toJSON, parseYAML, toYAML and others.
-docs/CONFIGURATION.md lists them all.
+/usr/share/doc/concord/docs/reference/templates.md lists them all.
 
 If the output differs from FILE, the command writes a temporary file, runs --check with it,
 replaces FILE atomically, and runs --reload. If a key is missing or cannot be read, or the
@@ -133,7 +133,7 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 		return nil, cmdutil.Usage(fmt.Errorf("the template %s is empty; nothing was done", source), `For an empty file, write {{ "" }}.`)
 	}
 	if r.template, err = render.Parse(source, data); err != nil {
-		return nil, cmdutil.Usage(err, "Correct the template. docs/CONFIGURATION.md lists the functions.")
+		return nil, cmdutil.Usage(err, "Correct the template. /usr/share/doc/concord/docs/reference/templates.md lists the functions.")
 	}
 	if r.template.ChangedLineEnds {
 		fmt.Fprintf(env.Err, "note: the lines of %s end with CRLF or CR, but those of the output end with LF; "+

@@ -94,9 +94,9 @@ func TestFlagsOfOlderEtcd(t *testing.T) {
 	}
 }
 
-// TestEtcdFlagsWithoutEffect compares the ignored flags and the reasons with docs/COMPATIBILITY.md.
+// TestEtcdFlagsWithoutEffect compares the ignored flags and the reasons with docs/reference/compatibility.md.
 func TestEtcdFlagsWithoutEffect(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "COMPATIBILITY.md"))
+	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "reference", "compatibility.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,12 +116,12 @@ func TestEtcdFlagsWithoutEffect(t *testing.T) {
 		}
 		count--
 		if reasons[f.name] != f.ignored {
-			t.Errorf("--%s: docs/COMPATIBILITY.md has the reason %q, etcdFlags has %q", f.name, reasons[f.name], f.ignored)
+			t.Errorf("--%s: docs/reference/compatibility.md has the reason %q, etcdFlags has %q", f.name, reasons[f.name], f.ignored)
 		}
 		delete(reasons, f.name)
 	}
 	if count != 0 || len(reasons) != 0 {
-		t.Errorf("docs/COMPATIBILITY.md: the number of flags is too high by %d; flags that have an effect: %v", count, reasons)
+		t.Errorf("docs/reference/compatibility.md: the number of flags is too high by %d; flags that have an effect: %v", count, reasons)
 	}
 }
 

@@ -32,7 +32,7 @@ const (
 	listFlag              // separated by commas
 )
 
-// Reasons why Concord ignores or rejects flags of etcd; see docs/COMPATIBILITY.md.
+// Reasons why Concord ignores or rejects flags of etcd; see docs/reference/compatibility.md.
 const (
 	noBolt          = "Concord has no bbolt file; it stores the data in memory, and a log and snapshots on disk"
 	noDiscovery     = "Concord does not use a discovery service; list the members with --initial-cluster"

@@ -34,7 +34,8 @@ several transactions and says so; if it is interrupted, it prints the command th
 
 Keys whose lease or TTL has ended are skipped and listed. If the history lacks an old value,
 the command changes nothing, unless --partial is set. An undo is an ordinary change: the
-command prints how to revert it. See docs/HISTORY.md for details.`
+command prints how to revert it.
+See /usr/share/doc/concord/docs/guides/history.md.`
 
 // shownChanges is the number of changes and of skipped keys that an undo prints without --dry-run.
 const shownChanges = 100

@@ -1,4 +1,4 @@
-// Package layout defines the keys of the service registry. docs/SERVICES.md describes their values.
+// Package layout defines the keys of the service registry. docs/reference/services.md describes their values.
 package layout
 
 import (

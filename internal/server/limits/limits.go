@@ -1,6 +1,6 @@
 // Package limits limits the resources of the clients of a server: connections, request rates, logins,
 // streams, watches and memory. It also ends the connections of clients that transfer data too
-// slowly. docs/LIMITS.md lists the limits.
+// slowly. docs/reference/limits.md lists the limits.
 package limits
 
 import (

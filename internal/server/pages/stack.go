@@ -2,7 +2,7 @@ package pages
 
 // growStack makes sure that the calling goroutine has 4 KiB of free stack. gRPC starts a goroutine for each
 // call, and Go enlarges its stack by copying it. With an early call of growStack, this happens only once,
-// while the stack is still almost empty. See the design decision 9 in docs/adr.
+// while the stack is still almost empty. See the design decision 9 in docs/contributing/adr.
 func growStack() { useFrame(false) }
 
 //go:noinline

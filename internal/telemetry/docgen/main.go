@@ -14,7 +14,7 @@ import (
 // root is the path from this package to the root of the repository.
 const root = "../../.."
 
-const manualFile, dashboardFile = "docs/TELEMETRY.md", "deploy/grafana/concord.json"
+const manualFile, dashboardFile = "docs/reference/telemetry.md", "deploy/grafana/concord.json"
 
 func main() {
 	log.SetFlags(0)

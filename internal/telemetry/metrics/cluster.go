@@ -77,7 +77,7 @@ var clusterFamilies = []Family{
 	},
 	{
 		Name: "concord_clock_seconds", Kind: Gauge, Topic: topicCluster,
-		Help:  "System clock of the machine, as Unix time. Only certificates and JSON Web Tokens depend on it.",
+		Help:  "System clock of the machine, as Unix time. Certificates, join tokens, JWTs, the history and restores use it.",
 		value: func(s *sample) float64 { return float64(s.now.UnixNano()) / 1e9 },
 	},
 	{

@@ -26,7 +26,7 @@ func readFile(t *testing.T, name string) []byte {
 	return data
 }
 
-const docsFile = "docs/TELEMETRY.md"
+const docsFile = "docs/reference/telemetry.md"
 
 // TestDocs checks the metric names in the manual. Package docgen checks that its tables are current.
 func TestDocs(t *testing.T) {

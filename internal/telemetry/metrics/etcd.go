@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// etcdFamilies are metrics with etcd's names, help texts, kinds and labels. docs/TELEMETRY.md
+// etcdFamilies are metrics with etcd's names, help texts, kinds and labels. docs/reference/telemetry.md
 // lists the metrics whose meaning is different in Concord. Source: etcd 3.7,
 // server/etcdserver, server/storage, server/lease.
 var etcdFamilies = []Family{

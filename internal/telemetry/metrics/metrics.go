@@ -3,7 +3,7 @@
 // computed only when Prometheus requests them.
 //
 // Each metric has one entry in the tables of this package. The tables are also the source
-// of the metric list in docs/TELEMETRY.md.
+// of the metric list in docs/reference/telemetry.md.
 package metrics
 
 import (

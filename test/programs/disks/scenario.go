@@ -132,7 +132,7 @@ func (t *test) compact(ctx context.Context) error {
 	return err
 }
 
-// checkDiskUse returns an error if the data directory is larger than docs/LIMITS.md permits. The
+// checkDiskUse returns an error if the data directory is larger than docs/reference/limits.md permits. The
 // computed limit allows for 100 old values, because the test compacts the history after every 100
 // writes.
 func (t *test) checkDiskUse() error {
