@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -29,7 +30,7 @@ func decode(v reflect.Value, data []byte) (err error) {
 		unshare(v)
 		err = target.UnmarshalText([]byte(text))
 	case *time.Duration:
-		if *target, err = time.ParseDuration(text); err != nil {
+		if *target, err = duration.Parse(text); err != nil {
 			err = errDuration
 		}
 	case *fs.FileMode:
@@ -140,7 +141,7 @@ func parseFloat(text string, bits int) (float64, error) {
 	return n, nil
 }
 
-// errDuration replaces the error of time.ParseDuration. That error contains the invalid value,
+// errDuration replaces the error of duration.Parse. That error contains the invalid value,
 // which can be a secret.
 var errDuration = errors.New("not a duration such as 1m30s")
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/registry/target"
 )
 
@@ -203,10 +204,7 @@ func (d *jsonDuration) UnmarshalJSON(text []byte) error {
 	if s == "null" {
 		return nil
 	}
-	parsed, err := time.ParseDuration(s)
-	if _, notNumber := strconv.ParseFloat(s, 64); notNumber == nil {
-		parsed, err = time.ParseDuration(s + "s")
-	}
+	parsed, err := duration.ParseOrSeconds(s)
 	if err != nil {
 		return invalidf("invalid duration %s in the check: write a number with a unit, such as \"5s\"", quote(s))
 	}

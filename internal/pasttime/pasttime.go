@@ -5,12 +5,13 @@ package pasttime
 import (
 	"errors"
 	"fmt"
-	"math"
 	"regexp"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/concord-kv/concord/internal/duration"
 )
 
 // maxLength is the maximum length of a time in bytes.
@@ -60,48 +61,8 @@ func parseAgo(text string) (time.Duration, bool) {
 	if strings.EqualFold(text, "now") {
 		return 0, true
 	}
-	d, err := ParseDuration(strings.TrimSuffix(text, " ago"))
-	return d, err == nil
-}
-
-var units = map[string]time.Duration{
-	"ns": time.Nanosecond, "us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond, "ms": time.Millisecond,
-	"s": time.Second, "sec": time.Second, "second": time.Second, "seconds": time.Second,
-	"m": time.Minute, "min": time.Minute, "minute": time.Minute, "minutes": time.Minute,
-	"h": time.Hour, "hour": time.Hour, "hours": time.Hour,
-	"d": 24 * time.Hour, "day": 24 * time.Hour, "days": 24 * time.Hour,
-	"w": 7 * 24 * time.Hour, "week": 7 * 24 * time.Hour, "weeks": 7 * 24 * time.Hour,
-}
-
-var durationPart = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(\d+\.?\d*|\.\d+) ?(\pL*) ?`) })
-
-var errDuration = errors.New("must be a duration, for example 90m, 12h or 30d")
-
-// ParseDuration is like [time.ParseDuration] for durations without a sign. It also accepts days and weeks,
-// units as words, and a number of seconds.
-func ParseDuration(text string) (total time.Duration, err error) {
-	for rest := text; ; {
-		m := durationPart().FindStringSubmatch(rest)
-		if m == nil {
-			return 0, errDuration
-		}
-		unit := units[strings.ToLower(m[2])]
-		switch {
-		case m[1] == text:
-			unit = time.Second
-		case m[2] == "M": // minutes or months
-			unit = 0
-		}
-		number, _ := strconv.ParseFloat(m[1], 64) // too many digits give infinity
-		part := math.Round(number * float64(unit))
-		if unit == 0 || part+float64(total) >= math.MaxInt64-1<<12 {
-			return 0, errDuration
-		}
-		total += time.Duration(part)
-		if rest = rest[len(m[0]):]; rest == "" {
-			return total, nil
-		}
-	}
+	d, err := duration.ParseOrSeconds(strings.TrimSuffix(text, " ago"))
+	return d, err == nil && !strings.ContainsAny(text, "+-")
 }
 
 // timePattern has the groups day, hour, minute, second, fraction, am or pm, and zone.

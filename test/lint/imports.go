@@ -21,7 +21,8 @@ var mayImport = map[string]string{
 	"internal/configfile":   "kv internal/applyrecord internal/configfile internal/pager internal/retry internal/textfile",
 	"internal/childprocess": "",
 	"internal/spelling":     "",
-	"internal/pasttime":     "",
+	"internal/duration":     "",
+	"internal/pasttime":     "internal/duration",
 	"internal/descriptors":  "",
 	"internal/align":        "",
 	"internal/memshare":     "",
@@ -55,14 +56,15 @@ var mayImport = map[string]string{
 	".":                        "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
 
 	// Packages for any kv.Store.
+	"internal/lockkey": "kv",
 	"internal/retry":   "kv",
 	"internal/pager":   "kv internal/retry",
 	"internal/follow":  "kv internal/pager internal/retry",
 	"internal/bench":   "kv internal/retry",
 	"internal/filter":  "kv internal/pager internal/spelling",
 	"internal/migrate": "kv internal/migrate/etcdfile internal/pager internal/retry",
-	"config":           "kv internal/follow internal/retry internal/textfile",
-	"coord":            "kv internal/pager internal/retry",
+	"config":           "internal/duration kv internal/follow internal/retry internal/textfile",
+	"coord":            "kv internal/lockkey internal/pager internal/retry",
 
 	// History and undo.
 	"internal/applyrecord": "kv",
@@ -71,7 +73,7 @@ var mayImport = map[string]string{
 	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
 	"internal/registry/target": "kv",
-	"service":                  "kv service internal/follow internal/pager internal/registry/layout internal/registry/target internal/retry",
+	"service":                  "internal/duration kv service internal/follow internal/pager internal/registry/layout internal/registry/target internal/retry",
 	"internal/registry":        "kv service internal/api/dnsapi internal/descriptors internal/follow internal/registry internal/retry",
 
 	// Templates.
@@ -82,12 +84,12 @@ var mayImport = map[string]string{
 	"api/internal/generate":  "kv internal/api/httpapi internal/api/wire internal/member",
 	"internal/api/extension": "",
 	"internal/api/handlers":  "",
-	"internal/api/gate":      "kv",
+	"internal/api/gate":      "internal/duration kv",
 	"internal/api/wire":      "kv coord history service",
 	"internal/api/dnsapi":    "internal/retry",
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/handlers internal/api/wire " +
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
-	"internal/api/httpapi": "kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
+	"internal/api/httpapi": "internal/duration kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
 		"history internal/pasttime internal/spelling internal/textfile",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
@@ -107,7 +109,7 @@ var mayImport = map[string]string{
 	"internal/setup": "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile " +
 		"internal/storage internal/textfile",
 	"internal/certs": "internal/storage/vfs internal/textfile",
-	"internal/cli": ". kv client coord history service server internal/filter internal/pasttime " +
+	"internal/cli": "internal/duration . kv client coord history service server internal/filter internal/pasttime " +
 		"internal/align internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/invitation internal/profile internal/setup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +

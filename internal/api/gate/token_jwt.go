@@ -14,6 +14,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -50,7 +51,7 @@ func newJWTTokens(options map[string]string, now func() time.Time) (*jwtTokens, 
 	}
 	if text := options["ttl"]; text != "" {
 		var err error
-		if t.ttl, err = time.ParseDuration(text); err != nil {
+		if t.ttl, err = duration.Parse(text); err != nil {
 			return nil, fmt.Errorf("invalid ttl %q: use a duration such as 10m", text)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/spelling"
 	"github.com/concord-kv/concord/kv"
 )
@@ -105,12 +106,9 @@ func (p *Params) Duration(name string) time.Duration {
 	if !p.Has(name) {
 		return 0
 	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		d, err = time.ParseDuration(text + "s")
-	}
+	d, err := duration.ParseOrSeconds(text)
 	if err != nil || d < time.Millisecond {
-		p.invalid(name, text, "write a number with a unit (ms, s, m or h), as in "+name+"=30s")
+		p.invalid(name, text, "write a number with a unit (ms, s, m, h or d), as in "+name+"=30s")
 		return 0
 	}
 	return d

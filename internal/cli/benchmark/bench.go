@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/bench"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -58,7 +59,7 @@ func NewBenchCommand(std cmdutil.Streams) *cobra.Command {
 	f.IntVar(&opts.connections, "connections", 1, "number of connections that the clients share; they use the endpoints in turn")
 	f.Float64Var(&opts.load.Rate, "rate", 0, "calls per second of all clients; latencies then include the wait for a free client. "+
 		"0 means as many as possible")
-	f.DurationVar(&opts.load.Duration, "duration", time.Second, "duration of each operation in each round")
+	f.Var(duration.Flag(&opts.load.Duration, time.Second), "duration", "duration of each operation in each round")
 	f.IntVar(&opts.rounds, "rounds", 1, fmt.Sprintf("number of rounds; with --compare, the default is %d", compareRounds))
 	f.IntVar(&opts.keys, "keys", 10_000, "number of keys")
 	f.Var(&opts.value, "value-size", "size of each value, for example 256 or 64KiB")

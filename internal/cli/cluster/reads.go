@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -40,7 +41,7 @@ func newClusterReadsCommand(std cmdutil.Streams) *cobra.Command {
 		Args:    cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&leader, "leader-reads", false, "allow the leader to serve reads with --consistency leader without a quorum")
-	cmd.Flags().DurationVar(&history, "history", 0, "time for which old revisions are retained in memory")
+	cmd.Flags().Var(duration.Flag(&history, 0), "history", "time for which old revisions are retained in memory")
 	cmd.Flags().Var(&historyBytes, "history-bytes",
 		"maximum size of old revisions, for example 256MiB; if the current keys are larger, their size is the limit")
 	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/retry"
 )
 
@@ -50,7 +51,7 @@ func NewTopCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var opts topOptions
 	cmd := &cobra.Command{Use: "top", Short: "Show the load of the members continuously", Args: cobra.NoArgs, Long: topHelp}
-	cmd.Flags().DurationVar(&opts.interval, "interval", 2*time.Second, "time between two updates")
+	cmd.Flags().Var(duration.Flag(&opts.interval, 2*time.Second), "interval", "time between two updates")
 	cmd.Flags().BoolVar(&opts.once, "once", false, "print one table after one interval and exit")
 	cmd.Flags().StringVar(&opts.sort, "sort", "name", "sort by "+cmdutil.OneOf(orderNames()))
 	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error { return runTop(ctx, env, opts) })

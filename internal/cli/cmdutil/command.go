@@ -65,13 +65,13 @@ func NormalizeFlagName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 }
 
 var valueFormats = map[string]string{
-	"duration": "a duration, for example 500ms, 30s or 5m", "int": "a whole number", "int64": "a whole number", "bool": "true or false",
+	"int": "a whole number", "int64": "a whole number", "bool": "true or false",
 }
 
 // InvalidValue is the error for a value that flag does not accept. source is the origin
 // of the value: the name of the flag or variable, or the file and line.
 func InvalidValue(source string, flag *pflag.Flag, value string, cause error) error {
-	if format := valueFormats[flag.Value.Type()]; format != "" && cause != ErrTTL {
+	if format := valueFormats[flag.Value.Type()]; format != "" {
 		cause = errors.New("must be " + format)
 	}
 	return fmt.Errorf("invalid value %q for %s: %w", value, source, cause)

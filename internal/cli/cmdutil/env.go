@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -56,7 +57,7 @@ func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.StringVar(&env.Endpoints, "endpoints", endpoints,
 		"client addresses of members, separated by commas and tried in this order (CONCORD_ENDPOINTS)")
-	f.DurationVar(&env.Timeout, "timeout", 5*time.Second,
+	f.Var(duration.Flag(&env.Timeout, 5*time.Second), "timeout",
 		"time limit of a request, including retries; 0 means no limit. Without this flag, the limit is 1s if no member accepts a connection")
 	f.StringVar(&env.profile.flag, "profile", "",
 		"name or path of a profile of 'concord login' (CONCORD_PROFILE); default: the only profile, if no connection flag or variable is set")

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -57,10 +58,7 @@ func (t TTL) Type() string { return "duration" }
 
 // ParseTTL parses a duration. As in etcdctl, a number without a unit means seconds.
 func ParseTTL(text string) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		d, err = time.ParseDuration(text + "s")
-	}
+	d, err := duration.ParseOrSeconds(text)
 	if err != nil || d < time.Millisecond || d > kv.MaxTTL || strings.HasPrefix(text, "+") {
 		return 0, ErrTTL
 	}

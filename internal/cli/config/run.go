@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
@@ -70,8 +71,8 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 	opts.access.addFlags(flags, "the files of --files", "0600")
 	flags.BoolVar(&opts.keepNames, "keep-names", false, "use the rest of each key as the name of its variable, without changes")
 	flags.StringVar(&opts.signal, "signal", "", "send this signal after a change, for example HUP, and do not restart the program")
-	flags.DurationVar(&opts.randomDelay, "random-delay", 5*time.Second, "after a change, wait for a random time up to this limit")
-	flags.DurationVar(&opts.grace, "grace", 10*time.Second, "time from SIGTERM to SIGKILL when the program is restarted")
+	flags.Var(duration.Flag(&opts.randomDelay, 5*time.Second), "random-delay", "after a change, wait for a random time up to this limit")
+	flags.Var(duration.Flag(&opts.grace, 10*time.Second), "grace", "time from SIGTERM to SIGKILL when the program is restarted")
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := cmdutil.CheckFlagsNotEmpty(flags, "files", "signal", "mode", "owner"); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/internal/render"
 	"github.com/concord-kv/concord/internal/textfile"
@@ -65,9 +66,10 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 	opts.access.addFlags(flags, "FILE", "those of the existing file, or 0644")
 	flags.BoolVar(&opts.once, "once", false, "render the template once, and exit")
 	flags.BoolVar(&opts.dryRun, "dry-run", false, "print the output once and run --check, but do not change FILE or run --reload")
-	flags.DurationVar(&opts.wait, "wait", 100*time.Millisecond, "after a change, wait until there was no further change for this time")
-	flags.DurationVar(&opts.maxWait, "max-wait", 2*time.Second, "wait at most this time while changes continue, but at least --wait")
-	flags.DurationVar(&opts.runTimeout, "command-timeout", 30*time.Second, "time limit of --check and --reload; 0 means no limit")
+	flags.Var(duration.Flag(&opts.wait, 100*time.Millisecond), "wait",
+		"after a change, wait until there was no further change for this time")
+	flags.Var(duration.Flag(&opts.maxWait, 2*time.Second), "max-wait", "wait at most this time while changes continue, but at least --wait")
+	flags.Var(duration.Flag(&opts.runTimeout, 30*time.Second), "command-timeout", "time limit of --check and --reload; 0 means no limit")
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := cmdutil.CheckFlagsNotEmpty(flags, "check", "reload", "datacenter", "mode", "owner"); err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/serve"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
@@ -50,7 +51,7 @@ func (v etcdValues) compaction() (c concord.Compaction, err error) {
 	case err == nil && n >= 0:
 		c.Age = time.Duration(n) * time.Hour
 	default:
-		if c.Age, err = time.ParseDuration(text); err != nil || c.Age < 0 || v.text("auto-compaction-mode") == "revision" {
+		if c.Age, err = duration.Parse(text); err != nil || c.Age < 0 || v.text("auto-compaction-mode") == "revision" {
 			return c, cmdutil.Usagef("error parsing CompactionRetention: invalid value %q for the mode %s", text, v.text("auto-compaction-mode"))
 		}
 		return c, nil

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/concord-kv/concord/internal/duration"
 )
 
 // etcdFlag is a flag of etcd 3.7. Exactly one of the fields usage, ignored and rejected is set.
@@ -315,7 +317,7 @@ func (v *etcdValue) check(s string) (err error) {
 	case numberFlag:
 		_, err = strconv.ParseInt(s, 0, 64)
 	case durationFlag:
-		_, err = time.ParseDuration(s)
+		_, err = duration.Parse(s)
 	case urlsFlag:
 		_, err = parseURLs(s)
 	}
@@ -413,7 +415,7 @@ func (v etcdValues) number(name string) int64 {
 }
 
 func (v etcdValues) duration(name string) time.Duration {
-	d, _ := time.ParseDuration(v.text(name))
+	d, _ := duration.Parse(v.text(name))
 	return d
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/pasttime"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,8 +32,8 @@ The size and the gaps are those of the member that responds. The format value pr
 type age time.Duration
 
 func (a *age) Set(text string) error {
-	d, err := pasttime.ParseDuration(text)
-	if err != nil || strings.Trim(text, "0123456789.") == "" {
+	d, err := duration.Parse(text)
+	if err != nil || d < 0 || text == "0" {
 		return errors.New("must be a duration with a unit, for example 12h or 30d")
 	}
 	*a = age(d)

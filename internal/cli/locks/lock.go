@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -70,8 +71,10 @@ func NewLockCommand(std cmdutil.Streams) *cobra.Command {
 	flags.Var(&opts.slots, "slots", "let this number of clients hold the lock at the same time")
 	flags.BoolVar(&opts.shared, "shared", false, "share the lock with other clients that use --shared")
 	flags.BoolVar(&opts.try, "try", false, "do not wait if another client holds the lock; the exit code is then 4")
-	flags.DurationVar(&opts.wait, "wait", 0, "maximum time to wait for the lock (default: no limit); after this time, the exit code is 4")
-	flags.DurationVar(&opts.oncePer, "once-per", 0, "skip the program if a client has already started it in this period, such as 24h")
+	flags.Var(duration.Flag(&opts.wait, 0), "wait",
+		"maximum time to wait for the lock (default: no limit); after this time, the exit code is 4")
+	flags.Var(duration.Flag(&opts.oncePer, 0), "once-per",
+		"skip the program if a client has already started it in this period, such as 24h")
 	opts.add(flags, "lock")
 	env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		name, program, err := cmdutil.ProgramArgs(cmd, args)

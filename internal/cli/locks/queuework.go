@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -68,8 +69,8 @@ func newQueueWorkCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.Var(&w.ttl, "ttl", "time after which another worker receives the job if this machine fails")
-	flags.DurationVar(&w.delay, "retry-delay", time.Second, "delay of a job after its first failed attempt")
-	flags.DurationVar(&w.maxDelay, "max-retry-delay", 5*time.Minute, "longest delay of a failed job")
+	flags.Var(duration.Flag(&w.delay, time.Second), "retry-delay", "delay of a job after its first failed attempt")
+	flags.Var(duration.Flag(&w.maxDelay, 5*time.Minute), "max-retry-delay", "longest delay of a failed job")
 	flags.Var(&w.maxAttempts, "max-attempts", "number of failed attempts after which a job becomes a dead letter (default: no limit)")
 	flags.BoolVar(&w.untilEmpty, "until-empty", false, "end when the queue has no waiting, running or delayed job")
 	w.env.AddConnectionFlags(cmd)

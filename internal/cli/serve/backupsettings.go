@@ -5,8 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/concord-kv/concord"
@@ -15,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/backup/schedule"
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/member"
-	"github.com/concord-kv/concord/internal/pasttime"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -99,10 +97,11 @@ func (s *backupSettings) config(checkSpace func(dir string) error) (cfg schedule
 
 // parseWithUnit rejects a number of seconds. Next to --backup-keep-daily 7, a user would read it as days.
 func parseWithUnit(text string) (time.Duration, error) {
-	if n, err := strconv.ParseFloat(strings.TrimSpace(text), 64); err == nil && n != 0 {
-		return 0, errors.New("must have a unit, for example 7d or 12h")
+	d, err := duration.Parse(text)
+	if err != nil || d < 0 {
+		return 0, errors.New("must have a unit and no sign, for example 7d or 12h")
 	}
-	return pasttime.ParseDuration(text)
+	return d, nil
 }
 
 // task returns the function that creates the backups of node.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 )
 
 // NewDiscoverCommand returns the command 'concord cluster discover'.
@@ -36,7 +37,7 @@ func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringSliceVar(&c.Join, "join", nil, "peer addresses of members, as HOST or HOST:PORT")
 	flags.StringSliceVar(&c.JoinDNS, "join-dns", nil, "DNS names that resolve to the addresses of members")
 	flags.BoolVar(&c.NoMulticast, "no-multicast", false, "use only --join and --join-dns")
-	flags.DurationVar(&timeout, "timeout", 3*time.Second, "duration of the search")
+	flags.Var(duration.Flag(&timeout, 3*time.Second), "timeout", "duration of the search")
 	printer.AddOutputFlag(cmd, cmdutil.TableFormats...)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if timeout <= 0 {

@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -63,7 +64,8 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 	f := cmd.Flags()
 	f.StringSliceVar(&opts.hosts, "host", nil, "host name or IP address at which clients connect to a member; "+
 		"can be repeated (default: the name of this host); localhost and 127.0.0.1 are added")
-	f.DurationVar(&opts.lifetime, "ttl", certs.CertificateLifetime, "validity of the certificates; the authority is valid for ten years")
+	f.Var(duration.Flag(&opts.lifetime, certs.CertificateLifetime), "ttl",
+		"validity of the certificates; the authority is valid for ten years")
 	f.StringVar(&opts.cluster, "cluster", "concord", "cluster name")
 	f.IntVar(&opts.expect, "bootstrap-expect", 3, "number of members that form the cluster")
 	f.StringVar(&opts.clientAddr, "client-addr", "0.0.0.0:2379", "address on which the members listen for clients")

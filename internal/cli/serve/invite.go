@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/kv"
 )
@@ -32,7 +33,8 @@ func NewInviteCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord cluster invite\n  concord cluster invite --machines 2 --ttl 10m | ssh n2 sudo concord join -",
 	}
 	machines := cmd.Flags().Int("machines", 1, "number of machines that can join with the token")
-	ttl := cmd.Flags().Duration("ttl", defaultInviteTTL, "time until the token expires")
+	ttl := new(time.Duration)
+	cmd.Flags().Var(duration.Flag(ttl, defaultInviteTTL), "ttl", "time until the token expires")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
 		if *machines < 1 || *machines > invitation.MaxUses {
 			return cmdutil.Usagef("invalid value %d for --machines: must be 1 to %d", *machines, invitation.MaxUses)

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
@@ -36,7 +37,7 @@ func addSettingFlags(flags *pflag.FlagSet, settings any) {
 		case *cmdutil.ByteSize:
 			flags.Var(p, name, usage)
 		case *time.Duration:
-			flags.DurationVar(p, name, *p, usage)
+			flags.Var(duration.Flag(p, *p), name, usage)
 		case *[]string:
 			flags.StringSliceVar(p, name, *p, usage)
 		default:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 )
 
 type certificateOptions struct {
@@ -36,7 +37,7 @@ func NewTLSCommand(std cmdutil.Streams) *cobra.Command {
 
 func (o *certificateOptions) addFlags(cmd *cobra.Command, lifetime time.Duration) {
 	cmd.Flags().StringVar(&o.dir, "dir", "tls", "directory of the authority and the certificates")
-	cmd.Flags().DurationVar(&o.lifetime, "ttl", lifetime, "validity of the certificate")
+	cmd.Flags().Var(duration.Flag(&o.lifetime, lifetime), "ttl", "validity of the certificate")
 }
 
 func newTLSCACommand(std cmdutil.Streams) *cobra.Command {

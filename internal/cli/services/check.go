@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -27,11 +28,12 @@ func (o *checkOptions) add(flags *pflag.FlagSet) {
 	c := &o.check
 	flags.StringVar(&c.URL, "check", "",
 		"health check that the members run: tcp, grpc, /PATH for HTTP, or a URL with the scheme tcp, http, https, grpc or grpcs")
-	flags.DurationVar(&c.Interval, "check-interval", 0, "time between two tests of the health check (default 5s)")
-	flags.DurationVar(&c.Timeout, "check-timeout", 0, "time limit of one test (default 2s)")
+	flags.Var(duration.Flag(&c.Interval, 0), "check-interval", "time between two tests of the health check (default 5s)")
+	flags.Var(duration.Flag(&c.Timeout, 0), "check-timeout", "time limit of one test (default 2s)")
 	flags.IntVar(&c.UpAfter, "check-up-after", 0, "number of consecutive successful tests after which the instance is up (default 2)")
 	flags.IntVar(&c.DownAfter, "check-down-after", 0, "number of consecutive failed tests after which the instance is down (default 3)")
-	flags.DurationVar(&c.RemoveAfter, "check-remove-after", 0, "deregister the instance after it has been down for this time (default: never)")
+	flags.Var(duration.Flag(&c.RemoveAfter, 0), "check-remove-after",
+		"deregister the instance after it has been down for this time (default: never)")
 	flags.BoolVar(&c.SkipVerify, "check-skip-verify", false, "accept any TLS certificate in the health check")
 	flags.StringVar(&c.Method, "check-method", "", "method of an HTTP check, GET or HEAD (default GET)")
 	flags.StringArrayVar(&o.headers, "check-header", nil,

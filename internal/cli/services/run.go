@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
@@ -51,7 +52,8 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	opts.add(cmd.Flags(), std.Err)
 	cmd.Flags().Var(&opts.ttl, "ttl", "time after which the instance disappears if this machine fails")
-	cmd.Flags().DurationVar(&drain, "drain", 100*time.Millisecond, "time between the deregistration and the signal that stops the program")
+	cmd.Flags().Var(duration.Flag(&drain, 100*time.Millisecond), "drain",
+		"time between the deregistration and the signal that stops the program")
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		name, program, err := cmdutil.ProgramArgs(cmd, args)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -247,7 +248,7 @@ func setPut(op *kv.Op, o *wire.Operation) (err error) {
 		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the put operation has no value"), `add the field "value"; it can be empty`)
 	}
 	if o.TTL != "" {
-		if op.TTL, err = time.ParseDuration(o.TTL); err != nil || op.TTL < time.Millisecond {
+		if op.TTL, err = duration.ParseOrSeconds(o.TTL); err != nil || op.TTL < time.Millisecond {
 			return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid ttl %q", o.TTL), `write a number with a unit, as in "ttl": "30s"`)
 		}
 	}

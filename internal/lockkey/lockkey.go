@@ -1,0 +1,26 @@
+// Package lockkey recognizes the keys of the clients that hold a lock, lead an election, or wait for one of these.
+package lockkey
+
+import (
+	"bytes"
+	"strconv"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Name returns NAME if key has the form NAME/LEASE, where LEASE is the ID of the key's own lease. Because of this rule, a key of
+// the lock "a/b" is not mistaken for a key of the lock "a". Go clients write the ID in hexadecimal, and npm's etcd3 in decimal.
+func Name(key []byte, lease kv.LeaseID) (name string, ok bool) {
+	i := bytes.LastIndexByte(key, '/')
+	if i < 1 || lease == 0 {
+		return "", false
+	}
+	last := string(key[i+1:])
+	for _, base := range []int{16, 10} {
+		// etcd accepts negative IDs, which clients write with or without a sign.
+		if id, err := strconv.ParseUint(last, base, 64); err == nil && kv.LeaseID(id) == lease || last == strconv.FormatInt(int64(lease), base) {
+			return string(key[:i]), true
+		}
+	}
+	return "", false
+}
