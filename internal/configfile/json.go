@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/concord-kv/concord/internal/strictjson"
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
@@ -24,12 +25,12 @@ func parseJSON(text string) (*node, error) {
 		}
 		return nil, jsonError(text, err)
 	}
-	if i := textfile.UnpairedSurrogate(data); i >= 0 {
-		return nil, fmt.Errorf("line %d: %s is an incomplete character (an unpaired surrogate)", lineAt(text, i), text[i:i+len(`\ud800`)])
+	p := jsonParser{in: strictjson.NewReader(data), lines: newLines(text), budget: newBudget(text)}
+	root, err := p.value()
+	if invalid, ok := errors.AsType[*strictjson.StringError](err); ok {
+		err = fmt.Errorf("line %d: %w", p.lines.at(invalid.Offset), err)
 	}
-	p := jsonParser{dec: json.NewDecoder(strings.NewReader(text)), lines: newLines(text), budget: newBudget(text)}
-	p.dec.UseNumber()
-	return p.value()
+	return root, err
 }
 
 // blankComments replaces comments, and a comma after the last value of a map or list, by spaces. All offsets remain valid.
@@ -116,60 +117,38 @@ func JSONMistake(text string, syntax *json.SyntaxError) error {
 
 // jsonParser converts valid JSON to nodes.
 type jsonParser struct {
-	dec    *json.Decoder
+	in     *strictjson.Reader
 	lines  lines
 	budget *budget
 }
 
-func (p *jsonParser) value() (*node, error) {
-	token, err := p.dec.Token()
-	if err != nil {
-		return nil, err
-	}
-	out := &node{line: p.lines.at(int(p.dec.InputOffset()) - 1)}
-	switch token := token.(type) {
-	case json.Delim:
+func (p *jsonParser) value() (out *node, err error) {
+	out = &node{line: p.lines.at(p.in.Offset())}
+	switch first := p.in.Peek(); first {
+	case '{':
+		out.kind = mapNode
+	case '[':
 		out.kind = listNode
-		if token == '{' {
-			out.kind = mapNode
-		}
-		return out, p.children(out)
-	case string:
-		out.text = token
-	case json.Number:
-		out.text, out.literal = token.String(), true
-	case bool:
-		out.text, out.literal = fmt.Sprint(token), true
-	case nil:
+	case 'n':
 		out.null = true
+		_, err = p.in.Raw()
+		return out, err
+	default:
+		out.literal = first != '"'
+		out.text, err = p.in.Text()
+		return out, err
 	}
-	return out, nil
-}
-
-func (p *jsonParser) children(out *node) error {
-	for p.dec.More() {
-		var name *node
-		if out.kind == mapNode {
-			var err error
-			if name, err = p.value(); err != nil {
-				return err
-			}
-		}
+	return out, p.in.Each(func(name string) error {
 		child, err := p.value()
 		if err == nil {
 			err = p.budget.spend(child.line, 0)
 		}
-		if err != nil {
-			return err
+		if err == nil && out.kind == mapNode {
+			return out.set(name, child)
 		}
-		if name == nil {
-			out.children = append(out.children, child)
-		} else if err := out.set(name.text, child); err != nil {
-			return err
-		}
-	}
-	_, err := p.dec.Token() // the closing bracket
-	return err
+		out.children = append(out.children, child)
+		return err
+	})
 }
 
 // lines contains the byte offsets at which the lines of a text end.

@@ -2,7 +2,7 @@ package load
 
 import (
 	"bytes"
-	"encoding/json"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -29,13 +30,11 @@ var errNoExport = errors.New("the input is a JSON list, but not from 'consul kv 
 // parseExportEntry returns the put for an entry, and whether the entry has flags.
 func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 	var e exportEntry
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	switch err := dec.Decode(&e); {
+	switch err := strictjson.Unmarshal(data, &e); {
+	case errors.Is(err, strictjson.ErrEncoding):
+		return op, false, errors.New("the object is not in UTF-8")
 	case err != nil:
 		return op, false, lineError(data, err)
-	case !utf8.Valid(data):
-		return op, false, errors.New("the object is not in UTF-8")
 	case e.Flags == nil: // in another list, a text such as "true" would be decoded as base64
 		return op, false, errNoExport
 	case e.Namespace != "" && e.Namespace != "default", e.Partition != "" && e.Partition != "default":
@@ -44,13 +43,13 @@ func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 		e.Value = new("")
 	}
 	op.Kind = kv.OpPut
-	if op.Key, err = decodeField("key", e.Key, nil); err == nil {
-		op.Value, err = decodeField("value", nil, e.Value)
+	if op.Key, err = decodeField("key", e.Key, nil); err != nil {
+		return op, false, err
 	}
-	if err != nil {
-		return op, false, errors.New(strings.Replace(err.Error(), "value_base64", "the value", 1))
+	if op.Value, err = base64.StdEncoding.DecodeString(*e.Value); err != nil {
+		return op, false, fmt.Errorf("the value is not valid base64: %w", err)
 	}
-	err = errors.Join(checkFields(data), checkOp(&op))
+	err = checkOp(&op)
 	if err == nil && bytes.ContainsRune(op.Key, utf8.RuneError) {
 		err = errors.New("the key contains U+FFFD, which Consul prints for bytes that are not UTF-8; give the key another name")
 	}

@@ -33,7 +33,7 @@ func TestConsulExport(t *testing.T) {
 		`[{"key":"a","flags":0,"value":"","namespace":"team"}]`:                    "line 1: the key has a namespace",
 		"[\n" + entry + ",\n" + `{"key":"b","flags":0,"value":"x"}]`:               "line 7: the value is not valid base64",
 		`[{"key":"a","value":"true"}]`:                                             "line 1: the input is a JSON list, but not from",
-		`[{"key":"\ud800","flags":0}]`:                                             "line 1: the line contains an incomplete character",
+		`[{"key":"\ud800","flags":0}]`:                                             `line 1: \ud800 is an incomplete character`,
 		`[{"key":"lat\ufffdn","flags":0}]`:                                         "line 1: the key contains U+FFFD",
 		"[\n" + entry:                                                              "line 6: the JSON list does not end",
 		"[\n" + entry[:20]:                                                         "line 2: the JSON list does not end",

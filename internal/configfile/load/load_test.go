@@ -57,7 +57,7 @@ func TestParseLineErrors(t *testing.T) {
 
 		`{"key":"a","value":"","ttl_ms":18446744073710}`: "invalid ttl_ms", // 448 µs after an overflow
 		`{"key":"a","value":"\\ufffd\ud800"}`:            "incomplete character",
-		`{"key":"a","value":"b","Key":"c"}`:              "the field Key twice",
+		`{"key":"a","value":"b","Key":"c"}`:              `the name "Key" twice`,
 		`[`:                                              "the input is a JSON list",
 		`[{"key":"a","flags":0,"value":"YQ=="}]`:         "consul kv export",
 		"```json":                                        "Markdown",

@@ -12,7 +12,6 @@ import (
 	"io"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -21,7 +20,7 @@ import (
 	"golang.org/x/text/transform"
 
 	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -46,19 +45,8 @@ type line struct {
 // parseLine returns the put for a line.
 func parseLine(data []byte) (kv.Op, error) {
 	var l line
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&l); err != nil {
+	if err := strictjson.Unmarshal(data, &l); err != nil {
 		return kv.Op{}, lineError(data, err)
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return kv.Op{}, errors.New("unexpected text after the object; write one object per line")
-	}
-	if !utf8.Valid(data) {
-		return kv.Op{}, errors.New("the line is not in UTF-8; write other bytes with key_base64 and value_base64")
-	}
-	if err := checkFields(data); err != nil {
-		return kv.Op{}, err
 	}
 	if l.TTLMillis < 0 || l.TTLMillis > kv.MaxTTL.Milliseconds() {
 		return kv.Op{}, errors.New("invalid ttl_ms")
@@ -123,32 +111,6 @@ func decodeField(name string, text, encoded *string) ([]byte, error) {
 	return data, nil
 }
 
-// checkFields returns an error if package json has lost a part of a valid line: one of two fields with the
-// same name, or half of a character in a text.
-func checkFields(data []byte) error {
-	dec := json.NewDecoder(bytes.NewReader(data))
-	if _, err := dec.Token(); err != nil {
-		return err
-	}
-	var names []string
-	for dec.More() {
-		token, err := dec.Token()
-		var value json.RawMessage
-		if err := errors.Join(err, dec.Decode(&value)); err != nil {
-			return err
-		}
-		name, _ := token.(string)
-		if slices.ContainsFunc(names, func(other string) bool { return strings.EqualFold(other, name) }) {
-			return fmt.Errorf("the line contains the field %s twice", name)
-		}
-		if value[0] == '"' && textfile.UnpairedSurrogate(value) >= 0 {
-			return errors.New("the line contains an incomplete character (an unpaired surrogate, \\ud800 to \\udfff)")
-		}
-		names = append(names, name)
-	}
-	return nil
-}
-
 // lineError replaces the JSON error of an input line by a clearer message for common mistakes.
 func lineError(data []byte, err error) error {
 	var syntax *json.SyntaxError
@@ -158,7 +120,12 @@ func lineError(data []byte, err error) error {
 	if bytes.HasPrefix(data, []byte("```")) {
 		return errors.New("the line with ``` is from a Markdown document; delete it")
 	}
-	if errors.Is(err, io.ErrUnexpectedEOF) {
+	switch {
+	case errors.Is(err, strictjson.ErrTrailing):
+		return errors.New("unexpected text after the object; write one object per line")
+	case errors.Is(err, strictjson.ErrEncoding):
+		return errors.New("the line is not in UTF-8; write other bytes with key_base64 and value_base64")
+	case errors.Is(err, strictjson.ErrIncomplete):
 		return errors.New("the JSON object does not end in this line; write one object per line")
 	}
 	if errors.As(err, &syntax) {
@@ -167,7 +134,7 @@ func lineError(data []byte, err error) error {
 		}
 		return fmt.Errorf("the line is not a JSON object such as {\"key\":\"a\",\"value\":\"b\"}: %w", err)
 	}
-	return errors.New(strings.TrimPrefix(err.Error(), "json: "))
+	return err
 }
 
 type scanner struct {

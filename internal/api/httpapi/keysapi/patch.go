@@ -3,15 +3,15 @@ package keysapi
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -176,28 +176,20 @@ func (o *jsonObject) set(name string, value json.RawMessage) {
 // object contains a name twice, the last value counts.
 func parseObject(value []byte) (jsonObject, error) {
 	o := jsonObject{values: map[string]json.RawMessage{}}
-	d := json.NewDecoder(bytes.NewReader(value))
-	if start, err := d.Token(); err != nil || start != json.Delim('{') {
+	r := strictjson.NewReader(value)
+	if r.Peek() != '{' {
 		return o, nil
 	}
-	for d.More() {
-		start := d.InputOffset()
-		name, err := d.Token()
-		if err != nil {
-			return o, err
-		}
-		if quoted := value[start:d.InputOffset()]; !utf8.Valid(quoted) || textfile.UnpairedSurrogate(quoted) >= 0 {
-			err := kv.Errorf(kv.FailedPrecondition, "the merge would change a name in the value that is not valid Unicode; nothing was done")
-			return o, kv.WithNextStep(err, "replace the value with PUT")
-		}
-		var field json.RawMessage
-		if err := d.Decode(&field); err != nil {
-			return o, err
-		}
-		end := int(d.InputOffset())
-		o.set(name.(string), value[end-len(field):end]) // not the copy, which each level of nesting would retain
+	err := r.Each(func(name string) error {
+		field, err := r.Raw()
+		o.set(name, field)
+		return err
+	})
+	if errors.As(err, new(*strictjson.StringError)) {
+		err = kv.Errorf(kv.FailedPrecondition, "the merge would change a name in the value that is not valid Unicode; nothing was done")
+		return o, kv.WithNextStep(err, "replace the value with PUT")
 	}
-	return o, nil
+	return o, err
 }
 
 func (o *jsonObject) encode() []byte {

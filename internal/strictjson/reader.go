@@ -1,0 +1,83 @@
+package strictjson
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/concord-kv/concord/internal/textfile"
+)
+
+// Reader reads the values of a JSON text in their order. Its caller decides what a repeated name means.
+type Reader struct {
+	text []byte
+	dec  *jsontext.Decoder
+}
+
+// NewReader returns a reader that does not copy text.
+func NewReader(text []byte) *Reader {
+	// Raw accepts all that encoding/json accepts. The other methods check the strings that they decode.
+	return &Reader{text, jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))}
+}
+
+// Peek returns the first byte of the next value, or '0' for a number. It returns 0 if no valid value follows.
+func (r *Reader) Peek() byte { return byte(r.dec.PeekKind()) }
+
+// Offset returns the position of the next value or name in the text.
+func (r *Reader) Offset() int {
+	return len(r.text) - len(bytes.TrimLeft(r.text[r.dec.InputOffset():], " \t\r\n,:"))
+}
+
+// Raw reads a value, and returns it as a part of the text.
+func (r *Reader) Raw() ([]byte, error) {
+	value, err := r.dec.ReadValue()
+	end := int(r.dec.InputOffset())
+	return r.text[end-len(value) : end], err
+}
+
+// Text reads a value. It decodes a string, and returns other values as written.
+func (r *Reader) Text() (string, error) {
+	raw, err := r.Raw()
+	if err != nil || raw[0] != '"' {
+		return string(raw), err
+	}
+	text, err := jsontext.AppendUnquote(nil, raw)
+	if err != nil {
+		return "", &StringError{Offset: int(r.dec.InputOffset()) - len(raw), error: cmp.Or(checkString(raw), ErrEncoding)}
+	}
+	return string(text), nil
+}
+
+// Each reads an object or array. It calls read for each element, which must read one value. In an array, name is empty.
+func (r *Reader) Each(read func(name string) error) error {
+	isObject := r.Peek() == '{'
+	_, err := r.dec.ReadToken()
+	for err == nil && r.Peek() != '}' && r.Peek() != ']' {
+		var name string
+		if isObject {
+			name, err = r.Text()
+		}
+		if err == nil {
+			err = read(name)
+		}
+	}
+	if err == nil {
+		_, err = r.dec.ReadToken()
+	}
+	return err
+}
+
+// StringError means that the string at Offset is not valid Unicode.
+type StringError struct {
+	error
+	Offset int
+}
+
+func checkString(quoted []byte) error {
+	if at := textfile.UnpairedSurrogate(quoted); at >= 0 {
+		return fmt.Errorf("%s is an incomplete character (an unpaired surrogate)", quoted[at:at+len(`\ud800`)])
+	}
+	return nil
+}
