@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/profile"
@@ -280,7 +281,7 @@ func TestAuthorityRotation(t *testing.T) {
 	next, err := certs.NewKeys("next authority", 100*24*time.Hour)
 	s.check(err)
 	replace := func(name, text string) {
-		s.check(certs.ReplaceFile(filepath.Join(n1.home, "keys", name), []byte(text)))
+		s.check(atomicfile.Replace(filepath.Join(n1.home, "keys", name), []byte(text)))
 	}
 	replace("ca.pem", s.read(n1.home, "keys", "ca.pem")+next.Authorities)
 	n1.root(0, "Updated", "login", "--refresh")

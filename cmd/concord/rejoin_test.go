@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
 )
 
@@ -43,12 +44,12 @@ func TestJoinAgainAfterKeysWereReplaced(t *testing.T) {
 	s.check(err)
 	keys := map[string]string{"secret": concord.NewSecret() + "\n", "ca.pem": next.Authorities, "ca.key": next.Key}
 	for name, text := range keys {
-		s.check(certs.ReplaceFile(filepath.Join(n1.home, "keys", name), []byte(text)))
+		s.check(atomicfile.Replace(filepath.Join(n1.home, "keys", name), []byte(text)))
 	}
 	n1.start(n1.initArgs()).await("serves clients")
 	s.until("Updated", "login", "--refresh", "--profile", n1.home, "--tls-ca", "n1/keys/ca.pem")
 	settings := s.read(n2.home, "concord.yaml") + "log-level: warn\n"
-	s.check(certs.ReplaceFile(filepath.Join(n2.home, "concord.yaml"), []byte(settings)))
+	s.check(atomicfile.Replace(filepath.Join(n2.home, "concord.yaml"), []byte(settings)))
 
 	n2.start(n2.joinArgs(n1.root(0, "", "cluster", "invite"))).await("n2 joined prod")
 	n1.root(0, "n2 +learner", "cluster", "members")

@@ -11,9 +11,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
-	"path/filepath"
 
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
@@ -135,7 +136,6 @@ func fileReader(f vfs.File) (io.Reader, error) {
 // only after it is complete, verified and durable. Its mode is 0600. The function verify reads the
 // complete file; for an uncompressed backup, it is [Verify].
 func Save(path string, write func(io.Writer) error, verify func(io.Reader) (Meta, error)) (m Meta, err error) {
-	fsys := vfs.OS()
 	// Use Lstat to check whether the path exists. Open would block on a named pipe. Stat would not
 	// find a dangling symlink, which must not be replaced either.
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -144,45 +144,15 @@ func Save(path string, write func(io.Writer) error, verify func(io.Reader) (Meta
 		}
 		return m, fmt.Errorf("save backup: %w", err)
 	}
-	temp := path + ".tmp"
-	// Delete the temporary file or link of an earlier attempt. O_EXCL then guarantees a new file.
-	_ = fsys.Remove(temp)
-	f, err := fsys.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL)
+	options := atomicfile.Options{Suffix: ".tmp", Access: atomicfile.Access{Mode: new(fs.FileMode(0o600))}}
+	err = atomicfile.Write(path, options, func(f *os.File) (err error) {
+		if err = write(f); err == nil {
+			m, err = verify(io.NewSectionReader(f, 0, math.MaxInt64))
+		}
+		return err
+	})
 	if err != nil {
-		return m, fmt.Errorf("save backup: %w", err)
-	}
-	err = write(&appender{file: f})
-	if err == nil {
-		err = f.Sync()
-	}
-	var r io.Reader
-	if err == nil {
-		r, err = fileReader(f)
-	}
-	if err == nil {
-		m, err = verify(r)
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = fsys.Rename(temp, path)
-	}
-	if err == nil {
-		err = fsys.SyncDir(filepath.Dir(path))
-	}
-	if err != nil {
-		_ = fsys.Remove(temp) // the original error is returned
 		return snapshot.Meta{}, fmt.Errorf("save backup: %w", err)
 	}
 	return m, nil
-}
-
-// appender appends to a file.
-type appender struct {
-	file vfs.File
-	off  int64
-}
-
-func (a *appender) Write(b []byte) (int, error) {
-	n, err := a.file.WriteAt(b, a.off)
-	a.off += int64(n)
-	return n, err
 }

@@ -298,29 +298,6 @@ func CreateFile(path string, data []byte, mode fs.FileMode) (err error) {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// ReplaceFile replaces or creates a file atomically, also if the power fails. The mode and the owner of an
-// existing file do not change. Only the owner can read a new file.
-func ReplaceFile(path string, data []byte) (err error) {
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target
-	}
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*.tmp")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if old, statErr := os.Stat(path); err == nil && statErr == nil {
-		err = errors.Join(f.Chmod(old.Mode().Perm()), vfs.CopyOwner(f.Name(), old))
-	}
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return vfs.OS().SyncDir(filepath.Dir(path))
-}
-
 // ExposedError reports that other users can read or change a secret file.
 type ExposedError struct {
 	Path string

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/internal/atomicfile"
 )
 
 func authorityInMemory(t *testing.T, life time.Duration) (Keys, *Authority) {
@@ -107,7 +109,7 @@ func TestPinVerify(t *testing.T) {
 func TestAuthorityFiles(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
-		if err := ReplaceFile(filepath.Join(dir, name), []byte(text)); err != nil {
+		if err := atomicfile.Replace(filepath.Join(dir, name), []byte(text)); err != nil {
 			t.Fatal(err)
 		}
 	}

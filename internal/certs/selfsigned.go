@@ -13,6 +13,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/concord-kv/concord/internal/atomicfile"
 )
 
 // SelfSigned returns the paths of a self-signed certificate and its key in dir. It creates them for
@@ -70,5 +72,5 @@ func SelfSigned(dir string, hosts []string, validity time.Duration) (cert, key s
 }
 
 func writePEM(path, kind string, der []byte) error {
-	return ReplaceFile(path, []byte(encodePEM(kind, der)))
+	return atomicfile.Replace(path, []byte(encodePEM(kind, der)))
 }

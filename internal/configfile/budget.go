@@ -11,8 +11,8 @@ import (
 const (
 	// MaxBytes is the maximum size of an input. It is the maximum size of a gRPC request.
 	MaxBytes = 1<<31 - 1
-	// maxValues is the maximum number of values in a file, and of files in a directory.
-	maxValues = 1_000_000
+	// MaxValues is the maximum number of values in a file, and of files in a directory.
+	MaxValues = 1_000_000
 	// maxDepth is the maximum number of nested maps and lists. The libraries have the same limit.
 	maxDepth = 10_000
 	// The keys and values of a file can have baseBytes, plus expansion times the size of the file.
@@ -43,7 +43,7 @@ func (b *budget) spend(line, size int) error {
 	b.values++
 	b.bytes += int64(size)
 	switch {
-	case b.values > maxValues:
+	case b.values > MaxValues:
 		return fmt.Errorf("line %d: %w", line, errTooManyValues)
 	case b.bytes > b.maxBytes:
 		return fmt.Errorf("line %d: the keys and values have more than %d MiB; use fewer aliases or shorter names", line, b.maxBytes>>20)

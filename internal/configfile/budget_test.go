@@ -1,7 +1,6 @@
 package configfile
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -84,21 +83,6 @@ func TestBudget(t *testing.T) {
 				}
 			}
 		}
-	}
-}
-
-func TestDirectoryBudget(t *testing.T) {
-	dir := t.TempDir()
-	root, target := filepath.Join(dir, "root"), filepath.Join(dir, "target")
-	err := errors.Join(os.Mkdir(root, 0o700), os.Mkdir(target, 0o700))
-	for i := range 400 {
-		err = errors.Join(err, os.Symlink(target, filepath.Join(root, fmt.Sprint(i))), os.WriteFile(filepath.Join(target, fmt.Sprint(".", i)), nil, 0o600))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ReadDirectory(root); err == nil || !strings.Contains(err.Error(), "repeat more than") {
-		t.Errorf("got %v, want an error about repeated files", err)
 	}
 }
 

@@ -1,6 +1,5 @@
-// Package configfile reads and writes configurations in files: a directory with one file per key, or
-// a YAML, JSON, TOML, .env or .properties file with one key per leaf. If the package reads a file
-// that it has written, the result contains exactly the same keys and values.
+// Package configfile reads and writes configurations in YAML, JSON, TOML, .env and .properties files, with one key per leaf.
+// If the package reads a file that it has written, the result contains exactly the same keys and values.
 package configfile
 
 import (
@@ -214,7 +213,7 @@ func (c *collector) add(e Entry) error {
 	if e.Key == "" {
 		return fmt.Errorf("%s: the name is empty", e.Source)
 	}
-	if len(c.Entries) == maxValues {
+	if len(c.Entries) == MaxValues {
 		return fmt.Errorf("%s: %w", e.Source, errTooManyValues)
 	}
 	if c.index == nil {

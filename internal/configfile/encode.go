@@ -82,7 +82,7 @@ func nested[Text ~string](entries []Entry) map[Text]any {
 		keys[i] = entries[i].Key
 	}
 	root := map[Text]any{}
-	for i, path := range splitKeys(keys) {
+	for i, path := range SplitKeys(keys) {
 		level, last := root, min(len(path), maxLevels)-1
 		for _, name := range path[:last] {
 			next, ok := level[Text(name)].(map[Text]any)
@@ -132,4 +132,28 @@ func encodeEnv(entries []Entry) ([]byte, error) {
 		fmt.Fprintf(&out, "%s=%s\n", e.Key, value)
 	}
 	return out.Bytes(), nil
+}
+
+// SplitKeys splits each key at slashes. The last part is the name of a file or leaf, and the other
+// parts are the names of directories or maps. Joining the parts with "/" gives the key again.
+//
+// A key is not split where this would give an empty part, or a directory with the name of another
+// key. For example, "a/b" is not split if the key "a" exists.
+func SplitKeys(keys []string) [][]string {
+	exists := make(map[string]bool, len(keys))
+	for _, key := range keys {
+		exists[key] = true
+	}
+	paths := make([][]string, len(keys))
+	for i, key := range keys {
+		start := 0
+		for j := 1; j < len(key)-1; j++ {
+			if key[j] == '/' && j > start && key[j+1] != '/' && !exists[key[:j]] {
+				paths[i] = append(paths[i], key[start:j])
+				start = j + 1
+			}
+		}
+		paths[i] = append(paths[i], key[start:])
+	}
+	return paths
 }

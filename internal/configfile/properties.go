@@ -35,7 +35,7 @@ func parseProperties(text string) ([]Document, error) {
 		case isSeparator(line):
 			endDocument(number)
 		case content == "" || content == `\` || content[0] == '#' || content[0] == '!':
-		case values == maxValues:
+		case values == MaxValues:
 			return nil, fmt.Errorf("line %d: %w", number, errTooManyValues)
 		default:
 			values++

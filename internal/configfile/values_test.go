@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/concord-kv/concord/test/oddkeys"
 )
 
 // positions contains, for each format, files with one value (%s) in each position, and the expected entry.
@@ -180,17 +182,10 @@ func TestWarnings(t *testing.T) {
 			t.Errorf("%s, %q: got %q, %v; want %q", c.format, c.input, all, err, c.want)
 		}
 	}
-	dir := t.TempDir()
-	if err := os.MkdirAll(filepath.Join(dir, "a", "b"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := ReadDirectory(dir); err != nil || !slices.Equal(got.Empty, []string{filepath.Join("a", "b")}) {
-		t.Errorf("got the empty directories %q, %v; want a/b", got.Empty, err)
-	}
 }
 
 // syntaxParts are parts of texts that have a meaning in one of the formats or in shells.
-var syntaxParts = slices.Concat(oddParts, []string{
+var syntaxParts = slices.Concat(oddkeys.Parts, []string{
 	"«", "»", "`", "`touch ran`", "$(touch ran)", "!", "&", "|", ">", "? ", ": ", "- ", " #", "---", "...", "%YAML 1.2", "```", "\r", "\\\n", "\\/",
 	`\n`, `\ud83d\ude00`, "😀", "\u0085", "\u2029", "\u200b", "\x7f", "\x01", "\x1b", "\uffff", "'''", `"""`, "0644", "-0", ".inf", "2026-01-02",
 	"18446744073709551616", "\n", "\n", "  ", strings.Repeat("long ", 40), strings.Repeat("d/", 60),

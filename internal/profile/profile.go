@@ -17,6 +17,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -201,8 +202,7 @@ func (p *Profile) Save() error {
 		err = os.MkdirAll(filepath.Dir(p.Path), 0o700)
 	}
 	if err == nil {
-		_ = os.Chmod(p.Path, 0o600) // ReplaceFile keeps the mode; the file may not exist
-		err = certs.ReplaceFile(p.Path, append(data, '\n'))
+		err = atomicfile.ReplaceSecret(p.Path, append(data, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("save the profile: %w", err)

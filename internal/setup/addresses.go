@@ -7,7 +7,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/profile"
 )
 
@@ -26,7 +26,7 @@ func (l Layout) ChangeAddrs(cluster string, changes Settings, from, to string) (
 	undo = func() (err error) {
 		for i, now := range readAll(paths) {
 			if before[i] != nil && bytes.Equal(now, written[i]) && !bytes.Equal(now, before[i]) {
-				err = errors.Join(err, certs.ReplaceFile(paths[i], before[i]))
+				err = errors.Join(err, atomicfile.Replace(paths[i], before[i]))
 			}
 		}
 		return err

@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -40,7 +40,7 @@ func (l Layout) WriteSettings(changes Settings) error {
 		return err
 	}
 	_, statErr := os.Stat(l.SettingsFile())
-	if err := certs.ReplaceFile(l.SettingsFile(), []byte(text)); err != nil || statErr == nil {
+	if err := atomicfile.Replace(l.SettingsFile(), []byte(text)); err != nil || statErr == nil {
 		return err
 	}
 	return os.Chmod(l.SettingsFile(), 0o644) // the service must read it

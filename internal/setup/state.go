@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/internal/textfile"
@@ -95,8 +96,7 @@ func (l Layout) SaveState(s *State) error {
 	if err := os.MkdirAll(l.Dir, 0o700); err != nil {
 		return err
 	}
-	_ = os.Chmod(l.StateFile(), 0o600) // ReplaceFile keeps the mode; the file may not exist
-	return certs.ReplaceFile(l.StateFile(), append(data, '\n'))
+	return atomicfile.ReplaceSecret(l.StateFile(), append(data, '\n'))
 }
 
 // HasKeys reports whether the directory of the keys contains a file.
@@ -180,8 +180,7 @@ func (l Layout) writeKeys(k *Keys) error {
 		if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
 			return fmt.Errorf("%s is not a regular file; replace it with a copy of its content, and repeat the command", path)
 		}
-		_ = os.Chmod(path, 0o600) // ReplaceFile keeps the mode; the file may not exist
-		if err := certs.ReplaceFile(path, []byte(text)); err != nil {
+		if err := atomicfile.ReplaceSecret(path, []byte(text)); err != nil {
 			return err
 		}
 	}

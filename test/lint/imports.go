@@ -18,7 +18,10 @@ var mayImport = map[string]string{
 
 	// These packages access the user's text files, child processes and the operating system.
 	"internal/textfile":     "",
-	"internal/configfile":   "kv internal/applyrecord internal/configfile internal/pager internal/retry internal/textfile",
+	"internal/configfile":   "kv internal/applyrecord internal/configfile internal/pager internal/retry internal/textfile internal/strictjson",
+	"internal/strictjson":   "internal/textfile",
+	"internal/atomicfile":   "internal/storage/vfs",
+	"internal/keyfiles":     "kv internal/atomicfile internal/configfile",
 	"internal/childprocess": "",
 	"internal/spelling":     "",
 	"internal/duration":     "",
@@ -35,11 +38,11 @@ var mayImport = map[string]string{
 	"internal/state/machine": "kv internal/state",
 	"internal/replica":       "internal/align internal/cluster/transport internal/storage",
 	"internal/journal":       "kv internal/state internal/storage/vfs",
-	"internal/backup":        "kv internal/journal internal/replica internal/state/machine internal/storage",
+	"internal/backup":        "kv internal/journal internal/replica internal/state/machine internal/storage internal/atomicfile",
 
 	// Scheduled backups. Only the program links them.
 	"internal/backup/archive":     "internal/textfile",
-	"internal/backup/destination": "internal/storage/vfs internal/textfile",
+	"internal/backup/destination": "internal/storage/vfs internal/textfile internal/atomicfile",
 	"internal/backup/series":      "kv internal/backup internal/storage/wal",
 	"internal/backup/schedule":    "kv observe internal/align internal/backup internal/storage",
 
@@ -77,7 +80,7 @@ var mayImport = map[string]string{
 	"internal/registry":        "kv service internal/api/dnsapi internal/descriptors internal/follow internal/registry internal/retry",
 
 	// Templates.
-	"internal/render": "kv service internal/configfile internal/follow internal/registry/layout internal/textfile",
+	"internal/render": "kv service internal/configfile internal/follow internal/registry/layout internal/textfile internal/strictjson",
 
 	// APIs. They use a member only through kv, and do not import each other.
 	"api":                    "",
@@ -90,7 +93,7 @@ var mayImport = map[string]string{
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/handlers internal/api/wire " +
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
 	"internal/api/httpapi": "internal/duration kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
-		"history internal/pasttime internal/spelling internal/textfile",
+		"history internal/pasttime internal/spelling internal/textfile internal/strictjson",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
 	"client":                       "kv internal/profile internal/api/extension internal/api/wire internal/filter internal/follow internal/pager internal/retry",
@@ -105,16 +108,16 @@ var mayImport = map[string]string{
 
 	// Programs. Commands use the HTTP API only through package client.
 	"internal/invitation": "kv",
-	"internal/profile":    "kv internal/certs internal/textfile",
+	"internal/profile":    "kv internal/certs internal/textfile internal/atomicfile",
 	"internal/setup": "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile " +
-		"internal/storage internal/textfile",
-	"internal/certs": "internal/storage/vfs internal/textfile",
+		"internal/storage internal/textfile internal/atomicfile",
+	"internal/certs": "internal/storage/vfs internal/textfile internal/atomicfile",
 	"internal/cli": "internal/duration . kv client coord history service server internal/filter internal/pasttime " +
 		"internal/align internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/invitation internal/profile internal/setup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
-		"internal/render internal/spelling internal/telemetry/tracing internal/textfile",
+		"internal/render internal/spelling internal/telemetry/tracing internal/textfile internal/atomicfile internal/keyfiles",
 	"cmd/concord": "internal/cli",
 	"concordtest": ". kv internal/storage/vfs internal/testhooks",
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
@@ -28,21 +29,9 @@ func (d *directory) Put(ctx context.Context, name string, write func(io.Writer) 
 	if err := vfs.OS().MkdirAll(filepath.Dir(file)); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(file+PartialSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if err = write(&fileWriter{ctx: ctx, dir: d, file: f}); err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), file)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name()) // otherwise the retention removes it
-		return err
-	}
-	return vfs.OS().SyncDir(filepath.Dir(file))
+	return atomicfile.Write(file, atomicfile.Options{Suffix: PartialSuffix}, func(f *os.File) error {
+		return write(&fileWriter{ctx: ctx, dir: d, file: f})
+	})
 }
 
 // syncBytes is the size after which a file is synced and the free space is checked. One large sync at the

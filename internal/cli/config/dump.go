@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/keyfiles"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -127,9 +128,9 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		_, err = printer.Out.Write(data)
 		return err
 	}
-	err := configfile.WriteDirectory(dir, entries)
+	err := keyfiles.WriteDirectory(dir, entries)
 	switch {
-	case errors.Is(err, configfile.ErrNotEmpty):
+	case errors.Is(err, keyfiles.ErrNotEmpty):
 		return cmdutil.Usage(err, "Specify a new directory, or delete the files in it.")
 	case err != nil:
 		return lossError(err)

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/configfile"
 )
 
 // layers is the value of a text flag that can be repeated. A value that occurs twice counts at its last position.
@@ -35,7 +35,7 @@ func (f *accessFlags) addFlags(flags *pflag.FlagSet, files, defaultMode string) 
 	flags.StringVar(&f.owner, "owner", "", "owner of "+files+": USER, USER:GROUP or :GROUP, as names or numbers")
 }
 
-func (f *accessFlags) parse() (a configfile.Access, err error) {
+func (f *accessFlags) parse() (a atomicfile.Access, err error) {
 	if f.mode != "" {
 		mode, err := strconv.ParseUint(strings.TrimPrefix(f.mode, "0o"), 8, 32)
 		if err != nil || mode > 0o777 || mode&0o400 == 0 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/keyfiles"
 )
 
 // inputs are the flags that select the files of 'concord apply'.
@@ -176,7 +177,7 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 }
 
 func readDirectory(std cmdutil.Streams, path string) ([]configfile.Document, error) {
-	dir, err := configfile.ReadDirectory(path)
+	dir, err := keyfiles.ReadDirectory(path)
 	if len(dir.Ignored) > 0 {
 		fmt.Fprintf(std.Err, "ignored hidden and temporary files: %s\n", strings.Join(dir.Ignored, ", "))
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keyfiles"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -125,7 +126,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 		r := runner{
 			std: env.Streams, runOptions: o, keys: follow.NewTracker(s), program: program, reload: reload, signals: make(chan os.Signal, 1),
-			dir: configfile.Files{Dir: o.files, Access: access}, noted: map[string]bool{}, profile: env.ProfileVariables(),
+			dir: keyfiles.Files{Dir: o.files, Access: access}, noted: map[string]bool{}, profile: env.ProfileVariables(),
 		}
 		defer r.keys.Close()
 		if r.entries, _, err = r.read(ctx); err != nil {
@@ -134,7 +135,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		r.notePrefixes()
 		if o.files != "" {
 			release, err := r.dir.Claim(fmt.Sprintf("%q", o.prefixes.GetSlice()))
-			if errors.Is(err, configfile.ErrNotEmpty) || errors.Is(err, configfile.ErrInUse) {
+			if errors.Is(err, keyfiles.ErrNotEmpty) || errors.Is(err, keyfiles.ErrInUse) {
 				return cmdutil.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
 			} else if err != nil {
 				return err
@@ -152,7 +153,7 @@ type runner struct {
 	std     cmdutil.Streams
 	*runOptions
 	keys *follow.Tracker
-	dir  configfile.Files
+	dir  keyfiles.Files
 	// noted contains the keys whose escaped file names were reported.
 	noted   map[string]bool
 	program []string

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/internal/render"
@@ -92,7 +92,7 @@ type renderer struct {
 	*templateOptions
 	env      *cmdutil.Env
 	template *render.Template
-	file     configfile.Output // without a path for --dry-run without FILE
+	file     atomicfile.Output // without a path for --dry-run without FILE
 	replaced bool              // by this process, since the last successful reload
 	warned   []string          // the warnings of the last output
 }
@@ -113,7 +113,7 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	if err != nil {
 		return nil, err
 	}
-	r := &renderer{templateOptions: o, env: env, file: configfile.Output{Path: file, Access: access}}
+	r := &renderer{templateOptions: o, env: env, file: atomicfile.Output{Path: file, Access: access}}
 	if file != "" {
 		_, existing, err := r.file.Target()
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/profile"
@@ -45,7 +46,7 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 			var authorities string
 			if p.Authorities != "" {
 				authorities = authorityFile(p.Path)
-				if err := certs.ReplaceFile(authorities, []byte(p.Authorities)); err != nil {
+				if err := atomicfile.Replace(authorities, []byte(p.Authorities)); err != nil {
 					return err
 				}
 			}

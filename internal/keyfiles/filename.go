@@ -1,4 +1,4 @@
-package configfile
+package keyfiles
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/concord-kv/concord/internal/configfile"
 )
 
 // maxNameBytes is the maximum length of a file name on common file systems.
@@ -22,30 +24,6 @@ func keyOf(path string) string {
 		_, _ = fmt.Sscanf(escaped, "%%%02x", &b) // the pattern contains only valid digits
 		return string([]byte{b})
 	})
-}
-
-// splitKeys splits each key at slashes. The last part is the name of a file or leaf, and the other
-// parts are the names of directories or maps. Joining the parts with "/" gives the key again.
-//
-// A key is not split where this would give an empty part, or a directory with the name of another
-// key. For example, "a/b" is not split if the key "a" exists.
-func splitKeys(keys []string) [][]string {
-	exists := make(map[string]bool, len(keys))
-	for _, key := range keys {
-		exists[key] = true
-	}
-	paths := make([][]string, len(keys))
-	for i, key := range keys {
-		start := 0
-		for j := 1; j < len(key)-1; j++ {
-			if key[j] == '/' && j > start && key[j+1] != '/' && !exists[key[:j]] {
-				paths[i] = append(paths[i], key[start:j])
-				start = j + 1
-			}
-		}
-		paths[i] = append(paths[i], key[start:])
-	}
-	return paths
 }
 
 // fileNames returns the path of the file for each key, with slashes. The names are valid on Linux, macOS
@@ -85,7 +63,7 @@ func localName(goos string, escapePercent bool) func(name string, top, foldedTwi
 // escapedNames returns the path of the file for each key. It calls escape for each name in the path. top is true for the first
 // name, and foldedTwice if another name in the directory differs only in upper and lower case.
 func escapedNames(keys []string, escape func(name string, top, foldedTwice bool) string) ([]string, error) {
-	paths := splitKeys(keys)
+	paths := configfile.SplitKeys(keys)
 	// Group the file names that are in the same directory and differ only in upper and lower case.
 	names := map[string]map[string]bool{}
 	each := func(parts []string, f func(name, folded string)) {
@@ -113,12 +91,12 @@ func escapedNames(keys []string, escape func(name string, top, foldedTwice bool)
 		for j, name := range encoded {
 			path, origin := strings.Join(encoded[:j+1], "/"), strings.Join(parts[:j+1], "/")
 			if other, exists := origins[path]; exists && other != origin {
-				return nil, &KeyError{Key: keys[i], Err: fmt.Errorf("the file name %s is also the name for %q", path, other)}
+				return nil, &configfile.KeyError{Key: keys[i], Err: fmt.Errorf("the file name %s is also the name for %q", path, other)}
 			}
 			origins[path] = origin
 			if len(name) > maxNameBytes {
 				err := fmt.Errorf("the file name would have %d bytes; file systems allow %d", len(name), maxNameBytes)
-				return nil, &KeyError{Key: keys[i], Err: err}
+				return nil, &configfile.KeyError{Key: keys[i], Err: err}
 			}
 		}
 		out[i] = strings.Join(encoded, "/")

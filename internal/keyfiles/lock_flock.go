@@ -1,6 +1,6 @@
 //go:build unix && !aix && !solaris
 
-package configfile
+package keyfiles
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package configfile
+package keyfiles
 
 import (
 	"bytes"
@@ -11,6 +11,9 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+
+	"github.com/concord-kv/concord/internal/atomicfile"
+	"github.com/concord-kv/concord/internal/configfile"
 )
 
 // ownerFile marks a directory whose content [Files.Replace] may delete.
@@ -28,11 +31,11 @@ type Files struct {
 	// Dir must be new, empty, or written by Files; otherwise the error is [ErrNotEmpty].
 	Dir string
 	// Access defaults to files that only the current user can read.
-	Access Access
+	Access atomicfile.Access
 }
 
-// Names returns the path of the file for each entry, with slashes, or a [KeyError].
-func (Files) Names(entries []Entry) ([]string, error) {
+// Names returns the path of the file for each entry, with slashes, or a [configfile.KeyError].
+func (Files) Names(entries []configfile.Entry) ([]string, error) {
 	return localNames(keysOf(entries), runtime.GOOS)
 }
 
@@ -67,7 +70,7 @@ func (f Files) Claim(source string) (release func() error, err error) {
 
 // Replace makes the files equal to the entries, and deletes all other files. It replaces one file after
 // the other. While a program reads the files, use [Files.Switch] instead.
-func (f Files) Replace(entries []Entry) error {
+func (f Files) Replace(entries []configfile.Entry) error {
 	names, err := f.Names(entries)
 	if err != nil {
 		return err
@@ -84,7 +87,7 @@ func (f Files) Replace(entries []Entry) error {
 }
 
 // write writes the files that do not have their content already. A reader sees the old or the new content of each.
-func (f Files) write(dir string, names []string, entries []Entry) error {
+func (f Files) write(dir string, names []string, entries []configfile.Entry) error {
 	access, prepared := f.Access, map[string]bool{}
 	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600))) // also for a file that had another mode in an earlier run
 	for i, name := range names {
@@ -92,16 +95,16 @@ func (f Files) write(dir string, names []string, entries []Entry) error {
 		err := os.MkdirAll(filepath.Dir(path), 0o700)
 		for parent := name; err == nil && parent != "."; {
 			if parent = slashpath.Dir(parent); !prepared[parent] {
-				prepared[parent], err = true, f.Access.ofDirectory().setPath(filepath.Join(dir, filepath.FromSlash(parent)))
+				prepared[parent], err = true, directoryAccess(f.Access).Set(filepath.Join(dir, filepath.FromSlash(parent)))
 			}
 		}
 		if err != nil {
 			return err
 		}
 		if old, unreadable := os.ReadFile(path); unreadable == nil && bytes.Equal(old, entries[i].Value) {
-			err = access.setPath(path)
+			err = access.Set(path)
 		} else {
-			err = writeAtomically(path, entries[i].Value, 0o600, access, (*os.File).Close)
+			err = atomicfile.Write(path, atomicfile.Options{Access: access, NoSync: true}, atomicfile.Bytes(entries[i].Value))
 		}
 		if err != nil {
 			return err
@@ -126,13 +129,13 @@ func (f Files) own() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return dir, f.Access.ofDirectory().setPath(dir)
+	return dir, directoryAccess(f.Access).Set(dir)
 }
 
 // createEmpty creates dir if it does not exist. If dir contains any file, also a hidden one, the error is
 // [ErrNotEmpty].
-func createEmpty(dir string, access Access) error {
-	mode := cmp.Or(access.ofDirectory().Mode, new(fs.FileMode(0o700))) // also for new parents
+func createEmpty(dir string, access atomicfile.Access) error {
+	mode := cmp.Or(directoryAccess(access).Mode, new(fs.FileMode(0o700))) // also for new parents
 	if err := os.MkdirAll(dir, *mode); err != nil {
 		return err
 	}
@@ -143,7 +146,7 @@ func createEmpty(dir string, access Access) error {
 	return err
 }
 
-func keysOf(entries []Entry) []string {
+func keysOf(entries []configfile.Entry) []string {
 	keys := make([]string, len(entries))
 	for i := range entries {
 		keys[i] = entries[i].Key
@@ -180,4 +183,20 @@ func deleteOthers(dir string, names []string) error {
 		}
 		return fs.SkipDir
 	})
+}
+
+// directoryAccess returns the access with which the readers of the files can list their directory. Only the current user
+// can write there: another user could otherwise redirect the next write with a symbolic link.
+func directoryAccess(a atomicfile.Access) atomicfile.Access {
+	if a == (atomicfile.Access{}) {
+		return a
+	}
+	mode := fs.FileMode(0o700)
+	if a.Mode != nil {
+		mode |= *a.Mode&0o044 | *a.Mode&0o044>>2
+	}
+	if a.UID != nil && *a.UID != os.Geteuid() {
+		mode |= 0o055
+	}
+	return atomicfile.Access{Mode: &mode, GID: a.GID}
 }

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package configfile
+package atomicfile
 
 import "os"
 

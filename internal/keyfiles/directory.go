@@ -1,4 +1,5 @@
-package configfile
+// Package keyfiles reads and writes directories with one file per key, and prevents commands from replacing each other's files.
+package keyfiles
 
 import (
 	"errors"
@@ -8,11 +9,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/concord-kv/concord/internal/configfile"
 )
 
 // Directory is the content of a directory with one file per key.
 type Directory struct {
-	Entries []Entry
+	Entries []configfile.Entry
 	// Ignored contains the paths of skipped files and directories, such as hidden files.
 	Ignored []string
 	// Empty contains the paths of subdirectories without files, for which no key exists.
@@ -22,11 +25,11 @@ type Directory struct {
 // ReadDirectory reads a directory with one file per key. The key is the path of the file, relative to the
 // directory and with slashes. The value contains all bytes of the file.
 func ReadDirectory(dir string) (Directory, error) {
-	r := directoryReader{root: dir, left: MaxBytes, visited: map[string]bool{}}
+	r := directoryReader{root: dir, left: configfile.MaxBytes, paths: map[string]string{}, visited: map[string]bool{}}
 	if err := r.read("", nil); err != nil {
 		return Directory{}, err
 	}
-	return Directory{Entries: r.out.Entries, Ignored: r.ignored, Empty: r.empty}, nil
+	return Directory{Entries: r.entries, Ignored: r.ignored, Empty: r.empty}, nil
 }
 
 // maxRepeated is the maximum number of names that [ReadDirectory] reads again, because several symbolic
@@ -35,10 +38,11 @@ const maxRepeated = 100_000
 
 type directoryReader struct {
 	root     string
-	out      collector
+	entries  []configfile.Entry
+	paths    map[string]string // by key
 	ignored  []string
 	empty    []string
-	left     int64           // bytes until MaxBytes is reached
+	left     int64           // bytes until configfile.MaxBytes is reached
 	visited  map[string]bool // the resolved paths of directories
 	repeated int
 }
@@ -96,20 +100,28 @@ func (r *directoryReader) read(path string, parents []string) error {
 func (r *directoryReader) readFile(name string, info fs.FileInfo) error {
 	r.left -= info.Size()
 	if r.left < 0 {
-		return fmt.Errorf("the files in %s have more than %d bytes", r.root, int64(MaxBytes))
+		return fmt.Errorf("the files in %s have more than %d bytes", r.root, int64(configfile.MaxBytes))
 	}
 	path := filepath.Join(r.root, name)
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	return r.out.add(Entry{Key: keyOf(filepath.ToSlash(name)), Value: data, Source: path})
+	key := keyOf(filepath.ToSlash(name))
+	if first, exists := r.paths[key]; exists {
+		return fmt.Errorf("%s: the key %q exists already, in %s", path, key, first)
+	}
+	if len(r.entries) == configfile.MaxValues {
+		return fmt.Errorf("%s contains more than 1,000,000 files", r.root)
+	}
+	r.paths[key], r.entries = path, append(r.entries, configfile.Entry{Key: key, Value: data, Source: path})
+	return nil
 }
 
 // WriteDirectory writes one file per entry to dir, which must be new or empty. Only the current
 // user can read the files, because values can be secrets. If a key cannot be used as a file name,
-// WriteDirectory writes no files and returns a [KeyError]. After a failed write, it deletes its files.
-func WriteDirectory(dir string, entries []Entry) error {
+// WriteDirectory writes no files and returns a [configfile.KeyError]. After a failed write, it deletes its files.
+func WriteDirectory(dir string, entries []configfile.Entry) error {
 	names, err := fileNames(keysOf(entries))
 	if err != nil {
 		return err
@@ -132,7 +144,7 @@ func WriteDirectory(dir string, entries []Entry) error {
 	return err
 }
 
-func writeFiles(dir string, names []string, entries []Entry) error {
+func writeFiles(dir string, names []string, entries []configfile.Entry) error {
 	created := map[string]bool{}
 	for i, name := range names {
 		path := filepath.Join(dir, filepath.FromSlash(name))

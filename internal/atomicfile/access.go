@@ -1,9 +1,12 @@
-package configfile
+package atomicfile
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
 // Access is the mode and the owner of a written file. A nil field has its default.
@@ -14,8 +17,8 @@ type Access struct {
 	aclOf string
 }
 
-// set changes an open file. It needs no permission for a property that the file already has.
-func (a Access) set(f *os.File) error {
+// setFile changes an open file. It needs no permission for a property that the file already has.
+func (a Access) setFile(f *os.File) error {
 	if a.aclOf != "" { // first, because it changes the mode
 		if err := copyACL(a.aclOf, f); err != nil {
 			return fmt.Errorf("copy the access control list: %w", err)
@@ -43,7 +46,8 @@ func (a Access) set(f *os.File) error {
 	return nil
 }
 
-func (a Access) setPath(path string) error {
+// Set changes an existing file or directory.
+func (a Access) Set(path string) error {
 	if a == (Access{}) {
 		return nil
 	}
@@ -52,21 +56,19 @@ func (a Access) setPath(path string) error {
 		return err
 	}
 	defer f.Close()
-	return a.set(f)
+	return a.setFile(f)
 }
 
-// ofDirectory returns the access with which the readers of the files can list their directory. Only the current user
-// can write there: another user could otherwise redirect the next write with a symbolic link.
-func (a Access) ofDirectory() Access {
-	if a == (Access{}) {
-		return a
+func accessOf(info fs.FileInfo) Access {
+	a := Access{Mode: new(info.Mode().Perm())}
+	if user, group, ok := vfs.Owner(info); ok {
+		a.UID, a.GID = &user, &group
 	}
-	mode := fs.FileMode(0o700)
-	if a.Mode != nil {
-		mode |= *a.Mode&0o044 | *a.Mode&0o044>>2
-	}
-	if a.UID != nil && *a.UID != os.Geteuid() {
-		mode |= 0o055
-	}
-	return Access{Mode: &mode, GID: a.GID}
+	return a
+}
+
+// orThatOf completes a with the mode, the owner and the access control list of an existing file.
+func (a Access) orThatOf(path string, info fs.FileInfo) Access {
+	kept := accessOf(info)
+	return Access{Mode: cmp.Or(a.Mode, kept.Mode), UID: cmp.Or(a.UID, kept.UID), GID: cmp.Or(a.GID, kept.GID), aclOf: path}
 }

@@ -1,9 +1,8 @@
-package configfile
+package atomicfile
 
 import (
 	"bytes"
 	"cmp"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,7 +12,7 @@ import (
 	"syscall"
 )
 
-// Output is a single file that is replaced atomically.
+// Output is a file for another program, which is replaced only if its content changes.
 type Output struct {
 	// Path can be a symbolic link; its target is then replaced.
 	Path string
@@ -64,48 +63,16 @@ func (o Output) Replace(data []byte, accept func(path string) error) (changed bo
 	if err != nil {
 		return false, err
 	}
-	access, mode := o.Access, fs.FileMode(0o644)
+	access := o.Access
 	if old != nil {
 		if content, err := os.ReadFile(path); err == nil && bytes.Equal(content, data) {
-			return false, access.setPath(path)
+			return false, access.Set(path)
 		}
-		kept := accessOf(old)
-		access = Access{Mode: cmp.Or(access.Mode, kept.Mode), UID: cmp.Or(access.UID, kept.UID), GID: cmp.Or(access.GID, kept.GID)}
-		access.aclOf = path
+		access = access.orThatOf(path, old)
 	}
-	if access.Mode != nil {
-		mode = 0o600 // until the file has its owner
-	}
-	err = writeAtomically(path, data, mode, access, func(f *os.File) error {
-		// A crash must not leave an empty file, and some checks cannot read a file that is open for writing.
-		if err := errors.Join(f.Sync(), f.Close()); err != nil {
-			return err
-		}
-		return accept(f.Name())
-	})
+	err = Write(path, Options{Access: access, accept: accept, public: access.Mode == nil}, Bytes(data))
 	if errors.Is(err, syscall.EBUSY) {
 		err = fmt.Errorf("%w: a mount point cannot be replaced; mount the directory of the file instead", syscall.EBUSY)
 	}
 	return err == nil, err
-}
-
-// writeAtomically writes a temporary file, passes it to finish, which must close it, and renames it to path.
-// Patterns such as *.conf do not match its name.
-func writeAtomically(path string, data []byte, mode fs.FileMode, access Access, finish func(*os.File) error) error {
-	f, err := os.OpenFile(filepath.Join(filepath.Dir(path), ".concord-"+rand.Text()+".tmp"), os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
-	if err != nil {
-		return err
-	}
-	if err = access.set(f); err == nil {
-		_, err = f.Write(data)
-	}
-	if err != nil {
-		_ = f.Close() // the file is deleted
-	} else if err = finish(f); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name()) // finish may have moved it
-	}
-	return err
 }

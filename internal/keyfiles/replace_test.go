@@ -1,4 +1,4 @@
-package configfile
+package keyfiles
 
 import (
 	"errors"
@@ -8,10 +8,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/concord-kv/concord/internal/configfile"
 )
 
 // visibleFiles returns the files below dir/path that a program uses, with their paths as keys.
-func visibleFiles(t *testing.T, dir, path string) (files []Entry) {
+func visibleFiles(t *testing.T, dir, path string) (files []configfile.Entry) {
 	t.Helper()
 	all, err := os.ReadDir(filepath.Join(dir, path))
 	if err != nil {
@@ -22,7 +24,7 @@ func visibleFiles(t *testing.T, dir, path string) (files []Entry) {
 			continue
 		}
 		if data, err := os.ReadFile(filepath.Join(dir, path, f.Name())); err == nil {
-			files = append(files, Entry{Key: path + f.Name(), Value: data})
+			files = append(files, configfile.Entry{Key: path + f.Name(), Value: data})
 		} else {
 			files = append(files, visibleFiles(t, dir, path+f.Name()+"/")...)
 		}
@@ -89,9 +91,9 @@ func TestSwitchDirectory(t *testing.T) {
 	dir := t.TempDir()
 	names := []string{"a", "b/c", "b/d", "e"}
 	write := func(version int) {
-		var entries []Entry
+		var entries []configfile.Entry
 		for _, name := range names {
-			entries = append(entries, Entry{Key: name, Value: []byte(strconv.Itoa(version))})
+			entries = append(entries, configfile.Entry{Key: name, Value: []byte(strconv.Itoa(version))})
 		}
 		if err := (Files{Dir: dir}).Switch(entries); err != nil {
 			t.Fatal(err)

@@ -1,10 +1,12 @@
-package configfile
+package keyfiles
 
 import (
 	"errors"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/concord-kv/concord/internal/configfile"
 )
 
 // CurrentLink is the name of the symbolic link to the files of the current configuration, see [Files.Switch].
@@ -19,7 +21,7 @@ const newLink, filesPrefix = ".new-link", ".files-"
 // Each configuration has its own hidden subdirectory, and the link [CurrentLink] refers to the current one. Each
 // visible name in the directory is a symbolic link to the same name below CurrentLink. The subdirectory of the previous
 // configuration remains until the next call, because a program may still read from it.
-func (f Files) Switch(entries []Entry) error {
+func (f Files) Switch(entries []configfile.Entry) error {
 	names, err := f.Names(entries)
 	if err != nil {
 		return err

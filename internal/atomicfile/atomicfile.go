@@ -1,0 +1,110 @@
+// Package atomicfile replaces files in one step: a reader finds the complete old or the complete new content, also after a power failure.
+package atomicfile
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// Options are the options of [Write].
+type Options struct {
+	// Access defaults to a file that only the current user can read.
+	Access Access
+	// Suffix makes the name of the temporary file that of the target with this suffix, so that the next attempt deletes the remains of
+	// a crash. By default, the name is hidden and random, and patterns such as *.conf do not match it.
+	Suffix string
+	// NoSync omits the syncs, for a file that is written again after each start of the machine.
+	NoSync bool
+
+	public bool                    // the default mode is 0644, without the bits of the umask
+	accept func(path string) error // checks the temporary file after it is closed, because some checks cannot read an open file
+}
+
+var errSecondWriter = errors.New("another process writes the same file")
+
+// Write passes a temporary file to write, and renames it to path. It replaces a symbolic link, not its target.
+func Write(path string, o Options, write func(*os.File) error) error {
+	temporary, mode := filepath.Join(filepath.Dir(path), ".concord-"+rand.Text()+".tmp"), fs.FileMode(0o600)
+	if o.Suffix != "" {
+		temporary = path + o.Suffix
+		_ = os.Remove(temporary) // O_EXCL reports a file that remains
+	}
+	if o.public {
+		mode = 0o644
+	}
+	f, err := os.OpenFile(temporary, os.O_RDWR|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	if err = o.Access.setFile(f); err == nil {
+		err = write(f)
+	}
+	if err == nil && !o.NoSync {
+		err = f.Sync()
+	}
+	if o.Suffix != "" && !HasName(f) {
+		return errors.Join(fmt.Errorf("%s: %w", path, errSecondWriter), f.Close())
+	}
+	if err = errors.Join(err, f.Close()); err == nil && o.accept != nil {
+		err = o.accept(temporary)
+	}
+	if err == nil {
+		err = os.Rename(temporary, path)
+	}
+	if err != nil {
+		_ = os.Remove(temporary) // the first error is the cause
+		return err
+	}
+	if o.NoSync {
+		return nil
+	}
+	// Only a user who can list a directory can sync it, and some file systems cannot at all; see EINVAL in fsync(2).
+	if err := vfs.OS().SyncDir(filepath.Dir(path)); !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EINVAL) {
+		return err
+	}
+	return nil
+}
+
+// HasName reports whether the name with which f was opened still refers to f.
+func HasName(f *os.File) bool {
+	opened, err := f.Stat()
+	named, missing := os.Lstat(f.Name())
+	return err == nil && missing == nil && os.SameFile(opened, named)
+}
+
+// Bytes returns a function for [Write] that writes data.
+func Bytes(data []byte) func(*os.File) error {
+	return func(f *os.File) error {
+		_, err := f.Write(data)
+		return err
+	}
+}
+
+// Replace replaces a file, or the target of a symbolic link. An existing file keeps its mode and its access control list, and
+// also its owner if root replaces it. Only the owner can read a new file.
+func Replace(path string, data []byte) error { return replace(path, data, Access{}) }
+
+// ReplaceSecret is like [Replace], but always sets the mode 0600.
+func ReplaceSecret(path string, data []byte) error {
+	return replace(path, data, Access{Mode: new(fs.FileMode(0o600))})
+}
+
+func replace(path string, data []byte, access Access) error {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+	if old, err := os.Stat(path); err == nil {
+		access = access.orThatOf(path, old)
+	}
+	if os.Geteuid() != 0 {
+		access.UID, access.GID = nil, nil
+	}
+	return Write(path, Options{Access: access}, Bytes(data))
+}
