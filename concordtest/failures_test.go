@@ -109,10 +109,10 @@ func TestFailedMember(t *testing.T) {
 	}
 }
 
-// TestEmbeddingPage checks that all Go code in docs/reference/embedding.md is part of a test or of an
+// TestEmbeddingPage checks that all Go code in docs/guides/embedding.md is part of a test or of an
 // example. Indentation and empty lines can differ.
 func TestEmbeddingPage(t *testing.T) {
-	page, err := os.ReadFile("../docs/reference/embedding.md")
+	page, err := os.ReadFile("../docs/guides/embedding.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,12 +132,12 @@ func TestEmbeddingPage(t *testing.T) {
 	for _, block := range strings.Split(string(page), "```go\n")[1:] {
 		code, _, _ := strings.Cut(block, "```")
 		if !strings.Contains(source.String(), lines(code)) {
-			t.Errorf("docs/reference/embedding.md shows code that is not part of a test; copy it from example_test.go:\n%s", code)
+			t.Errorf("docs/guides/embedding.md shows code that is not part of a test; copy it from example_test.go:\n%s", code)
 		}
 		shown++
 	}
 	if shown == 0 {
-		t.Error("docs/reference/embedding.md contains no Go code")
+		t.Error("docs/guides/embedding.md contains no Go code")
 	}
 }
 

@@ -35,6 +35,7 @@ var (
 	commandInLine = regexp.MustCompile(`(?:^\s*|[|;&(] *|\$ |-- |sudo (?:-u \S+ )?|ExecStart=|[A-Z_]+=\S+ )(?:\./|/usr/bin/)?concord (.*)`)
 	commandInCode = regexp.MustCompile("`(?:\\./)?concord ([^`]+)`")
 	commandInText = regexp.MustCompile(`'concord\s([^']+)'|(?:with|un): concord ([^\n]+)`)
+	promptLine    = regexp.MustCompile(`(?m)^\w*\$ .*`)
 	shellWord     = regexp.MustCompile(`(?:"(?:\\.|[^"\\])*"|'[^']*'|\$\([^)]*\)|\\.|[^\s"'|;&<>()])+|\S`)
 	// placeholder matches words whose value is unknown.
 	placeholder = regexp.MustCompile(`\$|%[\[a-z]|\.\.\.|…|^\[|^[A-Z][A-Z:=-]+$`)
@@ -62,6 +63,8 @@ func commandsInMarkdown(where, text string) (all []shownCommand) {
 			all = append(all, matches(where, strings.ReplaceAll(part, `\|`, "|"), commandInCode)...)
 		} else if language, code, _ := strings.Cut(part, "\n"); language == "sh" || language == "ini" {
 			all = append(all, commandsInLines(where, code)...)
+		} else if language == "console" {
+			all = append(all, commandsInLines(where, strings.Join(promptLine.FindAllString(code, -1), "\n"))...)
 		}
 	}
 	return all

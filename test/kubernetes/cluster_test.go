@@ -20,7 +20,7 @@ import (
 	"github.com/concord-kv/concord/test/cluster"
 )
 
-// TestScaling follows docs/reference/kubernetes.md: it installs the chart, scales to five members and back, and upgrades.
+// TestScaling follows docs/guides/kubernetes.md: it installs the chart, scales to five members and back, and upgrades.
 func TestScaling(t *testing.T) {
 	t.Parallel()
 	k := newKube(t)

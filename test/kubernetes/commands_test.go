@@ -17,7 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// manual runs the commands of a block in docs/reference/kubernetes.md, and returns the output of the last command.
+// manual runs the commands of a block in the manual, and returns the output of the last command.
 // start is the beginning of the first line of the block, or of the whole block if several first lines are equal.
 func (k *kube) manual(start string) (out string) {
 	k.t.Helper()
@@ -27,12 +27,13 @@ func (k *kube) manual(start string) (out string) {
 	return out
 }
 
-// block returns the lines of the block in docs/reference/kubernetes.md that begins with start.
+// block returns the lines of the block in the manual that begins with start.
 func (k *kube) block(start string) []string {
 	k.t.Helper()
-	_, rest, found := strings.Cut(readFile(k.t, "docs/reference/kubernetes.md"), "```sh\n"+start)
+	pages := readFile(k.t, "docs/guides/kubernetes.md") + readFile(k.t, "docs/reference/kubernetes.md")
+	_, rest, found := strings.Cut(pages, "```sh\n"+start)
 	if !found {
-		k.t.Fatalf("no block in docs/reference/kubernetes.md begins with %q", start)
+		k.t.Fatalf("no block in the manual begins with %q", start)
 	}
 	block, _, _ := strings.Cut(start+rest, "\n```")
 	return strings.Split(block, "\n")

@@ -13,7 +13,7 @@ const (
 	restoreBackup = "concord backup verify"
 )
 
-// TestRestoreAndEnlarge follows the sections of docs/reference/kubernetes.md about backups and larger volumes.
+// TestRestoreAndEnlarge follows the sections of the manual about backups and larger volumes.
 func TestRestoreAndEnlarge(t *testing.T) {
 	t.Parallel()
 	k := newKube(t)

@@ -49,7 +49,6 @@ func checkLinks(t *tree) []finding {
 					target = path.Join(path.Dir(name), string(m[1]))
 				}
 				switch {
-				case strings.HasPrefix(target, ".."):
 				case !exists(t.fsys, target):
 					missing("the file %s does not exist", target)
 				case anchor != "" && pages[target] != nil && !slices.Contains(anchors(pages[target]), anchor):

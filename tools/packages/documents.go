@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -16,7 +17,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// document is a manual page or a script for shell completion.
+// document is a man page, a file of the manual, or a script for shell completion.
 type document struct {
 	path string // in a package
 	data []byte
@@ -48,7 +49,11 @@ func documents(path string, r *release) (all []document, err error) {
 		return nil, fmt.Errorf("read the commands: %w", err)
 	}
 	pages, err := manual(&root, r)
-	return append(all, pages...), err
+	if err != nil {
+		return nil, err
+	}
+	markdown, err := linkedFiles(os.DirFS("."), "README.md", "docs/README.md")
+	return slices.Concat(all, pages, markdown), err
 }
 
 // output runs concord without environment variables, which could change the defaults in help texts.

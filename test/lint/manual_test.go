@@ -1,0 +1,41 @@
+package lint
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestManual(t *testing.T) {
+	tr := loadRoot(t)
+	report(t, checkWordBudgets(tr))
+	report(t, checkPages(tr))
+	report(t, checkPageNames(tr))
+}
+
+func TestManualRules(t *testing.T) {
+	const guide, index, help = "docs/guides/b.md", "docs/guides/README.md", "package cli\nconst help = "
+	text := func(n int) string { return strings.Repeat("word | ", n) }
+	for _, c := range []struct {
+		rule       func(*tree) []finding
+		path, text string
+		want       int
+	}{
+		{checkWordBudgets, guide, text(1000) + "<!-- test: true -->", 0},
+		{checkWordBudgets, guide, text(1001), 1},
+		{checkWordBudgets, "CHANGELOG.md", "\n## 2\n" + text(400) + "\n## 1\n" + text(399), 1},
+		{checkPages, guide, "```console\n$ true\n```", 0},
+		{checkPages, guide, "```sh\ntrue\n```", 1},
+		{checkPages, "docs/guides/c.md", "", 1},
+		{checkPages, "docs/c.md", "", 1},
+		{checkPageNames, "deploy/a.yaml", "# docs/guides/a.md, https://example.com/docs/c.md", 0},
+		{checkPageNames, "deploy/a.yaml", "# docs/guides/c.md, ../docs/BACKUP.md, SECURE.md", 3},
+		{checkPageNames, "internal/cli/a.go", help + `"/usr/share/doc/concord/docs/guides/a.md"`, 0},
+		{checkPageNames, "internal/cli/a.go", help + `"/usr/share/doc/concord/docs/guides/c.md"`, 1},
+		{checkPageNames, "internal/cli/a.go", help + `"docs/guides/a.md"`, 1},
+	} {
+		found := c.rule(sources(t, index, "[a](a.md) [b](b.md)", "docs/guides/a.md", "", c.path, c.text))
+		if len(found) != c.want {
+			t.Errorf("%s with %.60q: findings %v, want %d", c.path, c.text, found, c.want)
+		}
+	}
+}

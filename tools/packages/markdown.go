@@ -1,0 +1,36 @@
+package main
+
+import (
+	"io/fs"
+	"path"
+	"regexp"
+)
+
+// manualDir is the place of the manual that help texts and messages name.
+const manualDir = "/usr/share/doc/concord"
+
+var relativeLink = regexp.MustCompile(`\]\(([^)#:\s]+)[#)]`)
+
+// linkedFiles returns the named files and all files that their links lead to. The files keep their
+// relative paths, so that every link works in the installed manual.
+func linkedFiles(repository fs.FS, names ...string) (all []document, err error) {
+	seen := map[string]bool{}
+	add := func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() || seen[name] {
+			return err
+		}
+		seen[name] = true
+		data, err := fs.ReadFile(repository, name)
+		all = append(all, document{path: path.Join(manualDir, name), data: data})
+		if path.Ext(name) == ".md" {
+			for _, link := range relativeLink.FindAllSubmatch(data, -1) {
+				names = append(names, path.Join(path.Dir(name), string(link[1])))
+			}
+		}
+		return err
+	}
+	for i := 0; i < len(names) && err == nil; i++ {
+		err = fs.WalkDir(repository, names[i], add)
+	}
+	return all, err
+}
