@@ -16,9 +16,11 @@ import (
 	"github.com/concord-kv/concord/internal/cli/history"
 	"github.com/concord-kv/concord/internal/cli/keys"
 	"github.com/concord-kv/concord/internal/cli/locks"
+	"github.com/concord-kv/concord/internal/cli/machine"
 	"github.com/concord-kv/concord/internal/cli/profiles"
 	"github.com/concord-kv/concord/internal/cli/serve"
 	"github.com/concord-kv/concord/internal/cli/services"
+	"github.com/concord-kv/concord/internal/cli/tls"
 )
 
 const rootHelp = `Concord is a strongly consistent key-value store for coordination,
@@ -82,9 +84,9 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 		}},
 		{"Service discovery:", constructors{services.NewServiceCommand, services.NewDNSCommand}},
 		{"Members and clusters:", constructors{
-			serve.NewInitCommand, serve.NewJoinCommand,
-			serve.NewServeCommand, serve.NewSecretCommand, serve.NewTLSCommand, serve.NewDevCommand,
-			etcd.NewEtcdCommand, cluster.NewClusterCommand, cluster.NewTopCommand, cluster.NewLogLevelCommand,
+			machine.NewInitCommand, machine.NewJoinCommand,
+			serve.NewServeCommand, tls.NewSecretCommand, tls.NewTLSCommand, serve.NewDevCommand,
+			etcd.NewEtcdCommand, newClusterCommand, cluster.NewTopCommand, cluster.NewLogLevelCommand,
 			cluster.NewAlarmCommand, cluster.NewCompactCommand, cluster.NewDefragCommand, benchmark.NewBenchCommand,
 		}},
 		{"Backup and import:", constructors{backup.NewBackupCommand, backup.NewCheckCommand, backup.NewImportCommand}},
@@ -101,4 +103,10 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 		}
 	}
 	root.AddCommand(newVersionCommand(std), newCommandTreeCommand(std))
+}
+
+func newClusterCommand(std cmdutil.Streams) *cobra.Command {
+	cmd := cluster.NewClusterCommand(std)
+	cmd.AddCommand(serve.NewDiscoverCommand(std), machine.NewInviteCommand(std), history.NewSettingsCommand(std))
+	return cmd
 }

@@ -24,6 +24,6 @@ comma=''
 printf '{"Replace": {' >"$dir/overlay.json"
 without internal/server/pages/metrics.go 's/began := c.Begin()/_ = c/; /c.End(began/d'
 without server/server.go 's/s.member.Caps.Observe != nil && !s.cfg.HTTP.NoMetrics {/false {/'
-without internal/cli/serve/servesettings.go 's/concord.SlowRequests(s.Log.Slow)/concord.SlowRequests(0)/'
+without internal/cli/settings/member.go 's/concord.SlowRequests(s.Log.Slow)/concord.SlowRequests(0)/'
 printf '}}' >>"$dir/overlay.json"
 go build -overlay "$dir/overlay.json" -o "$out" "$@" ./cmd/concord

@@ -2,10 +2,7 @@
 package backup
 
 import (
-	"cmp"
-	"context"
 	"fmt"
-	"io"
 	"path/filepath"
 	"strings"
 	"time"
@@ -13,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -34,7 +31,7 @@ type restoreOptions struct {
 	peers         []string
 	bump          int64
 	bumpSet       bool
-	source        sourceOptions
+	source        backupsource.Options
 }
 
 func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
@@ -62,9 +59,9 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().StringSliceVar(&opts.peers, "peers", nil, "name and peer address of this member, as NAME=HOST:PORT")
 	cmd.Flags().Int64Var(&opts.bump, "bump-revision", 0,
 		"number that is added to the revision of the backup (default: the revision becomes the Unix time in microseconds)")
-	opts.source.addStateFlags(cmd.Flags())
+	opts.source.AddStateFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		opts.bumpSet, opts.source.atSet = cmd.Flags().Changed("bump-revision"), cmd.Flags().Changed("at")
+		opts.bumpSet = cmd.Flags().Changed("bump-revision")
 		return runBackupRestore(std, opts, args[0])
 	}
 	return cmd
@@ -98,7 +95,7 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 	if !opts.bumpSet {
 		plan.Now = time.Now()
 	}
-	restored, err := opts.source.restore(std, file, dir, plan)
+	restored, err := opts.source.Restore(std, file, dir, plan)
 	if err != nil {
 		return err
 	}
@@ -111,70 +108,4 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 			"Start all other members with empty data directories. A second restore would create a second cluster.\n",
 		opts.dataDir, restored.Cluster, restored.Status.Keys, restored.Status.Revision, opts.name, opts.dataDir, peersFlag)
 	return nil
-}
-
-// RestoreFile creates the data directory dir from a backup file in any format, or from the newest state in a
-// destination. The private key and the settings for S3 are those of the environment.
-func RestoreFile(std cmdutil.Streams, location, dir string, plan backup.Plan) (backup.Restored, error) {
-	return new(sourceOptions).restore(std, location, dir, plan)
-}
-
-func (o *sourceOptions) restore(std cmdutil.Streams, location, dir string, plan backup.Plan) (backup.Restored, error) {
-	defer childprocess.ExitOnSignal(nil)() // the next restore removes an incomplete one
-	if isDestination(location) {
-		return o.restoreSeries(context.Background(), std, location, dir, plan)
-	}
-	f, err := o.openBackup(std, "restore", location)
-	if err != nil {
-		return backup.Restored{}, err
-	}
-	defer f.close()
-	return restoreState(dir, plan, func() (s *backup.State, err error) {
-		err = f.read(func(content io.Reader) error {
-			s, err = backup.Load(content)
-			return err
-		})
-		return s, err
-	})
-}
-
-func (o *sourceOptions) restoreSeries(
-	ctx context.Context, std cmdutil.Streams, location, dir string, plan backup.Plan,
-) (restored backup.Restored, err error) {
-	at, err := o.moment()
-	if err != nil {
-		return restored, err
-	}
-	r, count, err := o.openSeries(ctx, std, "restore", location, at)
-	if err != nil {
-		return restored, err
-	}
-	var summary string
-	restored, err = restoreState(dir, plan, func() (*backup.State, error) {
-		b, err := r.Rebuild(ctx, at)
-		count.End()
-		if err != nil {
-			return nil, explain(err)
-		}
-		for _, skipped := range b.Skipped {
-			fmt.Fprintf(std.Err, "warning: %v; using an older full backup and the log entries after it\n", skipped)
-		}
-		warnAboutTimes(std.Err, b)
-		summary = fmt.Sprintf("restored the state of %s, which had revision %d", formatTime(b.Time), b.Status().Revision)
-		return b.State, nil
-	})
-	if err == nil {
-		fmt.Fprintln(std.Err, summary)
-	}
-	return restored, err
-}
-
-// restoreState returns the error of load unchanged, because that error already names the backup.
-func restoreState(dir string, plan backup.Plan, load func() (*backup.State, error)) (backup.Restored, error) {
-	var loadErr error
-	restored, err := backup.RestoreState(dir, func() (s *backup.State, _ error) {
-		s, loadErr = load()
-		return s, loadErr
-	}, plan)
-	return restored, cmp.Or(loadErr, err)
 }

@@ -13,12 +13,13 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 )
 
 func newBackupListCommand(std cmdutil.Streams) *cobra.Command {
 	printer := cmdutil.NewPrinter(std)
-	var opts sourceOptions
+	var opts backupsource.Options
 	cmd := &cobra.Command{
 		Use: "ls DESTINATION", Aliases: []string{"list"}, Short: "List the periods that scheduled backups can restore",
 		Long: "List the periods that can be restored from a destination, which is the value of\n" +
@@ -26,7 +27,7 @@ func newBackupListCommand(std cmdutil.Streams) *cobra.Command {
 			"The command reads only the names of the objects. 'concord backup verify' reads their content.",
 		Example: "  concord backup ls backups", Args: cobra.ExactArgs(1),
 	}
-	opts.addStoreFlags(cmd.Flags())
+	opts.AddStoreFlags(cmd.Flags())
 	printer.AddOutputFlag(cmd, cmdutil.TableFormats...)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		defer childprocess.ExitOnSignal(nil)()
@@ -47,23 +48,23 @@ type listedPeriod struct {
 	label, encryption string
 }
 
-func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *sourceOptions, location string) error {
+func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *backupsource.Options, location string) error {
 	if _, err := os.Stat(location); err != nil && !destination.IsURL(location) {
 		return fmt.Errorf("list backups: %w", err)
 	}
-	if !isDestination(location) {
+	if !backupsource.IsDestination(location) {
 		return cmdutil.Usage(fmt.Errorf("%s is not a directory", location), "'concord backup verify' describes a single backup.")
 	}
-	_, all, branch, err := opts.list(ctx, location)
+	_, all, branch, err := opts.List(ctx, location)
 	if err != nil {
 		return err
 	}
 	listed := []listedPeriod{}
 	for _, b := range all {
 		for _, s := range b {
-			if branch == anyBranch || branch == s.Branch {
+			if branch == backupsource.AnyBranch || branch == s.Branch {
 				listed = append(listed, listPeriods(b, s)...)
-				warnAboutBranch(printer.Err, b, s)
+				backupsource.WarnAboutBranch(printer.Err, b, s)
 				warnAboutGaps(printer.Err, s)
 			}
 		}
@@ -82,7 +83,7 @@ func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *sourceOp
 	var rows [][]string
 	for _, p := range listed {
 		rows = append(rows, []string{
-			p.label, formatTime(p.From), formatTime(p.To), strconv.Itoa(p.Fulls), cmdutil.FormatBytes(p.Bytes), p.encryption,
+			p.label, backupsource.FormatTime(p.From), backupsource.FormatTime(p.To), strconv.Itoa(p.Fulls), cmdutil.FormatBytes(p.Bytes), p.encryption,
 		})
 	}
 	return cmdutil.PrintTable(printer.Out, []string{"CLUSTER", "FROM", "TO", "FULL BACKUPS", "SIZE", "ENCRYPTED"}, rows)
@@ -95,21 +96,14 @@ func listPeriods(b series.Branches, s *series.Series) (listed []listedPeriod) {
 		if p.Encrypted {
 			encryption = map[bool]string{true: "partly", false: "yes"}[p.Plain]
 		}
-		listed = append(listed, listedPeriod{s.Cluster.String(), s.Branch, p.From, p.To, p.Fulls, p.Size, !p.Plain, label(b, s), encryption})
+		listed = append(listed, listedPeriod{s.Cluster.String(), s.Branch, p.From, p.To, p.Fulls, p.Size, !p.Plain, backupsource.Label(b, s), encryption})
 	}
 	return listed
-}
-
-func warnAboutBranch(stderr io.Writer, b series.Branches, s *series.Series) {
-	if latest := b.Latest(); s != latest {
-		fmt.Fprintf(stderr, "warning: %s does not continue %s: it started with an old copy of the data, and lacks the last changes before %s\n",
-			latest.ID(), s.ID(), formatTime(s.Newest().To))
-	}
 }
 
 func warnAboutGaps(stderr io.Writer, s *series.Series) {
 	if _, lost := s.Periods(); len(lost) > 0 {
 		fmt.Fprintf(stderr, "warning: cluster %v has uploads that follow a gap and cannot be restored: %d between %s and %s\n",
-			s.Cluster, len(lost), formatTime(lost[0].From), formatTime(lost[len(lost)-1].To))
+			s.Cluster, len(lost), backupsource.FormatTime(lost[0].From), backupsource.FormatTime(lost[len(lost)-1].To))
 	}
 }

@@ -12,13 +12,14 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
 
 func newBackupVerifyCommand(std cmdutil.Streams) *cobra.Command {
 	printer := cmdutil.NewPrinter(std)
-	var opts sourceOptions
+	var opts backupsource.Options
 	cmd := &cobra.Command{
 		Use: "verify FILE|DESTINATION", Aliases: []string{"status"}, Short: "Verify a backup, or the scheduled backups of a cluster",
 		Long: "Verify the checksums of a backup file. If FILE is -, the backup is read from standard input.\n\n" +
@@ -27,11 +28,11 @@ func newBackupVerifyCommand(std cmdutil.Streams) *cobra.Command {
 			"It needs as much memory as a member. With --at, it rebuilds only the state at that time.",
 		Example: "  concord backup verify monday.backup\n  concord backup verify backups", Args: cobra.ExactArgs(1),
 	}
-	opts.addStateFlags(cmd.Flags())
+	opts.AddStateFlags(cmd.Flags())
 	printer.AddOutputFlag(cmd, cmdutil.ResultFormats...)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		defer childprocess.ExitOnSignal(nil)()
-		if opts.atSet = cmd.Flags().Changed("at"); isDestination(args[0]) {
+		if backupsource.IsDestination(args[0]) {
 			return verifyDestination(context.WithoutCancel(cmd.Context()), printer, &opts, args[0])
 		}
 		return verifyFile(printer, &opts, args[0])
@@ -39,14 +40,14 @@ func newBackupVerifyCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-func verifyFile(printer *cmdutil.Printer, opts *sourceOptions, name string) error {
-	f, err := opts.openBackup(printer.Streams, "verify", name)
+func verifyFile(printer *cmdutil.Printer, opts *backupsource.Options, name string) error {
+	f, err := opts.OpenBackup(printer.Streams, "verify", name)
 	if err != nil {
 		return err
 	}
-	defer f.close()
+	defer f.Close()
 	var meta backup.Meta
-	err = f.read(func(content io.Reader) (err error) {
+	err = f.Read(func(content io.Reader) (err error) {
 		meta, err = backup.Verify(content)
 		return err
 	})
@@ -56,15 +57,15 @@ func verifyFile(printer *cmdutil.Printer, opts *sourceOptions, name string) erro
 	cluster := kv.ClusterID(meta.Cluster)
 	return printer.PrintValue(map[string]any{
 		"file": name, "cluster": cluster.String(), "index": meta.Index, "term": meta.Term, "state_bytes": meta.Size,
-	}, fmt.Sprintf("%s is valid: cluster %v at log index %d, %d bytes of state", f.name, cluster, meta.Index, meta.Size))
+	}, fmt.Sprintf("%s is valid: cluster %v at log index %d, %d bytes of state", f.Name, cluster, meta.Index, meta.Size))
 }
 
-func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *sourceOptions, location string) error {
-	at, err := opts.moment()
+func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *backupsource.Options, location string) error {
+	at, err := opts.Moment()
 	if err != nil {
 		return err
 	}
-	r, count, err := opts.openSeries(ctx, printer.Streams, "verify", location, at)
+	r, count, err := opts.OpenSeries(ctx, printer.Streams, "verify", location, at)
 	if err != nil {
 		return err
 	}
@@ -76,17 +77,17 @@ func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *sour
 	}
 	count.End()
 	if err != nil {
-		return explain(err)
+		return backupsource.Explain(err)
 	}
 	defer b.Close()
 	if len(b.Skipped) > 0 {
-		return cmdutil.WithHint(b.Skipped[0], "An older full backup can still restore the state of "+formatTime(b.Time)+".")
+		return cmdutil.WithHint(b.Skipped[0], "An older full backup can still restore the state of "+backupsource.FormatTime(b.Time)+".")
 	}
 	if b.Locked > 0 {
 		fmt.Fprintf(printer.Err, "warning: older full backups that need another key were not verified: %d; add their key with --identity\n",
 			b.Locked)
 	}
-	warnAboutTimes(printer.Err, b)
+	backupsource.WarnAboutTimes(printer.Err, b)
 	warnAboutGaps(printer.Err, r.Series)
 	index, hash := b.Hash()
 	s := b.Status()
@@ -94,5 +95,5 @@ func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *sour
 		"destination": r.Store.String(), "cluster": r.Series.Cluster.String(), "time": b.Time.UTC().Format(time.RFC3339Nano),
 		"revision": s.Revision, "keys": s.Keys, "index": index, "hash": strconv.FormatUint(hash, 16),
 	}, fmt.Sprintf("%v is valid: cluster %v at %s has %d keys at revision %d, and the state hash is equal",
-		r.Store, r.Series.Cluster, formatTime(b.Time), s.Keys, s.Revision))
+		r.Store, r.Series.Cluster, backupsource.FormatTime(b.Time), s.Keys, s.Revision))
 }

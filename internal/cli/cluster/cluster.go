@@ -11,17 +11,14 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/history"
-	"github.com/concord-kv/concord/internal/cli/serve"
 )
 
 // NewClusterCommand returns the command 'concord cluster'.
 func NewClusterCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("cluster", "Show the state of a cluster and change its members", "",
-		newClusterStatusCommand(std), newClusterMembersCommand(std), serve.NewDiscoverCommand(std), newClusterAddCommand(std),
+		newClusterStatusCommand(std), newClusterMembersCommand(std), newClusterAddCommand(std),
 		newClusterPromoteCommand(std), newClusterRemoveCommand(std), newClusterMoveLeaderCommand(std), newClusterLeaveCommand(std),
-		newClusterAutopilotCommand(std), newClusterReadsCommand(std), history.NewSettingsCommand(std), newClusterRecoverCommand(std),
-		serve.NewInviteCommand(std))
+		newClusterAutopilotCommand(std), newClusterReadsCommand(std), newClusterRecoverCommand(std))
 }
 
 func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {

@@ -1,5 +1,5 @@
 // Package daemon prepares a process that runs for a long time: its log output, the tuning of the
-// Go runtime, and the options of the operating system.
+// Go runtime, and the options of the operating system. [Member.Run] runs a member in such a process.
 package daemon
 
 import (

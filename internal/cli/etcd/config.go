@@ -20,7 +20,6 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
-	"github.com/concord-kv/concord/internal/cli/serve"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 	"github.com/concord-kv/concord/kv"
@@ -191,11 +190,11 @@ func (v etcdValues) nodeOptions(log *slog.Logger, started bool) ([]concord.Optio
 
 // certFiles returns the TLS files for clients (prefix "") or for other members (prefix "peer-").
 func (v etcdValues) certFiles(prefix string, log *slog.Logger) (certs.Files, error) {
-	suites, err := serve.CipherSuites(v.list("cipher-suites"), log)
+	suites, err := cipherSuites(v.list("cipher-suites"), log)
 	return certs.Files{
 		Cert: v.text(prefix + "cert-file"), Key: v.text(prefix + "key-file"), CA: v.text(prefix + "trusted-ca-file"),
 		RequireClient: v.enabled(prefix+"client-cert-auth") || v.text(prefix+"trusted-ca-file") != "",
-		MinVersion:    serve.TLSVersions[v.text("tls-min-version")], MaxVersion: serve.TLSVersions[v.text("tls-max-version")], Suites: suites,
+		MinVersion:    tlsVersions[v.text("tls-min-version")], MaxVersion: tlsVersions[v.text("tls-max-version")], Suites: suites,
 	}, err
 }
 

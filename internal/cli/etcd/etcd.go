@@ -20,7 +20,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/serve"
+	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/configfile"
 )
 
@@ -124,7 +124,7 @@ func (v etcdValues) readEnv(env map[string]string) (notes []startupWarning, err 
 		case value.isSet:
 			notes = append(notes, startupWarning{"ignoring environment variable because the flag is set", []any{"variable", variable}})
 		default:
-			if err := serve.CheckLiteral(text, variable); err != nil && name == "data-dir" { // other values are as in etcd
+			if err := settings.CheckLiteral(text, variable); err != nil && name == "data-dir" { // other values are as in etcd
 				return nil, err
 			}
 			if err := value.Set(text); err != nil {
@@ -236,7 +236,7 @@ func (v etcdValues) complete() (notes []startupWarning, err error) {
 func (v etcdValues) checkEtcd() error {
 	heartbeat, election := v.number("heartbeat-interval"), v.number("election-timeout")
 	traced, rate := v.enabled("enable-distributed-tracing"), v.number("distributed-tracing-sampling-rate")
-	lowest, highest := serve.TLSVersions[v.text("tls-min-version")], serve.TLSVersions[v.text("tls-max-version")]
+	lowest, highest := tlsVersions[v.text("tls-min-version")], tlsVersions[v.text("tls-max-version")]
 	for _, bad := range []struct {
 		is   bool
 		text string

@@ -22,7 +22,6 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/serve"
 )
 
 // sample contains a value for each type of flag that is not a default.
@@ -309,11 +308,11 @@ func TestEtcdSettings(t *testing.T) {
 		t.Errorf("URLs %v, error %v; want http://a:1, https://b:2 and unix:///x", urls, err)
 	}
 	for _, suites := range []string{"TLS_NONE", "TLS_RSA_WITH_RC4_128_SHA"} {
-		if ids, err := serve.CipherSuites([]string{suites}, slog.New(slog.DiscardHandler)); err == nil {
+		if ids, err := cipherSuites([]string{suites}, slog.New(slog.DiscardHandler)); err == nil {
 			t.Errorf("cipher suite %s: IDs %v, want an error", suites, ids)
 		}
 	}
-	if ids, err := serve.CipherSuites([]string{"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305"}, slog.New(slog.DiscardHandler)); err != nil || len(ids) != 1 {
+	if ids, err := cipherSuites([]string{"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305"}, slog.New(slog.DiscardHandler)); err != nil || len(ids) != 1 {
 		t.Errorf("old name of a cipher suite: IDs %v, error %v; want one ID", ids, err)
 	}
 	if got := CommandArgs([]string{"/usr/bin/etcd", "--name", "x"}); len(got) != 3 || got[0] != "etcd" {

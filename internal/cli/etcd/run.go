@@ -17,13 +17,11 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
-	"github.com/concord-kv/concord/internal/cli/serve"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -54,50 +52,35 @@ func runEtcd(
 	if err != nil {
 		return err
 	}
-	opts = append(opts, limits.Options()...)
-	cfg := v.serverConfig(log)
-	limits.Apply(&cfg)
-	cfg.LogLevel = level
+	m := daemon.Member{
+		Dir: v.text("data-dir"), Server: v.serverConfig(log), Limits: limits,
+		Cluster: func(node *concord.Node) kv.Cluster { return etcdCluster{node, v} },
+		Serving: func(node *concord.Node) []daemon.Task { return []daemon.Task{v.logReady(node, log)} },
+	}
 	if v.enabled("enable-distributed-tracing") {
-		var traces serve.TraceSettings
-		end, err := traces.Trace(ctx, v.tracing(), log)
-		if err != nil {
-			return err
-		}
-		defer end()
-		traces.Apply(&cfg)
-		opts = append(opts, traces.Options()...)
+		m.Traces = new(v.tracing())
 	}
 	l := etcdListeners{v: v, log: log}
 	if err := l.openAll(); err != nil {
 		return errors.Join(err, l.close())
 	}
-	cfg.Listeners = l.clients
-	sd := serve.NewSystemd()
+	m.Server.Listeners, m.Server.LogLevel = l.clients, level
+	m.Options = append(opts, concord.PeerListener(peerListener{mergeListeners(l.peers), &l}))
+	sd := daemon.NewSystemd()
 	sd.Reload = func() error { return v.reload(level, read) }
 	defer sd.Start(ctx, log)()
-	node, starting, err := sd.Open(ctx, v.text("data-dir"), cfg, append(opts, concord.PeerListener(peerListener{mergeListeners(l.peers), &l})))
-	if node == nil {
-		return errors.Join(err, l.close())
-	}
-	serve.WaitUntilReady(ctx, node)
-	starting.Stop()
-	defer limits.AdjustRuntime(node)()
-	return v.serveClients(ctx, node, cfg, sd)
+	_, err = m.Run(ctx, sd)
+	return errors.Join(err, l.close())
 }
 
-// serveClients serves clients until ctx ends, and logs when the member is ready.
-func (v etcdValues) serveClients(ctx context.Context, node *concord.Node, cfg server.Config, sd *serve.Systemd) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return serve.ServeClients(ctx, node, etcdCluster{node, v}, cfg, sd.Follow(node)) })
-	group.Go(func() error {
+func (v etcdValues) logReady(node *concord.Node, log *slog.Logger) daemon.Task {
+	return func(ctx context.Context, _ *server.Server) error {
 		if node.Ready(ctx) == nil {
 			// Tools such as Testcontainers wait for this message or for this status in the log of etcd.
-			cfg.Logger.Info("ready to serve client requests", "urls", v.text("listen-client-urls"), "status", "SERVING")
+			log.Info("ready to serve client requests", "urls", v.text("listen-client-urls"), "status", "SERVING")
 		}
-		return nil // ServeClients returns the error of a failed member
-	})
-	return group.Wait()
+		return nil
+	}
 }
 
 // memberOptions is like nodeOptions, but includes TLS between members.
@@ -115,8 +98,8 @@ func (v etcdValues) memberOptions(log *slog.Logger, started bool) ([]concord.Opt
 
 // etcdLimits returns Concord's defaults for the limits that have no flag in etcd.
 // CONCORD_MEMORY_LIMIT changes the memory limit.
-func etcdLimits() (l serve.LimitSettings, err error) {
-	l.Memory = cmp.Or(os.Getenv("CONCORD_MEMORY_LIMIT"), serve.DefaultMemoryLimit)
+func etcdLimits() (l daemon.Limits, err error) {
+	l.Memory = cmp.Or(os.Getenv("CONCORD_MEMORY_LIMIT"), daemon.DefaultMemoryLimit)
 	return l, l.Check()
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/server"
 )
@@ -49,7 +50,7 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().IntVar(&opts.port, "port", 2379,
 		"client port of the first member; each further member uses the next port plus 100; 0 means any free ports")
 	cmd.Flags().StringVar(&opts.dnsAddr, "dns-addr", "",
-		"address of the DNS server of the first member, or off (default "+defaultDNSAddr+", or with --port 0 a free port)")
+		"address of the DNS server of the first member, or off (default "+settings.DefaultDNSAddr+", or with --port 0 a free port)")
 	cmd.Flags().StringVar(&opts.logLevel, "log-level", "warn", "debug, info, warn or error")
 	cmd.Flags().BoolVar(&opts.noConsole, "no-console", false, "do not serve the web console at /ui/")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return runDev(cmd.Context(), std, opts) }
@@ -63,11 +64,11 @@ func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err erro
 	if opts.port < 0 || opts.port+100*(opts.nodes-1) > 65535 {
 		return cmdutil.Usagef("invalid value %d for --port: the ports of all members must be at most 65535; 0 means any free ports", opts.port)
 	}
-	services := serviceSettings{DNSAddr: cmp.Or(opts.dnsAddr, defaultDNSAddr)}
+	services := settings.Services{DNSAddr: cmp.Or(opts.dnsAddr, settings.DefaultDNSAddr)}
 	if opts.dnsAddr == "" && opts.port == 0 {
 		services.DNSAddr = "127.0.0.1:0"
 	}
-	if err := services.check(); err != nil {
+	if err := services.Check(); err != nil {
 		return err
 	}
 	log, level, err := daemon.NewLogger(std, opts.logLevel, "text")
@@ -99,7 +100,7 @@ type devCluster struct {
 	level    *slog.LevelVar
 	keepData bool
 	console  bool
-	services serviceSettings // of the first member
+	services settings.Services // of the first member
 	clients  []net.Listener
 	peers    []net.Listener
 	names    map[string]string // peer addresses by member name
@@ -158,7 +159,7 @@ func (c *devCluster) runMember(ctx context.Context, i int, ready func(*concord.N
 		concord.ClientAddrs(c.clients[i].Addr().String()), concord.EnableHistory(),
 	}
 	if i == 0 {
-		opts = append(opts, c.services.options()...)
+		opts = append(opts, c.services.Options()...)
 	}
 	if len(c.clients) > 1 {
 		opts = append(opts, concord.Peers(c.peers[i].Addr().String(), c.names), concord.PeerListener(c.peers[i]))
@@ -177,8 +178,8 @@ func (c *devCluster) runMember(ctx context.Context, i int, ready func(*concord.N
 		})
 	}
 	group.Go(func() error {
-		WaitUntilReady(ctx, node)
-		return ServeClients(ctx, node, node, server.Config{
+		daemon.WaitUntilReady(ctx, node)
+		return daemon.ServeClients(ctx, node, node, server.Config{
 			Listeners: []net.Listener{c.clients[i]}, Logger: c.log, LogLevel: c.level,
 			HTTP: server.HTTPConfig{Profiles: true, Console: c.console},
 		})

@@ -12,13 +12,14 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/duration"
 )
 
 // NewDiscoverCommand returns the command 'concord cluster discover'.
 func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 	printer := cmdutil.NewPrinter(std)
-	var c clusterSettings
+	var c settings.Cluster
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use: "discover", Short: "List the clusters and members that this machine can discover",
@@ -51,8 +52,8 @@ func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *clusterSettings, timeout time.Duration) error {
-	switch err := c.readSecret("dev"); {
+func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *settings.Cluster, timeout time.Duration) error {
+	switch err := c.ReadSecret("dev"); {
 	case err != nil:
 		return err
 	case c.Name == "" && c.SecretFile+strings.Join(append(c.Join, c.JoinDNS...), "") != "":
@@ -62,7 +63,7 @@ func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *cluste
 	case c.Secret == "":
 		return cmdutil.Usagef("missing secret of cluster %s: specify --secret-file, or omit --cluster to list only cluster names", c.Name)
 	}
-	options := c.options(&serveSettings{})
+	options := (&settings.Member{Cluster: *c}).ClusterOptions()
 	if c.Name == "" && c.NoMulticast {
 		return cmdutil.Usagef("--no-multicast requires --cluster and --join")
 	}

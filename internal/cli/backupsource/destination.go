@@ -1,0 +1,157 @@
+package backupsource
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+func (o *Options) open(location string) (destination.Store, error) {
+	return destination.Open(location, destination.Options{
+		Endpoint:        cmp.Or(o.s3.Endpoint, os.Getenv("CONCORD_BACKUP_S3_ENDPOINT")),
+		Region:          cmp.Or(o.s3.Region, os.Getenv("CONCORD_BACKUP_S3_REGION")),
+		CAFile:          cmp.Or(o.s3.CAFile, os.Getenv("CONCORD_BACKUP_S3_CA")),
+		CredentialsFile: cmp.Or(o.s3.CredentialsFile, os.Getenv("CONCORD_BACKUP_S3_CREDENTIALS")),
+	})
+}
+
+// AnyBranch is the branch of a --cluster-id without a branch.
+const AnyBranch = -1
+
+// parseCluster parses --cluster-id, which is CLUSTER or CLUSTER.BRANCH.
+func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
+	cluster, suffix, hasBranch := strings.Cut(cmp.Or(o.cluster, "0"), ".")
+	n, err := strconv.ParseUint(cluster, 16, 64)
+	b, branchErr := strconv.ParseUint(suffix, 10, 30)
+	switch {
+	case err != nil || hasBranch && branchErr != nil:
+		return 0, 0, cmdutil.Usagef("invalid value %q for --cluster-id: must be an ID that 'concord backup ls' prints", o.cluster)
+	case hasBranch:
+		return kv.ClusterID(n), int(b), nil
+	}
+	return kv.ClusterID(n), AnyBranch, nil
+}
+
+// List returns the backups of all clusters in a destination, or only those of the cluster of --cluster-id.
+// It also returns the branch of that flag.
+func (o *Options) List(ctx context.Context, location string) (_ destination.Store, _ []series.Branches, branch int, err error) {
+	store, err := o.open(location)
+	if err != nil {
+		return nil, nil, 0, cmdutil.Usagef("invalid destination: %w", err)
+	}
+	id, branch, err := o.parseCluster()
+	if err != nil {
+		return nil, nil, 0, err
+	}
+	all, err := series.ListAll(ctx, store)
+	switch {
+	case err != nil:
+		return nil, nil, 0, err
+	case len(all) == 0:
+		return nil, nil, 0, o.noBackups(ctx, location, store)
+	case o.cluster == "":
+		return store, all, branch, nil
+	}
+	for _, b := range all {
+		if b[0].Cluster == id && (branch == AnyBranch || !b.Get(branch).Empty()) {
+			return store, []series.Branches{b}, branch, nil
+		}
+	}
+	return nil, nil, 0, kv.Errorf(kv.NotFound, "%v has no backups of cluster %s, but of %s", store, o.cluster, describeClusters(all))
+}
+
+// noBackups returns the error for a location that is not a destination. It can be a directory inside one.
+func (o *Options) noBackups(ctx context.Context, location string, store destination.Store) error {
+	const separators = "/" + string(os.PathSeparator)
+	parent := store.String()
+	for range 2 { // CLUSTER, and its directories full and log
+		i := strings.LastIndexAny(parent, separators)
+		id, err := strconv.ParseUint(parent[i+1:], 16, 64)
+		if parent = parent[:max(1, i)]; err != nil {
+			continue
+		}
+		if above, err := o.open(parent); err == nil {
+			if b, _ := series.List(ctx, above, kv.ClusterID(id)); !b.Latest().Empty() { // only for a better message
+				return cmdutil.Usage(fmt.Errorf("%s is a directory inside the destination %v", location, above),
+					fmt.Sprintf("Specify %v and --cluster-id %v.", above, kv.ClusterID(id)))
+			}
+		}
+	}
+	if destination.IsURL(location) {
+		return cmdutil.WithHint(kv.Errorf(kv.NotFound, "%v contains no scheduled backups", store), "Specify the value of --backup-to.")
+	}
+	return cmdutil.Usage(fmt.Errorf("%s is a directory without scheduled backups", location),
+		"Specify the value of --backup-to, or a file that 'concord backup create' wrote.")
+}
+
+// Label returns the value of --cluster-id that selects s.
+func Label(b series.Branches, s *series.Series) string {
+	if len(b) > 1 {
+		return s.ID()
+	}
+	return s.Cluster.String()
+}
+
+func describeClusters(all []series.Branches) string {
+	var texts []string
+	for _, b := range all {
+		for _, s := range b {
+			texts = append(texts, fmt.Sprintf("%s (until %s)", Label(b, s), FormatTime(s.Newest().To)))
+		}
+	}
+	return strings.Join(texts, ", ")
+}
+
+// OpenSeries selects the backups that contain the state at a time, and prints the age of their newest object.
+// The caller must end the progress.
+func (o *Options) OpenSeries(
+	ctx context.Context, std cmdutil.Streams, task, location string, at time.Time,
+) (*series.Reader, *cmdutil.Progress, error) {
+	const choose = "Select one with --cluster-id. 'concord backup ls' shows their periods."
+	keys, err := o.readKeys(std, location)
+	if err != nil {
+		return nil, nil, err
+	}
+	store, all, branch, err := o.List(ctx, location)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(all) > 1 {
+		return nil, nil, cmdutil.Usage(fmt.Errorf("%v contains the backups of %d clusters: %s", store, len(all), describeClusters(all)), choose)
+	}
+	s := all[0].Get(branch)
+	if branch == AnyBranch {
+		s, err = all[0].At(at)
+	}
+	switch {
+	case errors.Is(err, series.ErrConcurrent):
+		return nil, nil, cmdutil.Usage(err, choose)
+	case err != nil:
+		return nil, nil, Explain(err)
+	}
+	newest := s.Newest().To
+	fmt.Fprintf(std.Err, "reading the backups of cluster %s in %v; the newest object is %s old (%s)\n",
+		Label(all[0], s), store, kv.FormatDuration(max(0, time.Since(newest)).Round(time.Second)), FormatTime(newest))
+	WarnAboutBranch(std.Err, all[0], s)
+	count := cmdutil.NewProgress(std.Err, task, "bytes", 0)
+	return &series.Reader{Store: store, Series: s, Keys: keys, Progress: count}, count, nil
+}
+
+// WarnAboutBranch warns if s is not the latest branch of its cluster.
+func WarnAboutBranch(stderr io.Writer, b series.Branches, s *series.Series) {
+	if latest := b.Latest(); s != latest {
+		fmt.Fprintf(stderr, "warning: %s does not continue %s: it started with an old copy of the data, and lacks the last changes before %s\n",
+			latest.ID(), s.ID(), FormatTime(s.Newest().To))
+	}
+}

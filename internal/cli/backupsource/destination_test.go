@@ -1,0 +1,53 @@
+package backupsource
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+func TestSelectionInDestination(t *testing.T) {
+	dir, start := t.TempDir(), time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+	for branch, index := range []uint64{90, 5} {
+		o := series.Object{Cluster: 0xabc, Branch: branch, Full: true, Last: index, To: start.Add(time.Duration(branch) * time.Hour)}
+		file := filepath.Join(dir, o.Name())
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	id := series.Object{Cluster: 0xabc}.Cluster.String()
+	for _, c := range []struct {
+		below, cluster string
+		at             time.Time
+		want           string
+	}{
+		{want: id + ".1 in"},
+		{cluster: id, want: id + ".1 in"},
+		{cluster: id + ".0", want: "does not continue"},
+		{at: start, want: "does not continue"},
+		{cluster: id + ".2", want: "has no backups of cluster"},
+		{cluster: id + ".", want: "invalid value"},
+		{below: id, want: "inside the destination " + dir},
+		{below: id + "/full", want: "inside the destination " + dir},
+	} {
+		var out bytes.Buffer
+		opts := Options{cluster: c.cluster}
+		if _, count, err := opts.OpenSeries(t.Context(), cmdutil.Streams{Err: &out}, "verify", filepath.Join(dir, c.below), c.at); err != nil {
+			out.WriteString(err.Error())
+		} else {
+			count.End()
+		}
+		if !strings.Contains(out.String(), c.want) {
+			t.Errorf("%+v: got %q", c, &out)
+		}
+	}
+}

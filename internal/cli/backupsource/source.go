@@ -1,0 +1,209 @@
+// Package backupsource reads the backup that a command line selects: a file, or a state in a destination.
+package backupsource
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/migrate/etcdfile"
+	"github.com/concord-kv/concord/internal/pasttime"
+)
+
+// Options contains the flags of the commands that read a file or a destination.
+type Options struct {
+	s3         destination.Options
+	cluster    string
+	identities []string
+	at         string
+	flags      *pflag.FlagSet // set by AddStateFlags
+}
+
+// AddStoreFlags adds the flags for a destination. Their variables are those of 'concord serve'.
+func (o *Options) AddStoreFlags(flags *pflag.FlagSet) {
+	flags.StringVar(&o.cluster, "cluster-id", "", "cluster whose backups are used, if the destination contains several clusters")
+	flags.StringVar(&o.s3.Endpoint, "s3-endpoint", "", "URL of the S3 server (CONCORD_BACKUP_S3_ENDPOINT or AWS_ENDPOINT_URL; default: AWS)")
+	flags.StringVar(&o.s3.Region, "s3-region", "", "region of the bucket (CONCORD_BACKUP_S3_REGION or AWS_REGION)")
+	flags.StringVar(&o.s3.CAFile, "s3-ca", "", "certificate authority of the S3 server (CONCORD_BACKUP_S3_CA or AWS_CA_BUNDLE)")
+	flags.StringVar(&o.s3.CredentialsFile, "s3-credentials", "",
+		"file in the format of ~/.aws/credentials (CONCORD_BACKUP_S3_CREDENTIALS; default: the credentials of the AWS tools)")
+}
+
+// AddStateFlags adds the flags that select and decrypt a state, including those of AddStoreFlags.
+func (o *Options) AddStateFlags(flags *pflag.FlagSet) {
+	o.flags = flags
+	o.AddStoreFlags(flags)
+	flags.StringArrayVar(&o.identities, "identity", nil,
+		"file of age-keygen with the private key for encrypted backups, or - for standard input; can be repeated (CONCORD_BACKUP_IDENTITY)")
+	flags.StringVar(&o.at, "at", "",
+		"use the state of a destination at this time, such as 14:05, 'yesterday 17:00' or 90m (default: the newest)")
+}
+
+func (o *Options) atSet() bool { return o.flags != nil && o.flags.Changed("at") }
+
+// Moment returns the value of --at, or the zero time without the flag.
+func (o *Options) Moment() (time.Time, error) {
+	if !o.atSet() {
+		return time.Time{}, nil
+	}
+	m, err := pasttime.ParseLocal(o.at)
+	if _, notNumber := strconv.ParseFloat(strings.TrimSpace(o.at), 64); notNumber == nil { // 1405 can mean 14:05 or a revision
+		err = errors.New("must be a time such as 14:05, or a duration with a unit, such as 90m")
+	}
+	if err == nil && m.Time.Unix() <= 0 {
+		err = errors.New("must be after 1970")
+	}
+	if err != nil {
+		return m.Time, cmdutil.Usagef("invalid value %q for --at: %w", o.at, err)
+	}
+	return m.Time, nil
+}
+
+func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Identities, err error) {
+	files := o.identities
+	if file := os.Getenv("CONCORD_BACKUP_IDENTITY"); len(files) == 0 && file != "" {
+		files = []string{file}
+	}
+	for _, file := range files {
+		switch {
+		case strings.Contains(strings.ToUpper(file), "AGE-SECRET-KEY-"):
+			return nil, cmdutil.Usagef("--identity and CONCORD_BACKUP_IDENTITY take the name of a file, not the key itself")
+		case file == "-" && location == "-":
+			return nil, cmdutil.Usagef("the backup and the key cannot both be read from standard input")
+		}
+		in, _, closeFile, err := openFile(std, file)
+		if err != nil {
+			return nil, fmt.Errorf("--identity: %w", err)
+		}
+		keys, err := archive.ReadIdentities(in)
+		if err = errors.Join(err, closeFile()); err != nil {
+			return nil, cmdutil.Usagef("--identity %s: %w", file, err)
+		}
+		all = append(all, keys...)
+	}
+	return all, nil
+}
+
+// openFile opens a file, or standard input for -. The size is 0 if it is unknown.
+func openFile(std cmdutil.Streams, file string) (in io.Reader, size int64, closeFile func() error, err error) {
+	if file == "-" {
+		if cmdutil.IsTerminal(std.In) {
+			return nil, 0, nil, cmdutil.Usagef("- means standard input, which is a terminal; use a pipe or <FILE")
+		}
+		return std.In, 0, func() error { return nil }, nil
+	}
+	if info, err := os.Stat(file); err == nil {
+		size = info.Size()
+	}
+	in, closeFile, err = cmdutil.OpenInput(file)
+	return in, size, closeFile, err
+}
+
+// IsDestination reports whether location is a bucket or a directory, and not a single backup.
+func IsDestination(location string) bool {
+	info, err := os.Stat(location)
+	return destination.IsURL(location) || location != "-" && err == nil && info.IsDir()
+}
+
+// File is an open backup file in any format.
+type File struct {
+	Name  string
+	in    io.Reader
+	keys  archive.Identities
+	count *cmdutil.Progress
+	Close func() error
+}
+
+// OpenBackup opens a single backup. task is the verb for errors and for the progress.
+func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, error) {
+	if o.atSet() || o.cluster != "" {
+		if _, err := os.Stat(name); err != nil && name != "-" {
+			return nil, fmt.Errorf("%s: %w", task, err)
+		}
+		return nil, cmdutil.Usagef("--at and --cluster-id need the destination of scheduled backups, but %s is a single backup", name)
+	}
+	keys, err := o.readKeys(std, name)
+	if err != nil {
+		return nil, err
+	}
+	in, size, closeFile, err := openFile(std, name)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", task, err)
+	}
+	if name == "-" {
+		name = "standard input"
+	}
+	return &File{name, in, keys, cmdutil.NewProgress(std.Err, task, "bytes", size), closeFile}, nil
+}
+
+// fileHead keeps the first bytes that are written to it.
+type fileHead []byte
+
+func (h *fileHead) Write(p []byte) (int, error) {
+	*h = append(*h, p[:min(len(p), etcdfile.SignatureSize-len(*h))]...)
+	return len(p), nil
+}
+
+// Read passes the content of the file to the function use, and explains its error.
+func (f *File) Read(use func(content io.Reader) error) error {
+	var head fileHead
+	content, err := archive.Open(io.TeeReader(f.in, io.MultiWriter(f.count, &head)), f.keys)
+	if err == nil {
+		err = use(content)
+	}
+	f.count.End()
+	const hint = "Do not restore this file. Use another backup."
+	_, unreadable := errors.AsType[*fs.PathError](err)
+	switch damage := backup.Damage(err, f.Name); {
+	case err == nil, unreadable:
+		return err
+	case etcdfile.HasSignature(head):
+		return cmdutil.WithHint(fmt.Errorf("%s is a snapshot in the format of etcd, not a backup of Concord", f.Name),
+			"'concord import etcd --file FILE' copies its keys into a running cluster.")
+	case damage != nil:
+		return cmdutil.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint) // name of a package
+	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
+		return Explain(fmt.Errorf("%s: %w", f.Name, err))
+	}
+	return cmdutil.WithHint(fmt.Errorf("%s is damaged or has an unknown format: %w", f.Name, err), hint)
+}
+
+// Explain adds the next step to an error of a backup.
+func Explain(err error) error {
+	limit, limited := errors.AsType[*series.LimitError](err)
+	switch {
+	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
+		return cmdutil.WithHint(err, "Specify the file with the private key in --identity or CONCORD_BACKUP_IDENTITY.")
+	case limited && limit.Time() != "":
+		return cmdutil.WithHint(err, "'concord backup restore' restores that state with --at "+limit.Time())
+	case limited:
+		return cmdutil.WithHint(err, "'concord backup ls' shows the periods in the destination.")
+	}
+	return err
+}
+
+// WarnAboutTimes warns if a state can lack changes before --at.
+func WarnAboutTimes(stderr io.Writer, b *series.Rebuilt) {
+	if !b.UnknownUntil.IsZero() {
+		fmt.Fprintf(stderr, "warning: this state can lack changes before --at: the times of the changes between %s and %s are unknown, "+
+			"for example because a member was restarted before it uploaded them; --at '%[2]s' includes all of them\n",
+			FormatTime(b.Time), FormatTime(b.UnknownUntil))
+	}
+}
+
+// FormatTime returns a local time that selects the state at t as the value of --at.
+func FormatTime(t time.Time) string {
+	return pasttime.Format(t.Add(time.Second - time.Millisecond).Local())
+}

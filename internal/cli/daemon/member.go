@@ -1,0 +1,165 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/telemetry/tracing"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/server"
+)
+
+// FlushTimeout limits the time to send the last traces and the last metrics when a member stops.
+const FlushTimeout = 2 * time.Second
+
+// Member describes the member of a process.
+type Member struct {
+	Dir     string
+	Options []concord.Option
+	Server  server.Config   // with open listeners and a logger
+	Limits  Limits          // after Check
+	Traces  *tracing.Config // nil means no traces
+	// Cluster returns the receiver of membership changes. If it is nil, the node receives them.
+	Cluster func(*concord.Node) kv.Cluster
+	// Serving is called before the first request is served. Its tasks run as long as the server.
+	Serving func(*concord.Node) []Task
+}
+
+// Run opens the member, and serves clients until ctx ends or the member stops. It reports the state to sd,
+// and closes the listeners for clients. wasReady is true if the member was ready at any time.
+func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error) {
+	defer closeListeners(m.Server)
+	m.Options = slices.Concat(m.Options, m.Limits.Options())
+	m.Limits.Apply(&m.Server)
+	flush, err := m.startTraces(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer flush()
+	node, err := m.open(ctx, sd)
+	if err != nil {
+		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+			return false, nil // interrupted while it waited for other members
+		}
+		return false, err
+	}
+	var cluster kv.Cluster = node
+	if m.Cluster != nil {
+		cluster = m.Cluster(node)
+	}
+	watch := func(ctx context.Context, srv *server.Server) error {
+		sd.state.Store(&memberState{runningMember{srv, node}})
+		wasReady = node.Ready(ctx) == nil
+		return nil
+	}
+	adjustHeap := func(ctx context.Context, _ *server.Server) error {
+		AdjustHeapLimit(ctx, m.Limits.memory, func() int64 { return node.Status().MemoryBytes })
+		return nil
+	}
+	err = ServeClients(ctx, node, cluster, m.Server, append(m.Serving(node), watch, adjustHeap)...)
+	return wasReady, err
+}
+
+// startTraces makes the member and its server create spans, if a collector is configured. flush sends the remaining ones.
+func (m *Member) startTraces(ctx context.Context) (flush func(), err error) {
+	if m.Traces == nil || !m.Traces.Enabled() {
+		return func() {}, nil
+	}
+	cfg := *m.Traces
+	cfg.Logger = m.Server.Logger
+	tracer, err := tracing.New(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	m.Options, m.Server.Tracing = append(m.Options, concord.Observe(tracer.Observer())), tracer
+	return func() {
+		ctx, cancel := context.WithTimeout(context.Background(), FlushTimeout)
+		defer cancel()
+		if err := tracer.Shutdown(ctx); err != nil {
+			cfg.Logger.Warn("failed to send the remaining traces before the member stopped", "error", err)
+		}
+	}, nil
+}
+
+// open opens the member and waits for it. Meanwhile, health checks and systemd receive the reason why it is not ready.
+func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
+	starting := server.NewStarting(m.Server)
+	defer starting.Stop()
+	sd.state.Store(&memberState{starting})
+	opts := append(m.Options, concord.OnWaiting(starting.SetReason))
+	for _, l := range m.Server.Listeners {
+		opts = append(opts, concord.ExcludeFromHealthChecks(l.Addr().String()))
+	}
+	node, err := concord.Open(ctx, m.Dir, opts...)
+	if err != nil {
+		return nil, err
+	}
+	starting.SetReason("waiting for a leader, and for the entries that it has committed")
+	WaitUntilReady(ctx, node)
+	return node, nil
+}
+
+// ServeNotReady logs a reason, and responds with it to health checks and to systemd until ctx ends. It closes the listeners.
+func ServeNotReady(ctx context.Context, sd *Systemd, cfg server.Config, reason string) {
+	defer closeListeners(cfg)
+	health := server.NewStarting(cfg)
+	defer health.Stop()
+	health.SetReason(reason)
+	sd.state.Store(&memberState{health})
+	cfg.Logger.Warn(reason)
+	<-ctx.Done()
+}
+
+func closeListeners(cfg server.Config) {
+	for _, l := range cfg.Listeners {
+		_ = l.Close() // a server may have closed it
+	}
+}
+
+// Task is a function that runs at the same time as a server, until ctx ends.
+type Task func(ctx context.Context, srv *server.Server) error
+
+// ServeClients serves requests until ctx ends or node fails, and then closes node. Requests for
+// membership changes are passed to the parameter cluster.
+func ServeClients(ctx context.Context, node *concord.Node, cluster kv.Cluster, cfg server.Config, tasks ...Task) error {
+	srv, err := server.New(node, cluster, cfg)
+	if err != nil {
+		return errors.Join(err, node.Close())
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return srv.Run(ctx) })
+	group.Go(func() error {
+		select {
+		case <-node.Done():
+			if err := node.Err(); err != nil {
+				return err
+			}
+			return context.Canceled // the member has left its cluster
+		case <-ctx.Done():
+			return nil
+		}
+	})
+	for _, run := range tasks {
+		group.Go(func() error { return run(ctx, srv) })
+	}
+	err = group.Wait()
+	if errors.Is(err, context.Canceled) {
+		err = nil
+	}
+	return errors.Join(err, node.Close())
+}
+
+// WaitUntilReady waits until node has applied all committed entries. Until then, its state can be
+// outdated; for example, authentication can still be disabled in it. If there is no quorum,
+// WaitUntilReady returns after five seconds, as etcd does. The member then serves the requests that
+// need no quorum.
+func WaitUntilReady(ctx context.Context, node *concord.Node) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	_ = node.Ready(ctx) // ServeClients handles a failure of node
+}

@@ -1,0 +1,255 @@
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/kv"
+)
+
+// initOptions contains the flags without --start. The fields hosts and lifetime affect the created certificates.
+// All other flags affect only the commands that 'concord init' prints.
+type initOptions struct {
+	hosts                         []string
+	lifetime                      time.Duration
+	cluster                       string
+	expect                        int
+	clientAddr, peerAddr, dataDir string
+
+	defaultHost bool // hosts contains the name of this host, because --host is not set
+}
+
+const (
+	secretFileName = "secret"
+	serverCertName = "server"
+	adminCertName  = "admin"
+)
+
+// NewInitCommand returns the command 'concord init'.
+func NewInitCommand(std cmdutil.Streams) *cobra.Command {
+	var opts initOptions
+	cmd := &cobra.Command{
+		Use: "init [DIR]", Short: "Start a production cluster, or create its secrets and certificates", Args: cobra.MaximumNArgs(1),
+		Long: "With --start, start the first member of a cluster with TLS and authentication, and print the\n" +
+			"'concord join' command for the other machines. The command creates /etc/concord/keys, edits\n" +
+			"/etc/concord/concord.yaml, saves a profile for root, and starts the service. With DIR, all\n" +
+			"files are in that directory, and the member runs in the foreground. The same command starts\n" +
+			"it again.\n\n" +
+			"Without --start, create the files that a cluster with --env prod requires, in the new\n" +
+			"directory DIR (default ./concord-prod):\n\n" +
+			"  secret                  cluster secret\n" +
+			"  root.token              access token with all permissions\n" +
+			"  ca.pem, ca.key          certificate authority\n" +
+			"  server.pem, server.key  certificate for all members\n" +
+			"  admin.pem, admin.key    client certificate for the operator\n\n" +
+			"Then the command prints the next commands to run. It does not start a member, and it does\n" +
+			"not overwrite files.",
+		Example: "  sudo concord init --start --cluster prod\n  sudo concord init --start --cluster prod --restore monday.backup\n" +
+			"  concord init --host n1.example.com --host n2.example.com --host n3.example.com\n" +
+			"  concord init /etc/concord --bootstrap-expect 1",
+	}
+	f := cmd.Flags()
+	f.StringSliceVar(&opts.hosts, "host", nil, "host name or IP address at which clients connect to a member; "+
+		"can be repeated (default: the name of this host); localhost and 127.0.0.1 are added")
+	f.Var(duration.Flag(&opts.lifetime, certs.CertificateLifetime), "ttl",
+		"validity of the certificates; the authority is valid for ten years")
+	f.StringVar(&opts.cluster, "cluster", "concord", "cluster name")
+	f.IntVar(&opts.expect, "bootstrap-expect", 3, "number of members that form the cluster")
+	f.StringVar(&opts.clientAddr, "client-addr", "0.0.0.0:2379", "address on which the members listen for clients")
+	f.StringVar(&opts.peerAddr, "peer-addr", "", "address on which the members listen for other members (default :2380)")
+	f.StringVar(&opts.dataDir, "data-dir", "", "data directory of the members (default: see 'concord serve')")
+	start := f.Bool("start", false, "start the first member of the cluster")
+	restore := f.String("restore", "", "with --start: backup with the data of the cluster; keys that were put back are used again")
+	f.String("name", "", "with --start: name of this member (default: the host name)")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case *start:
+			err := cmp.Or(cmdutil.CheckFlagsNotEmpty(f, "restore", "name", "cluster", "data-dir"), cmdutil.CheckNotEmpty("DIR", args))
+			if err != nil {
+				return err
+			}
+			return runInitStart(cmd.Context(), std, f, strings.Join(args, ""), *restore)
+		case f.Changed("restore") || f.Changed("name"):
+			return cmdutil.Usagef("--restore and --name require --start")
+		case len(args) > 0:
+			return runInit(std, &opts, args[0])
+		}
+		return runInit(std, &opts, "concord-prod")
+	}
+	return cmd
+}
+
+func runInit(std cmdutil.Streams, opts *initOptions, dir string) error {
+	if err := opts.check(dir); err != nil {
+		return err
+	}
+	if err := opts.createFiles(dir); err != nil {
+		return err
+	}
+	_, err := fmt.Fprint(std.Out, opts.nextSteps(dir))
+	return err
+}
+
+func (o *initOptions) check(dir string) error {
+	if dir == "" || strings.HasPrefix(dir, "-") {
+		return cmdutil.Usagef("invalid argument DIR %q: must be the name of a directory", dir)
+	}
+	for flag, addr := range map[string]string{"--client-addr": o.clientAddr, "--peer-addr": o.peerAddr} {
+		if _, _, err := net.SplitHostPort(addr); err != nil && (addr != "" || flag == "--client-addr") {
+			return cmdutil.Usagef("invalid value %q for %s: must be HOST:PORT, for example 0.0.0.0:2379", addr, flag)
+		}
+	}
+	switch {
+	case o.lifetime <= 0:
+		return cmdutil.Usagef("invalid value %v for --ttl: must be positive", o.lifetime)
+	case o.expect < 1:
+		return cmdutil.Usagef("invalid value %d for --bootstrap-expect: must be at least 1, usually 3 or 5", o.expect)
+	}
+	if err := settings.CheckClusterName(o.cluster); err != nil {
+		return err
+	}
+	if len(o.hosts) == 0 {
+		o.hosts, o.defaultHost = []string{"localhost"}, true
+		if host, err := os.Hostname(); err == nil {
+			o.hosts[0] = host
+		}
+	}
+	return nil
+}
+
+// certificateHosts returns the host names in the certificate of the members. localhost is included
+// for health checks and for an operator on the host of a member.
+func (o *initOptions) certificateHosts() []string {
+	all := slices.Clone(o.hosts)
+	for _, own := range []string{"localhost", "127.0.0.1"} {
+		if !slices.Contains(all, own) {
+			all = append(all, own)
+		}
+	}
+	return all
+}
+
+// createFiles creates all files in a directory that does not exist or is empty. It does not add
+// missing files to a directory, because the files depend on each other.
+func (o *initOptions) createFiles(dir string) (err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if entries, err := os.ReadDir(dir); err != nil {
+		return err
+	} else if len(entries) > 0 {
+		err := &fs.PathError{Op: "init", Path: dir, Err: errNotEmpty}
+		return cmdutil.WithHint(err, "Specify a new directory, or remove this one. Nothing was changed.")
+	}
+	defer func() {
+		if err != nil { // an incomplete directory would block the next attempt
+			created, _ := os.ReadDir(dir)
+			for _, file := range created {
+				_ = os.Remove(filepath.Join(dir, file.Name()))
+			}
+		}
+	}()
+	authority, err := certs.NewAuthority(dir, o.cluster+" authority", certs.AuthorityLifetime)
+	if err != nil {
+		return err
+	}
+	in := func(name string) string { return filepath.Join(dir, name) }
+	return cmp.Or( // the files usually fail for the same reason
+		certs.CreateFile(in(secretFileName), []byte(concord.NewSecret()+"\n"), 0o600),
+		certs.CreateFile(in(settings.RootTokenFileName), []byte(kv.NewSecretToken()+"\n"), 0o600),
+		authority.Issue(in(serverCertName+".pem"), in(serverCertName+".key"),
+			certs.Certificate{Name: o.cluster, Hosts: o.certificateHosts(), Server: true, Lifetime: o.lifetime}),
+		authority.Issue(in(adminCertName+".pem"), in(adminCertName+".key"),
+			certs.Certificate{Name: adminCertName, Client: true, Lifetime: o.lifetime}),
+	)
+}
+
+var errNotEmpty = fmt.Errorf("%w and is not empty", fs.ErrExist)
+
+func (o *initOptions) nextSteps(dir string) string {
+	var b strings.Builder
+	if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs // the commands then work in any directory
+	}
+	in := func(name string) string { return cmdutil.ShellQuote(filepath.Join(dir, name)) }
+	fmt.Fprintf(&b, "%s contains the files for the cluster. Keep ca.key and admin.key on this machine. The members need all other files.\n\n",
+		dir)
+	if o.expect > 1 {
+		fmt.Fprintf(&b, "Copy the directory without these two files to the same path on the host of each member.\nThen run on each host:\n\n")
+	} else {
+		fmt.Fprintf(&b, "Start the member:\n\n")
+	}
+	fmt.Fprintf(&b, "  concord serve --env prod --cluster %s --secret-file %s --root-token-file %s --tls-cert %s --tls-key %s "+
+		"--tls-client-ca %s --client-addr %s",
+		cmdutil.ShellQuote(o.cluster), in(secretFileName), in(settings.RootTokenFileName), in(serverCertName+".pem"),
+		in(serverCertName+".key"), in("ca.pem"), cmdutil.ShellQuote(o.clientAddr))
+	if o.expect != 3 {
+		fmt.Fprintf(&b, " --bootstrap-expect %d", o.expect)
+	}
+	if o.peerAddr != "" {
+		fmt.Fprintf(&b, " --peer-addr %s", cmdutil.ShellQuote(o.peerAddr))
+	}
+	if o.dataDir != "" {
+		fmt.Fprintf(&b, " --data-dir %s", cmdutil.ShellQuote(o.dataDir))
+	}
+	if join := o.peerAddrs(); len(join) > 0 && o.expect > 1 {
+		fmt.Fprintf(&b, " --join %s", cmdutil.ShellQuote(strings.Join(join, ",")))
+	} else if o.expect > 1 {
+		fmt.Fprintf(&b, "\n\nIf the network does not support multicast, add --join with the addresses of the members.")
+	}
+	fmt.Fprintf(&b, "\n\nThen run on this machine:\n\n")
+	for _, line := range []string{
+		"export CONCORD_ENDPOINTS=" + cmdutil.ShellQuote(strings.Join(o.endpoints(), ",")),
+		"export CONCORD_CLIENT_TLS_CA=" + in("ca.pem"),
+		"export CONCORD_CLIENT_TLS_CERT=" + in(adminCertName+".pem"),
+		"export CONCORD_CLIENT_TLS_KEY=" + in(adminCertName+".key"),
+		"export CONCORD_TOKEN_FILE=" + in(settings.RootTokenFileName),
+		"concord put greeting hello",
+		"concord get greeting",
+		"concord cluster status",
+	} {
+		fmt.Fprintf(&b, "  %s\n", line)
+	}
+	return b.String()
+}
+
+// peerAddrs returns the addresses at which the members find each other without multicast. It
+// returns none without --host, because the other members are then unknown.
+func (o *initOptions) peerAddrs() (all []string) {
+	if o.defaultHost {
+		return nil
+	}
+	_, port, _ := net.SplitHostPort(cmp.Or(o.peerAddr, settings.DefaultPeerAddr)) // validated by check
+	for _, host := range o.hosts {
+		if !settings.IsLoopback(host) && !strings.HasPrefix(host, "*") {
+			all = append(all, net.JoinHostPort(host, port))
+		}
+	}
+	return all
+}
+
+func (o *initOptions) endpoints() (all []string) {
+	host, port, err := net.SplitHostPort(o.clientAddr)
+	hosts := []string{host}
+	if ip := net.ParseIP(host); err != nil || host == "" || ip != nil && ip.IsUnspecified() {
+		hosts = o.hosts
+	}
+	for _, host := range hosts {
+		all = append(all, net.JoinHostPort(host, port))
+	}
+	return all
+}

@@ -1,0 +1,253 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/backupsource"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/kv"
+)
+
+// recommendedMembers is the smallest number of members that survives a failure.
+const recommendedMembers = 3
+
+// runInitStart implements 'concord init --start'. dir is empty for the service, and file is the value of --restore.
+func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet, dir, file string) error {
+	if flags.Changed("ttl") || flags.Changed("bootstrap-expect") {
+		return cmdutil.Usage(errors.New("--start cannot be combined with --ttl or --bootstrap-expect"),
+			"Members renew their certificates, and join one by one. For five voters, run 'concord cluster autopilot --voters 5' later.")
+	}
+	m, err := newMachine(std, flags, dir, "concord init --start DIR")
+	if err != nil {
+		return err
+	}
+	if file != "" && file != "-" && !strings.Contains(file, "://") {
+		if file, err = filepath.Abs(file); err != nil {
+			return err
+		}
+	}
+	state, err := m.LoadState()
+	switch {
+	case err != nil:
+	case state == nil, file != "" && file != state.Backup && state.Pending == nil:
+		state, err = m.createCluster(ctx, state, file)
+	default:
+		err = m.continueCluster(ctx, state, file)
+	}
+	if err != nil {
+		return err
+	}
+	return m.start(ctx, state, func(ctx context.Context, member *started) error { return m.reportFirst(ctx, state, member) })
+}
+
+// createCluster creates the state and the data of the first member. old is the state of a cluster that is restored.
+func (m *machine) createCluster(ctx context.Context, old *setup.State, file string) (*setup.State, error) {
+	if old != nil {
+		if err := m.checkStopped(old); err != nil {
+			return nil, err
+		}
+	}
+	hasKeys, err := m.HasKeys()
+	if err != nil {
+		return nil, err
+	}
+	if hasKeys && file == "" {
+		return nil, setup.Occupied(m.KeysDir() + " contains the keys of a cluster")
+	}
+	p, err := m.plan(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer p.close()
+	keys, err := m.firstKeys(hasKeys, p.Cluster.Name)
+	if err != nil {
+		return nil, err
+	}
+	state := &setup.State{Cluster: p.Cluster.Name, First: true, Backup: file, Pending: m.pending(p, keys, kv.NewSecretToken(), nil)}
+	if err := m.SaveState(state); err != nil {
+		return nil, err
+	}
+	if err := m.createData(ctx, state); err != nil {
+		if started, _ := backup.Started(m.DataDir(p.DataDir, state.Cluster, p.Name)); started {
+			return nil, err // the next command continues
+		}
+		if old != nil {
+			return nil, errors.Join(err, m.SaveState(old))
+		}
+		return nil, errors.Join(err, os.Remove(m.StateFile()))
+	}
+	return state, nil
+}
+
+// firstKeys returns the keys that the operator has put back, or new keys.
+func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
+	if err := profile.CheckName(cluster); err != nil || len(cluster) > 50 {
+		return setup.Keys{}, cmdutil.Usagef("invalid value %q for --cluster: use at most 50 letters, digits and dashes", cluster)
+	}
+	if saved {
+		return m.ReadKeys()
+	}
+	authority, err := certs.NewKeys(cluster+" authority", certs.AuthorityLifetime)
+	return setup.Keys{Secrets: concord.NewSecret(), Authorities: authority.Authorities, AuthorityKey: authority.Key}, err
+}
+
+// continueCluster handles a repeated command. It creates data only if the first command was interrupted
+// before it has done so. Otherwise a lost disk would result in a second cluster.
+func (m *machine) continueCluster(ctx context.Context, state *setup.State, file string) error {
+	switch {
+	case !state.First:
+		return kv.WithNextStep(kv.Errorf(kv.Exists, "this machine has joined the cluster %s; nothing was changed", state.Cluster),
+			"to start its member, repeat 'concord join'; to create another cluster, use another directory or machine")
+	case state.Pending != nil && file != state.Backup:
+		return kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had --restore %q; nothing was changed", state.Backup),
+			"repeat that command, or delete "+m.StateFile()+" and the data directory")
+	}
+	switch err := m.checkRepetition(state); {
+	case err != nil:
+		return err
+	case state.Pending != nil && state.ClusterID == "":
+		return m.createData(ctx, state)
+	case state.Pending != nil:
+		return nil
+	}
+	if file != "" {
+		s, err := m.settings(false)
+		if err != nil {
+			return err
+		}
+		if m.CheckNoData(s.DataDir) == nil {
+			return kv.WithNextStep(kv.Errorf(kv.Exists, "%s was already restored on this machine, and the data directory is empty now", file),
+				"if other members run, repeat the command without --restore to join them; to restore again, delete "+m.StateFile())
+		}
+	}
+	return nil
+}
+
+// createData creates the data of a cluster with one voter and with authentication, and saves the cluster ID.
+// The member listens on no port meanwhile. After an interruption, createData can be called again.
+func (m *machine) createData(ctx context.Context, state *setup.State) (err error) {
+	dir := m.DataDir(state.Pending.DataDir, state.Cluster, state.Pending.Member)
+	if err := m.MakeDir(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	if started, err := backup.Started(dir); err != nil {
+		return err
+	} else if !started && state.Backup != "" {
+		if err := m.restore(dir, state); err != nil {
+			return err
+		}
+	}
+	s, err := m.settings(true)
+	if err != nil {
+		return err
+	}
+	s.Name = state.Pending.Member
+	opts, err := s.OfflineOptions()
+	if err != nil {
+		return err
+	}
+	node, err := concord.Open(ctx, dir, opts...)
+	if err != nil {
+		return err
+	}
+	err = enableAuth(ctx, node, state.Pending.Token, state.Pending.Member)
+	state.ClusterID = node.Status().Cluster.String()
+	if err = errors.Join(err, node.Close(), m.GiveToService(dir)); err != nil {
+		return err
+	}
+	return m.SaveState(state)
+}
+
+func (m *machine) restore(dir string, state *setup.State) error {
+	if err := setup.SetAsideIdentity(dir); err != nil {
+		return err
+	}
+	plan := backup.Plan{Members: []kv.Member{{Name: state.Pending.Member}}, Now: time.Now()}
+	_, err := new(backupsource.Options).Restore(m.std, state.Backup, dir, plan)
+	return err
+}
+
+// enableAuth enables authentication, and gives an access token the role root. Restored data can have users
+// and tokens, with or without authentication.
+func enableAuth(ctx context.Context, node *concord.Node, token, member string) error {
+	id, err := kv.ParseSecretToken(token)
+	if err = cmp.Or(err, node.Ready(ctx)); err != nil {
+		return err
+	}
+	if done, err := node.Bootstrap(ctx, id); done || err != nil {
+		return err
+	}
+	// The backup can contain the token of an earlier machine with this name, and a repeated call finds its own token.
+	for _, name := range []string{"machine-" + member, "machine-" + member + "-" + id.String()} {
+		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}})
+		if err != nil && !errors.Is(err, kv.ErrTokenExists) {
+			return err
+		}
+	}
+	if err := node.EnsureRootToken(ctx, id); err != nil || node.Auth().Enabled {
+		return err
+	}
+	_, err = node.EnableAuth(ctx)
+	return err
+}
+
+// reportFirst prints the state of the cluster, and the command for the other machines. Only a terminal
+// receives a token, because other output often ends in a log.
+func (m *machine) reportFirst(ctx context.Context, state *setup.State, member *started) error {
+	out, health, missing := m.std.Out, member.status.Health, recommendedMembers-len(member.status.Members)
+	if health.Voters > 1 {
+		_, err := fmt.Fprintf(out, "Started %s. Cluster %s: %s.\n%s", member.self.Name, state.Cluster, health.Summary, m.consoleText(member))
+		return err
+	}
+	fmt.Fprintf(out, "Started %s. Cluster %s has 1 of %d voters and survives no failure.\n",
+		member.self.Name, state.Cluster, recommendedMembers)
+	fmt.Fprintf(out, "%sOpen %s, between the machines.\n", m.consoleText(member), portsText(member.settings))
+	if missing < 1 {
+		return nil
+	}
+	if !cmdutil.IsTerminal(out) {
+		_, err := fmt.Fprintf(out, "To add machines, run: %s\n", m.command(fmt.Sprint("cluster invite --machines ", missing)))
+		return err
+	}
+	token, err := invite(ctx, member.client, missing, defaultInviteTTL)
+	if err != nil {
+		return fmt.Errorf("create a join token: %w", err)
+	}
+	command := "sudo concord join "
+	if !m.Service {
+		command = "concord join --dir " + cmdutil.ShellQuote(filepath.Base(m.Dir)) + " "
+	}
+	_, err = fmt.Fprintf(out, "Run this on %s within 1 hour:\n\n  %s%s\n\n", machinesText(missing, "more "), command, token.Encode())
+	return err
+}
+
+// consoleText returns the lines that explain how to open the web console, or "" if the member has none.
+func (m *machine) consoleText(member *started) string {
+	if member.settings.Web.NoConsole || len(member.self.ClientAddrs) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("Web console: https://%s/ (the browser warns, because the cluster has its own certificate authority)\n"+
+		"To log in there, paste the output of: %s\n", member.self.ClientAddrs[0], m.command("token create --role root --ttl 12h"))
+}
+
+// command returns a command line of concord that uses the profile of the machine.
+func (m *machine) command(args string) string {
+	if m.Service {
+		return "sudo concord " + args
+	}
+	return "concord " + args + " --profile " + cmdutil.ShellQuote(m.Dir)
+}

@@ -1,0 +1,208 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/kv"
+)
+
+// NewJoinCommand returns the command 'concord join'.
+func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "join TOKEN", Short: "Make this machine a member of a cluster", Args: cobra.ExactArgs(1),
+		Long: "Make this machine a member of the cluster that has created TOKEN, with 'concord init --start'\n" +
+			"or 'concord cluster invite'. Use - to read the token from standard input.\n\n" +
+			"The command verifies the cluster, receives its keys, edits /etc/concord/concord.yaml, saves\n" +
+			"a profile for root, and starts the service. With --dir, all files are in that directory,\n" +
+			"and the member runs in the foreground.\n\n" +
+			"The command can be repeated, also after the token has expired. It then starts the member,\n" +
+			"and saves new values of --peer-addr, --client-addr and --host. With a new token, a machine\n" +
+			"that is stopped or was removed also receives the current keys and a new root token.",
+		Example: "  sudo concord join " + invitation.JoinPrefix + "…\n  concord join --dir member - < token",
+	}
+	f := cmd.Flags()
+	dir := f.String("dir", "", "directory for settings, keys, data and profile; the member then runs in the foreground")
+	f.String("name", "", "name of this member (default: the host name)")
+	f.StringSlice("host", nil, "additional host name or IP address for the certificate of this member; can be repeated")
+	f.String("client-addr", defaultClientAddr, "address on which the member listens for clients")
+	f.String("peer-addr", settings.DefaultPeerAddr, "address on which the member listens for other members")
+	f.String("data-dir", "", "data directory (default: below /var/lib/concord, or in --dir)")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if err := cmdutil.CheckFlagsNotEmpty(f, "dir", "name", "data-dir"); err != nil {
+			return err
+		}
+		text := args[0]
+		if text == "-" {
+			if text, err = std.ReadSecret("Join token"); err != nil {
+				return err
+			}
+		}
+		token, err := invitation.ParseToken(strings.TrimSpace(text))
+		if err != nil {
+			return err
+		}
+		m, err := newMachine(std, f, *dir, "concord join --dir DIR TOKEN")
+		if err != nil {
+			return err
+		}
+		return m.join(cmd.Context(), &token)
+	}
+	return cmd
+}
+
+func (m *machine) join(ctx context.Context, token *invitation.Token) error {
+	state, err := m.LoadState()
+	switch {
+	case err != nil:
+	case state == nil:
+		state, err = m.receiveKeys(ctx, token)
+	case state.ClusterID != token.Cluster.String():
+		err = kv.WithNextStep(kv.Errorf(kv.Exists, "this machine belongs to another cluster, %s with the ID %s; nothing was changed",
+			state.Cluster, state.ClusterID), fmt.Sprintf("if that member is not needed any more, stop it, and move away its data, %s, %s and %s",
+			m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster)))
+	default:
+		if err = m.checkRepetition(state); err == nil && state.Pending == nil && state.JoinToken != tokenDigest(token) {
+			err = m.renewKeys(ctx, state, token)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return m.start(ctx, state, func(_ context.Context, member *started) error {
+		text := fmt.Sprintf("%s joined %s", member.self.Name, state.Cluster)
+		switch health := member.status.Health; {
+		case !member.self.Learner:
+			text += ": " + health.Summary + "."
+		case health.Voters == 1 && len(member.status.Members) == 2:
+			text += ". It gets a vote when a third member joins."
+		default:
+			text += " as a learner: " + health.Summary + ". 'concord cluster autopilot' shows when it gets a vote."
+		}
+		_, err := fmt.Fprintln(m.std.Out, text)
+		return err
+	})
+}
+
+// receiveKeys exchanges the token for the keys, and saves them in the state.
+func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*setup.State, error) {
+	if hasKeys, err := m.HasKeys(); err != nil {
+		return nil, err
+	} else if hasKeys {
+		return nil, setup.Occupied(m.KeysDir() + " contains the keys of a cluster")
+	}
+	p, err := m.plan(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer p.close()
+	r, pending, err := m.redeem(ctx, p, token)
+	if kv.CodeOf(err) == kv.Unauthenticated { // the usual hint for this code is about credentials
+		return nil, cmdutil.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range settings.Shared {
+		if value := r.Settings[name]; value != "" {
+			pending.Settings = pending.Settings.Set(name, value)
+		}
+	}
+	state := &setup.State{Cluster: r.Name, ClusterID: token.Cluster.String()}
+	return state, m.saveKeys(state, pending, token)
+}
+
+// renewKeys exchanges a new token on a machine that was set up before. The cluster may have replaced its keys
+// or revoked the root token of the machine since then. If the exchange fails, the machine keeps its keys,
+// because a member must also start while the others are stopped.
+func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
+	s, err := m.startSettings()
+	if err != nil {
+		return err
+	}
+	saved, err := m.savedSettings(state)
+	if err != nil {
+		return err
+	}
+	p := &plan{Member: s}
+	p.DataDir = saved["data-dir"]
+	defer p.close()
+	if l, err := listen("--peer-addr", p.Peers.Addr); err == nil { // a running service has the port itself
+		p.listeners = append(p.listeners, l)
+	}
+	_, pending, err := m.redeem(ctx, p, token)
+	if err != nil {
+		if ctx.Err() == nil {
+			fmt.Fprintf(m.std.Err, "Note: this machine keeps its previous keys and its profile, because it has received no new ones: %s\n",
+				cmdutil.ReplaceUnprintable(err.Error()))
+		}
+		return ctx.Err()
+	}
+	// The operator may have edited the other settings. checkRepetition needs the last three after an interruption.
+	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
+	for _, name := range []string{"cluster", "name", "data-dir"} {
+		if saved[name] != "" {
+			pending.Settings = pending.Settings.Set(name, saved[name])
+		}
+	}
+	return m.saveKeys(state, pending, token)
+}
+
+// redeem consumes one use of the token, and returns the response and the content of the files of the member.
+func (m *machine) redeem(ctx context.Context, p *plan, token *invitation.Token) (*setup.Joined, *setup.Pending, error) {
+	rootToken := kv.NewSecretToken()
+	joiner := setup.Joiner{
+		Name: p.Name, RootToken: rootToken, Listeners: p.listeners,
+		PeerAddrs: func(seed string) []string { return p.JoinedPeerAddrs([]string{seed}) },
+	}
+	r, err := joiner.Join(ctx, token)
+	if err != nil {
+		return nil, nil, err
+	}
+	m.noteOtherAddress(r)
+	p.Cluster.Name = r.Name
+	keys := setup.Keys{Secrets: r.Secrets, Authorities: r.Authorities, AuthorityKey: r.AuthorityKey}
+	return r, m.pending(p, keys, rootToken, r), nil
+}
+
+// saveKeys checks the keys that a token has yielded, and saves them in the state.
+func (m *machine) saveKeys(state *setup.State, pending *setup.Pending, token *invitation.Token) error {
+	state.Pending, state.JoinToken = pending, tokenDigest(token)
+	err := cmp.Or(pending.Keys.Check(), profile.CheckName(state.Cluster)) // the name becomes a part of paths
+	if err == nil {
+		err = m.SaveState(state)
+	}
+	if err != nil {
+		return cmdutil.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
+			"One use of the token is consumed. Remove the cause, and run 'concord cluster invite' on a member for a new token.")
+	}
+	return nil
+}
+
+func tokenDigest(token *invitation.Token) string {
+	sum := sha256.Sum256([]byte(token.Encode()))
+	return hex.EncodeToString(sum[:8])
+}
+
+// noteOtherAddress prints a note if this machine has reached a member only at an address that it does not advertise.
+func (m *machine) noteOtherAddress(r *setup.Joined) {
+	for _, other := range r.Members {
+		if slices.Contains(otherEndpoints(other.ClientAddrs, other.PeerAddrs), r.Endpoint) {
+			fmt.Fprintf(m.std.Err, "Note: %s advertises the client address %s, which this machine cannot reach. If clients cannot reach it "+
+				"either, repeat the command on %[1]s with --client-addr %[3]s\n",
+				cmdutil.ReplaceUnprintable(other.Name), strings.Join(other.ClientAddrs, ", "), r.Endpoint)
+		}
+	}
+}

@@ -1,0 +1,210 @@
+// Package machine contains the commands that make a machine a member: init, join and cluster invite.
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/internal/setup"
+)
+
+const defaultClientAddr = "0.0.0.0:2379"
+
+// machine is the machine that 'concord init --start' or 'concord join' makes a member.
+type machine struct {
+	setup.Layout
+	std cmdutil.Streams
+	// flags contains the flags of the command. Those in machineFlags replace settings.
+	flags *pflag.FlagSet
+}
+
+// machineFlags maps flags to the settings in which they are saved.
+var machineFlags = map[string]string{
+	"name": "name", "host": "tls-hosts", "cluster": "cluster",
+	"client-addr": "client-addr", "peer-addr": "peer-addr", "data-dir": "data-dir",
+}
+
+// newMachine returns the machine with the service, or that in dir if it is not empty. withDir is the command
+// line with a directory.
+func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) (m *machine, err error) {
+	m = &machine{std: std, flags: flags}
+	if dir != "" {
+		m.Layout, err = setup.InDirectory(dir)
+		return m, err
+	}
+	if m.Layout, err = setup.OfService(); err != nil {
+		return nil, cmdutil.Usage(err, "With the package and systemd, run the command with sudo. "+
+			"To run the member in the foreground, specify a directory for its files: "+withDir)
+	}
+	return m, nil
+}
+
+// settings returns the settings of the file and of the environment. If withFlags is true, the flags replace them.
+func (m *machine) settings(withFlags bool) (s settings.Member, err error) {
+	s = settings.Default()
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	s.AddFlags(flags)
+	for flag, name := range machineFlags {
+		if withFlags && m.flags.Changed(flag) {
+			err = errors.Join(err, flags.Set(name, m.flagText(flag)))
+		}
+	}
+	path := m.SettingsFile()
+	if _, err := os.Stat(path); err != nil && withFlags {
+		path = ""
+	}
+	err = errors.Join(err, s.Load(flags, path))
+	return s, err
+}
+
+func (m *machine) flagText(name string) string {
+	value := m.flags.Lookup(name).Value
+	if list, ok := value.(pflag.SliceValue); ok {
+		return strings.Join(list.GetSlice(), ",")
+	}
+	return value.String()
+}
+
+// plan contains the checked settings of a new member.
+type plan struct {
+	settings.Member
+	// listeners reserve the ports. They also prevent a second command from using a join token at the same time.
+	listeners []net.Listener
+}
+
+func (p *plan) close() {
+	for _, l := range p.listeners {
+		_ = l.Close() // it has accepted no connection
+	}
+}
+
+// plan makes all checks that need no other machine, and changes nothing. The caller must close the result.
+func (m *machine) plan(ctx context.Context) (p *plan, err error) {
+	if err := m.checkAddressFlags(); err != nil {
+		return nil, err
+	}
+	p = new(plan)
+	if p.Member, err = m.settings(true); err != nil {
+		return nil, err
+	}
+	if err := m.completeSettings(&p.Member); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(m.CheckNoData(p.DataDir), m.CheckWritable(p.DataDir)); err != nil {
+		return nil, err
+	}
+	if m.Service {
+		if err := setup.CheckService(ctx); err != nil {
+			return nil, err
+		}
+	}
+	for _, port := range [][2]string{{"--client-addr", p.ClientAddr}, {"--peer-addr", p.Peers.Addr}} {
+		l, err := listen(port[0], port[1])
+		if err != nil {
+			p.close()
+			return nil, err
+		}
+		p.listeners = append(p.listeners, l)
+	}
+	return p, nil
+}
+
+// completeSettings sets the defaults of a new member in s, and checks the settings that the member will have.
+func (m *machine) completeSettings(s *settings.Member) (err error) {
+	for _, path := range []string{s.Cluster.SecretFile, s.Auth.RootTokenFile, s.TLS.Cert, s.TLS.ClientCA, s.TLS.Authority} {
+		if _, err := os.Stat(m.Resolve(path)); path != "" && err == nil && !strings.HasPrefix(m.Resolve(path), m.KeysDir()) {
+			return setup.Occupied(fmt.Sprintf("the settings of this machine use the keys in %s", path))
+		}
+	}
+	if s.Cluster.Secret != "" || s.TLS.PeerCert != "" || len(s.Peers.All) > 0 {
+		return cmdutil.Usage(errors.New("secret, peers or peer-tls-cert is set; nothing was changed"),
+			"Remove these settings from "+m.SettingsFile()+" and from the environment, or start the member with 'concord serve'.")
+	}
+	if s.Name == "" {
+		if s.Name, err = settings.HostName(); err != nil {
+			return err
+		}
+	}
+	s.ClientAddr, s.Peers.Addr = cmp.Or(s.ClientAddr, defaultClientAddr), cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)
+	if m.flags.Changed("data-dir") {
+		if s.DataDir, err = filepath.Abs(s.DataDir); err != nil {
+			return err
+		}
+	} else if s.DataDir == "" && !m.Service {
+		s.DataDir = "data"
+	}
+	for _, addr := range []string{s.ClientAddr, s.Peers.Addr} {
+		if strings.HasSuffix(addr, ":0") {
+			return cmdutil.Usagef("invalid address %s: other machines must know the port, so it cannot be 0", addr)
+		}
+	}
+	s.Cluster.Name = cmp.Or(s.Cluster.Name, "concord")
+	future := *s // the files do not exist yet
+	future.Env, future.Auth.RootTokenFile, future.Cluster.SecretFile, future.Cluster.Secret = "dev", "", "", concord.NewSecret()
+	future.TLS.Cert, future.TLS.Key, future.TLS.ClientCA, future.TLS.Authority = "", "", "", m.KeysDir()
+	future.Cluster.Expect, future.Cluster.JoinOnly = 0, true
+	return future.Check()
+}
+
+// pending returns the content of the files of the member. joined is nil for the first member.
+func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.Joined) *setup.Pending {
+	changes := setup.Settings{}.Set("env", "prod").Set("cluster", p.Cluster.Name).Set("name", p.Name)
+	changes = append(changes, m.KeySettings()...).Set("tls-hosts", p.TLS.Hosts...).Set("client-addr", p.ClientAddr)
+	if p.Peers.Addr != settings.DefaultPeerAddr || m.flags.Changed("peer-addr") {
+		changes = changes.Set("peer-addr", p.Peers.Addr)
+	}
+	if p.DataDir != "" {
+		changes = changes.Set("data-dir", p.DataDir)
+	}
+	// With root-token-file, a restore would revive a revoked token.
+	for _, name := range []string{"root-token-file", "tls-cert", "tls-key", "tls-client-ca", "bootstrap-expect", "expect"} {
+		changes = changes.Set(name)
+	}
+	seeds, endpoints := slices.Clone(p.Cluster.Join), []string{localEndpoint(p.ClientAddr)}
+	if joined != nil {
+		seeds, endpoints = slices.Insert(seeds, 0, joined.Seed), append(endpoints, joined.Endpoint) // see JoinedPeerAddrs
+		for _, other := range joined.Members {
+			seeds, endpoints = append(seeds, other.PeerAddrs...), append(endpoints, other.ClientAddrs...)
+		}
+	}
+	changes = changes.Set("join-only", "true").Set("join", unique(seeds)...)
+	return &setup.Pending{Keys: keys, Settings: changes, Member: p.Name, DataDir: p.DataDir, Token: token, Endpoints: unique(endpoints)}
+}
+
+// localEndpoint returns the address at which this machine reaches its listener, also after its addresses have changed.
+func localEndpoint(listen string) string {
+	host, port, _ := net.SplitHostPort(listen) // the address was checked
+	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return listen
+}
+
+// unique returns the first occurrence of each item.
+func unique(items []string) (out []string) {
+	for _, item := range items {
+		if !slices.Contains(out, item) {
+			out = append(out, item)
+		}
+	}
+	return out
+}
+
+// portsText lists the ports on which a member with these settings listens for other machines.
+func portsText(s *settings.Member) string {
+	gossip := portOf(cmp.Or(s.Cluster.GossipAddr, fmt.Sprint(discovery.DefaultGossipPort)))
+	return fmt.Sprintf("TCP %s, %s and %s, and UDP %[3]s", portOf(s.ClientAddr), portOf(cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)), gossip)
+}

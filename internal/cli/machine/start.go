@@ -1,0 +1,220 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// startTimeout is the time for which a command waits until the service is ready.
+	startTimeout = time.Minute
+	// voteTimeout is the time for which a command waits for a promotion that the autopilot will make.
+	voteTimeout  = 20 * time.Second
+	pollInterval = 100 * time.Millisecond
+	// renewProfile is the next step for a machine whose profile is missing or invalid.
+	renewProfile = "stop the member and run 'concord join' with a new token of 'concord cluster invite'"
+)
+
+// started is a member that serves requests.
+type started struct {
+	settings *settings.Member
+	client   *client.Client // with the profile of the machine
+	status   client.ClusterStatus
+	self     client.MemberStatus
+}
+
+// reportFunc prints the result of a command.
+type reportFunc func(context.Context, *started) error
+
+// start writes the remaining files, starts the member, and calls report when it is ready. For a directory,
+// start runs the member until ctx ends. If the member fails to start with new addresses, it keeps the previous ones.
+func (m *machine) start(ctx context.Context, state *setup.State, report reportFunc) error {
+	isNew := state.Pending != nil // the service may run with earlier settings
+	if isNew {
+		if err := m.Finish(state); err != nil {
+			return cmdutil.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
+		}
+	}
+	undo, err := m.saveChangedAddrs(state.Cluster)
+	if err != nil {
+		return err
+	}
+	s, err := m.startSettings()
+	failed := err != nil
+	if !failed && m.Service {
+		if err = setup.StartService(ctx, isNew || undo != nil); err != nil {
+			failed = true
+		} else {
+			err = m.await(ctx, state, &s, report)
+			failed = errors.Is(err, setup.ErrServiceFailed) // after other errors, the service keeps trying
+		}
+	} else if !failed {
+		failed, err = m.runForeground(ctx, state, &s, report)
+	}
+	if !failed || undo == nil {
+		return err
+	}
+	err = undoAddrs(undo, err)
+	if m.Service { // it was stopped for the new addresses
+		_ = setup.StartService(context.WithoutCancel(ctx), false) // err names the cause of a failure
+	}
+	return err
+}
+
+// startSettings returns the settings with which the member starts. The flags take precedence over variables.
+func (m *machine) startSettings() (s settings.Member, err error) {
+	if s, err = m.settings(true); err == nil && m.flags.Changed("data-dir") {
+		s.DataDir, err = filepath.Abs(s.DataDir)
+	}
+	s.Peers.Addr = cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)
+	return s, err
+}
+
+// runForeground runs the member until ctx ends. failed is true if it has ended with an error before it has served clients.
+func (m *machine) runForeground(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) (failed bool, _ error) {
+	if err := os.Chdir(m.Dir); err != nil {
+		return true, err
+	}
+	daemon.TuneRuntime()
+	std, flush := daemon.MemberOutput()
+	defer flush()
+	ctx, cancel := context.WithCancel(ctx)
+	var background sync.WaitGroup
+	defer background.Wait()
+	defer cancel()
+	background.Go(func() { daemon.ReleaseIdleMemory(ctx) })
+	serving := make(chan struct{})
+	s.OnServing = sync.OnceFunc(func() { close(serving) })
+	background.Go(func() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-serving: // earlier, another process could respond at the address
+		}
+		if err := m.await(ctx, state, s, report); err == nil {
+			fmt.Fprintf(m.std.Out, "The member runs until you press Ctrl-C. For commands in another terminal, run: export %s=%s\n",
+				profile.Variable, cmdutil.ShellQuote(m.ProfileFile(state.Cluster)))
+		} else if ctx.Err() == nil {
+			cmdutil.Report(std.Err, err) // the member continues to wait
+		}
+	})
+	err := settings.Serve(ctx, std, *s)
+	select {
+	case <-serving:
+		return false, err
+	default:
+		return err != nil, err
+	}
+}
+
+// await waits until the member is ready, and calls report.
+func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) error {
+	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
+	if err != nil {
+		return cmdutil.WithHint(fmt.Errorf("the member was started, but its state is unknown: %w", err),
+			"For a new profile, "+renewProfile+".")
+	}
+	cfg.Endpoints, cfg.Timeout = []string{localEndpoint(s.ClientAddr)}, 3*time.Second
+	c, err := client.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	running := &started{settings: s, client: c}
+	for deadline := time.Now().Add(startTimeout); ; {
+		if err = running.update(ctx); err == nil {
+			break
+		}
+		if !retry.Sleep(ctx, pollInterval) {
+			return cmdutil.WithHint(ctx.Err(), "The service continues to start. 'systemctl status concord' shows its state.")
+		}
+		if m.Service {
+			if err := setup.ServiceFailure(ctx); err != nil {
+				return err
+			}
+		}
+		if time.Now().After(deadline) {
+			return notReady(s, err)
+		}
+	}
+	for deadline := time.Now().Add(voteTimeout); running.getsVote(ctx) && time.Now().Before(deadline) && retry.Sleep(ctx, pollInterval); {
+		_ = running.update(ctx) // after an error, the earlier status is reported
+	}
+	return report(ctx, running)
+}
+
+func notReady(s *settings.Member, cause error) error {
+	addrs := strings.Join(s.JoinedPeerAddrs(s.Cluster.Join), ", ")
+	next := "open " + portsText(s) + " in both directions, and check that a majority of the members runs; " +
+		"the member keeps trying. If the other members cannot reach that address, repeat the command with --peer-addr"
+	if kv.CodeOf(cause) == kv.Unauthenticated { // a member that has not received the data rejects a valid token too
+		next = "if the token in the profile of this machine was revoked, " + renewProfile + ". Otherwise, " + next
+	}
+	if strings.Contains(cause.Error(), member.ErrClusterConflict.Error()) { // the status contains only the text
+		next = "stop all members whose data is not needed, move their data directories away, and start them again; " +
+			"if the remaining member still rejects writes, start it once with 'keep-data: true' in its settings file"
+	}
+	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member was started with the peer address %s, but is not ready after %v: %v",
+		addrs, startTimeout, cause), next)
+}
+
+// update requests the status. It returns an error unless the member is ready.
+func (m *started) update(ctx context.Context) error {
+	status, err := m.client.ClusterStatus(ctx)
+	if err != nil {
+		return err
+	}
+	return m.accept(status)
+}
+
+// accept saves a status in which the member is ready. The health of the cluster is not sufficient: a member
+// that the leader cannot reach still collects the reports of all others.
+func (m *started) accept(status client.ClusterStatus) error {
+	at := slices.IndexFunc(status.Members, func(o client.MemberStatus) bool { return o.ID == status.Asked })
+	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 || status.Members[at].Report == nil {
+		return errors.New(status.Health.Summary)
+	}
+	for _, problem := range status.Members[at].Wrong {
+		if !problem.Minor {
+			return errors.New(problem.Reason)
+		}
+	}
+	m.status, m.self = status, status.Members[at]
+	return nil
+}
+
+// getsVote reports whether the member is a learner that the autopilot promotes without further members.
+func (m *started) getsVote(ctx context.Context) bool {
+	if !m.self.Learner {
+		return false
+	}
+	pilot, err := m.client.Autopilot(ctx)
+	learners, replaces := 0, false
+	for _, o := range m.status.Members {
+		if o.Learner && o.Answered {
+			learners++
+		}
+		sharesAddr := slices.ContainsFunc(o.PeerAddrs, func(addr string) bool { return slices.Contains(m.self.PeerAddrs, addr) })
+		replaces = replaces || !o.Learner && o.Name == m.self.Name && sharesAddr
+	}
+	voters := m.status.Health.Voters
+	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
+}

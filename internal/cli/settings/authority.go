@@ -1,0 +1,201 @@
+package settings
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/server"
+)
+
+// Shared are the settings that a joining machine receives.
+var Shared = []string{"heartbeat-interval", "election-timeout"}
+
+// joinKeys reads the current keys of the member, for a machine that joins.
+func (s *Member) joinKeys() (server.JoinKeys, error) {
+	keys := server.JoinKeys{Cluster: s.Cluster.Name, Secrets: s.Cluster.Secret, Settings: map[string]string{
+		Shared[0]: s.Timing.Heartbeat.String(), Shared[1]: s.Timing.ElectionTimeout.String(),
+	}}
+	switch {
+	case s.TLS.Cert != "":
+		keys.Refusal = "it uses tls-cert, and cannot create certificates for other machines"
+	case s.TLS.Authority == "":
+		keys.Refusal = "it does not have the setting tls-authority"
+	case s.TLS.ClientCA != "" || s.TLS.PeerCert != "":
+		keys.Refusal = "it uses tls-client-ca or peer-tls-cert, and cannot create such certificates for other machines"
+	case s.Cluster.Name == "" || !s.prod():
+		keys.Refusal = "it does not have the settings cluster and env: prod"
+	}
+	if s.TLS.Authority == "" {
+		return keys, nil
+	}
+	authority, err := certs.ReadKeys(s.TLS.Authority)
+	keys.Authorities, keys.AuthorityKey = authority.Authorities, authority.Key
+	if err == nil && s.Cluster.SecretFile != "" {
+		file := Cluster{SecretFile: s.Cluster.SecretFile}
+		err = file.ReadSecret(s.Env)
+		keys.Secrets = file.Secret
+	}
+	return keys, err
+}
+
+// HostName returns the default name of a member with --cluster.
+func HostName() (string, error) {
+	host, err := os.Hostname()
+	if host, _, _ = strings.Cut(host, "."); err != nil || host == "" {
+		return "", cmdutil.Usagef("unknown host name: specify the name of the member with --name")
+	}
+	return host, nil
+}
+
+// maxMachineAddrs limits the addresses of network interfaces in a certificate.
+const maxMachineAddrs = 64
+
+// certificateHosts returns a function that lists the current names and addresses of the member. It includes
+// the addresses that the member has advertised at its start.
+func (s *Member) certificateHosts() func() []string {
+	fixed := append([]string{"localhost", "127.0.0.1", "::1"}, s.TLS.Hosts...)
+	advertised, _ := discovery.Advertise(s.ClientAddr) // the start of the member reports the error
+	for _, addr := range append(advertised, s.Advertise...) {
+		host, _, _ := net.SplitHostPort(addr)
+		host, _, _ = strings.Cut(host, "%") // without the zone of an IPv6 address
+		fixed = append(fixed, host)
+	}
+	return func() []string {
+		hosts := slices.Clone(fixed)
+		if host, err := os.Hostname(); err == nil {
+			short, _, _ := strings.Cut(host, ".")
+			hosts = append(hosts, host, short)
+		}
+		own := slices.DeleteFunc(machineAddrs(), func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() })
+		for _, ip := range own[:min(len(own), maxMachineAddrs)] {
+			hosts = append(hosts, ip.String())
+		}
+		return slices.DeleteFunc(hosts, func(host string) bool { return certs.CheckHost(host) != nil })
+	}
+}
+
+func machineAddrs() (all []netip.Addr) {
+	addrs, _ := net.InterfaceAddrs() // without them, only names are used
+	for _, addr := range addrs {
+		if prefix, err := netip.ParsePrefix(addr.String()); err == nil {
+			all = append(all, prefix.Addr())
+		}
+	}
+	return all
+}
+
+// JoinedPeerAddrs returns the peer addresses of a member with the setting join-only. 'concord join' writes the
+// address at which it has reached the cluster as the first seed, and the member advertises its own address on the
+// route to that seed. The first member has no seeds, and advertises all its networks. The result is not saved,
+// because addresses can change.
+func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
+	switch { // the start of the member reports errors
+	case len(s.Cluster.Advertise) > 0:
+		addrs = s.Cluster.Advertise
+	case strings.HasSuffix(s.Peers.Addr, ":0"): // the port is not known yet
+	case len(seeds) > 0:
+		addrs, _ = discovery.AdvertiseTo(s.Peers.Addr, seeds[0])
+	default:
+		addrs, _ = discovery.AdvertiseAll(s.Peers.Addr)
+	}
+	return addrs
+}
+
+// lookupTimeout limits the time for which the start of a member waits for DNS.
+const lookupTimeout = 2 * time.Second
+
+// defaultAdvertise returns the client addresses of a member without --client-advertise. Clients verify an
+// address against the certificate, so the addresses must be in the certificate of --tls-cert.
+func (s *Member) defaultAdvertise(ctx context.Context, listen net.Addr, secure *tls.Config, log *slog.Logger) []string {
+	addrs, err := discovery.Advertise(listen.String())
+	if s.Cluster.JoinOnly && len(s.Cluster.Join) > 0 {
+		addrs, err = discovery.AdvertiseTo(listen.String(), s.Cluster.Join[0])
+	}
+	if err != nil || len(addrs) == 0 {
+		return []string{listen.String()}
+	}
+	if s.TLS.Cert == "" {
+		return addrs
+	}
+	cert, err := secure.GetCertificate(new(tls.ClientHelloInfo))
+	if err != nil || cert.Leaf == nil {
+		return addrs
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	host, _ := os.Hostname() // without it, only DNS is used
+	own := ownMachine{host: host, addrs: machineAddrs(), lookup: func(name string) []netip.Addr {
+		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name) // an unknown name is not that of this machine
+		return found
+	}}
+	if tcp, ok := listen.(*net.TCPAddr); ok && !tcp.IP.IsUnspecified() {
+		own.addrs, own.host = []netip.Addr{tcp.AddrPort().Addr().Unmap()}, ""
+	} else {
+		own.addrs = slices.DeleteFunc(own.addrs, netip.Addr.IsLoopback)
+	}
+	if certified := own.certified(addrs, cert.Leaf); len(certified) > 0 {
+		return certified
+	}
+	log.Warn("the certificate contains no name or address of this member, so clients that read the member list cannot verify it; "+
+		"set client-advertise to a name of the certificate", "addresses", addrs, "names", cert.Leaf.DNSNames)
+	return addrs
+}
+
+// ownMachine describes the names under which clients reach a listener.
+type ownMachine struct {
+	host   string // empty if the listener has only some addresses of the machine
+	addrs  []netip.Addr
+	lookup func(name string) []netip.Addr
+}
+
+// certified returns those of addrs that cert contains. If there are none, it returns a name of cert that belongs
+// to this machine. A certificate can be shared by all members, and then has names of other machines.
+func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []string) {
+	var port string
+	for _, addr := range addrs {
+		var host string
+		if host, port, _ = net.SplitHostPort(addr); cert.VerifyHostname(host) == nil {
+			out = append(out, addr)
+		}
+	}
+	if len(out) > 0 || port == "" {
+		return out
+	}
+	short, _, _ := strings.Cut(m.host, ".")
+	isHost := func(name string) bool {
+		label, _, _ := strings.Cut(name, ".")
+		return strings.EqualFold(label, short) && !strings.EqualFold(label, "localhost")
+	}
+	var likely, others []string
+	for _, name := range cert.DNSNames {
+		if name = strings.Replace(name, "*", short, 1); isHost(name) {
+			likely = append(likely, name)
+		} else if !strings.HasPrefix(name, ".") {
+			others = append(others, name)
+		}
+	}
+	for _, name := range append(likely, others...) {
+		// Debian maps the name of the host to 127.0.1.1. A name with an address of another machine is that of a group.
+		foreign := func(ip netip.Addr) bool {
+			return !slices.Contains(m.addrs, ip.Unmap()) && !(ip.IsLoopback() && (isHost(name) || m.isLocal()))
+		}
+		if found := m.lookup(name); len(found) > 0 && !slices.ContainsFunc(found, foreign) {
+			return []string{net.JoinHostPort(name, port)}
+		}
+	}
+	return nil
+}
+
+// isLocal reports whether only this machine can reach the listener.
+func (m *ownMachine) isLocal() bool { return len(m.addrs) == 1 && m.addrs[0].IsLoopback() }

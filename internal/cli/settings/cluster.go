@@ -1,0 +1,148 @@
+package settings
+
+import (
+	"cmp"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/textfile"
+)
+
+// DefaultPeerAddr is the default of --peer-addr with --cluster.
+const DefaultPeerAddr = ":2380"
+
+// Cluster contains the settings with which members discover each other.
+type Cluster struct {
+	Name        string   `set:"cluster" usage:"name of the cluster to form or join; members with the same name and secret discover each other"`
+	Secret      string   `set:"secret" usage:"cluster secret, the same on all members (see 'concord secret'); with --env prod use --secret-file or CONCORD_SECRET"`
+	SecretFile  string   `set:"secret-file" usage:"file with the cluster secret; with several secrets, one per line, the member uses the first and accepts all; changes are loaded automatically"`
+	Expect      int      `set:"bootstrap-expect" usage:"number of members that form the cluster; it must be more than half of all members that are started without data (default 3)"`
+	Join        []string `set:"join" usage:"peer addresses of members, as HOST or HOST:PORT, for networks without multicast; one address of a running member is sufficient"`
+	JoinDNS     []string `set:"join-dns" usage:"DNS names that resolve to the addresses of members (A, AAAA, or SRV records of _concord-peer._tcp.NAME)"`
+	JoinFile    string   `set:"join-file" usage:"file with one peer address per line; changes are loaded automatically"`
+	Advertise   []string `set:"peer-advertise" usage:"addresses at which other members connect to this member (default: the addresses of this machine)"`
+	GossipAddr  string   `set:"gossip-addr" usage:"TCP and UDP address for gossip (default port 7946, or any free port)"`
+	NoMulticast bool     `set:"no-multicast" usage:"discover members only with --join, --join-dns and --join-file"`
+	JoinOnly    bool     `set:"join-only" usage:"never form a cluster; without data, wait until a member of the existing cluster responds"`
+
+	WaitAfterRemoval bool `set:"wait-after-removal" usage:"do not exit when this member is removed from the cluster; use this flag if the process is restarted automatically, because a restarted member joins again"`
+
+	// If findMember is true, the process selects its data directory automatically. If findPorts is
+	// true, it also selects its ports.
+	findMember, findPorts bool
+	listener              net.Listener // for other members; set by findPorts
+	secretExposed         error        // set if other users can read SecretFile
+}
+
+// check validates the settings, and sets the defaults that depend on other settings.
+func (c *Cluster) check(s *Member) error {
+	if c.Name == "" {
+		for flag, isSet := range map[string]bool{
+			"--bootstrap-expect": c.Expect != 0, "--join": len(c.Join) > 0, "--join-dns": len(c.JoinDNS) > 0, "--join-file": c.JoinFile != "",
+			"--gossip-addr": c.GossipAddr != "", "--peer-advertise": len(c.Advertise) > 0, "--no-multicast": c.NoMulticast,
+			"--wait-after-removal": c.WaitAfterRemoval, "--join-only": c.JoinOnly,
+		} {
+			if isSet {
+				return cmdutil.Usagef("%s requires --cluster", flag)
+			}
+		}
+	}
+	if c.JoinOnly && c.Expect != 0 {
+		return cmdutil.Usagef("--join-only and --bootstrap-expect cannot be combined: such a member never forms a cluster")
+	}
+	if c.Name != "" && len(s.Peers.All) > 0 {
+		return cmdutil.Usagef("--cluster and --peers cannot be combined: members are either discovered or listed")
+	}
+	if err := c.ReadSecret(s.Env); err != nil {
+		return err
+	}
+	if c.Name == "" {
+		return nil
+	}
+	if c.Secret == "" {
+		return cmdutil.Usagef("--cluster %s requires a cluster secret: create a file with 'concord secret FILE', copy it to all members, "+
+			"and specify it with --secret-file", c.Name)
+	}
+	if err := CheckClusterName(c.Name); err != nil {
+		return err
+	}
+	for flag, addr := range map[string]string{"--peer-addr": s.Peers.Addr, "--gossip-addr": c.GossipAddr} {
+		_, port, err := net.SplitHostPort(addr)
+		if _, perr := strconv.ParseUint(port, 10, 16); addr != "" && (err != nil || perr != nil) {
+			return cmdutil.Usagef("invalid value %q for %s: must be HOST:PORT, for example :2380 or 10.0.0.1:2380", addr, flag)
+		}
+	}
+	c.findMember = s.Name == "" && s.DataDir == ""
+	c.findPorts = c.findMember && s.Env == "dev" && s.ClientAddr == "" && s.Peers.Addr == ""
+	s.Peers.Addr = cmp.Or(s.Peers.Addr, DefaultPeerAddr)
+	return nil
+}
+
+// CheckClusterName validates the value of --cluster.
+func CheckClusterName(name string) error {
+	if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\\=,\x00") || strings.ContainsFunc(name, unicode.IsSpace) {
+		return cmdutil.Usagef("invalid value %q for --cluster: use letters, digits and dashes", name)
+	}
+	return nil
+}
+
+// ReadSecret sets Secret to the content of SecretFile, if there is one. env is the value of --env.
+func (c *Cluster) ReadSecret(env string) error {
+	switch {
+	case c.SecretFile != "" && c.Secret != "":
+		return cmdutil.Usagef("--secret (or CONCORD_SECRET) and --secret-file cannot be combined")
+	case c.Secret != "" && env == "prod" && os.Getenv("CONCORD_SECRET") != c.Secret:
+		return cmdutil.Usagef("--secret cannot be used with --env prod, because other users can see it in the process list: " +
+			"use --secret-file or CONCORD_SECRET")
+	case c.SecretFile == "":
+		return nil
+	}
+	data, err := os.ReadFile(c.SecretFile)
+	if err != nil {
+		return cmdutil.Usagef("--secret-file: %w; create the file with 'concord secret %s', and copy it to all members", err, c.SecretFile)
+	}
+	if c.secretExposed = certs.CheckSecretFile(c.SecretFile); c.secretExposed != nil && env == "prod" {
+		return cmdutil.Usagef("--secret-file: %w", c.secretExposed)
+	}
+	if c.Secret = strings.Join(textfile.Lines(data), "\n"); c.Secret == "" {
+		return cmdutil.Usagef("--secret-file: %s contains no secret; use the file of another member, "+
+			"or create a new secret with 'concord secret FILE'", c.SecretFile)
+	}
+	return nil
+}
+
+// ClusterOptions returns the options with which a process finds its cluster.
+func (s *Member) ClusterOptions() []concord.Option {
+	c := &s.Cluster
+	var opts []concord.Option
+	switch {
+	case c.SecretFile != "":
+		opts = append(opts, concord.SecretFile(c.SecretFile))
+	case c.Secret != "":
+		opts = append(opts, concord.Secret(c.Secret))
+	}
+	if c.Name == "" {
+		return opts
+	}
+	clusterOpts := []concord.ClusterOption{
+		concord.Size(c.Expect), concord.Join(c.Join...), concord.JoinDNS(c.JoinDNS...), concord.JoinFile(c.JoinFile),
+		concord.Listen(s.Peers.Addr, c.Advertise...), concord.Gossip(c.GossipAddr),
+	}
+	if c.NoMulticast {
+		clusterOpts = append(clusterOpts, concord.NoMulticast())
+	}
+	if c.JoinOnly {
+		clusterOpts = append(clusterOpts, concord.JoinOnly())
+	}
+	if c.listener != nil {
+		opts = append(opts, concord.PeerListener(c.listener))
+		c.listener = nil // the member closes it
+	}
+	return append(opts, concord.Cluster(c.Name, clusterOpts...))
+}

@@ -1,0 +1,146 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+)
+
+// findMember selects the name and the data directory of the member if neither --name nor --data-dir
+// is set. It searches the subdirectories of s.DataDir. It finds existing data even if the host name
+// has changed, or if another cluster now uses the ports of the member.
+func (s *Member) findMember(log *slog.Logger) error {
+	if !s.Cluster.findMember {
+		return nil
+	}
+	host, err := HostName()
+	if err != nil {
+		return err
+	}
+	members, err := backup.FindMembers(s.DataDir, s.Cluster.Name)
+	if err != nil {
+		return err
+	}
+	stopped := slices.DeleteFunc(slices.Clone(members), func(m backup.FoundMember) bool { return m.InUse })
+	if own := slices.IndexFunc(stopped, func(m backup.FoundMember) bool { return m.Name == host }); own > 0 {
+		stopped[0], stopped[own] = stopped[own], stopped[0]
+	}
+	if s.Cluster.findPorts {
+		return s.findPorts(host, members, stopped)
+	}
+	own := filepath.Join(s.DataDir, host)
+	if _, err := os.Stat(own); err == nil || len(stopped) == 0 {
+		s.Name, s.DataDir = host, own
+		return nil
+	}
+	if len(stopped) > 1 {
+		return cmdutil.Usagef("%s contains the data of several members, but none has the name of this host, %s: "+
+			"select one of them with --data-dir", s.DataDir, host)
+	}
+	s.Name, s.DataDir = stopped[0].Name, stopped[0].Dir
+	log.Warn("using the existing data directory of this cluster, although the host name has changed; "+
+		"if the directory is a copy and its member still runs on another host, stop this process and specify another --data-dir",
+		"dir", s.DataDir, "member", s.Name, "host", host)
+	return nil
+}
+
+// checkStrayData rejects a new member in the default directory if existing data are probably meant
+// for it, such as a restored backup. The member would ignore these data and form an empty cluster.
+func (s *Member) checkStrayData() error {
+	if s.dataBase == "" {
+		return nil
+	}
+	if started, err := backup.Started(s.DataDir); started || err != nil {
+		return nil // the start of the member reports the error
+	}
+	peers, _ := cmdutil.ParsePeers(s.Peers.All) // validated by check
+	for _, m := range backup.FindStray(s.dataBase, s.DataDir) {
+		if m.Name != s.Name && peers[m.Name] != "" {
+			continue // another member of this cluster
+		}
+		return cmdutil.Usage(
+			fmt.Errorf("%s contains the data of the member %s, but this member would start without data in %s", m.Dir, m.Name, s.DataDir),
+			fmt.Sprintf("To use the data, set --name %s --data-dir %s (name and data-dir in a settings file). "+
+				"To start without them, set --data-dir to a new directory.", cmdutil.ShellQuote(m.Name), cmdutil.ShellQuote(m.Dir)))
+	}
+	return nil
+}
+
+// With --env dev, several members can be started on one machine with the same command line. Each
+// member has its own directory, and uses the next free client port and peer port.
+const (
+	maxLocalMembers = 10
+	localPortStep   = 100
+)
+
+// findPorts selects the member that this process runs, and listens on its client port and peer
+// port. It first tries each stopped member on this machine with the ports that belong to its name
+// (see localPort). Only one process can listen on a port, so concurrent processes select different
+// members.
+func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) error {
+	type choice struct {
+		backup.FoundMember
+		port int // number of the pair of ports
+	}
+	var choices []choice
+	for _, m := range stopped {
+		choices = append(choices, choice{m, localPort(host, m.Name)})
+	}
+	for port := range maxLocalMembers {
+		name := host
+		if port > 0 {
+			name = fmt.Sprintf("%s-%d", host, port+1)
+		}
+		if len(stopped) > 0 {
+			choices = append(choices, choice{stopped[0], port})
+		} else if !slices.ContainsFunc(members, func(m backup.FoundMember) bool { return m.Name == name }) {
+			choices = append(choices, choice{backup.FoundMember{Dir: filepath.Join(s.DataDir, name), Name: name}, port})
+		}
+	}
+	for _, c := range choices {
+		err := s.listenLocal(2380+c.port*localPortStep, 2379+c.port*localPortStep)
+		if !errors.Is(err, syscall.EADDRINUSE) {
+			s.Name, s.DataDir = c.Name, c.Dir
+			return err
+		}
+	}
+	return cmdutil.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
+		"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
+}
+
+// localPort returns the index that determines the client port and the peer port of a member on this
+// machine. The index is 0 for the member name HOST, 1 for HOST-2, and so on.
+func localPort(host, name string) int {
+	number := strings.TrimPrefix(name, host)
+	number = number[strings.LastIndex(number, "-")+1:]
+	if n, err := strconv.Atoi(number); err == nil && n > 1 && n <= maxLocalMembers {
+		return n - 1
+	}
+	return 0
+}
+
+// listenLocal opens two listeners: one for other members, and one for clients on the loopback
+// address. If it returns an error, neither listener is open.
+func (s *Member) listenLocal(peerPort, clientPort int) error {
+	peers, err := net.Listen("tcp", fmt.Sprintf(":%d", peerPort))
+	if err != nil {
+		return fmt.Errorf("--peer-addr: %w", err)
+	}
+	clients, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", clientPort))
+	if err != nil {
+		return errors.Join(fmt.Errorf("--client-addr: %w", err), peers.Close())
+	}
+	s.Cluster.listener, s.Peers.Addr = peers, peers.Addr().String()
+	s.clients, s.ClientAddr = clients, clients.Addr().String()
+	return nil
+}

@@ -1,0 +1,137 @@
+package settings
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"path/filepath"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/server"
+)
+
+// Serve runs a member with the settings s until ctx ends or the member stops.
+func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
+	if err := s.Check(); err != nil {
+		return err
+	}
+	log, level, err := daemon.NewLogger(std, s.Log.Level, s.Log.Format)
+	if err != nil {
+		return err
+	}
+	secure, err := s.TLS.server(log, s.certificateHosts())
+	if err != nil {
+		return err
+	}
+	s.logSecurityWarnings(log)
+	peers, _, _ := net.SplitHostPort(s.Peers.Addr)
+	for _, addr := range s.Cluster.Advertise {
+		if host, _, _ := net.SplitHostPort(addr); IsLoopback(host) && !IsLoopback(peers) {
+			log.Warn("members on other machines cannot connect to the address in --peer-advertise", "address", addr)
+		}
+	}
+	p := &memberProcess{std: std, log: log, level: level, secure: secure, systemd: daemon.NewSystemd()}
+	p.systemd.Reload = func() error { return s.reload(level) }
+	defer p.systemd.Start(ctx, log)()
+	for {
+		again, err := p.run(ctx, s)
+		if !again {
+			return p.waitAfterRemoval(ctx, s, err)
+		}
+		if errors.Is(err, concord.ErrRemoved) {
+			log.Warn("the cluster removed this member while it was stopped; joining as a new member", "error", err)
+		}
+	}
+}
+
+// memberProcess contains the state that is kept when a member restarts within this process.
+type memberProcess struct {
+	std     cmdutil.Streams
+	log     *slog.Logger
+	level   *slog.LevelVar
+	secure  *tls.Config // for clients; nil without TLS
+	systemd *daemon.Systemd
+}
+
+// run runs a member until ctx ends or the member fails. If the result again is true, the caller
+// must repeat the call. The next call selects another data directory, or joins the cluster as a new
+// member.
+func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err error) {
+	if err := s.findMember(p.log); err != nil {
+		return false, err
+	}
+	if err := s.checkStrayData(); err != nil {
+		return false, err
+	}
+	traces, err := s.Traces.config(s.Name)
+	if err != nil {
+		return false, err
+	}
+	if s.Cluster.JoinOnly {
+		s.Cluster.Advertise = s.JoinedPeerAddrs(s.Cluster.Join)
+	}
+	opts, err := s.nodeOptions(p.log)
+	if err != nil {
+		return false, err
+	}
+	cfg, err := s.serverConfig(p)
+	if err != nil {
+		return false, err
+	}
+	clients := cfg.Listeners[0].Addr()
+	if len(s.Advertise) == 0 {
+		s.Advertise = s.defaultAdvertise(ctx, clients, p.secure, p.log)
+	}
+	m := daemon.Member{
+		Dir: s.DataDir, Options: append(opts, concord.ClientAddrs(s.Advertise...)), Server: cfg, Limits: s.Limits, Traces: &traces,
+	}
+	opened := false
+	m.Serving = func(node *concord.Node) []daemon.Task {
+		opened = true
+		s.reportClientAddr(p.std, p.log, node.Name(), clients)
+		if s.OnServing != nil {
+			s.OnServing()
+		}
+		return append(s.Metrics.exporter(s.Name, p.log), s.authTask(node, p.log), s.Backups.task(node, p.log))
+	}
+	wasReady, err := m.Run(ctx, p.systemd)
+	if !opened {
+		return s.Cluster.findPorts && errors.Is(err, backup.ErrInUse), err
+	}
+	return s.Cluster.Name != "" && !wasReady && errors.Is(err, concord.ErrRemoved), err
+}
+
+func (s *Member) serverConfig(p *memberProcess) (cfg server.Config, err error) {
+	if s.clients == nil {
+		if s.clients, err = net.Listen("tcp", s.ClientAddr); err != nil {
+			return cfg, fmt.Errorf("--client-addr: %w", err)
+		}
+	}
+	cfg = server.Config{
+		Listeners: []net.Listener{s.clients}, TLS: p.secure, Logger: p.log, LogLevel: p.level, Limits: s.limits(),
+		Auth: server.AuthConfig{Token: s.Auth.Token, Required: s.prod()}, JoinKeys: s.joinKeys,
+	}
+	s.Web.apply(&cfg, s.advertisedAddrs()...)
+	if err := s.Metrics.listen(&cfg); err != nil {
+		return cfg, errors.Join(err, s.clients.Close())
+	}
+	return cfg, nil
+}
+
+// reportClientAddr prints the client address, or logs it if the log format is json.
+func (s *Member) reportClientAddr(std cmdutil.Streams, log *slog.Logger, name string, addr net.Addr) {
+	if dir, err := filepath.Abs(s.DataDir); err == nil {
+		s.DataDir = dir // the default depends on the current directory
+	}
+	if s.Log.Format == "json" {
+		log.Info("serving clients", "name", name, "address", addr.String(), "dir", s.DataDir)
+		return
+	}
+	fmt.Fprintf(std.Err, "member %s serves clients at %s, data directory %s\n", name, addr, s.DataDir)
+}

@@ -1,0 +1,201 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/textfile"
+)
+
+// A settings struct has one field per setting. The tag `set` is the name of the setting:
+// `set:"client-addr"` is the flag --client-addr, the key client-addr in the settings file, and the
+// environment variable CONCORD_CLIENT_ADDR. The tag `usage` is the help text. The value of the
+// field before loading is the default. A field without a tag can be a struct with more settings.
+
+// addSettingFlags adds a flag for each field of the struct to which settings points.
+func addSettingFlags(flags *pflag.FlagSet, settings any) {
+	eachSetting(settings, func(name, usage string, field reflect.Value) {
+		switch p := field.Addr().Interface().(type) {
+		case *string:
+			flags.StringVar(p, name, *p, usage)
+		case *bool:
+			flags.BoolVar(p, name, *p, usage)
+		case *int:
+			flags.IntVar(p, name, *p, usage)
+		case *cmdutil.ByteSize:
+			flags.Var(p, name, usage)
+		case *time.Duration:
+			flags.Var(duration.Flag(p, *p), name, usage)
+		case *[]string:
+			flags.StringSliceVar(p, name, *p, usage)
+		default:
+			panic(fmt.Sprintf("setting %s has the unsupported type %s", name, field.Type()))
+		}
+	})
+}
+
+func eachSetting(settings any, visit func(name, usage string, field reflect.Value)) {
+	v := reflect.ValueOf(settings).Elem()
+	for i := range v.NumField() {
+		tag, field := v.Type().Field(i).Tag, v.Field(i)
+		if name := tag.Get("set"); name != "" {
+			visit(name, tag.Get("usage"), field)
+		} else if field.Kind() == reflect.Struct {
+			eachSetting(field.Addr().Interface(), visit)
+		}
+	}
+}
+
+func envName(setting string) string {
+	return "CONCORD_" + strings.ToUpper(strings.ReplaceAll(setting, "-", "_"))
+}
+
+// loadSettings sets the settings that are not specified on the command line. Environment variables
+// take precedence over the settings file. path is the path of the file, or empty.
+func loadSettings(flags *pflag.FlagSet, settings any, path string) error {
+	names := settingKeys(settings)
+	if err := checkEnv(os.Environ(), names); err != nil {
+		return err
+	}
+	values, err := readSettings(path, names)
+	if err != nil {
+		return err
+	}
+	eachSetting(settings, func(name, _ string, _ reflect.Value) {
+		value, source := findSetting(name, values, path)
+		if err != nil || value == "" || flags.Changed(name) {
+			return
+		}
+		if name != "secret" {
+			if err = CheckLiteral(value, source); err != nil {
+				return
+			}
+		}
+		if err = flags.Set(name, value); err != nil {
+			var invalid *pflag.InvalidValueError
+			if errors.As(err, &invalid) {
+				err = invalid.Unwrap()
+			}
+			err = cmdutil.Usagef("%w", cmdutil.InvalidValue(source, flags.Lookup(name), value, err))
+		}
+	})
+	return err
+}
+
+// settingKeys returns the names of all settings, including former names.
+func settingKeys(settings any) map[string]bool {
+	names := map[string]bool{}
+	eachSetting(settings, func(name, _ string, _ reflect.Value) {
+		for _, key := range settingNames(name) {
+			names[key] = true
+		}
+	})
+	return names
+}
+
+// settingNames returns the name of a setting, and its former name if it was renamed.
+func settingNames(name string) []string {
+	names := []string{name}
+	for former, current := range cmdutil.RenamedFlags {
+		if current == name {
+			names = append(names, former)
+		}
+	}
+	return names
+}
+
+// findSetting returns a setting's value and origin. values contains the parsed settings file.
+func findSetting(name string, values map[string]string, path string) (value, source string) {
+	for _, key := range settingNames(name) {
+		if value := os.Getenv(envName(key)); value != "" {
+			return value, envName(key)
+		}
+	}
+	for _, key := range settingNames(name) {
+		if value := values[key]; value != "" {
+			return value, "setting " + key + " in " + path
+		}
+	}
+	return "", ""
+}
+
+// CheckLiteral returns an error if the value of a setting contains shell syntax, such as quotes or
+// ~. These characters remain in the value if no shell has processed it, for example in a Docker
+// environment file. A value that is the name of an existing file is always accepted. The parameter
+// source describes where the value is set.
+func CheckLiteral(value, source string) error {
+	first, size := utf8.DecodeRuneInString(value)
+	last, _ := utf8.DecodeLastRuneInString(value[size:])
+	var next string
+	switch {
+	case first == last && strings.ContainsRune(`"'`, first),
+		strings.ContainsRune(textfile.TypographicQuotes, first) && strings.ContainsRune(textfile.TypographicQuotes, last):
+		next = "remove the quotes, which are part of the value"
+	case last == '\r':
+		next = "it ends with a carriage return; save the file with the line ends of Unix"
+	case strings.HasPrefix(value, "~/"):
+		next = "only a shell replaces ~; write the complete path"
+	default:
+		return nil
+	}
+	if _, err := os.Stat(value); err == nil {
+		return nil
+	}
+	return cmdutil.Usagef("invalid value %s for %s: %s", strings.TrimSpace(value), source, next)
+}
+
+// unknownSetting returns an error that suggests a setting with similar spelling, if one exists.
+func unknownSetting(text, unknown string, names map[string]bool) error {
+	letters := func(s string) string { return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s)) }
+	hint := "'concord serve --help' lists the flags. Each flag is also a setting."
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if letters(name) == letters(unknown) {
+			hint = "The name of the setting is " + name + ", or " + envName(name) + " in the environment."
+		}
+	}
+	return cmdutil.Usage(errors.New(text), hint)
+}
+
+// otherVariables matches the environment variables of other concord commands. It also matches the
+// variables that Kubernetes sets for a Service with the name concord; see kubernetes.io, "Service",
+// environment variables.
+var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
+	`AUTHOR|BACKUP_IDENTITY|CONFIG|LOCK|FENCE|SERVICE|SERVICE_ID|SERVICE_ADDRESS|ENDPOINTS|USER|PASSWORD|TOKEN|TOKEN_FILE|SECRET|CLIENT_TLS_[A-Z_]+`,
+	`PROFILE|PROFILE_DIR|PROFILE_CALLER|COMPARE_PASSWORD|JOB_ID|JOB_ATTEMPT|LOCK_MEMBERS`,
+	`([A-Z0-9_]+_)?SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?`,
+	`([A-Z0-9_]+_)?PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?`,
+}, "|") + `)$`)
+
+// checkEnv rejects unknown CONCORD_ variables, so that a misspelled name is not silently ignored.
+func checkEnv(environ []string, names map[string]bool) error {
+	known := map[string]bool{}
+	for name := range names {
+		known[envName(name)] = true
+	}
+	for _, variable := range environ {
+		name, value, _ := strings.Cut(variable, "=")
+		if !strings.HasPrefix(name, "CONCORD_") || value == "" || known[name] || otherVariables.MatchString(name) {
+			continue
+		}
+		return unknownSetting("unknown environment variable "+name, strings.TrimPrefix(name, "CONCORD_"), names)
+	}
+	return nil
+}
+
+func setSettingsGroup(flags *pflag.FlagSet, group string, settings ...any) {
+	for _, s := range settings {
+		eachSetting(s, func(name, _ string, _ reflect.Value) { cmdutil.SetFlagGroup(group, flags.Lookup(name)) })
+	}
+}
