@@ -13,6 +13,18 @@ import (
 // Transactions that only read, watches and leases do not depend on the lock.
 func Fenced(s kv.Store, l *Lock) kv.Store { return fenced{s, l.Held()} }
 
+// FencedBy is like [Fenced] for a lock that another process holds. key and token are its [Lock.Key] and [Lock.Token].
+func FencedBy(s kv.Store, key string, token kv.Revision) kv.Store {
+	if token == 0 {
+		token = -1 // 0 would match a missing key
+	}
+	return fenced{s, createdAt([]byte(key), token)}
+}
+
+func createdAt(key []byte, rev kv.Revision) kv.Compare {
+	return kv.Compare{Key: key, Target: kv.CompareCreate, Number: int64(rev)}
+}
+
 type fenced struct {
 	kv.Store
 	held kv.Compare

@@ -3,6 +3,7 @@ package coord
 import (
 	"context"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/pager"
@@ -35,13 +36,22 @@ type JobInfo struct {
 	entry string
 }
 
+// Entry returns the last part of the job's key. Unlike the ID, it is unique, and it changes when the job fails or is retried.
+func (j JobInfo) Entry() string { return j.entry }
+
 // ErrNotFailed means that a job is neither delayed nor dead, for example because another client has retried it.
 var ErrNotFailed = &kv.Error{Code: kv.FailedPrecondition, Message: "the job is neither delayed nor dead"}
 
 // Jobs yields the jobs in the order of their delivery, and then the dead letters, all at one revision. An error ends the list.
 func (q *Queue) Jobs(ctx context.Context) iter.Seq2[JobInfo, error] {
+	return q.JobsAfter(ctx, JobWaiting, "")
+}
+
+// JobsAfter is like [Queue.Jobs], but starts after the job with the given state and [JobInfo.Entry], which need not exist any
+// more. With [JobDead] and an empty entry, it yields all dead letters.
+func (q *Queue) JobsAfter(ctx context.Context, state JobState, entry string) iter.Seq2[JobInfo, error] {
 	return func(yield func(JobInfo, error) bool) {
-		l := jobLister{queue: q}
+		l := jobLister{queue: q, onlyDead: state == JobDead, after: entry}
 		if err := l.list(ctx, func(j JobInfo) bool { return yield(j, nil) }); err != nil && !l.stopped {
 			yield(JobInfo{}, err)
 		}
@@ -50,14 +60,19 @@ func (q *Queue) Jobs(ctx context.Context) iter.Seq2[JobInfo, error] {
 
 // jobLister reads the keys of a queue at one revision.
 type jobLister struct {
-	queue   *Queue
-	at      kv.Header // of the first read
-	stopped bool      // the caller wants no further jobs
+	queue    *Queue
+	onlyDead bool
+	after    string    // the entry after which the list starts
+	at       kv.Header // of the first read
+	stopped  bool      // the caller wants no further jobs
 }
 
 func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 	if err := l.queue.opts.check(l.queue.name); err != nil {
 		return err
+	}
+	if l.onlyDead {
+		return l.listDead(ctx, yield)
 	}
 	claims := map[string]kv.KeyValue{}
 	err := l.each(ctx, claimKeys, func(entry string, k kv.KeyValue) bool { claims[entry] = k; return true })
@@ -79,8 +94,13 @@ func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 	if err != nil || l.stopped {
 		return err
 	}
+	l.after = ""
+	return l.listDead(ctx, yield)
+}
+
+func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
 	var dead JobInfo // its reason is in the next key
-	err = l.each(ctx, deadKeys, func(entry string, k kv.KeyValue) bool {
+	err := l.each(ctx, deadKeys, func(entry string, k kv.KeyValue) bool {
 		if !isEntry(entry) {
 			if entry == dead.entry+reasonSuffix {
 				dead.Reason = string(k.Value)
@@ -101,6 +121,10 @@ func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, k kv.KeyValue) bool) error {
 	r := pager.Prefix(l.queue.name + kind)
 	r.Revision = l.at.Revision
+	prefix := len(r.Key)
+	if l.after != "" {
+		r.Key = []byte(l.queue.name + kind + l.after + "\x00")
+	}
 	for page, err := range pager.Pages(ctx, l.queue.store, r) {
 		if err != nil {
 			return err
@@ -109,7 +133,7 @@ func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, 
 			l.at = page.Header
 		}
 		for _, k := range page.KVs {
-			if l.stopped = !f(string(k.Key[len(r.Key):]), k.Clone()); l.stopped {
+			if l.stopped = !f(string(k.Key[prefix:]), k.Clone()); l.stopped {
 				return nil
 			}
 		}
@@ -122,23 +146,61 @@ func newJobInfo(entry string, k kv.KeyValue, state JobState) JobInfo {
 	return JobInfo{ID: id, State: state, Data: k.Value, Attempts: earlier + k.Version - 1, entry: entry}
 }
 
+// FailedJob returns the delayed job or the dead letter with a [JobInfo.Entry], without its Reason and Delay. If there is none, the
+// error is [ErrNotFailed].
+func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
+	if !isEntry(entry) {
+		return JobInfo{}, ErrNotFailed
+	}
+	res, err := kv.GetKeys(ctx, q.store, 0, []byte(q.name+deadKeys+entry), []byte(q.name+jobKeys+entry), []byte(q.name+claimKeys+entry))
+	if err != nil {
+		return JobInfo{}, err
+	}
+	switch dead, job, claim := res.KVs[0], res.KVs[1], res.KVs[2]; {
+	case dead != nil:
+		return newJobInfo(entry, *dead, JobDead), nil
+	case job != nil && claim != nil && claim.Lease == 0:
+		return newJobInfo(entry, *job, JobDelayed), nil
+	}
+	return JobInfo{}, ErrNotFailed
+}
+
 // Retry ends the delay of a delayed job, or puts a dead letter at the end of the queue with a new count of attempts.
-// j must come from [Queue.Jobs]. For a job in another state, Retry returns [ErrNotFailed].
+// j must come from [Queue.Jobs] or [Queue.FailedJob]. For a job in another state, Retry returns [ErrNotFailed].
 func (q *Queue) Retry(ctx context.Context, j JobInfo) error {
 	var t kv.Txn
-	switch claim, dead := []byte(q.name+claimKeys+j.entry), q.name+deadKeys+j.entry; j.State {
+	switch claim := []byte(q.name + claimKeys + j.entry); j.State {
 	case JobDelayed:
 		t.Compare = []kv.Compare{{Key: claim, Target: kv.CompareCreate, Relation: kv.NotEqual}, {Key: claim, Target: kv.CompareLease}}
 		t.Success = []kv.Op{{Kind: kv.OpDelete, Key: claim}}
 	case JobDead:
-		t.Compare = []kv.Compare{{Key: []byte(dead), Target: kv.CompareCreate, Relation: kv.NotEqual}}
-		t.Success = []kv.Op{
-			{Kind: kv.OpPut, Key: []byte(q.name + jobKeys + newEntry(time.Now(), j.ID, 0)), Value: j.Data},
-			{Kind: kv.OpDelete, Key: []byte(dead)}, {Kind: kv.OpDelete, Key: []byte(dead + reasonSuffix)},
-		}
+		t = q.deleteDead(j.entry)
+		put := kv.Op{Kind: kv.OpPut, Key: []byte(q.name + jobKeys + newEntry(time.Now(), j.ID, 0)), Value: j.Data}
+		t.Success = slices.Insert(t.Success, 0, put)
 	default:
 		return ErrNotFailed
 	}
+	return q.changeFailed(ctx, t)
+}
+
+// Discard deletes a dead letter. j must come from [Queue.Jobs] or [Queue.FailedJob]. For a job in another state, the error
+// matches [ErrNotFailed].
+func (q *Queue) Discard(ctx context.Context, j JobInfo) error {
+	if j.State != JobDead {
+		return &kv.Error{Code: kv.FailedPrecondition, Message: "the job is not a dead letter", Err: ErrNotFailed}
+	}
+	return q.changeFailed(ctx, q.deleteDead(j.entry))
+}
+
+func (q *Queue) deleteDead(entry string) kv.Txn {
+	key := q.name + deadKeys + entry
+	return kv.Txn{
+		Compare: []kv.Compare{{Key: []byte(key), Target: kv.CompareCreate, Relation: kv.NotEqual}},
+		Success: []kv.Op{{Kind: kv.OpDelete, Key: []byte(key)}, {Kind: kv.OpDelete, Key: []byte(key + reasonSuffix)}},
+	}
+}
+
+func (q *Queue) changeFailed(ctx context.Context, t kv.Txn) error {
 	res, err := q.store.Txn(ctx, t)
 	if err == nil && !res.Succeeded {
 		return ErrNotFailed

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -48,6 +49,9 @@ type Job struct {
 	queue *Queue
 	entry string
 	lock  *Lock
+	lease kv.LeaseID
+	// workerKey stores the entry for a [Proxy]. It is nil for other workers.
+	workerKey []byte
 	// abandoned is true if the previous worker has neither finished nor returned the job.
 	abandoned bool
 }
@@ -59,8 +63,28 @@ func (q *Queue) Add(ctx context.Context, data []byte) (id string, err error) {
 		return "", err
 	}
 	id = rand.Text()
-	_, err = kv.Put(ctx, q.store, q.name+jobKeys+newEntry(time.Now(), id, 0), data)
+	_, err = q.AddWithID(ctx, id, data, 0)
 	return id, err
+}
+
+// DefaultRemember is the time for which the command line and the HTTP API remember the ID of a job; see [Queue.AddWithID].
+const DefaultRemember = 24 * time.Hour
+
+// AddWithID adds a job with an ID of at most [MaxJobID] bytes. For the time remember, further calls with this ID add
+// nothing and return false, even if the job is already done. A call can therefore be repeated after any error. If remember
+// is 0, the call neither checks nor remembers the ID. A server of etcd supports only this case.
+func (q *Queue) AddWithID(ctx context.Context, id string, data []byte, remember time.Duration) (added bool, err error) {
+	if err := cmp.Or(q.opts.check(q.name), checkJobID(id)); err != nil {
+		return false, err
+	}
+	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte(q.name + jobKeys + newEntry(time.Now(), id, 0)), Value: data}}}
+	if remember != 0 {
+		key := []byte(q.name + idKeys + escapeID.Replace(id))
+		t.Compare = []kv.Compare{{Key: key, Target: kv.CompareCreate}}
+		t.Success = append(t.Success, kv.Op{Kind: kv.OpPut, Key: key, TTL: remember})
+	}
+	res, err := q.store.Txn(ctx, t)
+	return res.Succeeded, err
 }
 
 // Len returns the number of jobs in the queue, including running and delayed jobs, but no dead letters. It reads the
@@ -129,7 +153,7 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 	ending, cancel := retry.WithGrace(ctx, cleanupTimeout) // a job whose end is not stored counts as a crash
 	defer cancel()
 	if ctx.Err() != nil {
-		return j.requeue(ending, j.Attempt-1, 0, "")
+		return j.Interrupt(ending)
 	}
 	if err := do(work, j); err != nil {
 		return j.fail(ending, err, ctx.Err() != nil)
@@ -142,7 +166,7 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 	if err := q.opts.check(q.name); err != nil {
 		return nil, err
 	}
-	if j, _, err := q.claim(ctx); j != nil || err != nil {
+	if j, _, err := q.claim(ctx, q.tryClaim); j != nil || err != nil {
 		return j, err
 	}
 	// Idle workers wait for a lock, and only its holder watches the queue. A new job therefore
@@ -159,7 +183,7 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 		for {
 			var at kv.Revision
 			var err error
-			if j, at, err = q.claim(ctx); j != nil || err != nil {
+			if j, at, err = q.claim(ctx, q.tryClaim); j != nil || err != nil {
 				return err
 			}
 			if err := q.waitChange(ctx, at); err != nil {
@@ -175,7 +199,7 @@ const claimPage, maxClaimPage = 64, 4096
 
 // claim claims an available job. If no job is available, it returns nil and the revision after
 // which the caller must watch for new jobs.
-func (q *Queue) claim(ctx context.Context) (j *Job, at kv.Revision, err error) {
+func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*Job, error)) (j *Job, at kv.Revision, err error) {
 	jobs, claims := []byte(q.name+jobKeys), []byte(q.name+claimKeys)
 	from, limit := "", int64(claimPage)
 	page := func(prefix []byte) kv.Op {
@@ -193,7 +217,7 @@ func (q *Queue) claim(ctx context.Context) (j *Job, at kv.Revision, err error) {
 		free, next := q.unclaimed(ctx, res.Ops[0].Range, res.Ops[1].Range)
 		conflicts := 0
 		for i := 0; i < len(free); i++ {
-			if j, err := q.tryClaim(ctx, free[i]); j != nil || err != nil {
+			if j, err := try(ctx, free[i]); j != nil || err != nil {
 				return j, 0, err
 			}
 			conflicts++ // skip some jobs, so that the workers do not all try the same one
@@ -251,7 +275,7 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &Job{queue: q, entry: entry, lock: l}
+	j := &Job{queue: q, entry: entry, lock: l, lease: l.lease.id}
 	claiming, cancel := retry.WithGrace(ctx, claimGrace)
 	defer cancel()
 	err = l.create(claiming, func() error { return j.claim(claiming) })
@@ -259,11 +283,22 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 		_ = l.Release(ctx) // if this fails, the lease expires
 		return nil, err
 	}
-	if j.abandoned && o.retries.isLast(j.Attempt-1) {
-		return nil, j.moveToDead(claiming, j.Attempt-1, "the worker of the last attempt has crashed, or could not store the result")
+	if j, err = j.unlessExhausted(claiming); j != nil {
+		l.startGuard()
 	}
-	l.startGuard()
-	return j, nil
+	return j, err
+}
+
+// unlessExhausted returns a claimed job. If the job has no attempt left, it becomes a dead letter, and the result is nil.
+func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
+	if !j.abandoned || !j.queue.opts.retries.isLast(j.Attempt-1) {
+		return j, nil
+	}
+	var more []kv.Op
+	if j.workerKey != nil { // the lease may claim another job
+		more = []kv.Op{{Kind: kv.OpDelete, Key: j.workerKey}}
+	}
+	return nil, j.moveToDead(ctx, j.Attempt-1, "the worker of the last attempt has crashed, or could not store the result", more...)
 }
 
 func (j *Job) key() []byte { return []byte(j.queue.name + jobKeys + j.entry) }
@@ -273,25 +308,30 @@ func (j *Job) key() []byte { return []byte(j.queue.name + jobKeys + j.entry) }
 // j.lock.place.created remains 0.
 func (j *Job) claim(ctx context.Context) error {
 	l, job := j.lock, kv.Range{Key: j.key()}
-	res, err := j.queue.store.Txn(ctx, kv.Txn{
+	t := kv.Txn{
 		Compare: []kv.Compare{
 			{Key: l.place.key, Target: kv.CompareCreate},
 			{Key: job.Key, Target: kv.CompareCreate, Relation: kv.NotEqual},
 		},
 		Success: []kv.Op{
-			{Kind: kv.OpPut, Key: l.place.key, Lease: l.lease.id},
+			{Kind: kv.OpPut, Key: l.place.key, Lease: j.lease},
 			{Kind: kv.OpPut, Key: job.Key, IgnoreValue: true}, // increments the version, which counts the deliveries
 			{Kind: kv.OpRange, Range: &job},
 		},
 		Failure: []kv.Op{{Kind: kv.OpRange, Range: &kv.Range{Key: l.place.key}}, {Kind: kv.OpRange, Range: &job}},
-	})
+	}
+	if j.workerKey != nil {
+		t.Compare = append(t.Compare, kv.Compare{Key: j.workerKey, Target: kv.CompareCreate})
+		t.Success = slices.Insert(t.Success, 0, kv.Op{Kind: kv.OpPut, Key: j.workerKey, Value: []byte(j.entry), Lease: j.lease})
+	}
+	res, err := j.queue.store.Txn(ctx, t)
 	if err != nil {
 		return err
 	}
 	found := res.Ops[len(res.Ops)-1].Range.KVs
 	if l.place.created = res.Revision; !res.Succeeded {
 		claim := res.Ops[0].Range.KVs
-		if len(claim) == 0 || claim[0].Lease != l.lease.id {
+		if len(claim) == 0 || claim[0].Lease != j.lease {
 			l.place.created = 0
 			return nil
 		}
@@ -300,10 +340,14 @@ func (j *Job) claim(ctx context.Context) error {
 	if len(found) == 0 {
 		return errDeleted
 	}
-	id, earlier := parseEntry(j.entry)
-	j.ID, j.Data, j.Attempt = id, found[0].Value, earlier+found[0].Version-1
-	j.abandoned = found[0].Version > 2
+	j.load(&found[0])
 	return nil
+}
+
+func (j *Job) load(k *kv.KeyValue) {
+	id, earlier := parseEntry(j.entry)
+	j.ID, j.Data, j.Attempt = id, k.Value, earlier+k.Version-1
+	j.abandoned = k.Version > 2
 }
 
 // waitChange waits until a job is added or becomes available again after the given revision.
@@ -392,6 +436,6 @@ func (j *Job) checkEnded(ctx context.Context) error {
 		}
 	}
 	// The revision is compacted. No other worker has received the job if the lease still exists.
-	_, err = s.TimeToLive(ctx, j.lock.lease.id, false)
+	_, err = s.TimeToLive(ctx, j.lease, false)
 	return err
 }

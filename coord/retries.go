@@ -60,8 +60,13 @@ func (p *retryPolicy) isLast(attempt int64) bool {
 
 // Return puts the job at the end of the queue, so that a worker receives it again. The options [RetryDelay] and
 // [MaxAttempts] apply. The error is [ErrLost] if another worker may already have received the job.
-func (j *Job) Return(ctx context.Context) error {
-	const reason = "a worker has returned the job"
+func (j *Job) Return(ctx context.Context) error { return j.Fail(ctx, "a worker has returned the job") }
+
+// Interrupt puts the job at the end of the queue without a delay, and does not count the attempt. It is for a worker that stops.
+func (j *Job) Interrupt(ctx context.Context) error { return j.requeue(ctx, j.Attempt-1, 0, "") }
+
+// Fail is like [Job.Return], and stores the first 500 bytes of a reason; see [JobInfo.Reason].
+func (j *Job) Fail(ctx context.Context, reason string) error {
 	switch p := &j.queue.opts.retries; {
 	case p.isLast(j.Attempt):
 		return j.moveToDead(ctx, j.Attempt, reason)
@@ -77,7 +82,7 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	p := &j.queue.opts.retries
 	switch {
 	case stopped && (p.hasDelay || p.maxAttempts > 0): // see Job.Attempt
-		return errors.Join(cause, j.requeue(ctx, j.Attempt-1, 0, ""))
+		return errors.Join(cause, j.Interrupt(ctx))
 	case stopped:
 		return errors.Join(cause, j.requeue(ctx, j.Attempt, 0, ""))
 	case p.isLast(j.Attempt):
@@ -136,13 +141,13 @@ func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, rea
 	return errors.Join(moved, j.lock.Release(ctx))
 }
 
-func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string) error {
+func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string, more ...kv.Op) error {
 	key := j.queue.name + deadKeys + newEntry(time.Now(), j.ID, attempts)
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
-	err := j.replace(ctx, []kv.Op{
+	err := j.replace(ctx, append([]kv.Op{
 		{Kind: kv.OpPut, Key: []byte(key), Value: j.Data}, {Kind: kv.OpPut, Key: []byte(key + reasonSuffix), Value: shortReason(reason)},
-	})
+	}, more...))
 	err = j.endMove(ctx, err, 0, reason)
 	if err == nil {
 		j.queue.opts.log.ErrorContext(ctx, "the last attempt of a job has failed; the job is now a dead letter",

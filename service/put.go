@@ -2,6 +2,7 @@ package service
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -56,6 +57,20 @@ func Put(ctx context.Context, s kv.Store, in Instance, ttl time.Duration) (Insta
 	return in, err
 }
 
+// PutWithLease is like [Put] with a lease that the caller grants and renews. If the instance is already registered with this
+// lease and has not changed, PutWithLease writes nothing.
+func PutWithLease(ctx context.Context, s kv.Store, in Instance, lease kv.LeaseID) (Instance, error) {
+	in, err := validate(ctx, s, in)
+	if err != nil || lease == 0 {
+		return in, cmp.Or(err, error(kv.ErrLeaseNotFound))
+	}
+	stored, err := findUnchanged(ctx, s, in)
+	if err == nil && (stored == nil || stored.Lease != lease) {
+		_, err = write(ctx, s, in, lease)
+	}
+	return in, err
+}
+
 func invalidTTL(ttl time.Duration) error {
 	return invalidf("invalid TTL %v: must be at least %v", ttl, MinTTL)
 }
@@ -87,18 +102,8 @@ func validate(ctx context.Context, s kv.Store, in Instance) (Instance, error) {
 // renewUnchanged renews the lease of an instance that is already registered with the same fields
 // and TTL. Otherwise it returns false.
 func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Duration) (done bool, err error) {
-	stored, err := kv.Get(ctx, s, in.ref().InstanceKey(), kv.Strong)
-	if err != nil || !bytes.Equal(stored.Value, in.Value()) || stored.Expires != 0 {
-		return false, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied) // a caller may have only the permission to write
-	}
-	if in.Check != nil {
-		check, err := kv.Get(ctx, s, in.ref().CheckKey(), kv.Strong)
-		if err != nil || !bytes.Equal(check.Value, in.Check.value()) || check.Lease != stored.Lease {
-			return false, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
-		}
-	} else if health, err := kv.Get(ctx, s, in.ref().HealthKey(), kv.Strong); err == nil && hasCheck(health, stored) {
-		return false, nil // the stored instance was registered with a health check
-	} else if err := ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied); err != nil {
+	stored, err := findUnchanged(ctx, s, in)
+	if stored == nil {
 		return false, err
 	}
 	if ttl == 0 || stored.Lease == 0 {
@@ -106,6 +111,25 @@ func renewUnchanged(ctx context.Context, s kv.Store, in Instance, ttl time.Durat
 	}
 	renewed, err := s.KeepAlive(ctx, stored.Lease)
 	return err == nil && renewed.TTL == ttl.Truncate(time.Millisecond), ignore(err, kv.ErrLeaseNotFound, kv.ErrPermissionDenied)
+}
+
+// findUnchanged returns the key of an instance that is registered with the same fields, or nil.
+func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, error) {
+	stored, err := kv.Get(ctx, s, in.ref().InstanceKey(), kv.Strong)
+	if err != nil || !bytes.Equal(stored.Value, in.Value()) || stored.Expires != 0 {
+		return nil, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied) // a caller may have only the permission to write
+	}
+	if in.Check != nil {
+		check, err := kv.Get(ctx, s, in.ref().CheckKey(), kv.Strong)
+		if err != nil || !bytes.Equal(check.Value, in.Check.value()) || check.Lease != stored.Lease {
+			return nil, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
+		}
+	} else if health, err := kv.Get(ctx, s, in.ref().HealthKey(), kv.Strong); err == nil && hasCheck(health, stored) {
+		return nil, nil // the stored instance was registered with a health check
+	} else if err := ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied); err != nil {
+		return nil, err
+	}
+	return &stored, nil
 }
 
 // hasCheck reports whether the health key of an instance was written for a health check.
@@ -253,6 +277,25 @@ func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
 	return err
+}
+
+// DeregisterWithLease is like [Deregister], but does nothing if the instance is registered without this lease, for example by
+// a later process. It reports whether it has removed the instance.
+func DeregisterWithLease(ctx context.Context, s kv.KV, name, id string, lease kv.LeaseID) (removed bool, err error) {
+	ref, err := parseRef(name, id)
+	if err != nil {
+		return false, err
+	}
+	return deleteOwn(ctx, s, ref, lease)
+}
+
+func deleteOwn(ctx context.Context, s kv.KV, ref layout.Ref, lease kv.LeaseID) (removed bool, err error) {
+	key := ref.InstanceKey()
+	res, err := s.Txn(ctx, kv.Txn{Compare: []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}}, Success: deleteOps(ref)})
+	if err == nil && !res.Succeeded { // the lease has expired, but a retained copy can exist
+		res, err = s.Txn(ctx, kv.Txn{Compare: []kv.Compare{{Key: key, Target: kv.CompareCreate}}, Success: deleteOps(ref)})
+	}
+	return res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted > 0, err
 }
 
 func deleteOps(r layout.Ref) []kv.Op {

@@ -149,13 +149,7 @@ func (r *Registration) Remove(ctx context.Context, name, id string) error {
 
 // delete removes the keys of an instance, unless another process has registered the same ID.
 func (r *Registration) delete(ctx context.Context, ref layout.Ref) error {
-	key := ref.InstanceKey()
-	res, err := r.store.Txn(ctx, kv.Txn{
-		Compare: []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(r.leaseID())}}, Success: deleteOps(ref),
-	})
-	if err == nil && !res.Succeeded { // the lease has expired, but a retained copy can exist
-		_, err = r.store.Txn(ctx, kv.Txn{Compare: []kv.Compare{{Key: key, Target: kv.CompareCreate}}, Success: deleteOps(ref)})
-	}
+	_, err := deleteOwn(ctx, r.store, ref, r.leaseID())
 	return err
 }
 

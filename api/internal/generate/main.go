@@ -6,7 +6,6 @@ package main
 
 import (
 	"bytes"
-	"context"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -25,6 +24,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/leasesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/queuesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/member"
@@ -56,7 +56,8 @@ func main() {
 func routes() []httpapi.Route {
 	return slices.Concat(
 		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil), keysapi.Routes(keysapi.Config{}),
-		locksapi.Routes(context.Background(), nil), servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, kv.Limits{}),
+		locksapi.Routes(nil), queuesapi.Routes(kv.Limits{}),
+		servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, kv.Limits{}),
 		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil)},
 		joinapi.Routes(joinapi.Config{}),
 	)

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -27,7 +28,7 @@ func writeFields(request proto.Message) (x *extension.WriteRequest, id kv.Reques
 	if err != nil || x == nil {
 		return x, id, err
 	}
-	if n := copy(id.Client[:], x.Client); n != len(x.Client) || n != 0 && n != len(id.Client) {
+	if n := copy(id.Client[:], x.Client); n != len(x.Client) || n != 0 && n != len(id.Client) || wire.IsHTTPClientID(id.Client) {
 		return nil, kv.RequestID{}, errExtension
 	}
 	id.Seq = x.Sequence

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -70,6 +72,20 @@ func (g *Gate) issueToken(ctx context.Context, c kv.Caller) (string, kv.Header, 
 	token := fmt.Sprintf("%s.%d", randomLetters(simpleLetters), status.Applied)
 	h, err := g.auth.AddToken(ctx, kv.LoginToken{ID: sha256.Sum256([]byte(token)), Caller: c, TTL: ttl})
 	return token, h, err
+}
+
+// KeepLogin uses a login token regularly until ctx ends, so that the token does not expire while its request waits. Other
+// credentials cannot be extended.
+func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
+	if g.auth == nil || !c.HasToken || strings.HasPrefix(c.Token, kv.TokenPrefix) {
+		return
+	}
+	go func() {
+		// The member renews a token only in the second half of its TTL. This interval permits several attempts.
+		for retry.Sleep(ctx, cmp.Or(g.cfg.Tokens.ttl, SimpleTokenTTL)/8) {
+			_, _ = g.caller(ctx, c) // the request reports an invalid token at its next call of the store
+		}
+	}()
 }
 
 func (g *Gate) tokenCaller(ctx context.Context, token string) (kv.Caller, error) {

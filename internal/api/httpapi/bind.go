@@ -36,6 +36,7 @@ func BindRequest[Q, A any](e *wire.Endpoint[Q, A], handle func(*Request, *Q) (A,
 func BindWriter[Q, A any](e *wire.Endpoint[Q, A], handle func(http.ResponseWriter, *Request, *Q) error) Route {
 	route := Route{
 		Method: e.Method, Path: e.Path, Right: e.Right, Public: e.Public, Lenient: e.Lenient, Body: e.MaxBody, Events: e.Events,
+		RequestID: e.RequestID, Fence: e.Fence,
 		Declaration: &Declaration{Spec: wire.Spec(*e), Request: reflect.TypeFor[Q](), Response: reflect.TypeFor[A]()},
 	}
 	for _, p := range e.Params {

@@ -1,9 +1,12 @@
 package httpapi
 
 import (
+	"errors"
 	"net/http"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
 )
 
 // WriteError sends err as the response.
@@ -13,4 +16,20 @@ func WriteError(w http.ResponseWriter, err error) {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
 	WriteJSON(w, status, e)
+}
+
+// Invalid returns the error for an invalid request, with the next step.
+func Invalid(message, next string) error {
+	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s; nothing was done", message), next)
+}
+
+// Lost converts the error for a missing lease to [coord.ErrLost], and adds the next step. It returns other errors unchanged.
+func Lost(err error) error {
+	if errors.Is(err, kv.ErrLeaseNotFound) {
+		err = coord.ErrLost
+	}
+	if errors.Is(err, coord.ErrLost) && kv.NextStep(err) == "" {
+		return kv.WithNextStep(err, "stop the work that needs the lock or the job, and acquire it again with a new lease")
+	}
+	return err
 }

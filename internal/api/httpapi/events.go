@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -9,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -20,6 +20,9 @@ import (
 // KeepAlive is the default maximum time without data. A stream then sends a keep-alive, so that proxies do
 // not close the connection. nginx closes a connection after 60 s without data.
 const KeepAlive = 15 * time.Second
+
+// minHeartbeat is the lowest value of the parameter heartbeat.
+const minHeartbeat = 100 * time.Millisecond
 
 const eventType = "text/event-stream"
 
@@ -80,12 +83,13 @@ func (s *Streams) remove(stream *Stream) {
 // A stream takes over its connection from net/http, and the HTTP handler returns as soon as the
 // stream has started. An idle stream therefore uses only a few KiB of memory.
 type Stream struct {
-	streams *Streams
-	ctx     context.Context
-	cancel  context.CancelFunc
-	release func()
-	hooks   Hooks
-	head    bool // the response to HEAD ends after its header
+	streams   *Streams
+	ctx       context.Context
+	cancel    context.CancelFunc
+	release   func()
+	hooks     Hooks
+	heartbeat time.Duration // the longest time without data
+	head      bool          // the response to HEAD ends after its header
 
 	writing sync.Mutex // held during each write
 
@@ -133,6 +137,11 @@ func (r *Request) Stream(w http.ResponseWriter, h Hooks) (*Stream, error) {
 // caller must call Start or Close.
 func (r *Request) NewStream(h Hooks) (*Stream, error) {
 	s := &Stream{streams: r.streams, release: func() {}, hooks: h, head: r.Method == http.MethodHead}
+	requested := r.Params.Duration("heartbeat")
+	if r.Params.Has("heartbeat") && (requested < minHeartbeat || requested > KeepAlive) {
+		return nil, Invalid("invalid value of the parameter heartbeat", "write a time from 100ms to 15s, as in heartbeat=1s")
+	}
+	s.heartbeat = cmp.Or(requested, r.streams.Interval, KeepAlive)
 	if r.streams.Admit != nil {
 		var err error
 		if s.release, err = r.streams.Admit(r); err != nil {
@@ -166,13 +175,7 @@ func (r *Request) NewStream(h Hooks) (*Stream, error) {
 // interval returns the time until the next keep-alive. The result is a random value from 50 to 100
 // % of the configured interval. Otherwise, thousands of streams could send their keep-alives at the
 // same time, which would need a lot of memory.
-func (s *Streams) interval() time.Duration {
-	most := s.Interval
-	if most == 0 {
-		most = KeepAlive
-	}
-	return most/2 + rand.N(most/2+1)
-}
+func (s *Stream) interval() time.Duration { return s.heartbeat/2 + rand.N(s.heartbeat/2+1) }
 
 // Start takes over the connection from net/http, and sends the response header. If Start returns an
 // error, the stream is closed.
@@ -201,6 +204,8 @@ func (s *Stream) Start(w http.ResponseWriter) error {
 	} else {
 		fmt.Fprintf(&out, "retry: %d\n\n", retryMillis)
 	}
+	s.writing.Lock() // Fail must not write before the header
+	defer s.writing.Unlock()
 	s.mu.Lock()
 	s.conn = conn
 	s.mu.Unlock()
@@ -208,7 +213,7 @@ func (s *Stream) Start(w http.ResponseWriter) error {
 		_ = conn.Close()
 	}
 	go s.waitForEnd(conn)
-	_ = s.write(out.Bytes()) // waitForEnd ends the stream after an error
+	_ = s.writeLocked(out.Bytes()) // waitForEnd ends the stream after an error
 	return nil
 }
 
@@ -260,7 +265,7 @@ func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 func AcceptsEvents(r *http.Request) bool { return Accepts(r.Header, eventType) }
 
 func failedEvent(err error) Event {
-	body, _ := wire.ErrorOf(err)
+	body, _ := wire.ErrorOf(wire.WithOutcome(wire.ForRead(err), wire.OutcomeNone))
 	data, _ := wire.EncodeJSON(body) // possible for all errors
 	return Event{Type: "failed", Data: data}
 }
@@ -305,11 +310,30 @@ func (s *Stream) SendParts(id string, encode func(send Parts) (rest []byte)) (er
 	return s.writeLocked(appendLastData(slices.Grow(out, len(rest)+32), rest))
 }
 
-// Fail sends an event of the type "failed" with an error, and closes the stream. Use it for errors
-// after the start of the stream.
+// SendData sends an event without an ID in parts. Otherwise, the server would hold a second copy of the data for as long as a
+// slow client reads it.
+func (s *Stream) SendData(data []byte) error {
+	return s.SendParts("", func(send Parts) []byte {
+		for ; len(data) > 2*PartBytes; data = data[PartBytes:] {
+			send(data[:PartBytes])
+		}
+		return data
+	})
+}
+
+// Fail closes the stream. If the stream has started, Fail first sends an event of the type "failed" with an error.
 func (s *Stream) Fail(err error) {
-	_ = s.Send(failedEvent(err)) // the stream is closed anyway
+	if s.started() {
+		defer time.AfterFunc(CallTimeout, s.Close).Stop() // for a client that does not read
+		_ = s.Send(failedEvent(err))                      // the stream is closed anyway
+	}
 	s.Close()
+}
+
+func (s *Stream) started() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.conn != nil
 }
 
 func (s *Stream) write(b []byte) error {
@@ -339,9 +363,9 @@ func (s *Stream) resetIdle() {
 	switch {
 	case s.ended:
 	case s.idle == nil:
-		s.idle = time.AfterFunc(s.streams.interval(), s.onIdle)
+		s.idle = time.AfterFunc(s.interval(), s.onIdle)
 	default:
-		s.idle.Reset(s.streams.interval())
+		s.idle.Reset(s.interval())
 	}
 }
 
@@ -385,26 +409,4 @@ func appendData(out, data []byte) []byte {
 
 func appendLastData(out, data []byte) []byte {
 	return append(appendData(out, bytes.TrimSuffix(data, []byte("\n"))), '\n', '\n')
-}
-
-// RevisionID returns the ID of an event at a revision. [Request.LastRevision] reads it.
-func RevisionID(rev kv.Revision) string { return strconv.FormatInt(int64(rev), 10) }
-
-// LastRevision returns the revision after which the client wants to resume a stream. It reads the
-// header Last-Event-ID, which browsers send when they reconnect, or else the query parameter
-// "after". The result ok is false if the request has neither.
-func (r *Request) LastRevision() (rev kv.Revision, ok bool, err error) {
-	text, source := r.Header.Get("Last-Event-ID"), "header Last-Event-ID"
-	if text == "" {
-		text, source = r.Params.Text("after"), "parameter after"
-	}
-	if text == "" && !r.Params.Has("after") {
-		return 0, false, r.Params.Err()
-	}
-	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil || n < 0 {
-		return 0, false, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid revision %q in the %s", shorten(text), source),
-			"use the ID of the last event that was received")
-	}
-	return kv.Revision(n), true, nil
 }

@@ -1,12 +1,14 @@
 package httpapi
 
 import (
+	"context"
 	"fmt"
 	"iter"
 	"net/http"
 	"strconv"
 	"strings"
 
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
@@ -30,6 +32,54 @@ func (route *Route) checkHeaders(w http.ResponseWriter, r *Request) error {
 		return nil
 	}
 	return r.RejectConditions()
+}
+
+// applyWriteHeaders adds the request ID and the fence of a request to its store.
+func (route *Route) applyWriteHeaders(r *Request) error {
+	ids, fences := len(r.Header[wire.RequestIDHeader])+len(r.Header[wire.IdempotencyHeader]), r.Header[wire.FenceHeader]
+	switch {
+	case r.isRead():
+		return nil
+	case ids > 1 || len(fences) > 1:
+		return Invalid("the request has several request IDs or fences", "send each header once, and not both kinds of request ID")
+	case ids > 0 && !route.RequestID:
+		return Invalid(route.Method+" "+route.Path+" does not support request IDs",
+			"remove the header Concord-Request-ID or Idempotency-Key; requests with a lease ID can be repeated without it")
+	case len(fences) > 0 && !route.Fence:
+		return Invalid(route.Method+" "+route.Path+" does not support fences", "remove the header "+wire.FenceHeader)
+	case ids > 0:
+		id, err := r.admitRequestID()
+		if err != nil {
+			return err
+		}
+		r.once = &onceStore{Store: r.Store, id: id}
+		r.Store = r.once
+	}
+	if len(fences) > 0 {
+		key, token, ok := wire.ParseFence(fences[0])
+		if !ok {
+			return Invalid("invalid header "+wire.FenceHeader, "send the field fence of a lock or a claimed job")
+		}
+		r.Store = fencedStore{r.Store, coord.FencedBy(r.Store, key, token)}
+	}
+	return nil
+}
+
+type fencedStore struct {
+	Store
+	fenced kv.KV
+}
+
+func (s fencedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	return s.fenced.Txn(ctx, t)
+}
+
+// RejectBody returns an error if a request has options in its body, which the route would ignore.
+func (r *Request) RejectBody(example string) error {
+	if r.ReadJSON(new(struct{})) != nil {
+		return Invalid("the request body is not empty", "write the options as parameters, as in "+example)
+	}
+	return nil
 }
 
 func (r *Request) isRead() bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }

@@ -242,6 +242,9 @@ func TestLastRevision(t *testing.T) {
 		{"", "", 0, false, ""},
 		{"", "after=5", 5, true, ""},
 		{"9", "after=5", 9, true, ""},
+		{"9@ab", "", 9, true, ""},
+		{"9@", "", 0, false, "header Last-Event-ID"},
+		{"9@0", "", 0, false, "header Last-Event-ID"},
 		{"x", "", 0, false, "header Last-Event-ID"},
 		{"", "after=", 0, false, "parameter after"},
 		{"", "after=-3", 0, false, "parameter after"},
@@ -250,8 +253,8 @@ func TestLastRevision(t *testing.T) {
 			if r.Header = (http.Header{}); c.header != "" {
 				r.Header.Set("Last-Event-ID", c.header)
 			}
-			rev, ok, err := r.LastRevision()
-			if rev != c.want || ok != c.ok || (err != nil) != (c.failure != "") || err != nil && !strings.Contains(err.Error(), c.failure) {
+			at, ok, err := r.LastPosition()
+			if rev := at.Revision; rev != c.want || ok != c.ok || (err != nil) != (c.failure != "") || err != nil && !strings.Contains(err.Error(), c.failure) {
 				t.Errorf("%+v: got %d %t %v", c, rev, ok, err)
 			}
 			return nil

@@ -115,9 +115,9 @@ func (p *Params) Duration(name string) time.Duration {
 }
 
 // Flag reports whether a parameter without a value is set, as in ?keys-only. The values true and
-// false are also accepted.
+// false are also accepted, in any case.
 func (p *Params) Flag(name string) bool {
-	switch text := p.Text(name); text {
+	switch text := p.Text(name); strings.ToLower(text) {
 	case "", "true":
 		return p.Has(name)
 	case "false":
@@ -125,6 +125,34 @@ func (p *Params) Flag(name string) bool {
 		p.invalid(name, text, "write "+name+" without a value, or true or false")
 	}
 	return false
+}
+
+// Lease returns the value of a parameter that is a lease ID, or 0 if the request does not have the parameter.
+func (p *Params) Lease(name string) kv.LeaseID {
+	id, err := strconv.ParseInt(p.Text(name), 16, 64)
+	if p.Has(name) && (err != nil || id <= 0) {
+		p.fail(kv.Errorf(kv.InvalidArgument, "the parameter %s is not a lease ID; nothing was done", name),
+			"write a hexadecimal number from 1 to 7fffffffffffffff, as in "+name+"=694d")
+		return 0
+	}
+	return kv.LeaseID(id)
+}
+
+// Require sets the error if a parameter is missing or empty.
+func (p *Params) Require(name, example string) {
+	if p.Text(name) == "" {
+		p.fail(kv.Errorf(kv.InvalidArgument, "the parameter %s is missing; nothing was done", name), "add it, as in "+name+"="+example)
+	}
+}
+
+// Exclude sets the error if the request has the parameter name and one of the others.
+func (p *Params) Exclude(name string, others ...string) {
+	for _, other := range others {
+		if p.Has(name) && p.Has(other) {
+			p.fail(kv.Errorf(kv.InvalidArgument, "the parameters %q and %q cannot be combined; nothing was done", name, other),
+				"remove one of them")
+		}
+	}
 }
 
 func (p *Params) invalid(name, text, next string) {

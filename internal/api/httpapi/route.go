@@ -70,6 +70,9 @@ type Route struct {
 	// Conditional is true for a route whose handler evaluates If-Match and If-None-Match. For other routes,
 	// the server calls [Request.RejectConditions].
 	Conditional bool
+	// RequestID is true if the first writing transaction of the handler makes the change, and can therefore carry the request ID.
+	// Fence is true if the route supports [wire.FenceHeader]. Other routes that write reject these headers.
+	RequestID, Fence bool
 	// Declaration is nil for the handwritten routes, which serve raw values and streams.
 	Declaration *Declaration
 }
@@ -89,6 +92,20 @@ type Store interface {
 	Release()
 }
 
+// Member contains the functions of the member that requests need, and the state that they share.
+type Member struct {
+	Cluster func() kv.ClusterID
+	// Stopping ends when waiting requests must fail.
+	Stopping context.Context
+	// RequireLeader calls cancel if the cluster has no leader for some seconds, until done is called.
+	RequireLeader func(cancel context.CancelCauseFunc) (done func())
+	// KeepLogin prevents the expiry of a request's login token until ctx ends.
+	KeepLogin func(ctx context.Context, r *http.Request)
+
+	// Idempotency keys have their own limit, so that they cannot displace clients with sequence numbers.
+	clients, idempotencyKeys recentClients
+}
+
 // Request is a request to a [Route].
 type Request struct {
 	*http.Request
@@ -98,7 +115,10 @@ type Request struct {
 	Name string
 	// Store is the store for this request. It may be nil in tests of routes that do not use it.
 	Store Store
+	// Member is shared by all requests of a server. It may be nil in tests of routes that do not use it.
+	Member *Member
 
+	once      *onceStore // nil without a request ID
 	ctx       context.Context
 	streams   *Streams
 	fixedBody bool // no setting changes the limit of the body
@@ -158,7 +178,7 @@ func (route *Route) WriteError(w http.ResponseWriter, r *http.Request, err error
 		w.Header().Set("Connection", "close")
 	}
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
-		err = wire.ForRead(err)
+		err = wire.WithOutcome(wire.ForRead(err), wire.OutcomeNone)
 	}
 	if route.Events {
 		WriteStreamError(w, r, err)
@@ -174,6 +194,9 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 		return err
 	}
 	if err := route.checkHeaders(w, r); err != nil {
+		return err
+	}
+	if err := route.applyWriteHeaders(r); err != nil {
 		return err
 	}
 	if !route.Events {

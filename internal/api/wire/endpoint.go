@@ -40,6 +40,8 @@ type Spec struct {
 	Lenient bool
 	// Events is true if the response can be an event stream.
 	Events bool
+	// RequestID and Fence are true if the endpoint supports [RequestIDHeader] and [FenceHeader].
+	RequestID, Fence bool
 
 	// Summary is one line, and Description contains further paragraphs.
 	Summary, Description string
@@ -84,6 +86,14 @@ func Consistency() Param {
 		Description: "strong (default) is linearizable; eventual can be outdated, but needs no quorum.",
 	}
 }
+
+// Heartbeat returns the parameter that all event streams have.
+func Heartbeat() Param {
+	return Param{Name: "heartbeat", Example: "1s", Description: "For a stream: the longest time without data, from 100ms to 15s (default)."}
+}
+
+// streamParams are the parameters of a read that can become an event stream.
+var streamParams = []Param{{Name: "watch", Schema: Flag, Description: "Respond with an event stream."}, Heartbeat()}
 
 // Target returns the path and the query of a request. name is the value of the wildcard, if the path has one.
 func (e *Endpoint[Request, Response]) Target(name string, query url.Values) string {

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"cmp"
+	"errors"
 	"strings"
 
 	"github.com/concord-kv/concord/kv"
@@ -13,6 +14,41 @@ type Error struct {
 	Message string `json:"message"`
 	Next    string `json:"next" doc:"The next step; may be empty."`
 	Reason  string `json:"reason" doc:"Identifies the error for programs, and never changes. OTHER means that the error has no reason of its own. Later versions can add reasons."`
+	Outcome string `json:"outcome" doc:"none: this request has changed nothing. unknown: all or a part of the change may have happened, or may still happen." schema:"enum: [none, unknown]"`
+}
+
+// The values of [Error.Outcome].
+const (
+	OutcomeNone    = "none"
+	OutcomeUnknown = "unknown"
+)
+
+// WithOutcome sets the outcome of an error, for a request that only reads or that has failed after a first change. It returns
+// nil for nil.
+func WithOutcome(err error, outcome string) error {
+	if err == nil {
+		return nil
+	}
+	return &outcomeError{err, outcome}
+}
+
+type outcomeError struct {
+	error
+	outcome string
+}
+
+func (e *outcomeError) Unwrap() error { return e.error }
+
+func outcomeOf(err error) string {
+	if set, ok := errors.AsType[*outcomeError](err); ok {
+		return set.outcome
+	}
+	_, classified := errors.AsType[*kv.Error](err) // the error of a context is not
+	switch code := knownCode(err); {
+	case errors.Is(err, kv.ErrUnavailable), code == kv.Internal, code == kv.Canceled, code == kv.Unavailable && !classified:
+		return OutcomeUnknown
+	}
+	return OutcomeNone
 }
 
 // CodeName returns the name of a code in JSON.
@@ -22,6 +58,7 @@ func CodeName(c kv.Code) string { return strings.ReplaceAll(c.String(), " ", "_"
 func ErrorOf(err error) (e Error, status int) {
 	code := knownCode(err)
 	e, status = Error{Code: CodeName(code), Reason: reasonOther, Message: err.Error(), Next: kv.NextStep(err)}, codeTable[code].http
+	e.Outcome = outcomeOf(err)
 	if row := rowOf(err); row != nil {
 		e.Reason, status = row.reason, cmp.Or(row.http, status)
 		e.Next = cmp.Or(e.Next, row.httpAdvice, row.advice)

@@ -17,6 +17,12 @@ var ErrConditionFailed = &kv.Error{Code: kv.FailedPrecondition, Message: "the co
 // ErrUnsupportedMedia is the error of an HTTP request whose body has an unsupported type or content coding.
 var ErrUnsupportedMedia = &kv.Error{Code: kv.InvalidArgument, Message: "the format of the request body is not supported"}
 
+// ErrOtherCluster is the error of an HTTP request that names another cluster, in a header or in the position of a stream.
+var ErrOtherCluster = &kv.Error{Code: kv.FailedPrecondition, Message: "the request is for another cluster"}
+
+// ErrRequestIDReused is the error of an HTTP request whose ID has the result of other operations.
+var ErrRequestIDReused = &kv.Error{Code: kv.InvalidArgument, Message: "a different request has used this request ID; nothing was done"}
+
 // errorTable has one row for each error variable of package kv. It is searched from the top with
 // errors.Is, so the row of an error must be above the rows of the errors that it wraps. Clients depend
 // on the reasons and statuses: never change them.
@@ -113,7 +119,7 @@ var errorTable = []errorRow{
 	},
 	{
 		err: kv.ErrLeaseNotFound, reason: "LEASE_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCLeaseNotFound),
-		httpAdvice:    "create a lease, or set the parameter ttl",
+		httpAdvice:    "create a lease with POST /v1/leases, or set the parameter ttl",
 		commandAdvice: "the lease has expired or was revoked. 'concord lease ls' lists the existing leases",
 	},
 	{
@@ -238,6 +244,12 @@ var errorTable = []errorRow{
 	{err: history.ErrConflict, reason: "UNDO_CONFLICT"},
 	{err: coord.ErrHeld, reason: "LOCK_HELD"},
 	{err: coord.ErrLost, reason: "LOCK_LOST"},
+	{err: coord.ErrNotFailed, reason: "JOB_NOT_FAILED", httpAdvice: "GET /v1/queues/NAME lists the jobs with their entries"},
+	{
+		err: ErrOtherCluster, reason: "OTHER_CLUSTER",
+		httpAdvice: "check the address; if the cluster was restored or created again, read its data again",
+	},
+	{err: ErrRequestIDReused, reason: "REQUEST_ID_REUSED", http: http.StatusUnprocessableEntity, httpAdvice: "give each request its own ID"},
 	{err: ErrConditionFailed, reason: "CONDITION_FAILED", http: http.StatusPreconditionFailed},
 	{err: ErrUnsupportedMedia, reason: "UNSUPPORTED_MEDIA", http: http.StatusUnsupportedMediaType},
 }

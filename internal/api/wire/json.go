@@ -47,3 +47,14 @@ func BytesOf(name string, text *string, encoded string) ([]byte, error) {
 	}
 	return b, nil
 }
+
+// RequiredBytes is like [BytesOf] for a request that must have exactly one of the two fields. The field can be empty.
+func RequiredBytes(name string, text, encoded *string) ([]byte, error) {
+	switch {
+	case (text == nil) == (encoded == nil):
+		return nil, kv.Errorf(kv.InvalidArgument, "the body needs exactly one of the fields %[1]s and %[1]s_base64; nothing was done", name)
+	case text != nil:
+		return []byte(*text), nil
+	}
+	return BytesOf(name, nil, *encoded)
+}

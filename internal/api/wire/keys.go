@@ -11,7 +11,7 @@ import (
 // values and streams.
 var (
 	Txn = Endpoint[Transaction, TxnResult]{
-		Method: http.MethodPost, Path: "/v1/txn",
+		Method: http.MethodPost, Path: "/v1/txn", RequestID: true, Fence: true,
 		Summary: "Execute several operations at one revision if all conditions are true.",
 		Description: `If a condition is false, the operations in else are executed. Without else, the
 response then has the status 412, and nothing is done.`,
@@ -47,6 +47,16 @@ type Key struct {
 	Version        int64       `json:"version,omitempty" doc:"The number of puts since the key was created."`
 	Lease          string      `json:"lease,omitempty" doc:"The hexadecimal ID of the lease."`
 	TTLMillis      int64       `json:"ttl_ms,omitempty" doc:"The remaining time of the key's own TTL."`
+}
+
+// ValueType is the media type of a [Value]. A PUT stores a body of any other type as it is.
+const ValueType = "application/vnd.concord.value+json"
+
+// Value is the body of a PUT from a client that can only send JSON.
+type Value struct {
+	_           struct{} `doc:"The value of a key, as text or in base64." schema:"additionalProperties: false"`
+	Value       *string  `json:"value,omitempty"`
+	ValueBase64 *string  `json:"value_base64,omitempty"`
 }
 
 // Transaction is a list of conditions with the operations for both results.
@@ -85,7 +95,7 @@ type Operation struct {
 	DeletePrefixBase64 string          `json:"delete_prefix_base64,omitempty"`
 	Value              json.RawMessage `json:"value,omitempty" doc:"The value of a put. A string is text; any other JSON value is stored as it is written."`
 	ValueBase64        string          `json:"value_base64,omitempty"`
-	TTL                string          `json:"ttl,omitempty" doc:"Delete the key after this time, as in 30s."`
+	TTL                json.RawMessage `json:"ttl,omitempty" doc:"Delete the key after this time, as in 30s. A number means seconds." schema:"type: [string, number]"`
 	Lease              string          `json:"lease,omitempty" doc:"The hexadecimal ID of a lease."`
 }
 

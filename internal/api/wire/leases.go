@@ -1,6 +1,10 @@
 package wire
 
-import "net/http"
+import (
+	"net/http"
+
+	"github.com/concord-kv/concord/kv"
+)
 
 // Limits of a list of leases.
 const (
@@ -9,6 +13,8 @@ const (
 	// MaxLeaseKeys is the maximum number of listed keys of a lease.
 	MaxLeaseKeys = 10
 )
+
+const leasePath, leaseName = "/v1/leases/{name}", "The hexadecimal ID of the lease."
 
 // The endpoints for leases.
 var (
@@ -19,11 +25,41 @@ var (
 		Params:      []Param{{Name: "start-after", Description: "List only leases with a higher ID than this hexadecimal ID."}},
 	}
 	RevokeLease = Endpoint[None, Revision]{
-		Method: http.MethodDelete, Path: "/v1/leases/{name}", Wildcard: "The hexadecimal ID of the lease.",
+		Method: http.MethodDelete, Path: leasePath, Wildcard: leaseName,
 		Summary:     "Revoke a lease, and delete its keys.",
 		Description: "The caller needs the permission to write these keys.",
 	}
+	GrantLease = Endpoint[None, GrantedLease]{
+		Method: http.MethodPost, Path: "/v1/leases",
+		Summary:     "Grant a lease.",
+		Description: "A request with an ID can be repeated: if the lease exists with the same TTL, the request renews it.",
+		Params: []Param{
+			{Name: "ttl", Required: true, Example: "10s", Description: "Time after which the lease expires unless the client renews it."},
+			{Name: "id", Description: "A random hexadecimal ID from 1 to 7fffffffffffffff. By default, the member chooses it."},
+		},
+	}
+	GetLease = Endpoint[None, Lease]{
+		Method: http.MethodGet, Path: leasePath, Wildcard: leaseName,
+		Summary:     "Get the remaining time and the first keys of a lease.",
+		Description: "The caller needs the permission to read its keys.",
+	}
+	RenewLease = Endpoint[None, GrantedLease]{
+		Method: http.MethodPut, Path: leasePath, Wildcard: leaseName,
+		Summary:     "Renew a lease.",
+		Description: "The caller needs the permission to write its keys.",
+	}
 )
+
+// GrantedLease is a lease that a request has granted or renewed.
+type GrantedLease struct {
+	ID        string `json:"id"`
+	TTLMillis int64  `json:"ttl_ms" doc:"The lease does not expire earlier than this time after the client has sent the request."`
+}
+
+// FromRenewal returns the JSON form of a grant or a renewal.
+func FromRenewal(l kv.LeaseResult) GrantedLease {
+	return GrantedLease{ID: l.ID.String(), TTLMillis: l.TTL.Milliseconds()}
+}
 
 // Leases is a page of the list of leases.
 type Leases struct {

@@ -35,10 +35,10 @@ var serviceHeaders = []Param{{
 // The endpoints for services.
 var (
 	ListServices = Endpoint[None, Services]{
-		Method: http.MethodGet, Path: "/v1/services", Text: true,
+		Method: http.MethodGet, Path: "/v1/services", Events: true, Text: true,
 		Summary:     "List all services with their healthy instances.",
 		Description: "The caller needs the permission to read the prefix _concord/services/.",
-		Params:      serviceQuery,
+		Params:      slices.Concat(serviceQuery, streamParams),
 		Result:      "The schema Services, or with format=prometheus the schema Targets.",
 		Alternative: Targets{},
 		Headers:     serviceHeaders,
@@ -54,7 +54,7 @@ at its start and one event after each change. Each event contains the whole resp
 After an error, the last event has the type "failed" and contains the error.
 
 With authentication, this route also accepts the login token in the cookie "token".`,
-		Params:      slices.Concat(serviceQuery, []Param{{Name: "watch", Schema: Flag, Description: "Respond with an event stream."}}),
+		Params:      slices.Concat(serviceQuery, streamParams),
 		Result:      "The schema Service, or with format=prometheus the schema Targets.",
 		Alternative: Targets{},
 		Headers:     serviceHeaders,
@@ -69,12 +69,15 @@ _concord/service-checks/SERVICE/.`,
 			Name: "ttl",
 			Description: "Remove the instance after this time, unless the request is repeated. " +
 				"The default is 10s, or no TTL for an instance with a check.",
-		}},
+		}, {Name: "lease", Description: "Use and renew this lease from POST /v1/leases. It excludes ttl."}},
 		Result: "The instance with all defaults.",
 	}
 	DeregisterInstance = Endpoint[None, Deregistered]{
-		Method: http.MethodDelete, Path: instancePath, Wildcard: instanceName,
+		Method: http.MethodDelete, Path: instancePath, Wildcard: instanceName, RequestID: true,
 		Summary: "Deregister the instance SERVICE/ID.",
+		Params: []Param{{
+			Name: "lease", Description: "Do nothing if the instance is missing or has another lease. The field deregistered is then false.",
+		}},
 	}
 	DisableInstance = Endpoint[None, Maintenance]{
 		Method: http.MethodPut, Path: maintenancePath, Wildcard: maintenanceName,
@@ -98,7 +101,8 @@ type Services struct {
 type Registered struct {
 	_ struct{} `schema:"additionalProperties: false"`
 	service.Instance
-	TTLMillis int64 `json:"ttl_ms,omitempty" doc:"Missing for an instance without a lease."`
+	TTLMillis int64  `json:"ttl_ms,omitempty" doc:"Missing for an instance without a lease."`
+	Lease     string `json:"lease,omitempty" doc:"This field and disabled are missing if the caller may not read the instance."`
 }
 
 // Deregistered identifies an instance that a request has removed.

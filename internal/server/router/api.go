@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi/keysapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/leasesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/locksapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/queuesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
@@ -27,12 +28,12 @@ func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 	all := slices.Concat(
 		adminapi.Routes(cfg.Cluster, cfg.Capabilities),
 		keysapi.Routes(keysapi.Config{
-			Store: store, Capabilities: cfg.Capabilities, Limits: cfg.Limits, RequireLeader: p.gate.RequireLeader,
+			Store: store, Capabilities: cfg.Capabilities, Limits: cfg.Limits,
 		}),
 		historyapi.Routes(cfg.Capabilities.History, cfg.Limits),
-		locksapi.Routes(p.gate.Stopping(), p.gate.Renewing(store)),
+		locksapi.Routes(p.gate.Renewing(store)), queuesapi.Routes(cfg.Limits),
 		servicesapi.Routes(servicesapi.Config{
-			Store: p.gate.Renewing(store), Members: cfg.Cluster.Members, RequireLeader: p.gate.RequireLeader,
+			Store: p.gate.Renewing(store), Members: cfg.Cluster.Members,
 			EventMemory: func(request context.Context) func(context.Context, int64) (func(), error) {
 				return p.streamMemory(request).ReserveEvents
 			},
@@ -146,7 +147,7 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	store := p.gate.RequestStore(ctx, httpOrigin(r))
 	defer store.Release()
 	request := httpapi.NewRequest(ctx, r, store, p.streams)
-	request.Name = name
+	request.Name, request.Member = name, p.member
 	return route.Handle(w, request)
 }
 
@@ -157,10 +158,8 @@ func (p *Router) checkCluster(r *http.Request) error {
 	if len(named) == 0 {
 		return nil
 	}
-	if own := p.gate.Config().Cluster.Status().Cluster.String(); named[0] != own {
-		return kv.WithNextStep(
-			kv.Errorf(kv.FailedPrecondition, "the request is for another cluster: this member belongs to cluster %s; nothing was done", own),
-			"check the address; if the cluster was restored or created again, read its data again")
+	if own := p.member.Cluster(); named[0] != own.String() {
+		return httpapi.OtherCluster(own)
 	}
 	return nil
 }

@@ -24,6 +24,7 @@ type Router struct {
 	limits  *limits.Limits
 	metrics *metrics.Metrics
 	streams *httpapi.Streams
+	member  *httpapi.Member
 	mux     *http.ServeMux
 	// rest contains the routes that end with a parameter, such as a key, by the path before this parameter.
 	rest map[string]restRoutes
@@ -42,6 +43,13 @@ func New(g *gate.Gate, l *limits.Limits, m *metrics.Metrics) *Router {
 	p.streams = &httpapi.Streams{
 		Admit:     func(r *httpapi.Request) (func(), error) { return l.OpenEvents(r.Context(), httpClient(r.Request)) },
 		AddMemory: func(ctx context.Context, bytes int64) (func(), error) { return p.streamMemory(ctx).Add(bytes) },
+	}
+	p.member = &httpapi.Member{
+		Cluster:  func() kv.ClusterID { return g.Config().Cluster.Status().Cluster },
+		Stopping: g.Stopping(), RequireLeader: g.RequireLeader,
+		KeepLogin: func(ctx context.Context, r *http.Request) {
+			g.KeepLogin(ctx, p.routeCredentials(&httpapi.Route{Events: r.Method == http.MethodGet}, r))
+		},
 	}
 	return p
 }

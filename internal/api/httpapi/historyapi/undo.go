@@ -20,6 +20,7 @@ func (a *api) undo(r *httpapi.Request, body *wire.UndoRequest) (out wire.UndoRes
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), undoTimeout)
 	defer cancel()
 	defer context.AfterFunc(r.Request.Context(), cancel)()
+	r.Member.KeepLogin(ctx, r.Request)
 	request, err := a.undoRequest(r.Context(), body)
 	if err != nil {
 		return out, err
@@ -77,6 +78,7 @@ func withResumption(err error, r *history.UndoRequest, res *history.UndoResult) 
 	if res.Keys == 0 {
 		return err
 	}
+	err = wire.WithOutcome(err, wire.OutcomeUnknown)
 	again := wire.UndoRequest{KeySelection: wire.SelectKeys(r.Key, r.End), Revisions: r.Revisions, Force: r.Force, Partial: r.Partial}
 	if r.To != 0 {
 		again.Rev = &r.To

@@ -1,7 +1,9 @@
 package keysapi
 
 import (
+	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strconv"
@@ -142,28 +144,68 @@ func (c *conditions) write(w http.ResponseWriter, r *httpapi.Request, op kv.Op) 
 		}
 		return res, err
 	}
-	for {
-		now, err := r.Store.Range(r.Context(), read)
-		if err != nil {
-			return kv.TxnResult{}, err
-		}
+	return c.update(w, r, read, &op, func(*kv.KeyValue, kv.Time) error { return nil })
+}
+
+// update reads a key, checks the conditions, lets prepare complete op, and executes op. If another client changes the key in
+// the meantime, update starts again.
+func (c *conditions) update(
+	w http.ResponseWriter, r *httpapi.Request, read kv.Range, op *kv.Op, prepare func(*kv.KeyValue, kv.Time) error,
+) (kv.TxnResult, error) {
+	now, err := r.Store.Range(r.Context(), read)
+	for err == nil {
 		k := firstKey(&now)
 		if !c.allow(k) {
-			return kv.TxnResult{}, conditionFailed(w, op.Key, k)
+			return storedResult(r, op, conditionFailed(w, op.Key, k))
 		}
-		t.Compare = unchanged(op.Key, k)
-		if res, err := r.Store.Txn(r.Context(), t); err != nil || res.Succeeded {
-			return res, err
+		if err := prepare(k, now.Time); err != nil {
+			return storedResult(r, op, err)
+		}
+		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
+		if r.Seed() != nil {
+			// The store would retain a conflict as the result of the request ID. It retains no errors, so a conflict must cause one.
+			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
+		}
+		res, failed := r.Store.Txn(r.Context(), t)
+		switch {
+		case errors.Is(failed, kv.ErrLeaseNotFound):
+			if now, err = r.Store.Range(r.Context(), read); err == nil && op.Lease != 0 && modRevision(firstKey(&now)) == modRevision(k) {
+				err = failed // no conflict: the lease of op is missing
+			}
+		case failed != nil || res.Succeeded:
+			return res, failed
+		default:
+			now = *res.Ops[0].Range
+			now.Header = res.Header
 		}
 	}
+	return kv.TxnResult{}, err
+}
+
+// missingLease returns an ID that no client can predict and grant.
+func missingLease() kv.LeaseID { return kv.LeaseID(rand.Int64() | 1) }
+
+// storedResult returns refusal, unless an earlier copy of the request has executed op.
+func storedResult(r *httpapi.Request, op *kv.Op, refusal error) (kv.TxnResult, error) {
+	if r.Seed() == nil || kv.CodeOf(refusal) != kv.FailedPrecondition {
+		return kv.TxnResult{}, refusal
+	}
+	res, err := r.Store.Txn(r.Context(), httpapi.Never(*op))
+	if err == nil && !res.Succeeded {
+		err = refusal
+	}
+	return res, err
+}
+
+func modRevision(k *kv.KeyValue) kv.Revision {
+	if k == nil {
+		return 0
+	}
+	return k.ModRevision
 }
 
 func unchanged(key []byte, k *kv.KeyValue) []kv.Compare {
-	var rev kv.Revision
-	if k != nil {
-		rev = k.ModRevision
-	}
-	return []kv.Compare{{Key: key, Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}}
+	return []kv.Compare{{Key: key, Target: kv.CompareMod, Relation: kv.Equal, Number: int64(modRevision(k))}}
 }
 
 func firstKey(res *kv.RangeResult) *kv.KeyValue {

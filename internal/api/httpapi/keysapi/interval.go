@@ -81,7 +81,7 @@ func (ws *watch) sendCombined() error {
 	c := ws.combiner
 	c.timer, c.sent = time.AfterFunc(c.interval, ws.endInterval), c.revision
 	if len(c.events) == 0 && c.omitted == 0 {
-		return ws.stream.Send(httpapi.Event{ID: httpapi.RevisionID(c.revision)})
+		return ws.stream.Send(httpapi.Event{ID: ws.eventID(c.revision)})
 	}
 	err := ws.sendEvents(c.revision, c.events, c.omitted)
 	clear(c.index)

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/http"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
@@ -114,7 +115,7 @@ func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	if op.Value, err = r.ReadBody(); err != nil {
+	if op.Value, err = readValue(r); err != nil {
 		return err
 	}
 	res, err := conditions.write(w, r, op)
@@ -124,6 +125,17 @@ func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
 	created := conditions.ifNoneMatch.any || !conditions.ifMatch.set && a.createdAt(key, res.Revision)
 	writeRevision(w, created, res.Revision)
 	return nil
+}
+
+func readValue(r *httpapi.Request) ([]byte, error) {
+	if kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";"); !strings.EqualFold(strings.TrimSpace(kind), wire.ValueType) {
+		return r.ReadBody()
+	}
+	var v wire.Value
+	if err := r.ReadJSON(&v); err != nil {
+		return nil, err
+	}
+	return wire.RequiredBytes("value", v.Value, v.ValueBase64)
 }
 
 // createdAt reports whether the key was created at revision rev. It returns false if rev is

@@ -23,9 +23,6 @@ type Config struct {
 	Capabilities kv.Capabilities
 	// Limits contains the limits for requests; zero fields mean the defaults.
 	Limits kv.Limits
-	// RequireLeader calls cancel if the cluster has no leader for some seconds. The caller must call
-	// done when its stream ends. If RequireLeader is nil, event streams continue without a leader.
-	RequireLeader func(cancel context.CancelCauseFunc) (done func())
 }
 
 type api struct {
@@ -57,7 +54,7 @@ func Routes(cfg Config) []httpapi.Route {
 		},
 		{Method: http.MethodDelete, Serve: a.delete},
 	} {
-		r.Path, r.Conditional = singlePath, true
+		r.Path, r.Conditional, r.RequestID, r.Fence = singlePath, true, true, true
 		all = append(all, r)
 		r.Path, r.Params = allPath, append([]string{"key"}, r.Params...)
 		switch r.Method {
@@ -73,7 +70,7 @@ func Routes(cfg Config) []httpapi.Route {
 	txn.Body, txn.BodyFollowsSetting = 2*body, true // base64 and JSON need more space
 	return append(all, txn, httpapi.BindRequest(&wire.GetRevision, a.revision), httpapi.Route{
 		Method: http.MethodGet, Path: "/v1/watch", Serve: a.watch, Events: true,
-		Params: []string{"prefix", "key", "where", "changed", "initial", "after", "prev", "keys-only", "interval"},
+		Params: []string{"prefix", "key", "where", "changed", "initial", "after", "prev", "keys-only", "interval", "heartbeat"},
 	})
 }
 

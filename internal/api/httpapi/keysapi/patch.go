@@ -42,37 +42,16 @@ func (a *api) patch(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	read := kv.Range{Key: key}
-	now, err := r.Store.Range(r.Context(), read)
-	for {
-		if err != nil {
-			return err
-		}
-		k := firstKey(&now)
-		if !conditions.allow(k) {
-			return conditionFailed(w, key, k)
-		}
+	res, err := conditions.update(w, r, kv.Range{Key: key}, &op, func(k *kv.KeyValue, now kv.Time) error {
 		if err := r.Store.Reserve(mergeMemory(k, change)); err != nil {
 			return err
 		}
-		if err := merged(&op, &r.Params, k, now.Time, change); err != nil {
-			return err
-		}
-		res, err := r.Store.Txn(r.Context(), kv.Txn{
-			Compare: unchanged(key, k),
-			Success: []kv.Op{op},
-			Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}},
-		})
-		if err != nil {
-			return err
-		}
-		if res.Succeeded {
-			writeRevision(w, k == nil, res.Revision)
-			return nil
-		}
-		now = *res.Ops[0].Range
-		now.Header = res.Header
+		return merged(&op, &r.Params, k, now, change)
+	})
+	if err == nil {
+		writeRevision(w, a.createdAt(key, res.Revision), res.Revision)
 	}
+	return err
 }
 
 const mergePatchType = "application/merge-patch+json"

@@ -67,7 +67,7 @@ func (ws *watch) sendState(res *kv.RangeResult, reset, more bool) error {
 	}
 	id := ""
 	if !more {
-		id = httpapi.RevisionID(res.Revision)
+		id = ws.eventID(res.Revision)
 	}
 	return ws.stream.SendParts(id, func(send httpapi.Parts) []byte {
 		return appendRevision(appendEvents(out, len(selected), func(out []byte, i int) []byte {

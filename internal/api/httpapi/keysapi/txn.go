@@ -228,7 +228,7 @@ func toOp(o *wire.Operation) (op kv.Op, err error) {
 			`write one operation per object, as in {"put": "a", "value": "1"}`)
 	}
 	if op.Kind != kv.OpPut {
-		if o.Value != nil || o.ValueBase64 != "" || o.TTL != "" || o.Lease != "" {
+		if o.Value != nil || o.ValueBase64 != "" || ttlText(o) != "" || o.Lease != "" {
 			return op, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the fields value, ttl and lease are only for put"), "remove them")
 		}
 		if op.Kind == kv.OpRange {
@@ -239,6 +239,14 @@ func toOp(o *wire.Operation) (op kv.Op, err error) {
 	return op, setPut(&op, o)
 }
 
+// ttlText returns the field ttl, which is a JSON string or a number.
+func ttlText(o *wire.Operation) (text string) {
+	if json.Unmarshal(o.TTL, &text) != nil {
+		return string(o.TTL)
+	}
+	return text
+}
+
 // setPut sets the value and the lifetime of a put.
 func setPut(op *kv.Op, o *wire.Operation) (err error) {
 	if op.Value, err = valueOf(o.Value, o.ValueBase64); err != nil {
@@ -247,9 +255,9 @@ func setPut(op *kv.Op, o *wire.Operation) (err error) {
 	if op.Value == nil {
 		return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the put operation has no value"), `add the field "value"; it can be empty`)
 	}
-	if o.TTL != "" {
-		if op.TTL, err = duration.ParseOrSeconds(o.TTL); err != nil || op.TTL < time.Millisecond {
-			return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid ttl %q", o.TTL), `write a number with a unit, as in "ttl": "30s"`)
+	if ttl := ttlText(o); ttl != "" {
+		if op.TTL, err = duration.ParseOrSeconds(ttl); err != nil || op.TTL < time.Millisecond {
+			return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid ttl %q", ttl), `write a number with a unit, as in "ttl": "30s"`)
 		}
 	}
 	if o.Lease != "" {

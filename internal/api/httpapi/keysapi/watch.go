@@ -18,10 +18,12 @@ import (
 const maxRanges = 64
 
 // watch is an event stream with the changes in several ranges. Each event contains all changes of one
-// revision, and its ID is the revision. A client that continues after an ID therefore receives each change
+// revision, and its ID is a [httpapi.Position].
+// A client that continues after an ID therefore receives each change
 // exactly once.
 type watch struct {
 	stream    *httpapi.Stream
+	cluster   kv.ClusterID
 	selection filter.Selection
 	prev      bool   // events contain the previous state of the key
 	keysOnly  bool   // events contain no values
@@ -61,7 +63,7 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 		return err
 	}
 	initial := p.Flag("initial")
-	after, resumed, err := r.LastRevision()
+	after, resumed, err := r.LastPosition()
 	if err = errors.Join(err, p.Err()); err != nil {
 		return err
 	}
@@ -70,20 +72,28 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 			return err
 		}
 	}
+	if ws.cluster = r.Member.Cluster(); after.Cluster != 0 && after.Cluster != ws.cluster {
+		if !initial {
+			return httpapi.OtherCluster(ws.cluster)
+		}
+		resumed = false
+	}
 	hooks := httpapi.Hooks{KeepAlive: ws.requestProgress, End: func() { go ws.end() }, Memory: ws.memory(r, ranges)}
 	if ws.stream, err = r.NewStream(hooks); err != nil {
 		return err
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if a.RequireLeader != nil {
-		ws.done = a.RequireLeader(func(error) { go ws.stream.Close() }) // the caller holds a lock that done needs
-	}
-	if err := ws.open(w, r, ranges, initial, resumed, after); err != nil {
+	ws.done = r.Member.RequireLeader(func(err error) { go ws.stream.Fail(err) }) // the caller holds a lock that done needs
+	if err := ws.open(w, r, ranges, initial, resumed, after.Revision); err != nil {
 		ws.stream.Close()
 		return err
 	}
 	return nil
+}
+
+func (ws *watch) eventID(rev kv.Revision) string {
+	return httpapi.Position{Revision: rev, Cluster: ws.cluster}.String()
 }
 
 // rangeBytes is the approximate memory of the watch of one range.
@@ -146,7 +156,7 @@ func (ws *watch) begin(w http.ResponseWriter) error {
 	if err := ws.stream.Start(w); err != nil {
 		return err
 	}
-	_ = ws.stream.Send(httpapi.Event{ID: httpapi.RevisionID(ws.synced())}) // Send closes the stream after an error
+	_ = ws.stream.Send(httpapi.Event{ID: ws.eventID(ws.synced())}) // Send closes the stream after an error
 	return nil
 }
 
@@ -276,7 +286,7 @@ func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) erro
 	case len(events) > 0:
 		return ws.sendEvents(rev, events, 0)
 	case progress:
-		return ws.stream.Send(httpapi.Event{ID: httpapi.RevisionID(rev)})
+		return ws.stream.Send(httpapi.Event{ID: ws.eventID(rev)})
 	}
 	return nil
 }
@@ -285,7 +295,7 @@ func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) erro
 func (ws *watch) sendEvents(rev kv.Revision, events []kv.Event, omitted int64) error {
 	buf := eventBuffers.Get().(*[eventBytes]byte)
 	defer eventBuffers.Put(buf)
-	return ws.stream.SendParts(httpapi.RevisionID(rev), func(send httpapi.Parts) []byte {
+	return ws.stream.SendParts(ws.eventID(rev), func(send httpapi.Parts) []byte {
 		out := appendEvents(append(buf[:0], '{'), len(events), func(out []byte, i int) []byte { return ws.appendEvent(send, out, &events[i]) })
 		if omitted > 0 {
 			out = appendNumber(out, "omitted", omitted)
@@ -300,7 +310,7 @@ func appendEvents(out []byte, n int, appendOne func(out []byte, i int) []byte) [
 		if i > 0 {
 			out = append(out, ',')
 		}
-		out = appendOne(append(out, '\n'), i)
+		out = appendOne(out, i)
 	}
 	return append(out, ']')
 }

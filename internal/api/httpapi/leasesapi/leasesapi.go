@@ -1,4 +1,4 @@
-// Package leasesapi implements the routes of Concord's HTTP API that list and revoke leases.
+// Package leasesapi implements the routes of Concord's HTTP API for leases.
 package leasesapi
 
 import (
@@ -13,7 +13,10 @@ import (
 
 // Routes returns the routes for leases.
 func Routes() []httpapi.Route {
-	return []httpapi.Route{httpapi.BindRequest(&wire.ListLeases, list), httpapi.BindRequest(&wire.RevokeLease, revoke)}
+	return []httpapi.Route{
+		httpapi.BindRequest(&wire.ListLeases, list), httpapi.BindRequest(&wire.GrantLease, grant), httpapi.BindRequest(&wire.GetLease, get),
+		httpapi.BindRequest(&wire.RenewLease, renew), httpapi.BindRequest(&wire.RevokeLease, revoke),
+	}
 }
 
 // parseID is the inverse of [kv.LeaseID.String]. etcd's clients can choose negative IDs.

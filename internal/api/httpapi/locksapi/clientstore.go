@@ -19,8 +19,8 @@ import (
 // that description with a description of the client.
 type clientStore struct {
 	kv.Store
-	member kv.Store // see [Routes]
-	client map[string]any
+	member kv.Store       // see [Routes]
+	client map[string]any // nil in an election, whose value belongs to the client
 	// provisional is true if the key of the lock has its own TTL until [clientStore.confirm] is called.
 	provisional bool
 	// put writes the key of the lock without this TTL. It is nil until package coord writes the key.
@@ -43,19 +43,21 @@ func describeClient(r *httpapi.Request, owner string) map[string]any {
 func (s *clientStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	t.Success = slices.Clone(t.Success)
 	for i := range t.Success {
-		fields := map[string]any{}
-		if op := &t.Success[i]; op.Kind == kv.OpPut && json.Unmarshal(op.Value, &fields) == nil {
+		op, fields := &t.Success[i], map[string]any{}
+		if op.Kind != kv.OpPut {
+			continue
+		}
+		if s.client != nil && json.Unmarshal(op.Value, &fields) == nil {
 			maps.Copy(fields, s.client)
 			value, err := json.Marshal(fields)
 			if err != nil {
 				return kv.TxnResult{}, err
 			}
 			op.Value = value
-			if s.provisional {
-				final := *op
-				s.put.Store(&final)
-				*op = provisionalPut(final)
-			}
+		}
+		if s.provisional {
+			s.put.Store(new(*op))
+			op.TTL = provisionalTTL
 		}
 	}
 	return s.Store.Txn(ctx, t)

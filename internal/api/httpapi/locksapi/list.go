@@ -2,6 +2,8 @@ package locksapi
 
 import (
 	"bytes"
+	"context"
+	"net/http"
 	"strconv"
 
 	"github.com/concord-kv/concord/coord"
@@ -15,22 +17,42 @@ func list(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
 	if err := r.Params.Err(); err != nil {
 		return wire.Locks{}, err
 	}
-	return clients(r, prefix, func(string) bool { return true })
+	return clients(r.Context(), r.Store, prefix, func(*coord.LockInfo) bool { return true })
 }
 
-// get returns the clients of one lock. The list is empty if no client uses the lock.
-func get(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
+// get sends the clients of one lock, or a stream of its holders. The list is empty if no client uses the lock.
+func get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	if r.Name == "" {
-		return wire.Locks{}, invalid("the name of the lock is missing", "GET /v1/locks lists all locks")
+		return httpapi.Invalid("the name of the lock is missing", "GET /v1/locks lists all locks")
 	}
-	return clients(r, r.Name, func(name string) bool { return name == r.Name })
+	stream, err := r.WantsStream()
+	if err != nil {
+		return err
+	}
+	read := func(ctx context.Context) ([]byte, error) {
+		locks, err := clients(ctx, r.Store, r.Name, func(l *coord.LockInfo) bool { return l.Name == r.Name && (l.Held || !stream) })
+		if err != nil {
+			return nil, err
+		}
+		return wire.EncodeJSON(locks)
+	}
+	if stream {
+		return r.StreamView(w, httpapi.View{Prefix: r.Name + "/", Read: read})
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), httpapi.CallTimeout)
+	defer cancel()
+	text, err := read(ctx)
+	if err == nil {
+		httpapi.WriteJSONText(w, http.StatusOK, text)
+	}
+	return err
 }
 
-func clients(r *httpapi.Request, prefix string, selected func(name string) bool) (wire.Locks, error) {
-	all, err := coord.List(r.Context(), httpapi.Collecting(r.Store, clientText), prefix)
+func clients(ctx context.Context, s httpapi.Store, prefix string, selected func(*coord.LockInfo) bool) (wire.Locks, error) {
+	all, err := coord.List(ctx, httpapi.Collecting(s, clientText), prefix)
 	out := wire.Locks{Locks: []wire.LockClient{}}
 	for _, l := range all {
-		if selected(l.Name) {
+		if selected(&l) {
 			out.Locks = append(out.Locks, wire.LockClient{LockInfo: l, Lease: l.Lease.String()})
 		}
 	}

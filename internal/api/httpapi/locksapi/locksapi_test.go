@@ -225,7 +225,7 @@ func TestInvalidRequests(t *testing.T) {
 		"POST /v1/locks/a?wait=2h":                           "longer than 1h0m0s",
 		"POST /v1/locks/a?slots=0":                           "slots=3",
 		"POST /v1/locks/a?slots=2&shared":                    "cannot be combined",
-		"POST /v1/locks/a?lease=7":                           "unknown parameter",
+		"POST /v1/locks/a?leas=7":                            "unknown parameter",
 		"POST /v1/locks/a?owner=" + strings.Repeat("x", 300): "longer than 256 bytes",
 		"POST /v1/locks/" + strings.Repeat("x", 5000):        "key is too large",
 		"POST /v1/locks/a?owner=%ff":                         "not valid UTF-8",

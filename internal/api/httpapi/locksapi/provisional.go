@@ -2,7 +2,6 @@ package locksapi
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -19,15 +18,8 @@ const (
 	refreshInterval = provisionalTTL / 3
 )
 
-// provisionalPut adds the TTL to a put. It also adds a space to the JSON value, so that a comparison can
-// distinguish a provisional key from a confirmed one.
-func provisionalPut(put kv.Op) kv.Op {
-	put.TTL, put.Value = provisionalTTL, append(slices.Clip(put.Value), ' ')
-	return put
-}
-
-// acquire calls [coord.Acquire], and refreshes the provisional key in the meantime.
-func (s *clientStore) acquire(ctx context.Context, name string, options []coord.Option) (*coord.Lock, error) {
+// acquire waits for a lock or, with a value, for an election, and refreshes the provisional key in the meantime.
+func (s *clientStore) acquire(ctx context.Context, name string, value *string, options []coord.Option) (*coord.Lock, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var refresher sync.WaitGroup
 	defer refresher.Wait()
@@ -41,6 +33,9 @@ func (s *clientStore) acquire(ctx context.Context, name string, options []coord.
 			}
 		})
 	}
+	if value != nil {
+		return coord.NewElection(s, name, options...).Campaign(ctx, *value)
+	}
 	return coord.Acquire(ctx, s, name, options...)
 }
 
@@ -51,9 +46,14 @@ func (s *clientStore) refresh(ctx context.Context) error {
 	if final == nil {
 		return nil
 	}
-	put := provisionalPut(*final)
-	_, err := s.member.Txn(ctx, kv.Txn{
-		Compare: []kv.Compare{{Key: put.Key, Target: kv.CompareValue, Relation: kv.Equal, Value: put.Value}},
+	res, err := s.member.Range(ctx, kv.Range{Key: final.Key})
+	if err != nil || len(res.KVs) == 0 || res.KVs[0].Expires == 0 {
+		return err
+	}
+	put := *final
+	put.TTL = provisionalTTL
+	_, err = s.member.Txn(ctx, kv.Txn{
+		Compare: []kv.Compare{{Key: put.Key, Target: kv.CompareMod, Number: int64(res.KVs[0].ModRevision)}},
 		Success: []kv.Op{put},
 	})
 	return err

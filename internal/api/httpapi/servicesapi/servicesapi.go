@@ -3,13 +3,16 @@
 package servicesapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -23,9 +26,6 @@ type Config struct {
 	// EventMemory returns a function that reserves memory for the watch events of one request. See
 	// [kv.WatchRequest.Reserve].
 	EventMemory func(request context.Context) func(ctx context.Context, bytes int64) (release func(), err error)
-	// RequireLeader calls the function cancel if the cluster has no leader for some seconds. The caller must
-	// call the function done when its stream ends.
-	RequireLeader func(cancel context.CancelCauseFunc) (done func())
 }
 
 type api struct {
@@ -79,15 +79,11 @@ func parseQuery(p *httpapi.Params) (q query, err error) {
 	}
 	switch {
 	case contentTypes[q.format] == "":
-		return q, invalid(`unknown value of the parameter "format"`, "use json, prometheus, hosts or text")
+		return q, httpapi.Invalid(`unknown value of the parameter "format"`, "use json, prometheus, hosts or text")
 	case len(q.tags) > maxTags:
-		return q, invalid("the request has more than 16 tags", "use fewer tags")
+		return q, httpapi.Invalid("the request has more than 16 tags", "use fewer tags")
 	}
 	return q, p.Err()
-}
-
-func invalid(message, next string) error {
-	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s; nothing was done", message), next)
 }
 
 func (q *query) selected(s service.Service) service.Service {
@@ -106,15 +102,26 @@ func list(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	if err != nil {
 		return err
 	}
-	all, err := service.List(r.Context(), httpapi.Collecting(r.Store, instanceText), q.level)
-	if err != nil {
+	if stream, err := r.WantsStream(); err != nil {
 		return err
+	} else if stream {
+		return watchAll(w, r, q)
 	}
+	ctx, cancel := context.WithTimeout(r.Context(), httpapi.CallTimeout)
+	defer cancel()
+	all, err := q.list(ctx, r.Store)
+	if err == nil {
+		respond(w, q.format, wire.EncodeServices(q.format, all, false), all...)
+	}
+	return err
+}
+
+func (q *query) list(ctx context.Context, s httpapi.Store) ([]service.Service, error) {
+	all, err := service.List(ctx, httpapi.Collecting(s, instanceText), q.level)
 	for i := range all {
 		all[i] = q.selected(all[i])
 	}
-	respond(w, q.format, wire.EncodeServices(q.format, all, false), all...)
-	return nil
+	return all, err
 }
 
 func (a *api) get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
@@ -127,9 +134,9 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error
 		return err
 	}
 	q.id = id
-	if watch := r.Params.Flag("watch"); r.Params.Err() != nil {
-		return r.Params.Err()
-	} else if watch || httpapi.AcceptsEvents(r.Request) {
+	if stream, err := r.WantsStream(); err != nil {
+		return err
+	} else if stream {
 		return a.watch(w, r, name, q)
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpapi.CallTimeout)
@@ -167,14 +174,15 @@ func (s storeWithMembers) Members(ctx context.Context) ([]kv.Member, error) { re
 
 // put registers an instance, or renews its lease.
 func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Registered, err error) {
-	ttl := r.Params.Duration("ttl")
+	ttl, lease := r.Params.Duration("ttl"), r.Params.Lease("lease")
+	r.Params.Exclude("lease", "ttl")
 	if err := r.Params.Err(); err != nil {
 		return out, err
 	}
 	in := *body
 	name, id, _ := strings.Cut(r.Name, "/")
 	if in.Service != "" && !strings.EqualFold(in.Service, name) || in.ID != "" && id != "" && in.ID != id {
-		return out, invalid("the body contains another instance than the path", `remove the fields "service" and "id" from the body`)
+		return out, httpapi.Invalid("the body contains another instance than the path", `remove the fields "service" and "id" from the body`)
 	}
 	if in.Service = name; id != "" {
 		in.ID = id
@@ -182,18 +190,47 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	if ttl == 0 && in.Check == nil {
 		ttl = service.DefaultTTL
 	}
-	in, err = service.Put(r.Context(), storeWithMembers{r.Store, a.Members}, in, ttl)
+	ctx, s := r.Context(), storeWithMembers{r.Store, a.Members}
+	if lease == 0 {
+		in, err = service.Put(ctx, s, in, ttl)
+	} else if ttl, err = renew(ctx, s, lease); err == nil {
+		in, err = service.PutWithLease(ctx, s, in, lease)
+	}
+	if kv.CodeOf(err) == kv.Unavailable { // a registration has several steps
+		err = wire.WithOutcome(err, wire.OutcomeUnknown)
+	}
 	if err != nil {
 		return out, err
 	}
-	return wire.Registered{Instance: in, TTLMillis: ttl.Milliseconds()}, nil
+	out = wire.Registered{Instance: in, TTLMillis: ttl.Milliseconds()}
+	addStoredState(ctx, s, &out)
+	return out, nil
+}
+
+func renew(ctx context.Context, s kv.Leaser, lease kv.LeaseID) (ttl time.Duration, _ error) {
+	l, err := s.KeepAlive(ctx, lease)
+	if err == nil && l.TTL < service.MinTTL {
+		err = httpapi.Invalid("the TTL of the lease is shorter than "+service.MinTTL.String(), "grant a lease with a longer TTL")
+	}
+	return l.TTL, err
+}
+
+// addStoredState adds the lease and the maintenance state, if the caller may read them. The registration has just brought this
+// member up to date, so local reads are sufficient.
+func addStoredState(ctx context.Context, s kv.KV, out *wire.Registered) {
+	ref := layout.Ref{Service: out.Service, ID: out.ID}
+	if k, err := kv.Get(ctx, s, ref.InstanceKey(), kv.Eventual); err == nil && k.Lease != 0 {
+		out.Lease = k.Lease.String()
+	}
+	_, err := kv.Get(ctx, s, ref.MaintenanceKey(), kv.Eventual)
+	out.Disabled = err == nil
 }
 
 // instanceOf returns the name of the service and the ID in the path of a request.
 func instanceOf(r *httpapi.Request) (name, id string, err error) {
 	name, id, _ = strings.Cut(r.Name, "/")
 	if id == "" {
-		err = invalid("the path contains no instance ID", "end the path with SERVICE/ID; GET /v1/services/SERVICE?all lists the IDs")
+		err = httpapi.Invalid("the path contains no instance ID", "end the path with SERVICE/ID; GET /v1/services/SERVICE?all lists the IDs")
 	}
 	return strings.ToLower(name), id, err
 }
@@ -203,7 +240,7 @@ func (a *api) disable(r *httpapi.Request, _ *wire.None) (out wire.Maintenance, e
 		return out, err
 	}
 	if r.ContentLength > 0 {
-		return out, invalid("the request has a body", "write the reason in the URL, as in ?reason=kernel+update")
+		return out, httpapi.Invalid("the request has a body", "write the reason in the URL, as in ?reason=kernel+update")
 	}
 	out.Disabled, out.Reason = true, r.Params.Text("reason")
 	if err := r.Params.Err(); err != nil {
@@ -220,12 +257,14 @@ func enable(r *httpapi.Request, _ *wire.None) (out wire.Maintenance, err error) 
 }
 
 func deregister(r *httpapi.Request, _ *wire.None) (out wire.Deregistered, err error) {
-	name, id, err := instanceOf(r)
-	if err != nil {
-		return out, err
+	lease := r.Params.Lease("lease")
+	out.Service, out.ID, err = instanceOf(r)
+	switch err = cmp.Or(err, r.Params.Err()); {
+	case err != nil:
+	case lease != 0:
+		out.Deregistered, err = service.DeregisterWithLease(r.Context(), r.Store, out.Service, out.ID, lease)
+	default:
+		out.Deregistered, err = true, service.Deregister(r.Context(), r.Store, out.Service, out.ID)
 	}
-	if err := service.Deregister(r.Context(), r.Store, name, id); err != nil {
-		return out, err
-	}
-	return wire.Deregistered{Service: name, ID: id, Deregistered: true}, nil
+	return out, err
 }

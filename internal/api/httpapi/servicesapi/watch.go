@@ -7,6 +7,7 @@ import (
 	"hash/maphash"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -128,14 +129,31 @@ func (f *feed) encode(u *update, q *query) encoded {
 	defer u.mu.Unlock()
 	e, ok := u.encoded[key]
 	if !ok {
-		if e.data = wire.EncodeServices(q.format, []service.Service{q.selected(*u.service)}, true); len(e.data) == 0 {
-			e.data = []byte("# no instances") // a browser ignores an event without data
-		}
+		e.data = q.eventData([]service.Service{q.selected(*u.service)}, true)
 		if e.hash = maphash.Bytes(f.seed, e.data); len(u.encoded) < maxEncoded && int64(len(u.encoded))*u.bytes < maxEncodedBytes {
 			u.encoded[key] = e
 		}
 	}
 	return e
+}
+
+func (q *query) eventData(services []service.Service, single bool) []byte {
+	if data := wire.EncodeServices(q.format, services, single); len(data) > 0 {
+		return data
+	}
+	return []byte("# no instances") // a browser ignores an event without data
+}
+
+// listDelay combines quick changes of all services, and lets the leader detect a mass failure first.
+const listDelay = 100 * time.Millisecond
+
+// watchAll streams the list of all services.
+func watchAll(w http.ResponseWriter, r *httpapi.Request, q query) error {
+	read := func(ctx context.Context) ([]byte, error) {
+		all, err := q.list(ctx, r.Store)
+		return q.eventData(all, false), err
+	}
+	return r.StreamView(w, httpapi.View{Prefix: service.Prefix, Read: read, Level: q.level, Delay: listDelay})
 }
 
 // streamBytes is the approximate memory of the goroutines that serve one event stream.
@@ -159,7 +177,8 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request, name string, q qu
 	if err != nil {
 		return err
 	}
-	s := &sender{stream: stream, query: q, reserve: a.EventMemory(r.Request.Context())}
+	r.Member.KeepLogin(stream.Context(), r.Request)
+	s := &sender{member: r.Member, stream: stream, query: q, reserve: a.EventMemory(r.Request.Context())}
 	go func() { stream.Fail(a.send(s, name, idle)) }() // the goroutine ends with the stream
 	return nil
 }
@@ -177,7 +196,7 @@ func (a *api) send(s *sender, name string, idle <-chan struct{}) error {
 	ctx, cancel := context.WithCancelCause(s.stream.Context())
 	defer cancel(nil)
 	if s.query.level != kv.Eventual {
-		defer a.RequireLeader(cancel)()
+		defer s.member.RequireLeader(cancel)()
 	}
 	authorize := func() error { return a.authorize(ctx, name, kv.Eventual) }
 	for {
@@ -202,6 +221,7 @@ func (a *api) send(s *sender, name string, idle <-chan struct{}) error {
 
 // sender contains the state of one event stream.
 type sender struct {
+	member  *httpapi.Member
 	stream  *httpapi.Stream
 	query   query
 	reserve func(ctx context.Context, bytes int64) (release func(), err error)
@@ -227,16 +247,5 @@ func (s *sender) sendLatest(ctx context.Context, f *feed, authorize func() error
 		return replaced, nil
 	}
 	s.sent = e.hash
-	return replaced, sendData(s.stream, e.data)
-}
-
-// sendData sends an event in parts. Otherwise, the server would hold a full copy of the data for as
-// long as a slow client reads it.
-func sendData(stream *httpapi.Stream, data []byte) error {
-	return stream.SendParts("", func(send httpapi.Parts) []byte {
-		for ; len(data) > 2*httpapi.PartBytes; data = data[httpapi.PartBytes:] {
-			send(data[:httpapi.PartBytes])
-		}
-		return data
-	})
+	return replaced, s.stream.SendData(e.data)
 }

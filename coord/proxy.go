@@ -1,0 +1,135 @@
+package coord
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Proxy acquires locks and claims jobs for another process, which grants, renews and revokes the lease. The HTTP API uses it
+// for its clients. All state is in the store, so any Proxy with the same lease can repeat or continue a call. After the end
+// of the lease, the error is [ErrLost] or [kv.ErrLeaseNotFound].
+type Proxy struct {
+	Store kv.Store
+	Lease kv.LeaseID
+	// Wait is the maximum time for which a call waits for a lock or a job. 0 means that it does not wait.
+	Wait time.Duration
+}
+
+// Key returns the key that exists while the lease holds a lock or waits for it.
+func (p Proxy) Key(name string) string { return lockKey(name, p.Lease) }
+
+// Acquire acquires a lock, and returns its fencing token. The options [Shared], [Slots] and [Info] have an effect. If Acquire
+// has waited and returns [ErrHeld], the lease keeps its place among the waiting clients.
+func (p Proxy) Acquire(ctx context.Context, name string, opts ...Option) (kv.Revision, error) {
+	o := newOptions(opts)
+	r, err := newRecord(&o)
+	if err = cmp.Or(o.check(name), err); err != nil {
+		return 0, err
+	}
+	return p.acquire(ctx, name, r.encode(new(process)))
+}
+
+// Campaign is like [Proxy.Acquire] for an election. If the lease is already a candidate, its value does not change.
+func (p Proxy) Campaign(ctx context.Context, name, value string) (kv.Revision, error) {
+	if err := cmp.Or(new(options).check(name), checkElectionValue(value)); err != nil {
+		return 0, err
+	}
+	return p.acquire(ctx, name, []byte(value))
+}
+
+// Token returns the fencing token of a lock that the lease holds. The error is [ErrHeld] while the lease waits, and [ErrLost]
+// if it neither holds the lock nor waits.
+func (p Proxy) Token(ctx context.Context, name string) (kv.Revision, error) {
+	own, err := p.find(ctx, name)
+	if err != nil || own.created == 0 {
+		return 0, cmp.Or(err, error(ErrLost))
+	}
+	if blocking, _, err := own.read(ctx); err != nil || len(blocking) > 0 {
+		return 0, cmp.Or(err, error(ErrHeld))
+	}
+	return own.created, nil
+}
+
+// Proclaim publishes a new value of the leader with the given fencing token.
+func (p Proxy) Proclaim(ctx context.Context, name string, token kv.Revision, value string) error {
+	own, err := p.find(ctx, name)
+	if err = cmp.Or(checkElectionValue(value), err); err != nil {
+		return err
+	}
+	if own.limit > 1 { // the value would make the lock exclusive, although it can have other holders
+		return kv.Errorf(kv.InvalidArgument, "only an exclusive lock can have a value; nothing was done")
+	}
+	_, err = kv.Put(ctx, FencedBy(p.Store, p.Key(name), token), own.key, value, kv.WithLease(p.Lease))
+	return err
+}
+
+// find returns the place of the lease in a lock. Its field created is 0 if the lease has no place.
+func (p Proxy) find(ctx context.Context, name string) (*place, error) {
+	own := &place{store: p.Store, name: name, key: []byte(p.Key(name))}
+	res, err := p.Store.Range(ctx, kv.Range{Key: own.key})
+	if len(res.KVs) > 0 && res.KVs[0].Lease == p.Lease {
+		own.created, own.limit = res.KVs[0].CreateRevision, limit(res.KVs[0].Value)
+	}
+	return own, err
+}
+
+func (p Proxy) acquire(ctx context.Context, name string, value []byte) (kv.Revision, error) {
+	own, err := p.find(ctx, name)
+	isNew := own.created == 0
+	switch {
+	case err != nil:
+	case isNew:
+		err = p.enter(ctx, own, value)
+	case own.limit != limit(value):
+		err = kv.Errorf(kv.Exists, "the lease already uses this lock with another number of holders; use another lease")
+	}
+	waiting, cancel := context.WithTimeoutCause(ctx, p.Wait, ErrHeld)
+	defer cancel()
+	for err == nil {
+		var blocking []kv.KeyValue
+		var at kv.Revision
+		switch blocking, at, err = own.read(ctx); {
+		case err != nil:
+		case len(blocking) == 0:
+			return own.created, nil
+		case p.Wait == 0 && isNew:
+			err = p.leave(ctx, own, blocking)
+		default:
+			if err = own.wait(waiting, append(blocking, kv.KeyValue{Key: own.key}), at); err != nil {
+				err = cmp.Or(context.Cause(waiting), err)
+			}
+		}
+	}
+	return 0, err
+}
+
+// enter creates the key of the lease. Unlike [place.enter], it writes only once, so that one request ID is sufficient.
+func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
+	if own.limit = limit(value); p.Wait == 0 {
+		blocking, _, err := own.list(ctx, own.before(0, 0))
+		isOwn := func(k kv.KeyValue) bool { return k.Lease == p.Lease } // a concurrent copy of the call has created it
+		if err != nil || len(blocking) > 0 && !slices.ContainsFunc(blocking, isOwn) {
+			return cmp.Or(err, error(ErrHeld))
+		}
+	}
+	return own.put(ctx, p.Lease, value)
+}
+
+// leave deletes the key of the lease and returns [ErrHeld]. If a blocking key is gone, it does nothing and returns nil,
+// because a concurrent copy of the call may have reported that the lease holds the lock.
+func (p Proxy) leave(ctx context.Context, own *place, blocking []kv.KeyValue) error {
+	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: own.key}}}
+	for _, k := range blocking {
+		t.Compare = append(t.Compare, createdAt(k.Key, k.CreateRevision))
+	}
+	res, err := p.Store.Txn(ctx, t)
+	if res.Succeeded || errors.Is(err, kv.ErrTooManyOps) { // with very many slots, the key remains until its lease ends
+		return ErrHeld
+	}
+	return err
+}

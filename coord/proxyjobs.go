@@ -1,0 +1,94 @@
+package coord
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Claim claims a job of the queue with the given name and options, or returns nil if no job becomes available. A lease receives
+// only one job of a queue: further calls return the same job, and [ErrLost] after its end.
+//
+// The context of the job's lock does not end when the lease expires, and the lock has no [Lock.Lease].
+func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, error) {
+	q := NewQueue(p.Store, name, opts...)
+	if j, err := p.resume(ctx, q); j != nil || err != nil {
+		return j, err
+	}
+	waiting, cancel := context.WithTimeout(ctx, p.Wait)
+	defer cancel()
+	for {
+		j, at, err := q.claim(ctx, func(ctx context.Context, entry string) (*Job, error) { return p.tryClaim(ctx, q, entry) })
+		if j != nil || err != nil || waiting.Err() != nil {
+			return j, err
+		}
+		if err := q.waitChange(waiting, at); waiting.Err() != nil {
+			return nil, context.Cause(ctx)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+}
+
+// Job returns the job that the lease has claimed, or [ErrLost].
+func (p Proxy) Job(ctx context.Context, name string, opts ...Option) (*Job, error) {
+	j, err := p.claimed(ctx, NewQueue(p.Store, name, opts...))
+	if j == nil && err == nil {
+		return nil, ErrLost
+	}
+	return j, err
+}
+
+// workerKey does not end with the plain lease ID, because it would then be the key of a lock.
+func (p Proxy) workerKey(q *Queue) []byte {
+	return []byte(q.name + workerKeys + "lease-" + p.Lease.String())
+}
+
+func (p Proxy) newJob(ctx context.Context, q *Queue, entry string) *Job {
+	l := &Lock{place: place{store: p.Store, key: []byte(q.name + claimKeys + entry)}, ctx: ctx}
+	l.release.Do(func() {}) // Release has nothing to do: the other process owns the lease
+	return &Job{queue: q, entry: entry, lock: l, lease: p.Lease, workerKey: p.workerKey(q)}
+}
+
+func (p Proxy) tryClaim(ctx context.Context, q *Queue, entry string) (*Job, error) {
+	j := p.newJob(ctx, q, entry)
+	switch err := j.claim(ctx); {
+	case err != nil:
+		return nil, err
+	case j.lock.place.created == 0: // a concurrent copy of the call can have claimed another job
+		return p.resume(ctx, q)
+	}
+	return j.unlessExhausted(ctx)
+}
+
+// resume returns the job that an earlier call has claimed, if it has an attempt left.
+func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
+	j, err := p.claimed(ctx, q)
+	if j == nil {
+		return nil, err
+	}
+	return j.unlessExhausted(ctx)
+}
+
+// claimed returns nil without an error if the lease has not received a job yet.
+func (p Proxy) claimed(ctx context.Context, q *Queue) (*Job, error) {
+	if err := q.opts.check(q.name); err != nil {
+		return nil, err
+	}
+	worker, err := p.Store.Range(ctx, kv.Range{Key: p.workerKey(q)})
+	if err != nil || len(worker.KVs) == 0 {
+		return nil, err
+	}
+	j := p.newJob(ctx, q, string(worker.KVs[0].Value))
+	res, err := kv.GetKeys(ctx, p.Store, 0, j.lock.place.key, j.key())
+	if err != nil {
+		return nil, err
+	}
+	claim, job := res.KVs[0], res.KVs[1]
+	if claim == nil || job == nil || claim.Lease != p.Lease {
+		return nil, ErrLost
+	}
+	j.lock.place.created = claim.CreateRevision
+	j.load(job)
+	return j, nil
+}

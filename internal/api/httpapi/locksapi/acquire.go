@@ -1,0 +1,117 @@
+package locksapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+// acquire responds when the client holds a lock.
+func (a *api) acquire(r *httpapi.Request, _ *wire.None) (l wire.Lock, _ error) {
+	q, err := parseRequest(r)
+	if err != nil {
+		return l, err
+	}
+	ctx, done, err := r.Wait(q.wait)
+	if err != nil {
+		return l, err
+	}
+	defer done()
+	s := &clientStore{Store: r.Store, member: a.member}
+	if q.value == nil {
+		s.client = describeClient(r, q.owner)
+	}
+	switch seed := r.Seed(); {
+	case q.lease != 0:
+		l, err = q.withLease(ctx, s, r.Name)
+	case seed != nil:
+		l, err = q.withSeed(ctx, s, r.Name, seed)
+	default:
+		l, err = q.withNewLease(ctx, s, r)
+	}
+	return l, q.explain(err)
+}
+
+func (q *request) explain(err error) error {
+	const next = "GET /v1/locks/NAME shows the holder"
+	switch {
+	case kv.CodeOf(err) == kv.Unavailable: // the key of the client can exist
+		return wire.WithOutcome(err, wire.OutcomeUnknown)
+	case !errors.Is(err, coord.ErrHeld):
+		return httpapi.Lost(err)
+	case q.wait == 0:
+		return kv.WithNextStep(err, next+"; the parameter wait=30s waits for the lock")
+	}
+	err = kv.Errorf(kv.FailedPrecondition, "the lock was not acquired within %v: %w", q.wait, err)
+	if q.lease != 0 {
+		return kv.WithNextStep(err, "the lease keeps its place: repeat the request, or revoke the lease; "+next)
+	}
+	return kv.WithNextStep(err, next)
+}
+
+// withLease acquires a lock with a lease that the client renews.
+func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wire.Lock, err error) {
+	p := coord.Proxy{Store: s, Lease: q.lease, Wait: q.wait}
+	var token kv.Revision
+	if q.value != nil {
+		token, err = p.Campaign(ctx, name, *q.value)
+	} else {
+		token, err = p.Acquire(ctx, name, q.options...)
+	}
+	if err != nil {
+		return wire.Lock{}, err
+	}
+	return renewed(ctx, p, name, token)
+}
+
+// withSeed derives the lease from the request ID, so that all copies of the request use the same one. No copy may revoke this
+// lease, so it is granted only if the lock is free.
+func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []byte) (wire.Lock, error) {
+	q.lease = kv.LeaseID(binary.BigEndian.Uint64(seed)>>1 | 1)
+	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
+		return l, err
+	}
+	if _, err := s.Grant(ctx, kv.Grant{ID: q.lease, TTL: cmp.Or(q.ttl, coord.DefaultTTL)}); err != nil && !errors.Is(err, kv.ErrLeaseExists) {
+		return wire.Lock{}, err
+	}
+	return q.withLease(ctx, s, name)
+}
+
+// withNewLease acquires a lock with a lease that the member renews until it responds. If the request fails or the client
+// disconnects before, the client loses its place in the queue.
+func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.Request) (wire.Lock, error) {
+	s.provisional = q.wait > 0 && q.ttl > coord.DefaultTTL // a shorter lease expires soon enough
+	lease, err := coord.NewLease(r.Context(), s, q.ttl)
+	if err != nil {
+		return wire.Lock{}, err
+	}
+	if q.wait > 0 { // the time to create the lease does not count
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, q.wait, coord.ErrHeld)
+		defer cancel()
+	}
+	// Close revokes the lease unless s.retain is set. If this fails, the lease expires.
+	defer func() { _ = lease.Close(ctx) }()
+	l, err := s.acquire(ctx, r.Name, q.value, append(q.options, coord.WithLeaseOf(lease)))
+	if err != nil {
+		if errors.Is(context.Cause(ctx), coord.ErrHeld) {
+			err = coord.ErrHeld
+		}
+		return wire.Lock{}, err
+	}
+	last, cancelLast := context.WithTimeout(context.WithoutCancel(ctx), httpapi.CallTimeout)
+	defer cancelLast()
+	if err := s.confirm(last, l); err != nil {
+		return wire.Lock{}, err
+	}
+	held, err := renewed(last, coord.Proxy{Store: s, Lease: lease.ID()}, r.Name, l.Token())
+	err = cmp.Or(err, r.Request.Context().Err())
+	s.retain.Store(err == nil) // from here on, the client renews the lease
+	return held, err
+}

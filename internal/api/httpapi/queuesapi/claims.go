@@ -1,0 +1,119 @@
+package queuesapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/duration"
+)
+
+// The default delays of a failed job are those of 'concord queue work'.
+const defaultDelay, defaultMaxDelay = time.Second, 5 * time.Minute
+
+// workerOf returns the worker of a request and the options of its queue. The error is the first one of any parameter.
+func workerOf(r *httpapi.Request) (coord.Proxy, []coord.Option, error) {
+	p := &r.Params
+	p.Require("lease", "694d, from POST /v1/leases")
+	worker, attempts := coord.Proxy{Store: r.Store, Lease: p.Lease("lease")}, p.Number("max-attempts")
+	if p.Has("max-attempts") && (attempts < 1 || attempts > math.MaxInt32) {
+		return worker, nil, httpapi.Invalid("invalid value of the parameter max-attempts", "write at least 1, or omit it for no limit")
+	}
+	first, limit := delayOf(p, "retry-delay", defaultDelay), delayOf(p, "max-retry-delay", defaultMaxDelay)
+	if !p.Has("max-retry-delay") {
+		limit = max(limit, first)
+	} else if !p.Has("retry-delay") {
+		first = min(limit, first)
+	}
+	return worker, options(coord.MaxAttempts(int(attempts)), coord.RetryDelay(first, limit)), p.Err()
+}
+
+// delayOf returns a duration that can be 0.
+func delayOf(p *httpapi.Params, name string, otherwise time.Duration) time.Duration {
+	if d, err := duration.ParseOrSeconds(p.Text(name)); err == nil && d == 0 {
+		return 0
+	}
+	return cmp.Or(p.Duration(name), otherwise)
+}
+
+func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _ error) {
+	wait := r.Params.Duration("wait")
+	worker, opts, err := workerOf(r)
+	if err = cmp.Or(r.RejectBody("?lease=694d&wait=5s"), err); err != nil {
+		return out, err
+	}
+	ctx, done, err := r.Wait(wait)
+	if err != nil {
+		return out, err
+	}
+	defer done()
+	j, err := worker.Claim(r.Context(), r.Name, opts...)
+	if worker.Wait = wait; j == nil && err == nil && wait > 0 {
+		j, err = w.waitForJob(ctx, worker, r.Name, opts)
+	}
+	if err != nil {
+		return out, httpapi.Lost(err)
+	}
+	lease, err := r.Store.KeepAlive(ctx, worker.Lease)
+	if j == nil {
+		return out, httpapi.Lost(err)
+	}
+	if err = cmp.Or(err, r.Store.Reserve(jsonCopies*int64(len(j.Data)))); err != nil {
+		return out, wire.WithOutcome(httpapi.Lost(err), wire.OutcomeUnknown)
+	}
+	key, token := j.Lock().Key(), j.Lock().Token()
+	out.Job = &wire.ClaimedJob{
+		ID: j.ID, Attempt: j.Attempt, Key: key, Token: token, Fence: wire.Fence(key, token),
+		Lease: worker.Lease.String(), TTLMillis: lease.TTL.Milliseconds(),
+	}
+	out.Job.Data, out.Job.DataBase64 = wire.TextOf(j.Data)
+	return out, nil
+}
+
+func renew(r *httpapi.Request, _ *wire.None) (wire.GrantedLease, error) {
+	worker, opts, err := workerOf(r)
+	if err == nil {
+		_, err = worker.Job(r.Context(), r.Name, opts...)
+	}
+	if err != nil {
+		return wire.GrantedLease{}, httpapi.Lost(err)
+	}
+	lease, err := r.Store.KeepAlive(r.Context(), worker.Lease)
+	return wire.FromRenewal(lease), httpapi.Lost(err)
+}
+
+func finish(r *httpapi.Request, _ *wire.None) (wire.ChangedQueue, error) {
+	return endJob(r, (*coord.Job).Done)
+}
+
+func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) {
+	if r.Params.Flag("interrupted") {
+		return endJob(r, (*coord.Job).Interrupt)
+	}
+	return endJob(r, func(j *coord.Job, ctx context.Context) error { return j.Fail(ctx, body.Reason) })
+}
+
+// endJob calls end for the job of the worker, and revokes its lease.
+func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wire.ChangedQueue, error) {
+	worker, opts, err := workerOf(r)
+	if err != nil {
+		return wire.ChangedQueue{}, err
+	}
+	j, err := worker.Job(r.Context(), r.Name, opts...)
+	if errors.Is(err, coord.ErrLost) {
+		err = r.UnlessDone(r.Name+"/", err)
+	} else if err == nil {
+		if err = end(j, r.Context()); !errors.Is(err, coord.ErrLost) { // end makes several attempts, and returns the last error
+			err = wire.WithOutcome(err, wire.OutcomeUnknown)
+		}
+	}
+	if err == nil {
+		_, _ = r.Store.Revoke(r.Context(), worker.Lease) // if this fails, the lease expires
+	}
+	return wire.ChangedQueue{Queue: r.Name}, httpapi.Lost(err)
+}

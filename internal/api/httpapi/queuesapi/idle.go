@@ -1,0 +1,55 @@
+package queuesapi
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/coord"
+)
+
+// idleWorkers lets only one waiting request per queue watch for jobs, so that a new job wakes one request on each member. The
+// lock that Go workers use for this purpose would cost two writes per request.
+type idleWorkers struct {
+	mu      sync.Mutex
+	byQueue map[string]*watchTurn
+}
+
+type watchTurn struct {
+	taken    chan struct{} // has one element while a request watches
+	requests int           // guarded by idleWorkers.mu
+}
+
+// waitForJob is like [coord.Proxy.Claim].
+func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string, opts []coord.Option) (*coord.Job, error) {
+	end, turn := time.Now().Add(p.Wait), w.count(name, 1)
+	defer w.count(name, -1)
+	select {
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	case <-time.After(p.Wait):
+		return nil, nil
+	case turn.taken <- struct{}{}:
+	}
+	defer func() { <-turn.taken }()
+	p.Wait = time.Until(end)
+	return p.Claim(ctx, name, opts...)
+}
+
+// count changes the number of requests that wait for a queue.
+func (w *idleWorkers) count(name string, change int) *watchTurn {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.byQueue == nil {
+		w.byQueue = map[string]*watchTurn{}
+	}
+	turn := w.byQueue[name]
+	if turn == nil {
+		turn = &watchTurn{taken: make(chan struct{}, 1)}
+		w.byQueue[name] = turn
+	}
+	if turn.requests += change; turn.requests == 0 {
+		delete(w.byQueue, name)
+	}
+	return turn
+}

@@ -1,0 +1,82 @@
+// Package queuesapi implements the routes of Concord's HTTP API for the queues of package coord and 'concord queue'. The lease
+// of a worker identifies its job, so each request of a worker can go to another member.
+package queuesapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/base32"
+	"errors"
+	"log/slog"
+	"unicode/utf8"
+
+	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Routes returns the routes for queues. Zero fields of limits mean the defaults.
+func Routes(limits kv.Limits) []httpapi.Route {
+	adding := bind(&wire.AddJob, add)
+	adding.Body, adding.BodyFollowsSetting = 2*limits.WithDefaults().RequestBytes, true // base64 and JSON need more space
+	return []httpapi.Route{
+		httpapi.BindRequest(&wire.ListQueues, listQueues), bind(&wire.ListJobs, listJobs), adding,
+		bind(&wire.ClaimJob, new(idleWorkers).claim), bind(&wire.RenewClaim, renew), bind(&wire.FinishJob, finish), bind(&wire.FailJob, fail),
+		bind(&wire.RetryJob, changeFailed((*coord.Queue).Retry)), bind(&wire.DiscardJob, changeFailed((*coord.Queue).Discard)),
+	}
+}
+
+// bind returns a route that checks the name of the queue.
+func bind[Q, A any](e *wire.Endpoint[Q, A], handle func(*httpapi.Request, *Q) (A, error)) httpapi.Route {
+	return httpapi.BindRequest(e, func(r *httpapi.Request, body *Q) (none A, _ error) {
+		if r.Name == "" || !utf8.ValidString(r.Name) {
+			return none, httpapi.Invalid("the name of the queue is empty or not valid UTF-8", "end the path with the name of the queue")
+		}
+		return handle(r, body)
+	})
+}
+
+// options adds the options that all requests have. The failures of jobs do not belong in the log of the member.
+func options(more ...coord.Option) []coord.Option {
+	return append(more, coord.OnlyAddedJobs(), coord.Logger(slog.New(slog.DiscardHandler)))
+}
+
+func add(r *httpapi.Request, body *wire.NewJob) (wire.AddedJob, error) {
+	p, q := &r.Params, coord.NewQueue(r.Store, r.Name, options()...)
+	out := wire.AddedJob{Queue: r.Name, ID: p.Text("id"), Added: true}
+	remember := cmp.Or(p.Duration("remember"), coord.DefaultRemember)
+	data, err := wire.RequiredBytes("data", body.Data, body.DataBase64)
+	switch err = cmp.Or(err, p.Err()); {
+	case err != nil:
+	case p.Has("id"):
+		out.Added, err = q.AddWithID(r.Context(), out.ID, data, remember)
+	case p.Has("remember"):
+		err = httpapi.Invalid(`the parameter "remember" needs "id"`, "add id, or remove remember")
+	case r.Seed() != nil: // each copy of the request reports the same ID
+		out.ID = base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(r.Seed()[:16])
+		_, err = q.AddWithID(r.Context(), out.ID, data, 0)
+	default:
+		out.ID, err = q.Add(r.Context(), data)
+	}
+	return out, err
+}
+
+// changeFailed returns the handler that applies change to the delayed job or dead letter in the parameter entry.
+func changeFailed(
+	change func(*coord.Queue, context.Context, coord.JobInfo) error,
+) func(*httpapi.Request, *wire.None) (wire.ChangedQueue, error) {
+	return func(r *httpapi.Request, _ *wire.None) (wire.ChangedQueue, error) {
+		if r.Params.Require("entry", "ENTRY, from GET /v1/queues/NAME"); r.Params.Err() != nil {
+			return wire.ChangedQueue{}, r.Params.Err()
+		}
+		q := coord.NewQueue(r.Store, r.Name, options()...)
+		j, err := q.FailedJob(r.Context(), r.Params.Text("entry"))
+		if err == nil {
+			err = change(q, r.Context(), j)
+		} else if errors.Is(err, coord.ErrNotFailed) {
+			err = r.UnlessDone(r.Name+"/", err)
+		}
+		return wire.ChangedQueue{Queue: r.Name}, err
+	}
+}

@@ -1,0 +1,64 @@
+package httpapi
+
+import (
+	"container/list"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// The cluster remembers 100,000 clients with request IDs, and cannot replace one that was active within clientLifetime. A member
+// admits twice the limits of one user, so nine members together leave room for the clients of the gRPC API.
+const (
+	clientsPerUser = 4000
+	keysPerUser    = 1000
+	clientLifetime = 5 * time.Minute
+)
+
+// recentClients contains the client IDs that this member has admitted within clientLifetime. The zero value is empty.
+type recentClients struct {
+	mu      sync.Mutex
+	byID    map[[16]byte]*list.Element
+	order   list.List // of *recentClient, by the time of the last request
+	perUser map[string]int
+}
+
+type recentClient struct {
+	id   [16]byte
+	user string
+	last time.Time
+}
+
+// admit records a request. It returns an error if the client is new, and its user or the member has reached the limit.
+func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byID == nil {
+		r.byID, r.perUser = map[[16]byte]*list.Element{}, map[string]int{}
+	}
+	now := time.Now()
+	if e := r.byID[id]; e != nil {
+		e.Value.(*recentClient).last = now
+		r.order.MoveToBack(e)
+		return nil
+	}
+	r.expire(now)
+	if r.perUser[user] >= userLimit || len(r.byID) >= 2*userLimit {
+		return kv.WithNextStep(kv.ErrTooManyClients,
+			"wait up to five minutes; send Concord-Request-ID: CLIENT:NUMBER, with the same CLIENT in all requests of a process")
+	}
+	r.byID[id] = r.order.PushBack(&recentClient{id, user, now})
+	r.perUser[user]++
+	return nil
+}
+
+func (r *recentClients) expire(now time.Time) {
+	for e := r.order.Front(); e != nil && now.Sub(e.Value.(*recentClient).last) >= clientLifetime; e = r.order.Front() {
+		c := r.order.Remove(e).(*recentClient)
+		delete(r.byID, c.id)
+		if r.perUser[c.user]--; r.perUser[c.user] == 0 {
+			delete(r.perUser, c.user)
+		}
+	}
+}

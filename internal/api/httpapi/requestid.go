@@ -1,0 +1,119 @@
+package httpapi
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+var requestIDPattern = regexp.MustCompile(`^([A-Za-z0-9_-]{16,64}):([1-9][0-9]{0,17})$`)
+
+// maxIdempotencyKey is the maximum length of the header Idempotency-Key in bytes.
+const maxIdempotencyKey = 255
+
+// admitRequestID converts the request ID in the headers to that of the store. An idempotency key is a client with one request.
+func (r *Request) admitRequestID() (id kv.RequestID, err error) {
+	user := ""
+	if c := kv.CallerOf(r.ctx); c != nil {
+		user = c.User
+	}
+	if keys := r.Header[wire.IdempotencyHeader]; len(keys) > 0 {
+		if strings.Trim(keys[0], `"`) == "" || len(keys[0]) > maxIdempotencyKey {
+			return id, Invalid("the header Idempotency-Key must have 1 to 255 bytes", "send a random text, such as a UUID")
+		}
+		id = kv.RequestID{Client: wire.HTTPClientID(user, r.Method+" "+r.URL.RequestURI()+" "+keys[0]), Seq: 1}
+		return id, r.Member.idempotencyKeys.admit(user, id.Client, keysPerUser)
+	}
+	parts := requestIDPattern.FindStringSubmatch(r.Header.Get(wire.RequestIDHeader))
+	if parts == nil {
+		return id, Invalid("invalid header Concord-Request-ID",
+			"write CLIENT:NUMBER; CLIENT is 16 to 64 random letters, digits, - or _, and NUMBER counts its requests from 1")
+	}
+	id.Client = wire.HTTPClientID(user, parts[1])
+	id.Seq, _ = strconv.ParseUint(parts[2], 10, 64) // the pattern has checked it
+	return id, r.Member.clients.admit(user, id.Client, clientsPerUser)
+}
+
+// Seed returns bytes that are equal for all copies of a request, and differ between requests. Without a request ID, it returns nil.
+func (r *Request) Seed() []byte {
+	if r.once == nil {
+		return nil
+	}
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(r.once.id.Client[:], r.once.id.Seq))
+	return sum[:]
+}
+
+// UnlessDone is for a handler that has not written because of the state that it has read. An earlier copy of the request can
+// have caused this state. UnlessDone returns nil in that case, and otherwise refusal. key is any key that the caller may read
+// and write.
+func (r *Request) UnlessDone(key string, refusal error) error {
+	if r.once == nil {
+		return refusal
+	}
+	t := Never(kv.Op{Kind: kv.OpDelete, Key: []byte(key)})
+	t.ID = r.once.id
+	res, err := r.once.Store.Txn(r.ctx, t)
+	if err == nil && !res.Succeeded {
+		return refusal
+	}
+	return err
+}
+
+// Never returns a transaction for op whose condition is false. It succeeds only by returning the stored result of a request ID.
+func Never(op kv.Op) kv.Txn {
+	return kv.Txn{Compare: []kv.Compare{{Key: op.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{op}}
+}
+
+// onceStore adds a request ID to writing transactions until one has a result. The store does not retain errors.
+type onceStore struct {
+	Store
+	id   kv.RequestID
+	used bool
+}
+
+func (s *onceStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if s.used || t.ReadOnly() {
+		return s.Store.Txn(ctx, t)
+	}
+	t.ID = s.id
+	res, err := s.Store.Txn(ctx, t)
+	if s.used = err == nil; s.used {
+		err = checkResult(&t, &res)
+	}
+	if err != nil {
+		return kv.TxnResult{}, err
+	}
+	return res, nil
+}
+
+// checkResult returns an error if res is the stored result of other operations than those of t.
+func checkResult(t *kv.Txn, res *kv.TxnResult) error {
+	ops := t.Success
+	if !res.Succeeded {
+		ops = t.Failure
+	}
+	switch {
+	case !res.Succeeded && len(res.Ops) == 0 && len(ops) > 0: // see Never
+		return fmt.Errorf("%w, according to the first request with this ID; nothing was done", wire.ErrConditionFailed)
+	case len(ops) != len(res.Ops), !res.Succeeded && len(t.Compare) == 0:
+		return wire.ErrRequestIDReused
+	}
+	for i := range ops {
+		if ops[i].Kind != res.Ops[i].Kind {
+			return wire.ErrRequestIDReused
+		}
+		if ops[i].Kind == kv.OpTxn {
+			if err := checkResult(ops[i].Txn, res.Ops[i].Txn); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

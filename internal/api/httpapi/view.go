@@ -1,0 +1,113 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// View is a response that is computed from the keys with a prefix.
+type View struct {
+	Prefix string
+	// Read returns the response, which must not be empty.
+	Read func(context.Context) ([]byte, error)
+	// Level is the read level of Read. Unless it is [kv.Eventual], the stream ends if the cluster has no leader.
+	Level kv.ReadLevel
+	// Delay is the shortest time between a change and the next read.
+	Delay time.Duration
+}
+
+// WantsStream reports whether a read that can become an event stream should do so.
+func (r *Request) WantsStream() (bool, error) {
+	wanted := r.Params.Flag("watch") || AcceptsEvents(r.Request)
+	if !wanted && r.Params.Has("heartbeat") {
+		return false, Invalid(`the parameter "heartbeat" needs "watch"`, "add watch, or remove heartbeat")
+	}
+	return wanted, r.Params.Err()
+}
+
+// StreamView sends a view as an event, and again after it has changed. It returns when the stream has ended.
+func (r *Request) StreamView(w http.ResponseWriter, v View) error {
+	stream, err := r.NewStream(Hooks{Memory: waiterBytes + int64(len(r.URL.RawQuery))})
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	ctx, cancel := context.WithCancelCause(stream.Context())
+	defer cancel(nil)
+	if v.Level != kv.Eventual {
+		defer r.Member.RequireLeader(cancel)()
+	}
+	r.Member.KeepLogin(ctx, r.Request)
+	var sent [sha256.Size]byte
+	err = v.follow(ctx, r.Store, func(data []byte) error {
+		if !stream.started() {
+			if err := stream.Start(w); err != nil {
+				return err
+			}
+		}
+		if sum := sha256.Sum256(data); sum != sent {
+			sent = sum
+			return stream.SendData(data)
+		}
+		return nil
+	})
+	if err = cmp.Or(context.Cause(ctx), err); !stream.started() {
+		return err
+	}
+	stream.Fail(err)
+	return nil
+}
+
+// restFactor is the ratio of a stream's pause to the time of its last read. It limits the CPU time of a large, busy view.
+const restFactor = 4
+
+// follow calls send at the start and after changes, until an error occurs.
+func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) error {
+	for {
+		began := time.Now()
+		data, rev, err := v.read(ctx, s)
+		rested := time.Now().Add(min(time.Second, restFactor*time.Since(began)))
+		if err == nil {
+			err = send(data)
+		}
+		s.Release()
+		if err == nil {
+			err = v.waitChange(ctx, s, rev)
+		}
+		if err != nil && !errors.Is(err, kv.ErrCompacted) {
+			return err
+		}
+		if !retry.Sleep(ctx, max(v.Delay, time.Until(rested))) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// read returns the view, and a revision that is not newer than it.
+func (v *View) read(ctx context.Context, s kv.KV) ([]byte, kv.Revision, error) {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	res, err := s.Range(ctx, kv.Range{Key: []byte(v.Prefix), KeysOnly: true, Level: kv.Eventual})
+	if err != nil {
+		return nil, 0, err
+	}
+	data, err := v.Read(ctx)
+	return data, res.Revision, err
+}
+
+func (v *View) waitChange(ctx context.Context, s kv.Watcher, after kv.Revision) error {
+	prefix := []byte(v.Prefix)
+	for batch, err := range s.Watch(ctx, kv.WatchRequest{Key: prefix, End: kv.Prefix(prefix), Start: after + 1}) {
+		if err != nil || len(batch.Events) > 0 {
+			return err
+		}
+	}
+	return kv.ErrClosed
+}

@@ -1,0 +1,45 @@
+package wire
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// The headers that control the execution of a write, in the canonical form of net/http.
+const (
+	RequestIDHeader   = "Concord-Request-Id"
+	IdempotencyHeader = "Idempotency-Key"
+	FenceHeader       = "Concord-Fence"
+)
+
+// httpClientMark starts the client IDs of HTTP requests. The gRPC API rejects these IDs, because its callers choose all
+// bytes, and could otherwise read the results of other users.
+const httpClientMark = "\xffhttp"
+
+// HTTPClientID returns the [kv.RequestID.Client] for a name that a user has chosen. All members and versions must agree on it.
+func HTTPClientID(user, name string) (id [16]byte) {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d:%s%s", len(user), user, name))
+	copy(id[copy(id[:], httpClientMark):], sum[:])
+	return id
+}
+
+// IsHTTPClientID reports whether id can be a result of [HTTPClientID].
+func IsHTTPClientID(id [16]byte) bool { return string(id[:len(httpClientMark)]) == httpClientMark }
+
+// Fence returns the value of [FenceHeader] for the key and the fencing token of a lock.
+func Fence(key string, token kv.Revision) string {
+	return fmt.Sprintf("%d:%s", token, url.PathEscape(key))
+}
+
+// ParseFence is the inverse of [Fence].
+func ParseFence(text string) (key string, token kv.Revision, ok bool) {
+	number, escaped, _ := strings.Cut(text, ":")
+	n, badNumber := strconv.ParseUint(number, 10, 63)
+	key, badKey := url.PathUnescape(escaped)
+	return key, kv.Revision(n), badNumber == nil && badKey == nil && n > 0 && key != ""
+}
