@@ -3,14 +3,19 @@ openapi: 3.1.0
 info:
   title: Concord
   version: 0.2.0
+  license: {name: Apache-2.0, identifier: Apache-2.0}
   description: |
-    Concord's own API for keys, locks, services and the cluster. Every member serves it on its
+    Concord's own API for keys, leases, locks, queues, services and the cluster. Every member serves it on its
     client port, together with etcd's gRPC API and JSON gateway. Members forward changes
     to the leader.
 
     IDs are hexadecimal strings. The names of durations end with _ms or _us, the
     names of sizes with _bytes. An empty request body is equal to {}. Unknown fields are
     rejected. The routes for keys also reject unknown parameters.
+
+    Revisions are below 2^53, and therefore exact in JavaScript. The field content of a request
+    or response describes its JSON form. The extension x-variants has the same structure, and
+    lists the forms that a header or a parameter selects: raw values, text and event streams.
 
     A JSON body is rejected if it repeats a name in an object, or contains invalid UTF-8 or
     an unpaired surrogate such as \ud800. A body with a Content-Encoding such as gzip
@@ -42,6 +47,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Status'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterStatus
   /v1/cluster/members:
     get:
       summary: List the members (linearizable read).
@@ -51,6 +58,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Members'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterMembers
   /v1/cluster/autopilot:
     get:
       summary: Get the autopilot settings and its next action.
@@ -60,6 +69,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Autopilot'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterAutopilot
     put:
       summary: Change the autopilot settings. Missing fields keep their value.
       description: Requires the role root or concord:cluster.
@@ -72,6 +83,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Autopilot'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putClusterAutopilot
   /v1/cluster/reads:
     get:
       summary: Get the read settings.
@@ -81,6 +94,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Reads'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterReads
     put:
       summary: Change the read settings. Missing fields keep their value.
       description: Requires the role root or concord:cluster.
@@ -93,6 +108,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Reads'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putClusterReads
   /v1/cluster/add:
     post:
       summary: Add a member as a learner, before it is started.
@@ -107,6 +124,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/MemberChange'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterAdd
   /v1/cluster/promote:
     post:
       summary: Promote a learner to a voter. It must have caught up with the leader.
@@ -120,6 +139,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/MemberChange'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterPromote
   /v1/cluster/remove:
     post:
       summary: Remove a member permanently. Rejected if the remaining members would have no quorum.
@@ -133,6 +154,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/MemberChange'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterRemove
   /v1/cluster/move-leader:
     post:
       summary: Transfer leadership to a voter. Returns the new leader.
@@ -149,6 +172,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/MemberChange'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterMoveLeader
   /v1/cluster/leave:
     post:
       summary: Remove the member that receives the request, and stop it.
@@ -166,6 +191,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/MemberChange'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterLeave
   /v1/cluster/clear-alarm:
     post:
       summary: Clear an alarm of the cluster status.
@@ -183,6 +210,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/ClearedAlarm'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterClearAlarm
   /v1/auth/tokens:
     get:
       summary: List the access tokens, without their secrets.
@@ -195,6 +224,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Tokens'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getAuthTokens
     post:
       summary: Create an access token. It is immediately valid on every member.
       description: |-
@@ -211,6 +242,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/CreatedToken'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postAuthTokens
   /v1/auth/tokens/{name}:
     delete:
       summary: Revoke an access token on all members, and end its watches.
@@ -223,6 +256,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/RevokedToken'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteAuthTokensByName
   /v1/auth/can:
     post:
       summary: Check whether a user or token may read or write keys.
@@ -237,6 +272,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/AccessResult'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postAuthCan
   /v1/log-level:
     get:
       summary: Get the log level of this member.
@@ -247,6 +284,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/LogLevel'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getLogLevel
     put:
       summary: Change the log level until the member restarts.
       description: Requires the role root or concord:cluster.
@@ -260,6 +299,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/LogLevel'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putLogLevel
   /v1/txn:
     post:
       summary: Execute several operations at one revision if all conditions are true.
@@ -280,6 +321,12 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Error'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postTxn
+      parameters:
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+        - {$ref: '#/components/parameters/Fence'}
   /v1/revision:
     get:
       summary: Get the revision that the store had at a time.
@@ -292,6 +339,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Revision'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getRevision
   /v1/locks:
     get:
       summary: List the locks and elections with their holders and waiting clients.
@@ -303,17 +352,28 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Locks'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getLocks
   /v1/locks/{name}:
     get:
       summary: List the holders of a lock and the waiting clients.
+      description: |-
+        With the parameter watch, the response is an event stream. Its events list only the holders:
+        at the start, and after a change of the holders or their values. It can skip a state that lasted briefly.
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: 'The name of the lock. It is the rest of the path, and can contain slashes.'}
+        - {name: watch, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Respond with an event stream.}
+        - {name: heartbeat, in: query, schema: {type: string}, example: 1s, description: 'For a stream: the longest time without data, from 100ms to 15s (default).'}
       responses:
         "200":
           description: The clients of each lock, in the order in which they acquire the lock.
           content:
             application/json: {schema: {$ref: '#/components/schemas/Locks'}}
+          x-variants:
+            text/event-stream: {schema: {type: string}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getLocksByName
     post:
       summary: Acquire a lock.
       description: |-
@@ -324,21 +384,31 @@ paths:
         10 seconds at most. If the client disconnects later, the lock is released after ttl_ms.
 
         The lease in the response identifies the holder: every member accepts requests to renew
-        and to release the lock. To write only while the lock is held, use POST /v1/txn with the
-        condition {"key": KEY, "create_revision": TOKEN}.
+        and to release the lock. To write only while the lock is held, send the field fence in the
+        header Concord-Fence.
+
+        With the parameter lease, the request can be repeated on any member. The client renews the
+        lease while it waits, and keeps its place after a timeout or a disconnection. To stop waiting,
+        it revokes the lease. Without lease, only a request that does not wait can have a request ID.
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: 'The name of the lock. It is the rest of the path, and can contain slashes.'}
         - {name: ttl, in: query, schema: {type: string}, example: 30s, description: Time after which the lock is released unless the client renews it; default 10s.}
         - {name: wait, in: query, schema: {type: string}, example: 30s, description: 'Maximum time to wait for the lock. Without this parameter, the request does not wait.'}
+        - {name: lease, in: query, schema: {type: string}, description: Use this lease from POST /v1/leases instead of a new one. It excludes ttl.}
+        - {name: value, in: query, schema: {type: string, maxLength: 4096}, description: Publish this text as the leader of an election. The lock must be exclusive.}
         - {name: shared, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Share the lock with other clients that request a shared lock.}
         - {name: slots, in: query, schema: {type: integer, minimum: 1}, description: Let this number of clients hold the lock at the same time.}
         - {name: owner, in: query, schema: {type: string, maxLength: 256}, description: 'Text that describes the client in lists; default: the header User-Agent.'}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
           description: The client holds the lock.
           content:
             application/json: {schema: {$ref: '#/components/schemas/Lock'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postLocksByName
     put:
       summary: Renew a lock.
       description: |-
@@ -347,24 +417,201 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: 'The name of the lock. It is the rest of the path, and can contain slashes.'}
         - {name: lease, in: query, required: true, schema: {type: string}, description: The lease in the response to POST.}
+        - {name: value, in: query, schema: {type: string, maxLength: 4096}, description: Publish this text as the leader of an election. The lock must be exclusive.}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
           description: The client holds the lock.
           content:
             application/json: {schema: {$ref: '#/components/schemas/Lock'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putLocksByName
     delete:
       summary: Release a lock.
       description: The member revokes the lease, which also deletes other keys that are attached to the lease.
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: 'The name of the lock. It is the rest of the path, and can contain slashes.'}
         - {name: lease, in: query, required: true, schema: {type: string}, description: The lease in the response to POST.}
+        - {name: keep-lease, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Delete only the key of the lock.}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
           description: Done.
           content:
             application/json: {schema: {$ref: '#/components/schemas/ReleasedLock'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteLocksByName
+  /v1/queues:
+    get:
+      summary: List the queues that have jobs or dead letters.
+      parameters:
+        - {name: prefix, in: query, schema: {type: string}, description: Only queues whose keys start with this text. The member reads all these keys.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Queues'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getQueues
+  /v1/queues/{name}:
+    get:
+      summary: List the jobs of a queue in the order of their delivery, and then its dead letters.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
+        - {name: state, in: query, schema: {type: string, enum: [waiting, running, delayed, dead]}, description: Only jobs in this state.}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000}, description: Default 100. A page also ends after 1 MiB of data.}
+        - {name: start-after, in: query, schema: {type: string}, description: The field next of the previous page.}
+        - {name: data-bytes, in: query, schema: {type: integer, minimum: 0}, description: Include at most this number of bytes of each job.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Jobs'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getQueuesByName
+    post:
+      summary: Add a job to a queue.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
+        - {name: id, in: query, schema: {type: string}, description: 'The ID of the job: text of at most 200 bytes. While the queue remembers it, no second job is added.'}
+        - {name: remember, in: query, schema: {type: string}, example: 1h, description: How long the queue remembers the parameter id; default 24h.}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+        - {$ref: '#/components/parameters/Fence'}
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/NewJob'}, example: {"data": "ann@example.com"}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/AddedJob'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postQueuesByName
+  /v1/queue-claims/{name}:
+    post:
+      summary: Claim a job, and renew the lease.
+      description: |-
+        A lease receives only one job of a queue, so a repeated request returns the same job on any
+        member. The worker renews the lease while it waits and works. If the lease ends, the job is delivered again.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
+        - {name: lease, in: query, required: true, schema: {type: string}, description: A lease from POST /v1/leases that the worker uses for this job only.}
+        - {name: max-attempts, in: query, schema: {type: integer, minimum: 1}, description: 'After this number of failures or crashes, the job becomes a dead letter. By default, there is no limit.'}
+        - {name: wait, in: query, schema: {type: string}, example: 5s, description: 'Maximum time to wait for a job. Without this parameter, the request does not wait.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Claim'}}
+        "409":
+          description: 'LOCK_LOST: the lease or its claim has ended. Another worker can have the job.'
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Error'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postQueueClaimsByName
+    put:
+      summary: Renew the lease of a claimed job.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
+        - {name: lease, in: query, required: true, schema: {type: string}, description: A lease from POST /v1/leases that the worker uses for this job only.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/GrantedLease'}}
+        "409":
+          description: 'LOCK_LOST: the lease or its claim has ended. Another worker can have the job.'
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Error'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putQueueClaimsByName
+    delete:
+      summary: Delete a claimed job that is done, and revoke the lease.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
+        - {name: lease, in: query, required: true, schema: {type: string}, description: A lease from POST /v1/leases that the worker uses for this job only.}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ChangedQueue'}}
+        "409":
+          description: 'LOCK_LOST: the lease or its claim has ended. Another worker can have the job.'
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Error'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteQueueClaimsByName
+    patch:
+      summary: Return a claimed job that has failed, and revoke the lease.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
+        - {name: lease, in: query, required: true, schema: {type: string}, description: A lease from POST /v1/leases that the worker uses for this job only.}
+        - {name: max-attempts, in: query, schema: {type: integer, minimum: 1}, description: 'After this number of failures or crashes, the job becomes a dead letter. By default, there is no limit.'}
+        - {name: retry-delay, in: query, schema: {type: string}, description: The delay after the first attempt; default 1s. It doubles with each attempt. 0 means none.}
+        - {name: max-retry-delay, in: query, schema: {type: string}, description: The longest delay; default 5m.}
+        - {name: interrupted, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: 'The worker stops: the job has no delay, and the attempt does not count.'}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+      requestBody:
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/JobFailure'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ChangedQueue'}}
+        "409":
+          description: 'LOCK_LOST: the lease or its claim has ended. Another worker can have the job.'
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Error'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: patchQueueClaimsByName
+  /v1/failed-jobs/{name}:
+    post:
+      summary: Put a dead letter back into its queue, or end the delay of a job.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
+        - {name: entry, in: query, required: true, schema: {type: string}, description: The field entry in the list of jobs.}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ChangedQueue'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postFailedJobsByName
+    delete:
+      summary: Delete a dead letter.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
+        - {name: entry, in: query, required: true, schema: {type: string}, description: The field entry in the list of jobs.}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ChangedQueue'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteFailedJobsByName
   /v1/services:
     get:
       summary: List all services with their healthy instances.
@@ -374,15 +621,22 @@ paths:
         - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are disabled or not healthy. This is the default for format=prometheus.}
         - {name: format, in: query, schema: {type: string, enum: [json, prometheus, hosts, text]}, description: 'hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.'}
         - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
+        - {name: watch, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Respond with an event stream.}
+        - {name: heartbeat, in: query, schema: {type: string}, example: 1s, description: 'For a stream: the longest time without data, from 100ms to 15s (default).'}
       responses:
         "200":
           description: The schema Services, or with format=prometheus the schema Targets.
           headers:
             Concord-Mass-Failure: {description: The response contains the last healthy instances after a mass failure., schema: {type: string, enum: ["true"]}}
           content:
-            application/json: {schema: {oneOf: [{$ref: '#/components/schemas/Services'}, {$ref: '#/components/schemas/Targets'}]}}
+            application/json: {schema: {$ref: '#/components/schemas/Services'}}
+          x-variants:
+            application/json: {schema: {$ref: '#/components/schemas/Targets'}}
             text/plain: {schema: {type: string}}
+            text/event-stream: {schema: {type: string}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getServices
   /v1/services/{instance}:
     get:
       summary: Get the healthy instances of the service SERVICE, once or as server-sent events.
@@ -402,16 +656,21 @@ paths:
         - {name: format, in: query, schema: {type: string, enum: [json, prometheus, hosts, text]}, description: 'hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.'}
         - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
         - {name: watch, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Respond with an event stream.}
+        - {name: heartbeat, in: query, schema: {type: string}, example: 1s, description: 'For a stream: the longest time without data, from 100ms to 15s (default).'}
       responses:
         "200":
           description: The schema Service, or with format=prometheus the schema Targets.
           headers:
             Concord-Mass-Failure: {description: The response contains the last healthy instances after a mass failure., schema: {type: string, enum: ["true"]}}
           content:
-            application/json: {schema: {oneOf: [{$ref: '#/components/schemas/Service'}, {$ref: '#/components/schemas/Targets'}]}}
+            application/json: {schema: {$ref: '#/components/schemas/Service'}}
+          x-variants:
+            application/json: {schema: {$ref: '#/components/schemas/Targets'}}
             text/plain: {schema: {type: string}}
             text/event-stream: {schema: {type: string}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getServicesByInstance
     put:
       summary: Register an instance, or renew its lease.
       description: |-
@@ -421,6 +680,7 @@ paths:
       parameters:
         - {name: instance, in: path, required: true, schema: {type: string}, description: 'The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/.'}
         - {name: ttl, in: query, schema: {type: string}, description: 'Remove the instance after this time, unless the request is repeated. The default is 10s, or no TTL for an instance with a check.'}
+        - {name: lease, in: query, schema: {type: string}, description: Use and renew this lease from POST /v1/leases. It excludes ttl.}
       requestBody:
         required: true
         content:
@@ -431,16 +691,23 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Registered'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putServicesByInstance
     delete:
       summary: Deregister the instance SERVICE/ID.
       parameters:
         - {name: instance, in: path, required: true, schema: {type: string}, description: 'The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/.'}
+        - {name: lease, in: query, schema: {type: string}, description: Do nothing if the instance is missing or has another lease. The field deregistered is then false.}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
           description: Done.
           content:
             application/json: {schema: {$ref: '#/components/schemas/Deregistered'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteServicesByInstance
   /v1/service-maintenance/{instance}:
     put:
       summary: Take an instance out of DNS and of the lists of healthy instances.
@@ -454,6 +721,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Maintenance'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putServiceMaintenanceByInstance
     delete:
       summary: Put a disabled instance back into service.
       parameters:
@@ -464,6 +733,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Maintenance'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteServiceMaintenanceByInstance
   /v1/history:
     get:
       summary: List the changes of keys with time and author, newest first.
@@ -493,6 +764,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/HistoryPage'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getHistory
   /v1/audit:
     get:
       summary: List the changes of keys, users, roles, tokens, members and settings, without values.
@@ -520,6 +793,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/HistoryPage'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getAudit
   /v1/history/revision:
     get:
       summary: Get the revision that was current at a time, according to the history.
@@ -531,6 +806,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Revision'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getHistoryRevision
   /v1/history/state:
     get:
       summary: Get keys as they were at a revision or time.
@@ -551,6 +828,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/PastKeys'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getHistoryState
   /v1/history/diff:
     get:
       summary: Compare the keys at a revision or time with the current keys, or with a later state.
@@ -570,6 +849,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Difference'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getHistoryDiff
   /v1/history/blame:
     get:
       summary: Get the time and the author of the last change of each current key.
@@ -585,6 +866,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Blame'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getHistoryBlame
   /v1/history/undo:
     post:
       summary: Revert revisions, restore an earlier state of keys, or revert the caller's last change.
@@ -604,6 +887,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/UndoResult'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postHistoryUndo
   /v1/history/purge:
     post:
       summary: Remove the old values of keys from the journals of all members.
@@ -622,6 +907,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Purged'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postHistoryPurge
   /v1/cluster/history:
     get:
       summary: Get the settings of the history, and the state of the journal of this member.
@@ -631,6 +918,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/HistoryStatus'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterHistory
     put:
       summary: Change the settings of the history. Missing fields keep their value.
       description: |-
@@ -646,6 +935,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/HistoryStatus'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putClusterHistory
   /v1/limits:
     get:
       summary: Get the limits of this member for one request.
@@ -655,6 +946,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Limits'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getLimits
   /v1/login:
     post:
       summary: Check a password or a token, and store the token in a cookie.
@@ -672,6 +965,9 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/LoggedIn'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postLogin
+      security: []
     delete:
       summary: Delete the login cookie, and revoke its login token.
       description: |-
@@ -683,6 +979,9 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/LoggedIn'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteLogin
+      security: []
   /v1/auth/self:
     get:
       summary: Get the name, the roles and the permissions of the caller.
@@ -693,6 +992,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Self'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getAuthSelf
   /v1/auth/users:
     get:
       summary: List the users with their roles.
@@ -703,6 +1004,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Users'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getAuthUsers
   /v1/auth/roles:
     get:
       summary: List the roles with their permissions.
@@ -713,6 +1016,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Roles'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getAuthRoles
   /v1/auth/readers:
     get:
       summary: List the users and access tokens that may read or write a key.
@@ -728,6 +1033,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Readers'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getAuthReaders
   /v1/leases:
     get:
       summary: List up to 200 leases in the order of their IDs.
@@ -740,7 +1047,49 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Leases'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getLeases
+    post:
+      summary: Grant a lease.
+      description: 'A request with an ID can be repeated: if the lease exists with the same TTL, the request renews it.'
+      parameters:
+        - {name: ttl, in: query, required: true, schema: {type: string}, example: 10s, description: Time after which the lease expires unless the client renews it.}
+        - {name: id, in: query, schema: {type: string}, description: 'A random hexadecimal ID from 1 to 7fffffffffffffff. By default, the member chooses it.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/GrantedLease'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postLeases
   /v1/leases/{name}:
+    get:
+      summary: Get the remaining time and the first keys of a lease.
+      description: The caller needs the permission to read its keys.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The hexadecimal ID of the lease.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Lease'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getLeasesByName
+    put:
+      summary: Renew a lease.
+      description: The caller needs the permission to write its keys.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The hexadecimal ID of the lease.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/GrantedLease'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putLeasesByName
     delete:
       summary: Revoke a lease, and delete its keys.
       description: The caller needs the permission to write these keys.
@@ -752,6 +1101,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Revision'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteLeasesByName
   /v1/cluster/samples:
     get:
       summary: Get the load of this member in the last hour.
@@ -764,6 +1115,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Samples'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterSamples
   /v1/cluster/identity:
     get:
       summary: Get the name, the ID and the certificate authority of the cluster.
@@ -774,6 +1127,8 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/Identity'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterIdentity
   /v1/cluster/join:
     post:
       summary: Exchange a join token for the keys of the cluster.
@@ -790,6 +1145,9 @@ paths:
           content:
             application/json: {schema: {$ref: '#/components/schemas/JoinResponse'}}
         default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterJoin
+      security: []
   /v1/keys/{key}:
     description: |
       One key. The key is the rest of the path, percent-decoded: it can contain slashes, //
@@ -804,6 +1162,7 @@ paths:
         with the value and the revisions. The ETag is the revision of the last change.
         A missing key has the status 404, also if the request has If-Match.
       parameters:
+        - {$ref: "#/components/parameters/AcceptJSON"}
         - {$ref: "#/components/parameters/rev"}
         - {$ref: "#/components/parameters/at"}
         - {$ref: "#/components/parameters/consistency"}
@@ -814,6 +1173,8 @@ paths:
         "304": {description: "The key has not changed since the revision in If-None-Match.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getKeysByKey
     put:
       summary: Store the request body as the value of a key.
       parameters:
@@ -821,12 +1182,18 @@ paths:
         - {$ref: "#/components/parameters/lease"}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
+        - {$ref: "#/components/parameters/ValueType"}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+        - {$ref: '#/components/parameters/Fence'}
       requestBody: {$ref: "#/components/requestBodies/Value"}
       responses:
         "200": {$ref: "#/components/responses/Written"}
         "201": {$ref: "#/components/responses/Written"}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putKeysByKey
     patch:
       summary: Merge JSON into the value of a key (RFC 7396).
       description: |
@@ -839,21 +1206,31 @@ paths:
         - {$ref: "#/components/parameters/lease"}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+        - {$ref: '#/components/parameters/Fence'}
       requestBody: {$ref: "#/components/requestBodies/MergePatch"}
       responses:
         "200": {$ref: "#/components/responses/Written"}
         "201": {$ref: "#/components/responses/Written"}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: patchKeysByKey
     delete:
       summary: Delete a key.
       parameters:
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+        - {$ref: '#/components/parameters/Fence'}
       responses:
         "200": {$ref: "#/components/responses/Deleted"}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteKeysByKey
   /v1/keys:
     get:
       summary: List keys, or get the key in the parameter key.
@@ -879,12 +1256,16 @@ paths:
         "200":
           description: The list, or the value of the key in the parameter key.
           content:
+            application/json: {schema: {$ref: "#/components/schemas/KeyList"}}
+          x-variants:
             application/json: {schema: {}}
             text/plain: {schema: {type: string}}
             application/octet-stream: {schema: {}}
         "304": {description: "The key has not changed since the revision in If-None-Match.", headers: {ETag: {$ref: "#/components/headers/ETag"}}}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getKeys
     put:
       summary: Store the request body as the value of the key in the parameter key.
       parameters:
@@ -893,12 +1274,18 @@ paths:
         - {$ref: "#/components/parameters/lease"}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
+        - {$ref: "#/components/parameters/ValueType"}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+        - {$ref: '#/components/parameters/Fence'}
       requestBody: {$ref: "#/components/requestBodies/Value"}
       responses:
         "200": {$ref: "#/components/responses/Written"}
         "201": {$ref: "#/components/responses/Written"}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putKeys
     patch:
       summary: Merge JSON into the value of the key in the parameter key.
       parameters:
@@ -907,34 +1294,45 @@ paths:
         - {$ref: "#/components/parameters/lease"}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+        - {$ref: '#/components/parameters/Fence'}
       requestBody: {$ref: "#/components/requestBodies/MergePatch"}
       responses:
         "200": {$ref: "#/components/responses/Written"}
         "201": {$ref: "#/components/responses/Written"}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: patchKeys
     delete:
       summary: Delete the key in the parameter key, or all keys with a prefix.
       description: An empty prefix is rejected.
       parameters:
         - {$ref: "#/components/parameters/key"}
         - {name: prefix, in: query, schema: {type: string}, description: Delete the keys that start with this text.}
-        - {name: listed-at, in: query, schema: {type: integer, minimum: 0}, description: "With prefix: the revision of a list. If one of the keys was created after it, nothing is deleted, and the status is 412. This needs the permission to read."}
+        - {name: listed-at, in: query, schema: {type: integer, format: int64, minimum: 0}, description: "With prefix: the revision of a list. If one of the keys was created after it, nothing is deleted, and the status is 412. This needs the permission to read."}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
+        - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/IdempotencyKey'}
+        - {$ref: '#/components/parameters/Fence'}
       responses:
         "200": {$ref: "#/components/responses/Deleted"}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         default: {$ref: "#/components/responses/Error"}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteKeys
   /v1/watch:
     get:
       summary: Stream the changes of keys as server-sent events.
       description: |
         The stream contains the changes of all keys and prefixes in the parameters; without
         them, the changes of all keys. Each event contains all changes of one revision. Its ID
-        is the revision. Browsers send the last ID when they reconnect, and then miss no change
+        is REVISION@CLUSTER. Browsers send the last ID when they reconnect, and then miss no change
         and receive none twice, also on another member. An event without data only advances
         the ID. After an error, the last event has the type "failed" and contains the error.
+        An ID of another cluster causes a reset with initial, and otherwise the error OTHER_CLUSTER.
 
         With authentication, this route also accepts the login token in the cookie "token".
       parameters:
@@ -946,27 +1344,76 @@ paths:
         - {name: prev, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Include the previous state of each key.}
         - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Send the changes without their values.}
         - {name: interval, in: query, schema: {type: string}, description: "Send at most one event in this time, as in 1s; at most 10s. The event contains the last change of each key, for up to 1,000 keys and 64 KiB of keys. It needs keys-only, and excludes where and prev."}
-        - {name: after, in: query, schema: {type: integer, minimum: 0}, description: Continue after this ID. The header Last-Event-ID has priority.}
+        - {$ref: "#/components/parameters/heartbeat"}
+        - {name: after, in: query, schema: {type: [string, integer], minimum: 0}, description: Continue after this ID or revision. The header Last-Event-ID has priority.}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: Continue after this ID. Browsers set this header when they reconnect.}
       responses:
         "200":
           description: Each event contains the schema Changes as JSON.
           content:
-            text/event-stream: {schema: {type: string}}
+            text/event-stream: {schema: {type: string, contentMediaType: text/event-stream, contentSchema: {$ref: "#/components/schemas/Changes"}}}
         default: {$ref: "#/components/responses/Error"}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getWatch
   /v1/openapi.yaml:
     get:
       summary: Get this description.
       responses:
         "200": {description: This description., content: {application/yaml: {schema: {}}}}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getOpenapiYaml
+      security: []
+servers:
+  - url: "{scheme}://{address}"
+    description: Any member.
+    variables:
+      scheme: {default: http, enum: [http, https]}
+      address: {default: "127.0.0.1:2379"}
+security: [{token: []}, {certificate: []}, {}]
 components:
+  securitySchemes:
+    token: {type: http, scheme: bearer, description: An access token or a login token.}
+    certificate: {type: mutualTLS, description: A client certificate whose common name is a user.}
+  parameters:
+    RequestID:
+      name: Concord-Request-ID
+      in: header
+      schema: {type: string, pattern: "^[A-Za-z0-9_-]{16,64}:[1-9][0-9]{0,17}$"}
+      description: |
+        CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
+        repeated request receives the first result on any member, and is not executed again.
+        The results of the 64 highest numbers are retained for five minutes.
+    IdempotencyKey:
+      name: Idempotency-Key
+      in: header
+      schema: {type: string, minLength: 1, maxLength: 255}
+      description: |
+        Like Concord-Request-ID, with a random text for each request. It applies to one method
+        and URL. A member accepts 1,000 keys of a user in five minutes.
+    Fence:
+      name: Concord-Fence
+      in: header
+      schema: {type: string}
+      description: The field fence of a lock or a claimed job. After its loss, the write fails with LOCK_LOST.
+    key: {name: key, in: query, schema: {type: string}, description: The key.}
+    rev: {name: rev, in: query, schema: {type: integer, format: int64, minimum: 0}, description: "Read at this revision; 0 means the latest. If it is compacted, the read uses the history, and the header Concord-History-Gap names each range of revisions in which keys with a lease or TTL can be missing."}
+    at: {name: at, in: query, schema: {type: string}, description: "Read the state at this time: a duration before now, as in 90s, or a time, as in 2026-01-31T12:00:00Z. Without the history, the state can be a few seconds older."}
+    ttl: {name: ttl, in: query, schema: {type: string}, description: "Delete the key after this time, as in 30s, unless it is written again."}
+    lease: {name: lease, in: query, schema: {type: string}, description: Attach the key to the lease with this hexadecimal ID.}
+    AcceptJSON: {name: Accept, in: header, required: true, schema: {type: string, enum: [application/json]}, description: "Without this header, the response is the raw value."}
+    ValueType: {name: Content-Type, in: header, required: true, schema: {type: string, enum: [application/vnd.concord.value+json]}, description: "Without this header, the body is stored as it is."}
+    IfMatch: {name: If-Match, in: header, schema: {type: string}, description: "Continue only if the key has one of these ETags, or * if it exists."}
+    IfNoneMatch: {name: If-None-Match, in: header, schema: {type: string}, description: "Continue only if the key has none of these ETags, or * if it does not exist."}
+    consistency: {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
+    heartbeat: {name: heartbeat, in: query, schema: {type: string}, example: 1s, description: 'For a stream: the longest time without data, from 100ms to 15s (default).'}
   responses:
     Error:
       description: |
-        The request had no effect, unless the message states that the result is
+        The request had no effect, unless the field outcome is
         unknown. Status codes: 400 invalid request, 401 not authenticated, 403 no
         permission, 404 not found, 405 wrong method, 409 not possible in the current
-        state, 413 request too large, 415 unsupported format of the body, 429 too many
+        state, 413 request too large, 415 unsupported format of the body, 422 reused
+        request ID, 429 too many
         requests, 501 not supported by this member, 503 no quorum.
       content:
         application/json: {schema: {$ref: "#/components/schemas/Error"}}
@@ -974,6 +1421,8 @@ components:
       description: "The value, or a JSON object if the request has \"Accept: application/json\"."
       headers: {ETag: {$ref: "#/components/headers/ETag"}}
       content:
+        application/json: {schema: {$ref: "#/components/schemas/SingleKey"}}
+      x-variants:
         text/plain: {schema: {type: string}}
         application/json: {schema: {}}
         application/octet-stream: {schema: {}}
@@ -982,12 +1431,12 @@ components:
       headers: {ETag: {$ref: "#/components/headers/ETag"}}
       content:
         application/json:
-          schema: {type: object, required: [revision], additionalProperties: false, properties: {revision: {type: integer}}}
+          schema: {type: object, required: [revision], additionalProperties: false, properties: {revision: {type: integer, format: int64}}}
     Deleted:
       description: Done.
       content:
         application/json:
-          schema: {type: object, required: [deleted, revision], additionalProperties: false, properties: {deleted: {type: integer}, revision: {type: integer}}}
+          schema: {type: object, required: [deleted, revision], additionalProperties: false, properties: {deleted: {type: integer}, revision: {type: integer, format: int64}}}
     ConditionFailed:
       description: A condition is false. Nothing was done.
       headers: {ETag: {$ref: "#/components/headers/ETag"}}
@@ -995,19 +1444,12 @@ components:
         application/json: {schema: {$ref: "#/components/schemas/Error"}}
   headers:
     ETag: {description: "The revision of the last change of the key, in quotes.", schema: {type: string, pattern: "^\"[0-9]+\"$"}}
-  parameters:
-    key: {name: key, in: query, schema: {type: string}, description: The key.}
-    rev: {name: rev, in: query, schema: {type: integer, minimum: 0}, description: "Read at this revision; 0 means the latest. If it is compacted, the read uses the history, and the header Concord-History-Gap names each range of revisions in which keys with a lease or TTL can be missing."}
-    at: {name: at, in: query, schema: {type: string}, description: "Read the state at this time: a duration before now, as in 90s, or a time, as in 2026-01-31T12:00:00Z. Without the history, the state can be a few seconds older."}
-    ttl: {name: ttl, in: query, schema: {type: string}, description: "Delete the key after this time, as in 30s, unless it is written again."}
-    lease: {name: lease, in: query, schema: {type: string}, description: Attach the key to the lease with this hexadecimal ID.}
-    IfMatch: {name: If-Match, in: header, schema: {type: string}, description: "Continue only if the key has one of these ETags, or * if it exists."}
-    IfNoneMatch: {name: If-None-Match, in: header, schema: {type: string}, description: "Continue only if the key has none of these ETags, or * if it does not exist."}
-    consistency: {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
   requestBodies:
     Value:
-      description: The value. Its type is ignored.
-      content: {"*/*": {schema: {}}}
+      description: The value in a JSON object. With any other Content-Type, the body itself is the value.
+      content:
+        application/vnd.concord.value+json: {schema: {$ref: "#/components/schemas/Value"}}
+      x-variants: {"*/*": {schema: {}}}
     MergePatch:
       required: true
       description: A JSON merge patch.
@@ -1022,7 +1464,7 @@ components:
       required: [revision]
       unevaluatedProperties: false
       properties:
-        revision: {type: integer, description: The revision of the store.}
+        revision: {type: integer, format: int64, description: The revision of the store.}
     KeyList:
       description: The response to a request for several keys.
       type: object
@@ -1031,26 +1473,12 @@ components:
       properties:
         keys:
           type: array
-          items:
-            anyOf:
-              - allOf: [{$ref: "#/components/schemas/Key"}]
-                unevaluatedProperties: false
-                properties:
-                  value_bytes: {type: integer, description: "With sizes: the size of the value."}
-              - type: object
-                description: "With delimiter: several keys with the same start."
-                required: [count]
-                additionalProperties: false
-                properties:
-                  prefix: {type: string}
-                  prefix_base64: {type: string}
-                  count: {type: integer}
-                  value_bytes: {type: integer, description: "With sizes: the total size of the values."}
+          items: {$ref: "#/components/schemas/ListItem"}
         more: {type: boolean, description: "If true, there are more keys than limit."}
         next_page: {type: string, description: "The query of the request for the next page, as in ?prefix=…. All pages have the same revision."}
         skipped: {type: integer, description: The number of keys whose value is not a JSON object and which where therefore cannot select.}
         hint: {type: string, description: Describes a name in where that no value has.}
-        revision: {type: integer, description: The revision of the store.}
+        revision: {type: integer, format: int64, description: The revision of the store.}
     Changes:
       description: The data of an event of /v1/watch.
       type: object
@@ -1070,7 +1498,7 @@ components:
               type: {type: string, enum: [put, delete]}
               change: {type: string, enum: [initial, enter, change, leave], description: "With where: the key matched at the start of the stream, starts to match, still matches, or no longer matches."}
               prev: {$ref: "#/components/schemas/Key", description: The state before the change.}
-        revision: {type: integer}
+        revision: {type: integer, format: int64}
     Status:
       type: object
       required: [cluster_id, asked, leader, term, health, alarms, members]
@@ -1078,7 +1506,7 @@ components:
         cluster_id: {type: string}
         asked: {type: string, description: The ID of the member that collected the status.}
         leader: {type: string, description: The ID of the leader; empty without one.}
-        term: {type: integer}
+        term: {type: integer, format: int64}
         health: {$ref: '#/components/schemas/Health'}
         alarms: {type: array, items: {$ref: '#/components/schemas/Alarm'}}
         members: {type: array, items: {$ref: '#/components/schemas/MemberStatus'}}
@@ -1113,20 +1541,20 @@ components:
         feature_level: {type: integer, description: The highest feature level that the program of the member supports; 0 if unknown.}
         answered: {type: boolean, description: 'If false, role and the following fields are missing.'}
         error: {type: string, description: The reason why the member did not respond.}
-        silent_ms: {type: integer, description: The time since another member last received a message from this member.}
+        silent_ms: {type: integer, format: int64, description: The time since another member last received a message from this member.}
         connected: {type: boolean, description: Whether the leader is connected to this member.}
-        lag_entries: {type: integer, description: The number of entries that the leader has committed and the member has not applied.}
-        lag_ms: {type: integer, description: 'The age of the oldest of these entries, with a precision of 0.1 s.'}
-        round_trip_us: {type: integer, description: The round-trip time from the leader; 0 if unknown.}
+        lag_entries: {type: integer, format: int64, description: The number of entries that the leader has committed and the member has not applied.}
+        lag_ms: {type: integer, format: int64, description: 'The age of the oldest of these entries, with a precision of 0.1 s.'}
+        round_trip_us: {type: integer, format: int64, description: The round-trip time from the leader; 0 if unknown.}
         role: {type: string, enum: [leader, follower, learner, candidate, pre-candidate]}
-        term: {type: integer}
-        committed_index: {type: integer}
-        applied_index: {type: integer}
-        revision: {type: integer}
+        term: {type: integer, format: int64}
+        committed_index: {type: integer, format: int64}
+        applied_index: {type: integer, format: int64}
+        revision: {type: integer, format: int64}
         hash: {type: string, description: The state hash at the applied index. It is equal on all members at the same index.}
         version: {type: string}
         cluster_level: {type: integer, description: The feature level that the cluster uses; 0 if the member is too old to report it.}
-        up_ms: {type: integer}
+        up_ms: {type: integer, format: int64}
         disk: {$ref: '#/components/schemas/Disk'}
         memory: {$ref: '#/components/schemas/Memory'}
         load: {$ref: '#/components/schemas/Load'}
@@ -1135,36 +1563,36 @@ components:
       type: object
       required: [log_write_p99_us, free_bytes, full, stalled]
       properties:
-        log_write_p99_us: {type: integer, description: '99th percentile of the log write latency in the last minute, interpolated between the bounds of a histogram; 0 without writes.'}
-        free_bytes: {type: integer, description: -1 if unknown.}
+        log_write_p99_us: {type: integer, format: int64, description: '99th percentile of the log write latency in the last minute, interpolated between the bounds of a histogram; 0 without writes.'}
+        free_bytes: {type: integer, format: int64, description: -1 if unknown.}
         full: {type: boolean}
         stalled: {type: boolean}
     Memory:
       type: object
       required: [state_bytes, resident_bytes, limit_bytes, used_bytes, full]
       properties:
-        state_bytes: {type: integer, description: 'The size of keys, values and history in memory.'}
-        resident_bytes: {type: integer, description: The memory of the process; -1 if unknown.}
-        limit_bytes: {type: integer, description: The memory limit; 0 if none.}
-        used_bytes: {type: integer, description: The memory that counts for the limit.}
+        state_bytes: {type: integer, format: int64, description: 'The size of keys, values and history in memory.'}
+        resident_bytes: {type: integer, format: int64, description: The memory of the process; -1 if unknown.}
+        limit_bytes: {type: integer, format: int64, description: The memory limit; 0 if none.}
+        used_bytes: {type: integer, format: int64, description: The memory that counts for the limit.}
         full: {type: boolean, description: Whether all members reject writes that need memory.}
     Load:
       type: object
       description: Counters since the start of the member, whose names end with _total, and current values.
       required: [processor_ms_total, leader_changes_total, puts_total, deletes_total, keys, leases, watches, watch_lag, waiting_calls, peer_queue_bytes, calls_under_way, connections, log_writes, reads, writes]
       properties:
-        processor_ms_total: {type: integer, description: The CPU time of the process; -1 if unknown.}
-        leader_changes_total: {type: integer}
-        puts_total: {type: integer, description: The number of puts that the member has applied.}
-        deletes_total: {type: integer}
-        keys: {type: integer}
-        leases: {type: integer}
-        watches: {type: integer}
-        watch_lag: {type: integer, description: The number of revisions that the slowest watch is behind.}
-        waiting_calls: {type: integer, description: Calls that wait for a quorum.}
-        peer_queue_bytes: {type: integer, description: Bytes in the send queues to other members.}
-        calls_under_way: {type: integer, description: Running calls and streams of clients.}
-        connections: {type: integer, description: Client connections.}
+        processor_ms_total: {type: integer, format: int64, description: The CPU time of the process; -1 if unknown.}
+        leader_changes_total: {type: integer, format: int64}
+        puts_total: {type: integer, format: int64, description: The number of puts that the member has applied.}
+        deletes_total: {type: integer, format: int64}
+        keys: {type: integer, format: int64}
+        leases: {type: integer, format: int64}
+        watches: {type: integer, format: int64}
+        watch_lag: {type: integer, format: int64, description: The number of revisions that the slowest watch is behind.}
+        waiting_calls: {type: integer, format: int64, description: Calls that wait for a quorum.}
+        peer_queue_bytes: {type: integer, format: int64, description: Bytes in the send queues to other members.}
+        calls_under_way: {type: integer, format: int64, description: Running calls and streams of clients.}
+        connections: {type: integer, format: int64, description: Client connections.}
         log_writes: {$ref: '#/components/schemas/Latencies'}
         reads: {$ref: '#/components/schemas/Calls'}
         writes: {$ref: '#/components/schemas/Calls'}
@@ -1172,23 +1600,23 @@ components:
       type: object
       required: [count_total, sum_us_total, cells]
       properties:
-        count_total: {type: integer}
-        sum_us_total: {type: integer}
+        count_total: {type: integer, format: int64}
+        sum_us_total: {type: integer, format: int64}
         cells: {type: array, items: {$ref: '#/components/schemas/Bucket'}, description: 'The non-empty histogram buckets, in ascending order.'}
     Bucket:
       type: object
       required: [up_to_s, count_total]
       properties:
         up_to_s: {type: number, description: The upper bound in seconds; 0 means no bound.}
-        count_total: {type: integer}
+        count_total: {type: integer, format: int64}
     Calls:
       type: object
       description: Finished calls of the member's clients.
       required: [failed_total, count_total, sum_us_total, cells]
       properties:
-        failed_total: {type: integer}
-        count_total: {type: integer}
-        sum_us_total: {type: integer}
+        failed_total: {type: integer, format: int64}
+        count_total: {type: integer, format: int64}
+        sum_us_total: {type: integer, format: int64}
         cells: {type: array, items: {$ref: '#/components/schemas/Bucket'}, description: 'The non-empty histogram buckets, in ascending order.'}
     Problem:
       type: object
@@ -1204,9 +1632,9 @@ components:
       required: [destination, interval_ms, verified_age_ms, upload_age_ms, problem]
       properties:
         destination: {type: string, description: A directory or an S3 URL.}
-        interval_ms: {type: integer, description: The time between two full backups.}
-        verified_age_ms: {type: integer, description: The age of the newest verified full backup; -1 if none is known.}
-        upload_age_ms: {type: integer, description: The age of the newest upload; -1 if none is known.}
+        interval_ms: {type: integer, format: int64, description: The time between two full backups.}
+        verified_age_ms: {type: integer, format: int64, description: The age of the newest verified full backup; -1 if none is known.}
+        upload_age_ms: {type: integer, format: int64, description: The age of the newest upload; -1 if none is known.}
         problem: {type: string, description: The reason why backups fail or are too old; empty if there is no problem.}
     Members:
       type: object
@@ -1228,7 +1656,7 @@ components:
       properties:
         enabled: {type: boolean}
         voters: {type: integer, description: The target number of voters.}
-        dead_after_ms: {type: integer, description: How long a member may be unreachable before it is replaced.}
+        dead_after_ms: {type: integer, format: int64, description: How long a member may be unreachable before it is replaced.}
         leader: {type: string, description: The ID of the leader; empty without one.}
         judgement: {type: array, items: {type: string}, description: 'The next action and its reason, or the reason why it is not possible.'}
     AutopilotChange:
@@ -1236,21 +1664,21 @@ components:
       properties:
         enabled: {type: boolean}
         voters: {type: integer, description: 'An odd number; 0 means 3, or 5 if the cluster was formed with 5 or more members.'}
-        dead_after_ms: {type: integer, description: How long a member may be unreachable before it is replaced.}
+        dead_after_ms: {type: integer, format: int64, description: How long a member may be unreachable before it is replaced.}
     Reads:
       type: object
       required: [leader_reads, history_ms, history_bytes]
       properties:
         leader_reads: {type: boolean, description: The leader serves reads at the level leader without contacting a quorum.}
-        history_ms: {type: integer, description: The time for which old revisions can be read and watched.}
-        history_bytes: {type: integer, description: 'The maximum size of the old revisions in memory. If the current keys use more memory, their size is the limit instead.'}
+        history_ms: {type: integer, format: int64, description: The time for which old revisions can be read and watched.}
+        history_bytes: {type: integer, format: int64, description: 'The maximum size of the old revisions in memory. If the current keys use more memory, their size is the limit instead.'}
     ReadsChange:
       type: object
       description: The fields have the same meaning as in the schema Reads.
       properties:
         leader_reads: {type: boolean}
-        history_ms: {type: integer}
-        history_bytes: {type: integer}
+        history_ms: {type: integer, format: int64}
+        history_bytes: {type: integer, format: int64}
     NewMember:
       type: object
       required: [peer_addrs]
@@ -1276,8 +1704,8 @@ components:
       required: [tokens, revision, time_ms]
       properties:
         tokens: {type: array, items: {$ref: '#/components/schemas/Token'}}
-        revision: {type: integer, description: The revision of the store in this response.}
-        time_ms: {type: integer, description: The cluster time of this revision.}
+        revision: {type: integer, format: int64, description: The revision of the store in this response.}
+        time_ms: {type: integer, format: int64, description: The cluster time of this revision.}
     Token:
       type: object
       required: [id, sha256, name, roles, permissions, age_ms, left_ms, last_used]
@@ -1287,8 +1715,8 @@ components:
         name: {type: string}
         roles: {type: array, items: {type: string}}
         permissions: {type: array, items: {$ref: '#/components/schemas/Permission'}}
-        age_ms: {type: integer, description: The age in cluster time.}
-        left_ms: {type: [integer, "null"], description: The remaining lifetime; null if it does not expire.}
+        age_ms: {type: integer, format: int64, description: The age in cluster time.}
+        left_ms: {type: [integer, "null"], format: int64, description: The remaining lifetime; null if it does not expire.}
         last_used: {type: string, description: The hour in which this member last received the token (RFC 3339); empty if never since the member started.}
     Permission:
       type: object
@@ -1308,7 +1736,7 @@ components:
         name: {type: string, description: Unique name; may be empty.}
         roles: {type: array, items: {type: string}, description: 'Names of roles; also root, concord:cluster, concord:auth, concord:backup and concord:telemetry.'}
         permissions: {type: array, items: {$ref: '#/components/schemas/Permission'}, description: Additional permissions.}
-        ttl_ms: {type: integer, description: The lifetime; 0 means that it does not expire.}
+        ttl_ms: {type: integer, format: int64, description: The lifetime; 0 means that it does not expire.}
         sha256: {type: string, description: 'SHA-256 of the secret, 64 hexadecimal digits. A secret consists of "sk_concord_", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret.'}
     CreatedToken:
       type: object
@@ -1316,16 +1744,16 @@ components:
       properties:
         token: {$ref: '#/components/schemas/Token'}
         secret: {type: string, description: The secret. No other response contains it. Missing if the request had sha256.}
-        revision: {type: integer, description: The revision of the store in this response.}
-        time_ms: {type: integer, description: The cluster time of this revision.}
+        revision: {type: integer, format: int64, description: The revision of the store in this response.}
+        time_ms: {type: integer, format: int64, description: The cluster time of this revision.}
     RevokedToken:
       type: object
       required: [id, name, revision, time_ms]
       properties:
         id: {type: string}
         name: {type: string}
-        revision: {type: integer, description: The revision of the store in this response.}
-        time_ms: {type: integer, description: The cluster time of this revision.}
+        revision: {type: integer, format: int64, description: The revision of the store in this response.}
+        time_ms: {type: integer, format: int64, description: The cluster time of this revision.}
     AccessQuestion:
       type: object
       description: A user or token, and the access to check, with the fields of the schema Permission.
@@ -1347,8 +1775,8 @@ components:
         because: {type: string, enum: [authentication is off, role root, permissions, no permission, unknown user or token]}
         rules: {type: array, items: {$ref: '#/components/schemas/Rule'}, description: The permissions that together allow the access.}
         missing: {anyOf: [{$ref: '#/components/schemas/Permission'}, {type: "null"}], description: The first key without permission; null if the access is allowed.}
-        revision: {type: integer, description: The revision of the store in this response.}
-        time_ms: {type: integer, description: The cluster time of this revision.}
+        revision: {type: integer, format: int64, description: The revision of the store in this response.}
+        time_ms: {type: integer, format: int64, description: The cluster time of this revision.}
     Rule:
       type: object
       description: A permission and its role.
@@ -1384,9 +1812,9 @@ components:
         exists: {type: boolean}
         value: {description: The value. A string is text; any other JSON value is compared as it is written.}
         value_base64: {type: string}
-        mod_revision: {type: integer, description: 0 means that the key does not exist.}
-        create_revision: {type: integer}
-        version: {type: integer}
+        mod_revision: {type: integer, format: int64, description: 0 means that the key does not exist.}
+        create_revision: {type: integer, format: int64}
+        version: {type: integer, format: int64}
     Operation:
       type: object
       additionalProperties: false
@@ -1404,7 +1832,7 @@ components:
         delete_prefix_base64: {type: string}
         value: {description: The value of a put. A string is text; any other JSON value is stored as it is written.}
         value_base64: {type: string}
-        ttl: {type: string, description: 'Delete the key after this time, as in 30s.'}
+        ttl: {type: [string, number], description: 'Delete the key after this time, as in 30s. A number means seconds.'}
         lease: {type: string, description: The hexadecimal ID of a lease.}
     TxnResult:
       type: object
@@ -1413,12 +1841,12 @@ components:
       properties:
         succeeded: {type: boolean, description: Whether all conditions were true.}
         results: {type: array, items: {$ref: '#/components/schemas/OpResult'}, description: The result of each operation.}
-        revision: {type: integer}
+        revision: {type: integer, format: int64}
     OpResult:
       type: object
       additionalProperties: false
       properties:
-        deleted: {type: integer, description: The number of deleted keys.}
+        deleted: {type: integer, format: int64, description: The number of deleted keys.}
         keys: {type: array, items: {$ref: '#/components/schemas/Key', unevaluatedProperties: false}}
     Key:
       type: object
@@ -1429,14 +1857,14 @@ components:
         key_base64: {type: string}
         value: {type: string}
         value_base64: {type: string}
-        create_revision: {type: integer, description: The revision of the put that created the key.}
-        mod_revision: {type: integer, description: The revision of the last change.}
-        version: {type: integer, description: The number of puts since the key was created.}
+        create_revision: {type: integer, format: int64, description: The revision of the put that created the key.}
+        mod_revision: {type: integer, format: int64, description: The revision of the last change.}
+        version: {type: integer, format: int64, description: The number of puts since the key was created.}
         lease: {type: string, description: The hexadecimal ID of the lease.}
-        ttl_ms: {type: integer, description: The remaining time of the key's own TTL.}
+        ttl_ms: {type: integer, format: int64, description: The remaining time of the key's own TTL.}
     Error:
       type: object
-      required: [code, message, next, reason]
+      required: [code, message, next, reason, outcome]
       properties:
         code: {type: string, description: The class of the error., enum: [internal, invalid_argument, not_found, exists, failed_precondition, out_of_range, resource_exhausted, unavailable, permission_denied, unauthenticated, data_loss, canceled, unsupported]}
         message: {type: string}
@@ -1517,15 +1945,19 @@ components:
             - UNDO_CONFLICT
             - LOCK_HELD
             - LOCK_LOST
+            - JOB_NOT_FAILED
+            - OTHER_CLUSTER
+            - REQUEST_ID_REUSED
             - CONDITION_FAILED
             - UNSUPPORTED_MEDIA
             - OTHER
+        outcome: {type: string, enum: [none, unknown], description: 'none: this request has changed nothing. unknown: all or a part of the change may have happened, or may still happen.'}
     Revision:
       type: object
       additionalProperties: false
       required: [revision]
       properties:
-        revision: {type: integer}
+        revision: {type: integer, format: int64}
     Locks:
       type: object
       additionalProperties: false
@@ -1541,7 +1973,7 @@ components:
         mode: {type: string, enum: [exclusive, shared, slots]}
         slots: {type: integer}
         key: {type: string}
-        token: {type: integer}
+        token: {type: integer, format: int64}
         lease: {type: string}
         started: {type: string, format: date-time, description: When the client requested the lock. This and the next fields are missing for locks of etcd's clients.}
         host: {type: string}
@@ -1553,13 +1985,14 @@ components:
     Lock:
       type: object
       additionalProperties: false
-      required: [name, key, token, lease, ttl_ms]
+      required: [name, key, token, lease, ttl_ms, fence]
       properties:
         name: {type: string}
         key: {type: string, description: A key that exists as long as the client holds the lock.}
-        token: {type: integer, description: 'The fencing token: the create revision of the key. Each later holder has a higher token.'}
+        token: {type: integer, format: int64, description: 'The fencing token: the create revision of the key. Each later holder has a higher token.'}
         lease: {type: string, description: Identifies the holder in requests to renew and to release the lock.}
-        ttl_ms: {type: integer}
+        ttl_ms: {type: integer, format: int64}
+        fence: {type: string, description: The value of the header Concord-Fence for writes that need the lock.}
     ReleasedLock:
       type: object
       additionalProperties: false
@@ -1567,6 +2000,96 @@ components:
       properties:
         name: {type: string}
         released: {type: boolean}
+    Queues:
+      type: object
+      required: [queues]
+      properties:
+        queues: {type: array, items: {$ref: '#/components/schemas/QueueInfo'}}
+    QueueInfo:
+      type: object
+      required: [name, waiting, running, delayed, dead]
+      properties:
+        name: {type: string}
+        waiting: {type: integer, format: int64}
+        running: {type: integer, format: int64}
+        delayed: {type: integer, format: int64}
+        dead: {type: integer, format: int64}
+    Jobs:
+      type: object
+      required: [jobs]
+      properties:
+        jobs: {type: array, items: {$ref: '#/components/schemas/Job'}}
+        next: {type: string, description: The parameter start-after for the next page; missing on the last page.}
+    Job:
+      type: object
+      required: [id, entry, state, attempts, size]
+      properties:
+        id: {type: string}
+        entry: {type: string, description: Identifies the job until it fails or is retried.}
+        state: {type: string, enum: [waiting, running, delayed, dead]}
+        attempts: {type: integer, format: int64, description: The number of deliveries so far.}
+        delay_ms: {type: integer, format: int64, description: The remaining delay.}
+        reason: {type: string, description: The error of the last attempt.}
+        data: {type: string}
+        data_base64: {type: string}
+        size: {type: integer, description: The size of the complete data in bytes.}
+    NewJob:
+      type: object
+      additionalProperties: false
+      description: Either data or data_base64.
+      properties:
+        data: {type: string}
+        data_base64: {type: string}
+    AddedJob:
+      type: object
+      required: [queue, id, added]
+      properties:
+        queue: {type: string}
+        id: {type: string}
+        added: {type: boolean, description: False if an earlier request has added a job with this ID.}
+    Claim:
+      type: object
+      properties:
+        job: {$ref: '#/components/schemas/ClaimedJob', description: Missing if no job is available.}
+    ClaimedJob:
+      type: object
+      required: [id, attempt, key, token, fence, lease, ttl_ms]
+      properties:
+        id: {type: string}
+        data: {type: string}
+        data_base64: {type: string}
+        attempt: {type: integer, format: int64, description: 'The number of deliveries, including this one.'}
+        key: {type: string, description: A key that exists as long as the worker has the job.}
+        token: {type: integer, format: int64, description: The fencing token. Each later delivery has a higher token.}
+        fence: {type: string, description: The value of the header Concord-Fence for writes that need the claim.}
+        lease: {type: string}
+        ttl_ms: {type: integer, format: int64}
+    GrantedLease:
+      type: object
+      required: [id, ttl_ms]
+      properties:
+        id: {type: string}
+        ttl_ms: {type: integer, format: int64, description: The lease does not expire earlier than this time after the client has sent the request.}
+    ChangedQueue:
+      type: object
+      required: [queue]
+      properties:
+        queue: {type: string}
+    JobFailure:
+      type: object
+      additionalProperties: false
+      properties:
+        reason: {type: string, description: The error. The queue stores its first 500 bytes.}
+    Targets:
+      type: array
+      items: {$ref: '#/components/schemas/TargetGroup'}
+      description: The format of the HTTP service discovery of Prometheus.
+    TargetGroup:
+      type: object
+      required: [targets, labels]
+      properties:
+        targets: {type: array, items: {type: string}}
+        labels: {type: object, additionalProperties: {type: string}}
     Services:
       type: object
       additionalProperties: false
@@ -1606,13 +2129,13 @@ components:
       required: [url]
       properties:
         url: {type: string, description: 'tcp://HOST:PORT, http(s)://HOST:PORT/PATH or grpc(s)://HOST:PORT/SERVICE. The short forms tcp, grpc and /PATH use the address of the instance.'}
-        interval: {type: string, default: 5s}
-        timeout: {type: string, default: 2s}
-        up_after: {type: integer, default: 2, description: Consecutive successful tests after which the instance is up.}
-        down_after: {type: integer, default: 3, description: Consecutive failed tests after which the instance is down.}
+        interval: {type: string, description: 'Default: 5s.'}
+        timeout: {type: string, description: 'Default: 2s.'}
+        up_after: {type: integer, description: 'Consecutive successful tests after which the instance is up. Default: 2.'}
+        down_after: {type: integer, description: 'Consecutive failed tests after which the instance is down. Default: 3.'}
         remove_after: {type: string, description: Deregister the instance after it has been down for this time.}
         skip_verify: {type: boolean, description: Accept any TLS certificate of the target.}
-        method: {type: string, default: GET, description: GET or HEAD.}
+        method: {type: string, description: 'GET or HEAD. Default: GET.'}
         headers: {type: object, additionalProperties: {type: string}, description: Readers of the service cannot read the headers.}
         ca_cert: {type: string, description: 'The certificates of the trusted authorities, in the PEM format.'}
         server_name: {type: string, description: The name for TLS; by default the host of the URL.}
@@ -1628,16 +2151,6 @@ components:
       properties:
         id: {type: string}
         reason: {type: string}
-    Targets:
-      type: array
-      items: {$ref: '#/components/schemas/TargetGroup'}
-      description: The format of the HTTP service discovery of Prometheus.
-    TargetGroup:
-      type: object
-      required: [targets, labels]
-      properties:
-        targets: {type: array, items: {type: string}}
-        labels: {type: object, additionalProperties: {type: string}}
     Registered:
       type: object
       additionalProperties: false
@@ -1655,7 +2168,8 @@ components:
         reason: {type: string, description: The reason for a state other than up.}
         retained: {type: boolean, description: 'The instance has failed, but remains in the list because of a mass failure.'}
         disabled: {type: boolean, description: The instance is disabled for maintenance. Its state is down.}
-        ttl_ms: {type: integer, description: Missing for an instance without a lease.}
+        ttl_ms: {type: integer, format: int64, description: Missing for an instance without a lease.}
+        lease: {type: string, description: This field and disabled are missing if the caller may not read the instance.}
     Deregistered:
       type: object
       required: [deregistered, id, service]
@@ -1678,12 +2192,12 @@ components:
         records: {type: array, items: {$ref: '#/components/schemas/HistoryRecord'}}
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
         continue: {type: string, description: Missing on the last page.}
-        revision: {type: integer, description: The latest revision.}
+        revision: {type: integer, format: int64, description: The latest revision.}
     HistoryRecord:
       type: object
       required: [revision, time, series, author, total]
       properties:
-        revision: {type: integer}
+        revision: {type: integer, format: int64}
         time: {type: string, format: date-time}
         series: {type: string, enum: [main, busy, admin]}
         author: {$ref: '#/components/schemas/Author'}
@@ -1699,9 +2213,9 @@ components:
         interface: {type: string, description: 'grpc, gateway, http, console, embedded or cluster. Later versions can add values.'}
         address: {type: string, description: The IP address of the client; only for callers who may manage users.}
         message: {type: string}
-        reverts: {type: integer, description: 'The revision that this change undoes, as the client has stated.'}
-        restores: {type: integer, description: 'The revision whose state this change restores, as the client has stated.'}
-        continues: {type: integer, description: 'The first revision of the same undo or import, as the client has stated.'}
+        reverts: {type: integer, format: int64, description: 'The revision that this change undoes, as the client has stated.'}
+        restores: {type: integer, format: int64, description: 'The revision whose state this change restores, as the client has stated.'}
+        continues: {type: integer, format: int64, description: 'The first revision of the same undo or import, as the client has stated.'}
     KeyChange:
       type: object
       required: [change]
@@ -1720,16 +2234,16 @@ components:
         value: {type: string}
         value_base64: {type: string, contentEncoding: base64, description: Replaces value if the value is not valid UTF-8.}
         size: {type: integer, description: The length of the value in bytes.}
-        create_revision: {type: integer}
-        mod_revision: {type: integer}
-        version: {type: integer}
+        create_revision: {type: integer, format: int64}
+        mod_revision: {type: integer, format: int64}
+        version: {type: integer, format: int64}
         lease: {type: string, description: The hexadecimal ID of the lease.}
-        expires_ms: {type: integer, description: The cluster time at which the TTL of the key ends.}
+        expires_ms: {type: integer, format: int64, description: The cluster time at which the TTL of the key ends.}
     AdminChange:
       type: object
       required: [index, action]
       properties:
-        index: {type: integer, description: The position in the Raft log.}
+        index: {type: integer, format: int64, description: The position in the Raft log.}
         action: {type: string, description: 'An object and a verb, as in user add.'}
         target: {type: string}
         details: {type: string}
@@ -1738,8 +2252,8 @@ components:
       description: Revisions for which the member lacks records.
       required: [from, to, reason, text]
       properties:
-        from: {type: integer}
-        to: {type: integer}
+        from: {type: integer, format: int64}
+        to: {type: integer, format: int64}
         since: {type: string, format: date-time}
         until: {type: string, format: date-time}
         series: {type: string, description: 'The only series that is affected; default: all.'}
@@ -1753,9 +2267,9 @@ components:
         unknown: {type: array, items: {$ref: '#/components/schemas/OmittedKey'}, description: The keys whose state is unknown.}
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}, description: Keys that were deleted in these gaps can be missing.}
         next: {type: string, description: Missing on the last page. Request further pages with the parameter rev.}
-        rev: {type: integer, description: The revision of the keys.}
-        revision: {type: integer, description: The latest revision.}
-        time_ms: {type: integer, description: The cluster time.}
+        rev: {type: integer, format: int64, description: The revision of the keys.}
+        revision: {type: integer, format: int64, description: The latest revision.}
+        time_ms: {type: integer, format: int64, description: The cluster time.}
     PastKey:
       type: object
       required: [create_revision, mod_revision, version]
@@ -1765,11 +2279,11 @@ components:
         value: {type: string}
         value_base64: {type: string, contentEncoding: base64, description: Replaces value if the value is not valid UTF-8.}
         size: {type: integer, description: The length of the value in bytes.}
-        create_revision: {type: integer}
-        mod_revision: {type: integer}
-        version: {type: integer}
+        create_revision: {type: integer, format: int64}
+        mod_revision: {type: integer, format: int64}
+        version: {type: integer, format: int64}
         lease: {type: string, description: The hexadecimal ID of the lease.}
-        expires_ms: {type: integer, description: The cluster time at which the TTL of the key ends.}
+        expires_ms: {type: integer, format: int64, description: The cluster time at which the TTL of the key ends.}
     OmittedKey:
       type: object
       required: [reason]
@@ -1781,8 +2295,8 @@ components:
       type: object
       required: [from, to, changes, unknown, gaps]
       properties:
-        from: {type: integer, description: The revision of the old state.}
-        to: {type: integer, description: The revision of the new state.}
+        from: {type: integer, format: int64, description: The revision of the old state.}
+        to: {type: integer, format: int64, description: The revision of the new state.}
         changes: {type: array, items: {$ref: '#/components/schemas/KeyChange'}}
         unknown: {type: array, items: {$ref: '#/components/schemas/OmittedKey'}, description: The keys for which a state is unknown.}
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}, description: Keys that were deleted in these gaps can be missing.}
@@ -1794,14 +2308,14 @@ components:
         keys: {type: array, items: {$ref: '#/components/schemas/LastChange'}}
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
         next: {type: string, description: Missing on the last page.}
-        revision: {type: integer}
+        revision: {type: integer, format: int64}
     LastChange:
       type: object
       required: [revision]
       properties:
         key: {type: string}
         key_base64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8.}
-        revision: {type: integer}
+        revision: {type: integer, format: int64}
         record: {$ref: '#/components/schemas/HistoryRecord', description: Time and author; missing if the revision is in a gap.}
     UndoRequest:
       type: object
@@ -1814,12 +2328,12 @@ components:
         end_base64: {type: string}
         prefix: {type: string, description: All keys that start with this text. It must not be empty.}
         prefix_base64: {type: string}
-        revisions: {type: array, items: {type: integer}, description: The revisions to revert.}
-        rev: {type: integer, description: Restore the state of the selected keys at this revision.}
+        revisions: {type: array, items: {type: integer, format: int64}, description: The revisions to revert.}
+        rev: {type: integer, format: int64, description: Restore the state of the selected keys at this revision.}
         at: {type: string, description: 'Restore the state at this time: a duration before now, or a time with its zone.'}
         force: {type: boolean, description: Also revert keys that have changed again after the revisions.}
         partial: {type: boolean, description: 'Skip the keys that cannot be reverted, instead of failing.'}
-        base: {type: integer, description: Fail if a key to write has changed after this revision.}
+        base: {type: integer, format: int64, description: Fail if a key to write has changed after this revision.}
         dry_run: {type: boolean, description: Change nothing.}
         limit: {type: integer, description: 'The maximum length of each list in the response; default 100, at most 10,000.'}
     UndoResult:
@@ -1835,7 +2349,7 @@ components:
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
         transactions: {type: integer}
         refusal: {type: string, description: The reason why the undo fails without force or partial.}
-        revisions: {type: array, items: {type: integer}, description: 'The revisions that the undo has written. To revert the undo, undo these.'}
+        revisions: {type: array, items: {type: integer, format: int64}, description: 'The revisions that the undo has written. To revert the undo, undo these.'}
         warning: {type: string}
     KeySelection:
       type: object
@@ -1850,23 +2364,23 @@ components:
       type: object
       required: [revision, compacted, pending]
       properties:
-        revision: {type: integer, description: The values were removed from the records up to this revision.}
-        compacted: {type: integer, description: The oldest revision in memory. Values from this revision on are readable until a compaction.}
+        revision: {type: integer, format: int64, description: The values were removed from the records up to this revision.}
+        compacted: {type: integer, format: int64, description: The oldest revision in memory. Values from this revision on are readable until a compaction.}
         pending: {type: array, items: {$ref: '#/components/schemas/Member'}, description: The members that have not rewritten their files yet. They do so as soon as they can.}
     HistoryStatus:
       type: object
       required: [enabled, max_age_ms, max_bytes, exclude, start, gaps, journal, revision]
       properties:
         enabled: {type: boolean}
-        max_age_ms: {type: integer, description: The time for which records are retained.}
-        max_bytes: {type: integer, description: The maximum size of the journal on each member.}
+        max_age_ms: {type: integer, format: int64, description: The time for which records are retained.}
+        max_bytes: {type: integer, format: int64, description: The maximum size of the journal on each member.}
         exclude: {type: array, items: {$ref: '#/components/schemas/KeyName'}, description: The prefixes of the keys whose values are never recorded.}
-        start: {type: integer, description: The revision at which the history was enabled.}
+        start: {type: integer, format: int64, description: The revision at which the history was enabled.}
         started: {type: string, format: date-time}
         oldest: {type: string, format: date-time, description: 'The time of the oldest change on this member, without heartbeats and locks.'}
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
         journal: {$ref: '#/components/schemas/Journal'}
-        revision: {type: integer}
+        revision: {type: integer, format: int64}
     KeyName:
       type: object
       properties:
@@ -1876,20 +2390,20 @@ components:
       type: object
       required: [bytes, limit, records, missing, waiting, copied, errors]
       properties:
-        bytes: {type: integer, description: The size of the journal on this member.}
-        limit: {type: integer, description: The maximum size on this member.}
-        records: {type: integer}
-        missing: {type: integer, description: The number of records that this member lacks.}
-        waiting: {type: integer, description: The number of records that wait to be written.}
-        copied: {type: integer, description: The number of records that were copied from other members.}
-        errors: {type: integer, description: The number of failed writes and damaged files.}
+        bytes: {type: integer, format: int64, description: The size of the journal on this member.}
+        limit: {type: integer, format: int64, description: The maximum size on this member.}
+        records: {type: integer, format: int64}
+        missing: {type: integer, format: int64, description: The number of records that this member lacks.}
+        waiting: {type: integer, format: int64, description: The number of records that wait to be written.}
+        copied: {type: integer, format: int64, description: The number of records that were copied from other members.}
+        errors: {type: integer, format: int64, description: The number of failed writes and damaged files.}
     HistoryChange:
       type: object
       additionalProperties: false
       properties:
         enabled: {type: boolean}
-        max_age_ms: {type: integer}
-        max_bytes: {type: integer}
+        max_age_ms: {type: integer, format: int64}
+        max_bytes: {type: integer, format: int64}
         add_exclude: {type: array, items: {$ref: '#/components/schemas/KeyName'}, description: Prefixes whose values are not recorded from now on.}
         remove_exclude: {type: array, items: {$ref: '#/components/schemas/KeyName'}}
     Limits:
@@ -1897,7 +2411,7 @@ components:
       required: [key_bytes, request_bytes, ops, depth]
       properties:
         key_bytes: {type: integer, description: The maximum length of a key.}
-        request_bytes: {type: integer, description: The maximum size of all keys and values of a request.}
+        request_bytes: {type: integer, format: int64, description: The maximum size of all keys and values of a request.}
         ops: {type: integer, description: 'The maximum number of conditions, and of operations, in a transaction.'}
         depth: {type: integer, description: The maximum depth of nested transactions.}
     Login:
@@ -1968,8 +2482,8 @@ components:
       required: [id, ttl_ms, left_ms, key_count, keys]
       properties:
         id: {type: string}
-        ttl_ms: {type: integer, description: The TTL with which the lease was granted.}
-        left_ms: {type: integer}
+        ttl_ms: {type: integer, format: int64, description: The TTL with which the lease was granted.}
+        left_ms: {type: integer, format: int64}
         key_count: {type: integer}
         keys: {type: array, items: {$ref: '#/components/schemas/LeaseKey'}, description: The first ten keys.}
     LeaseKey:
@@ -1986,26 +2500,26 @@ components:
       type: object
       required: [age_ms, reads_per_s, writes_per_s, read_p99_us, write_p99_us, state_bytes, resident_bytes, log_bytes, snapshot_bytes, free_bytes]
       properties:
-        age_ms: {type: integer, description: The time since the sample was taken.}
+        age_ms: {type: integer, format: int64, description: The time since the sample was taken.}
         reads_per_s: {type: number, description: Reads of the clients of this member.}
         writes_per_s: {type: number, description: Writes of the clients of this member.}
-        read_p99_us: {type: integer, description: 99th percentile of the read latency; 0 without reads.}
-        write_p99_us: {type: integer, description: 99th percentile of the write latency; 0 without writes.}
-        state_bytes: {type: integer, description: 'The size of keys, values and history in memory.'}
-        resident_bytes: {type: integer, description: The memory of the process; -1 if unknown.}
-        log_bytes: {type: integer, description: The size of the Raft log on disk.}
-        snapshot_bytes: {type: integer, description: The size of the last snapshot that the member has created.}
-        free_bytes: {type: integer, description: The free space of the disk; -1 if unknown.}
+        read_p99_us: {type: integer, format: int64, description: 99th percentile of the read latency; 0 without reads.}
+        write_p99_us: {type: integer, format: int64, description: 99th percentile of the write latency; 0 without writes.}
+        state_bytes: {type: integer, format: int64, description: 'The size of keys, values and history in memory.'}
+        resident_bytes: {type: integer, format: int64, description: The memory of the process; -1 if unknown.}
+        log_bytes: {type: integer, format: int64, description: The size of the Raft log on disk.}
+        snapshot_bytes: {type: integer, format: int64, description: The size of the last snapshot that the member has created.}
+        free_bytes: {type: integer, format: int64, description: The free space of the disk; -1 if unknown.}
     Identity:
       type: object
       required: [cluster_id, name, unix_time_ms]
       properties:
         cluster_id: {type: string}
         name: {type: string, description: The name of the cluster; may be empty.}
-        unix_time_ms: {type: integer, description: 'The wall clock of the member, in milliseconds since 1970.'}
+        unix_time_ms: {type: integer, format: int64, description: 'The wall clock of the member, in milliseconds since 1970.'}
         authorities: {type: string, description: 'The certificates of the authorities as PEM, if the member signs its own certificate.'}
         pin: {type: string, description: 'The SHA-256 of the public key of the authority that signs, in hexadecimal.'}
-        authority_expires: {type: integer, description: 'The end of the validity of that authority, in seconds since 1970.'}
+        authority_expires: {type: integer, format: int64, description: 'The end of the validity of that authority, in seconds since 1970.'}
         no_join: {type: string, description: The reason why the member accepts no join tokens.}
     JoinRequest:
       type: object
@@ -2013,7 +2527,7 @@ components:
       properties:
         token: {type: string}
         name: {type: string, description: The name of the new member.}
-        unix_time: {type: integer, description: 'The wall clock of the machine, in seconds since 1970.'}
+        unix_time: {type: integer, format: int64, description: 'The wall clock of the machine, in seconds since 1970.'}
         root_token_sha256: {type: string, description: 'The SHA-256 of a new access token, which gets the role root.'}
         peer_addrs: {type: array, items: {type: string}, description: The peer addresses of the new member. One of them must accept a TCP connection.}
     JoinResponse:
@@ -2026,3 +2540,29 @@ components:
         authority_key: {type: string}
         members: {type: array, items: {$ref: '#/components/schemas/Member'}}
         settings: {type: object, additionalProperties: {type: string}, description: Settings of concord serve that must be equal on all members.}
+    ListItem:
+      type: object
+      additionalProperties: false
+      dependentRequired: {key: [mod_revision], key_base64: [mod_revision], prefix: [count], prefix_base64: [count]}
+      description: A key or, with delimiter, several keys with the same prefix.
+      properties:
+        key: {type: string}
+        key_base64: {type: string}
+        value: {type: string}
+        value_base64: {type: string}
+        create_revision: {type: integer, format: int64, description: The revision of the put that created the key.}
+        mod_revision: {type: integer, format: int64, description: The revision of the last change.}
+        version: {type: integer, format: int64, description: The number of puts since the key was created.}
+        lease: {type: string, description: The hexadecimal ID of the lease.}
+        ttl_ms: {type: integer, format: int64, description: The remaining time of the key's own TTL.}
+        prefix: {type: string}
+        prefix_base64: {type: string}
+        count: {type: integer, format: int64, description: The number of keys with the prefix.}
+        value_bytes: {type: integer, format: int64, description: 'With sizes: the total size of the values.'}
+    Value:
+      type: object
+      additionalProperties: false
+      description: The value of a key, as text or in base64.
+      properties:
+        value: {type: string}
+        value_base64: {type: string}

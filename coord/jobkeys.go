@@ -16,7 +16,7 @@ import (
 // NAME/claims/ENTRY with a lease. ENTRY has the form TIME-ID-DELIVERIES. TIME is the time at which
 // the job was added or its delay ends, ID is the job ID, and DELIVERIES is the number of earlier
 // deliveries. Idle workers wait for the lock NAME/waiting. A dead letter has the keys NAME/dead/ENTRY
-// and NAME/dead/ENTRY/reason. NAME/ids/ID has a TTL, and remembers an ID that a caller has chosen.
+// and NAME/dead/ENTRY/reason. NAME/job-ids/ID has a TTL, and remembers an ID that a caller has chosen.
 // NAME/workers/lease-LEASE contains the entry that a [Proxy] has claimed.
 const (
 	jobKeys      = "/jobs/"
@@ -24,7 +24,7 @@ const (
 	waiterLock   = "/waiting"
 	deadKeys     = "/dead/"
 	reasonSuffix = "/reason"
-	idKeys       = "/ids/"
+	idKeys       = "/job-ids/"
 	workerKeys   = "/workers/"
 )
 

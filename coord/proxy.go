@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -21,38 +22,47 @@ type Proxy struct {
 }
 
 // Key returns the key that exists while the lease holds a lock or waits for it.
-func (p Proxy) Key(name string) string { return lockKey(name, p.Lease) }
+func (p Proxy) Key(ctx context.Context, name string) (string, error) {
+	own, err := p.find(ctx, name)
+	return string(own.key), err
+}
 
-// Acquire acquires a lock, and returns its fencing token. The options [Shared], [Slots] and [Info] have an effect. If Acquire
+// Holder identifies the holder of a lock; see [Lock.Key] and [Lock.Token].
+type Holder struct {
+	Key   string
+	Token kv.Revision
+}
+
+// Acquire acquires a lock. The options [Shared], [Slots] and [Info] have an effect. If Acquire
 // has waited and returns [ErrHeld], the lease keeps its place among the waiting clients.
-func (p Proxy) Acquire(ctx context.Context, name string, opts ...Option) (kv.Revision, error) {
+func (p Proxy) Acquire(ctx context.Context, name string, opts ...Option) (Holder, error) {
 	o := newOptions(opts)
 	r, err := newRecord(&o)
 	if err = cmp.Or(o.check(name), err); err != nil {
-		return 0, err
+		return Holder{}, err
 	}
 	return p.acquire(ctx, name, r.encode(new(process)))
 }
 
 // Campaign is like [Proxy.Acquire] for an election. If the lease is already a candidate, its value does not change.
-func (p Proxy) Campaign(ctx context.Context, name, value string) (kv.Revision, error) {
+func (p Proxy) Campaign(ctx context.Context, name, value string) (Holder, error) {
 	if err := cmp.Or(new(options).check(name), checkElectionValue(value)); err != nil {
-		return 0, err
+		return Holder{}, err
 	}
 	return p.acquire(ctx, name, []byte(value))
 }
 
-// Token returns the fencing token of a lock that the lease holds. The error is [ErrHeld] while the lease waits, and [ErrLost]
+// Check succeeds if the lease holds a lock. The error is [ErrHeld] while the lease waits, and [ErrLost]
 // if it neither holds the lock nor waits.
-func (p Proxy) Token(ctx context.Context, name string) (kv.Revision, error) {
+func (p Proxy) Check(ctx context.Context, name string) (Holder, error) {
 	own, err := p.find(ctx, name)
 	if err != nil || own.created == 0 {
-		return 0, cmp.Or(err, error(ErrLost))
+		return Holder{}, cmp.Or(err, error(ErrLost))
 	}
 	if blocking, _, err := own.read(ctx); err != nil || len(blocking) > 0 {
-		return 0, cmp.Or(err, error(ErrHeld))
+		return Holder{}, cmp.Or(err, error(ErrHeld))
 	}
-	return own.created, nil
+	return Holder{string(own.key), own.created}, nil
 }
 
 // Proclaim publishes a new value of the leader with the given fencing token.
@@ -64,21 +74,24 @@ func (p Proxy) Proclaim(ctx context.Context, name string, token kv.Revision, val
 	if own.limit > 1 { // the value would make the lock exclusive, although it can have other holders
 		return kv.Errorf(kv.InvalidArgument, "only an exclusive lock can have a value; nothing was done")
 	}
-	_, err = kv.Put(ctx, FencedBy(p.Store, p.Key(name), token), own.key, value, kv.WithLease(p.Lease))
+	_, err = kv.Put(ctx, FencedBy(p.Store, string(own.key), token), own.key, value, kv.WithLease(p.Lease))
 	return err
 }
 
 // find returns the place of the lease in a lock. Its field created is 0 if the lease has no place.
 func (p Proxy) find(ctx context.Context, name string) (*place, error) {
-	own := &place{store: p.Store, name: name, key: []byte(p.Key(name))}
-	res, err := p.Store.Range(ctx, kv.Range{Key: own.key})
-	if len(res.KVs) > 0 && res.KVs[0].Lease == p.Lease {
-		own.created, own.limit = res.KVs[0].CreateRevision, limit(res.KVs[0].Value)
+	own := &place{store: p.Store, name: name, key: []byte(lockKey(name, p.Lease))}
+	decimal := fmt.Appendf(nil, "%s/%d", name, int64(p.Lease)) // as some clients of etcd write it
+	res, err := kv.GetKeys(ctx, p.Store, 0, decimal, own.key)
+	for _, k := range res.KVs {
+		if k != nil && k.Lease == p.Lease {
+			own.key, own.created, own.limit = k.Key, k.CreateRevision, limit(k.Value)
+		}
 	}
 	return own, err
 }
 
-func (p Proxy) acquire(ctx context.Context, name string, value []byte) (kv.Revision, error) {
+func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, error) {
 	own, err := p.find(ctx, name)
 	isNew := own.created == 0
 	switch {
@@ -96,7 +109,7 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (kv.Revis
 		switch blocking, at, err = own.read(ctx); {
 		case err != nil:
 		case len(blocking) == 0:
-			return own.created, nil
+			return Holder{string(own.key), own.created}, nil
 		case p.Wait == 0 && isNew:
 			err = p.leave(ctx, own, blocking)
 		default:
@@ -105,7 +118,7 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (kv.Revis
 			}
 		}
 	}
-	return 0, err
+	return Holder{}, err
 }
 
 // enter creates the key of the lease. Unlike [place.enter], it writes only once, so that one request ID is sufficient.

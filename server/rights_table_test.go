@@ -271,6 +271,21 @@ var pageRows = map[string]page{
 	"PUT /v1/locks/{name...}":    {need: reads, target: "/v1/locks/in/lock?lease=77"},
 	"DELETE /v1/locks/{name...}": {need: reads, target: "/v1/locks/in/lock?lease=77"},
 
+	"POST /v1/leases":       {need: anyUser, target: "/v1/leases?ttl=1s"},
+	"GET /v1/leases/{name}": {need: reads, target: "/v1/leases/1b59"},
+	"PUT /v1/leases/{name}": {need: writes, target: "/v1/leases/1b59"},
+
+	// TestQueuePermissions tests the changes of existing jobs.
+	"GET /v1/queues":                    {need: reads, target: "/v1/queues?prefix=in/"},
+	"GET /v1/queues/{name...}":          {need: reads, target: "/v1/queues/in/q"},
+	"POST /v1/queues/{name...}":         {need: writes, target: "/v1/queues/in/added", body: `{"data":""}`},
+	"POST /v1/queue-claims/{name...}":   {need: reads, target: "/v1/queue-claims/in/q?lease=77"},
+	"PUT /v1/queue-claims/{name...}":    {need: reads, target: "/v1/queue-claims/in/q?lease=77"},
+	"PATCH /v1/queue-claims/{name...}":  {need: reads, target: "/v1/queue-claims/in/q?lease=77"},
+	"DELETE /v1/queue-claims/{name...}": {need: reads, target: "/v1/queue-claims/in/q?lease=77"},
+	"POST /v1/failed-jobs/{name...}":    {need: reads, target: "/v1/failed-jobs/in/q?entry=0000000000000001-a-1"},
+	"DELETE /v1/failed-jobs/{name...}":  {need: reads, target: "/v1/failed-jobs/in/q?entry=0000000000000001-a-1"},
+
 	// TestServicePermissions tests tokens for one service.
 	"GET /v1/services":                  {need: root},
 	"GET /v1/services/{instance...}":    {need: root, target: "/v1/services/web"},

@@ -13,6 +13,7 @@ paths:
         with the value and the revisions. The ETag is the revision of the last change.
         A missing key has the status 404, also if the request has If-Match.
       parameters:
+        - {$ref: "#/components/parameters/AcceptJSON"}
         - {$ref: "#/components/parameters/rev"}
         - {$ref: "#/components/parameters/at"}
         - {$ref: "#/components/parameters/consistency"}
@@ -30,6 +31,7 @@ paths:
         - {$ref: "#/components/parameters/lease"}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
+        - {$ref: "#/components/parameters/ValueType"}
       requestBody: {$ref: "#/components/requestBodies/Value"}
       responses:
         "200": {$ref: "#/components/responses/Written"}
@@ -88,6 +90,8 @@ paths:
         "200":
           description: The list, or the value of the key in the parameter key.
           content:
+            application/json: {schema: {$ref: "#/components/schemas/KeyList"}}
+          x-variants:
             application/json: {schema: {}}
             text/plain: {schema: {type: string}}
             application/octet-stream: {schema: {}}
@@ -102,6 +106,7 @@ paths:
         - {$ref: "#/components/parameters/lease"}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
+        - {$ref: "#/components/parameters/ValueType"}
       requestBody: {$ref: "#/components/requestBodies/Value"}
       responses:
         "200": {$ref: "#/components/responses/Written"}
@@ -128,7 +133,7 @@ paths:
       parameters:
         - {$ref: "#/components/parameters/key"}
         - {name: prefix, in: query, schema: {type: string}, description: Delete the keys that start with this text.}
-        - {name: listed-at, in: query, schema: {type: integer, minimum: 0}, description: "With prefix: the revision of a list. If one of the keys was created after it, nothing is deleted, and the status is 412. This needs the permission to read."}
+        - {name: listed-at, in: query, schema: {type: integer, format: int64, minimum: 0}, description: "With prefix: the revision of a list. If one of the keys was created after it, nothing is deleted, and the status is 412. This needs the permission to read."}
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
       responses:
@@ -141,9 +146,10 @@ paths:
       description: |
         The stream contains the changes of all keys and prefixes in the parameters; without
         them, the changes of all keys. Each event contains all changes of one revision. Its ID
-        is the revision. Browsers send the last ID when they reconnect, and then miss no change
+        is REVISION@CLUSTER. Browsers send the last ID when they reconnect, and then miss no change
         and receive none twice, also on another member. An event without data only advances
         the ID. After an error, the last event has the type "failed" and contains the error.
+        An ID of another cluster causes a reset with initial, and otherwise the error OTHER_CLUSTER.
 
         With authentication, this route also accepts the login token in the cookie "token".
       parameters:
@@ -155,13 +161,14 @@ paths:
         - {name: prev, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Include the previous state of each key.}
         - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Send the changes without their values.}
         - {name: interval, in: query, schema: {type: string}, description: "Send at most one event in this time, as in 1s; at most 10s. The event contains the last change of each key, for up to 1,000 keys and 64 KiB of keys. It needs keys-only, and excludes where and prev."}
-        - {name: after, in: query, schema: {type: integer, minimum: 0}, description: Continue after this ID. The header Last-Event-ID has priority.}
+        - {$ref: "#/components/parameters/heartbeat"}
+        - {name: after, in: query, schema: {type: [string, integer], minimum: 0}, description: Continue after this ID or revision. The header Last-Event-ID has priority.}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: Continue after this ID. Browsers set this header when they reconnect.}
       responses:
         "200":
           description: Each event contains the schema Changes as JSON.
           content:
-            text/event-stream: {schema: {type: string}}
+            text/event-stream: {schema: {type: string, contentMediaType: text/event-stream, contentSchema: {$ref: "#/components/schemas/Changes"}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/openapi.yaml:
     get:
@@ -173,16 +180,20 @@ components:
     ETag: {description: "The revision of the last change of the key, in quotes.", schema: {type: string, pattern: "^\"[0-9]+\"$"}}
   parameters:
     key: {name: key, in: query, schema: {type: string}, description: The key.}
-    rev: {name: rev, in: query, schema: {type: integer, minimum: 0}, description: "Read at this revision; 0 means the latest. If it is compacted, the read uses the history, and the header Concord-History-Gap names each range of revisions in which keys with a lease or TTL can be missing."}
+    rev: {name: rev, in: query, schema: {type: integer, format: int64, minimum: 0}, description: "Read at this revision; 0 means the latest. If it is compacted, the read uses the history, and the header Concord-History-Gap names each range of revisions in which keys with a lease or TTL can be missing."}
     at: {name: at, in: query, schema: {type: string}, description: "Read the state at this time: a duration before now, as in 90s, or a time, as in 2026-01-31T12:00:00Z. Without the history, the state can be a few seconds older."}
     ttl: {name: ttl, in: query, schema: {type: string}, description: "Delete the key after this time, as in 30s, unless it is written again."}
     lease: {name: lease, in: query, schema: {type: string}, description: Attach the key to the lease with this hexadecimal ID.}
+    AcceptJSON: {name: Accept, in: header, required: true, schema: {type: string, enum: [application/json]}, description: "Without this header, the response is the raw value."}
+    ValueType: {name: Content-Type, in: header, required: true, schema: {type: string, enum: [application/vnd.concord.value+json]}, description: "Without this header, the body is stored as it is."}
     IfMatch: {name: If-Match, in: header, schema: {type: string}, description: "Continue only if the key has one of these ETags, or * if it exists."}
     IfNoneMatch: {name: If-None-Match, in: header, schema: {type: string}, description: "Continue only if the key has none of these ETags, or * if it does not exist."}
   requestBodies:
     Value:
-      description: The value. Its type is ignored.
-      content: {"*/*": {schema: {}}}
+      description: The value in a JSON object. With any other Content-Type, the body itself is the value.
+      content:
+        application/vnd.concord.value+json: {schema: {$ref: "#/components/schemas/Value"}}
+      x-variants: {"*/*": {schema: {}}}
     MergePatch:
       required: true
       description: A JSON merge patch.
@@ -195,6 +206,8 @@ components:
       description: "The value, or a JSON object if the request has \"Accept: application/json\"."
       headers: {ETag: {$ref: "#/components/headers/ETag"}}
       content:
+        application/json: {schema: {$ref: "#/components/schemas/SingleKey"}}
+      x-variants:
         text/plain: {schema: {type: string}}
         application/json: {schema: {}}
         application/octet-stream: {schema: {}}
@@ -203,12 +216,12 @@ components:
       headers: {ETag: {$ref: "#/components/headers/ETag"}}
       content:
         application/json:
-          schema: {type: object, required: [revision], additionalProperties: false, properties: {revision: {type: integer}}}
+          schema: {type: object, required: [revision], additionalProperties: false, properties: {revision: {type: integer, format: int64}}}
     Deleted:
       description: Done.
       content:
         application/json:
-          schema: {type: object, required: [deleted, revision], additionalProperties: false, properties: {deleted: {type: integer}, revision: {type: integer}}}
+          schema: {type: object, required: [deleted, revision], additionalProperties: false, properties: {deleted: {type: integer}, revision: {type: integer, format: int64}}}
     ConditionFailed:
       description: A condition is false. Nothing was done.
       headers: {ETag: {$ref: "#/components/headers/ETag"}}
@@ -221,7 +234,7 @@ components:
       required: [revision]
       unevaluatedProperties: false
       properties:
-        revision: {type: integer, description: The revision of the store.}
+        revision: {type: integer, format: int64, description: The revision of the store.}
     KeyList:
       description: The response to a request for several keys.
       type: object
@@ -230,26 +243,12 @@ components:
       properties:
         keys:
           type: array
-          items:
-            anyOf:
-              - allOf: [{$ref: "#/components/schemas/Key"}]
-                unevaluatedProperties: false
-                properties:
-                  value_bytes: {type: integer, description: "With sizes: the size of the value."}
-              - type: object
-                description: "With delimiter: several keys with the same start."
-                required: [count]
-                additionalProperties: false
-                properties:
-                  prefix: {type: string}
-                  prefix_base64: {type: string}
-                  count: {type: integer}
-                  value_bytes: {type: integer, description: "With sizes: the total size of the values."}
+          items: {$ref: "#/components/schemas/ListItem"}
         more: {type: boolean, description: "If true, there are more keys than limit."}
         next_page: {type: string, description: "The query of the request for the next page, as in ?prefix=…. All pages have the same revision."}
         skipped: {type: integer, description: The number of keys whose value is not a JSON object and which where therefore cannot select.}
         hint: {type: string, description: Describes a name in where that no value has.}
-        revision: {type: integer, description: The revision of the store.}
+        revision: {type: integer, format: int64, description: The revision of the store.}
     Changes:
       description: The data of an event of /v1/watch.
       type: object
@@ -269,4 +268,4 @@ components:
               type: {type: string, enum: [put, delete]}
               change: {type: string, enum: [initial, enter, change, leave], description: "With where: the key matched at the start of the stream, starts to match, still matches, or no longer matches."}
               prev: {$ref: "#/components/schemas/Key", description: The state before the change.}
-        revision: {type: integer}
+        revision: {type: integer, format: int64}

@@ -3,10 +3,12 @@ package main
 import (
 	"cmp"
 	"maps"
+	"net/http"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"go.yaml.in/yaml/v3"
 
@@ -74,23 +76,25 @@ func (g *generator) requestBody(d *httpapi.Declaration) *yaml.Node {
 }
 
 func (g *generator) responses(d *httpapi.Declaration) *yaml.Node {
-	schema := g.schema(d.Response)
+	variants := mapping()
 	if d.Alternative != nil {
-		schema = mapping("oneOf", sequence(schema, g.schema(reflect.TypeOf(d.Alternative))))
+		variants = jsonContent(g.schema(reflect.TypeOf(d.Alternative)))
 	}
-	content := jsonContent(schema)
 	if d.Text {
-		set(content, "text/plain", g.keywords("schema: {type: string}"))
+		set(variants, "text/plain", g.keywords("schema: {type: string}"))
 	}
 	if d.Events {
-		set(content, "text/event-stream", g.keywords("schema: {type: string}"))
+		set(variants, "text/event-stream", g.keywords("schema: {type: string}"))
 	}
 	success := mapping("description", cmp.Or(d.Result, "Done."))
 	for _, h := range d.Headers {
 		header := mapping("description", h.Description, "schema", g.keywords(cmp.Or(h.Schema, "type: string")))
 		merge(success, mapping("headers", mapping(h.Name, oneLine(header))))
 	}
-	set(success, "content", content)
+	set(success, "content", jsonContent(g.schema(d.Response)))
+	if len(variants.Content) > 0 { // in content, they would make the result of a generated client a union
+		set(success, "x-variants", variants)
+	}
 	out := mapping("200", success)
 	for _, status := range slices.Sorted(maps.Keys(d.Failures)) {
 		failure := jsonContent(g.schema(reflect.TypeFor[wire.Error]()))
@@ -102,4 +106,39 @@ func (g *generator) responses(d *httpapi.Declaration) *yaml.Node {
 
 func jsonContent(schema *yaml.Node) *yaml.Node {
 	return mapping("application/json", oneLine(mapping("schema", schema)))
+}
+
+// completeOperations adds the properties that follow from a route to its operation, which can be handwritten.
+func completeOperations(paths *yaml.Node, routes []httpapi.Route) {
+	for _, r := range append(routes, httpapi.Route{Method: http.MethodGet, Path: httpapi.Prefix + "openapi.yaml", Public: true}) {
+		op := get(get(paths, strings.Replace(r.Path, "...}", "}", 1)), strings.ToLower(r.Method))
+		set(op, "operationId", operationID(&r))
+		set(get(op, "responses"), "4XX", oneLine(mapping("$ref", "#/components/responses/Error")))
+		if r.Public {
+			set(op, "security", sequence[any]())
+		}
+		if r.RequestID && r.Method != http.MethodGet {
+			addParameters(op, "RequestID", "IdempotencyKey")
+		}
+		if r.Fence && r.Method != http.MethodGet {
+			addParameters(op, "Fence")
+		}
+	}
+}
+
+func addParameters(op *yaml.Node, names ...string) {
+	all := cmp.Or(get(op, "parameters"), sequence[any]())
+	for _, name := range names {
+		all.Content = append(all.Content, oneLine(mapping("$ref", "#/components/parameters/"+name)))
+	}
+	set(op, "parameters", all)
+}
+
+// operationID returns a name such as putLocksByName. It depends only on the method and the path, which never change.
+func operationID(r *httpapi.Route) string {
+	id, path := strings.ToLower(r.Method), strings.Replace(strings.TrimPrefix(r.Path, httpapi.Prefix), "{", "by-", 1)
+	for word := range strings.FieldsFuncSeq(path, func(c rune) bool { return !unicode.IsLetter(c) }) {
+		id += strings.ToUpper(word[:1]) + word[1:]
+	}
+	return id
 }

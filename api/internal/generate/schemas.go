@@ -31,6 +31,10 @@ func (g *generator) schema(t reflect.Type) *yaml.Node {
 		return mapping("type", "string")
 	case kind == reflect.Float64:
 		return mapping("type", "number")
+	case t == reflect.TypeFor[time.Duration](): // its tag can make it a string
+		return mapping("type", "integer")
+	case kind == reflect.Int64 || kind == reflect.Uint64:
+		return mapping("type", "integer", "format", "int64")
 	case kind >= reflect.Int && kind <= reflect.Uint64:
 		return mapping("type", "integer")
 	case kind == reflect.Map:
@@ -128,6 +132,11 @@ func (g *generator) property(f field) *yaml.Node {
 		s = mapping("anyOf", sequence(s, mapping("type", "null")))
 	}
 	g.describe(s, f.tag)
+	if at := slices.IndexFunc(s.Content, func(n *yaml.Node) bool { return n.Value == "default" }); at >= 0 {
+		value := s.Content[at+1].Value // openapi-typescript would make a property with this keyword required
+		s.Content = slices.Delete(s.Content, at, at+2)
+		set(s, "description", strings.TrimSpace(f.tag.Get("doc")+" Default: "+value+"."))
+	}
 	return s
 }
 

@@ -129,6 +129,7 @@ func (s electionServer) observe(ctx context.Context, r lockpb.Message, stream gr
 		s.fillLeader(resp, at, leader)
 		return stream.SendMsg(proto.Message(resp.Interface()))
 	}
+	s.gate.KeepLogin(ctx, CredentialsOf(ctx))
 	var last kv.KeyValue
 	for {
 		at, leader, err := s.waitLeader(ctx, prefix)

@@ -130,6 +130,9 @@ func oldestKey(prefix []byte) kv.Range {
 // await waits until the key of c is the oldest key with its prefix. If the key is deleted in the
 // meantime, it returns errKeyDeleted. After any other error, it deletes the key.
 func (a *API) await(ctx context.Context, c *candidate) (kv.Header, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	a.gate.KeepLogin(ctx, CredentialsOf(ctx))
 	err := a.awaitOlder(ctx, c.prefix, c.created)
 	var res kv.RangeResult
 	if err == nil {

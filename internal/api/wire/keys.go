@@ -49,6 +49,16 @@ type Key struct {
 	TTLMillis      int64       `json:"ttl_ms,omitempty" doc:"The remaining time of the key's own TTL."`
 }
 
+// ListItem is an element of a list of keys. It is one type, so that generated clients can read its fields without a cast.
+type ListItem struct {
+	_ struct{} `doc:"A key or, with delimiter, several keys with the same prefix." schema:"additionalProperties: false, dependentRequired: {key: [mod_revision], key_base64: [mod_revision], prefix: [count], prefix_base64: [count]}"`
+	*Key
+	Prefix       string `json:"prefix,omitempty"`
+	PrefixBase64 string `json:"prefix_base64,omitempty"`
+	Count        int64  `json:"count,omitempty" doc:"The number of keys with the prefix."`
+	ValueBytes   int64  `json:"value_bytes,omitempty" doc:"With sizes: the total size of the values."`
+}
+
 // ValueType is the media type of a [Value]. A PUT stores a body of any other type as it is.
 const ValueType = "application/vnd.concord.value+json"
 

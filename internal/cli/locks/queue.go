@@ -49,17 +49,34 @@ func newQueueAddCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord queue add mails ann@example.com\n  concord queue add thumbnails < photo.jpg",
 		Args:    cobra.RangeArgs(1, 2),
 	}
+	flags, remember := cmd.Flags(), cmdutil.TTL(coord.DefaultRemember)
+	id := flags.String("id", "", "ID of the job; while the queue remembers it, the command adds no second job (default: a random ID)")
+	flags.Var(&remember, "remember", "time for which the queue remembers --id, even if the job is done")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		switch {
+		case flags.Changed("id") && *id == "":
+			return cmdutil.Usage(errors.New("--id is empty; nothing was added"), "Check that the variable in the command is set.")
+		case flags.Changed("remember") && (*id == "" || remember == 0):
+			return cmdutil.Usagef("--remember needs --id and a time above 0; nothing was added")
+		}
 		data, err := jobData(std, args[1:])
 		if err != nil {
 			return err
 		}
 		return withQueue(ctx, env, args[0], func(ctx context.Context, q *coord.Queue) error {
-			id, err := q.Add(ctx, data)
+			added := true
+			if *id == "" {
+				*id, err = q.Add(ctx, data)
+			} else {
+				added, err = q.AddWithID(ctx, *id, data, time.Duration(remember))
+			}
 			if err != nil {
 				return err
 			}
-			return env.PrintValue(map[string]string{"queue": args[0], "id": id}, id)
+			if !added {
+				fmt.Fprintln(std.Err, "A job with this ID was added earlier; nothing was added.")
+			}
+			return env.PrintValue(map[string]any{"queue": args[0], "id": *id, "added": added}, cmdutil.ReplaceUnprintable(*id))
 		})
 	})
 }

@@ -95,8 +95,10 @@ func (a *api) addOperation(route string, operation object, shared []any) {
 }
 
 func (a *api) addContent(place string, body object) {
-	for mediaType, content := range a.resolve(body["content"]) {
-		a.addSchema(place+" "+mediaType+" $", a.resolve(content)["schema"], nil)
+	for _, field := range []string{"content", "x-variants"} {
+		for mediaType, content := range a.resolve(body[field]) {
+			a.addSchema(place+" "+mediaType+" $", a.resolve(content)["schema"], nil)
+		}
 	}
 }
 

@@ -58,16 +58,16 @@ func (q *request) explain(err error) error {
 // withLease acquires a lock with a lease that the client renews.
 func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wire.Lock, err error) {
 	p := coord.Proxy{Store: s, Lease: q.lease, Wait: q.wait}
-	var token kv.Revision
+	var h coord.Holder
 	if q.value != nil {
-		token, err = p.Campaign(ctx, name, *q.value)
+		h, err = p.Campaign(ctx, name, *q.value)
 	} else {
-		token, err = p.Acquire(ctx, name, q.options...)
+		h, err = p.Acquire(ctx, name, q.options...)
 	}
 	if err != nil {
 		return wire.Lock{}, err
 	}
-	return renewed(ctx, p, name, token)
+	return renewed(ctx, p, name, h)
 }
 
 // withSeed derives the lease from the request ID, so that all copies of the request use the same one. No copy may revoke this
@@ -77,7 +77,8 @@ func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
 		return l, err
 	}
-	if _, err := s.Grant(ctx, kv.Grant{ID: q.lease, TTL: cmp.Or(q.ttl, coord.DefaultTTL)}); err != nil && !errors.Is(err, kv.ErrLeaseExists) {
+	_, err := s.Grant(ctx, kv.Grant{ID: q.lease, TTL: cmp.Or(q.ttl, coord.DefaultTTL)})
+	if err != nil && !errors.Is(err, kv.ErrLeaseExists) {
 		return wire.Lock{}, err
 	}
 	return q.withLease(ctx, s, name)
@@ -110,7 +111,7 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 	if err := s.confirm(last, l); err != nil {
 		return wire.Lock{}, err
 	}
-	held, err := renewed(last, coord.Proxy{Store: s, Lease: lease.ID()}, r.Name, l.Token())
+	held, err := renewed(last, coord.Proxy{Store: s, Lease: lease.ID()}, r.Name, coord.Holder{Key: l.Key(), Token: l.Token()})
 	err = cmp.Or(err, r.Request.Context().Err())
 	s.retain.Store(err == nil) // from here on, the client renews the lease
 	return held, err

@@ -1,14 +1,13 @@
 package locksapi
 
 import (
-	"bytes"
 	"context"
 	"net/http"
-	"strconv"
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/lockkey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,8 +60,7 @@ func clients(ctx context.Context, s httpapi.Store, prefix string, selected func(
 
 // clientText returns the size of k if k is the key of a client of a lock, whose name ends with its lease ID.
 func clientText(k *kv.KeyValue) int {
-	id, err := strconv.ParseUint(string(k.Key[bytes.LastIndexByte(k.Key, '/')+1:]), 16, 64)
-	if err != nil || k.Lease == 0 || kv.LeaseID(id) != k.Lease {
+	if _, ok := lockkey.Name(k.Key, k.Lease); !ok {
 		return 0
 	}
 	return len(k.Key) + len(k.Value)

@@ -97,11 +97,10 @@ func valueOf(p *httpapi.Params) (*string, error) {
 }
 
 // renewed renews the lease of a holder, and returns the response.
-func renewed(ctx context.Context, p coord.Proxy, name string, token kv.Revision) (wire.Lock, error) {
+func renewed(ctx context.Context, p coord.Proxy, name string, h coord.Holder) (wire.Lock, error) {
 	l, err := p.Store.KeepAlive(ctx, p.Lease)
-	key := p.Key(name)
 	return wire.Lock{
-		Name: name, Key: key, Token: token, Lease: p.Lease.String(), TTLMillis: l.TTL.Milliseconds(), Fence: wire.Fence(key, token),
+		Name: name, Key: h.Key, Token: h.Token, Lease: p.Lease.String(), TTLMillis: l.TTL.Milliseconds(), Fence: wire.Fence(h.Key, h.Token),
 	}, httpapi.Lost(err)
 }
 
@@ -116,13 +115,13 @@ func renew(r *httpapi.Request, _ *wire.None) (wire.Lock, error) {
 	if err != nil {
 		return wire.Lock{}, err
 	}
-	token, err := p.Token(r.Context(), r.Name)
+	h, err := p.Check(r.Context(), r.Name)
 	if err != nil {
 		return wire.Lock{}, httpapi.Lost(err)
 	}
-	l, err := renewed(r.Context(), p, r.Name, token)
+	l, err := renewed(r.Context(), p, r.Name, h)
 	if err == nil && value != nil {
-		err = httpapi.Lost(p.Proclaim(r.Context(), r.Name, token, *value))
+		err = httpapi.Lost(p.Proclaim(r.Context(), r.Name, h.Token, *value))
 	}
 	return l, err
 }
@@ -132,7 +131,11 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	if err := r.Params.Err(); err != nil {
 		return wire.ReleasedLock{}, err
 	}
-	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(p.Key(r.Name))}
+	key, err := p.Key(r.Context(), r.Name)
+	if err != nil {
+		return wire.ReleasedLock{}, err
+	}
+	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(key)}
 	t := kv.Txn{Compare: []kv.Compare{{Key: remove.Key, Target: kv.CompareLease, Number: int64(p.Lease)}}}
 	if keepLease {
 		t.Success = []kv.Op{remove}

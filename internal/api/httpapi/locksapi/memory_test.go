@@ -13,7 +13,7 @@ import (
 
 // The request has no store, so it must fail before it creates a lease.
 func TestWaiterNeedsMemory(t *testing.T) {
-	routes := Routes(t.Context(), nil)
+	routes := Routes(nil)
 	acquire := routes[slices.IndexFunc(routes, func(r httpapi.Route) bool { return r.Method == http.MethodPost })]
 	streams := &httpapi.Streams{AddMemory: func(context.Context, int64) (func(), error) { return nil, kv.ErrTooManyWatches }}
 	r := httpapi.NewRequest(t.Context(), httptest.NewRequest(http.MethodPost, "/v1/locks/a?wait=1m", nil), nil, streams)
