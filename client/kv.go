@@ -11,7 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
@@ -31,7 +31,7 @@ func (c *Client) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 		return kv.RangeResult{}, err
 	}
 	if !pager.SameOrigin(ctx, r.Level, kv.ClusterID(resp.Header.GetClusterId()), kv.Revision(resp.Header.GetRevision())) {
-		return kv.RangeResult{}, kv.Errorf(kv.OutOfRange, "%w since the first page was read", follow.ErrReplaced)
+		return kv.RangeResult{}, kv.Errorf(kv.OutOfRange, "%w since the first page was read", keymirror.ErrReplaced)
 	}
 	return toRange(&r, resp, c.header(resp.Header)), nil
 }

@@ -9,7 +9,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -43,7 +43,7 @@ func (c *Client) watchState(ctx context.Context, w FilteredWatch, f *eventFilter
 	if w.PrevKV {
 		s.previous = map[string]*kv.KeyValue{}
 	}
-	if err := follow.Run(ctx, s, follow.Request{Watch: w.WatchRequest, FailFast: true}, s); err != nil {
+	if err := keymirror.Run(ctx, s, keymirror.Request{Watch: w.WatchRequest, FailFast: true}, s); err != nil {
 		yield(kv.WatchBatch{}, err)
 	}
 }
@@ -90,7 +90,7 @@ func (s *stateWatch) Apply(ctx context.Context, b kv.WatchBatch, listing bool) e
 	if b.More && len(b.Events) == 0 || s.yield(b, nil) {
 		return nil
 	}
-	return follow.ErrStop
+	return keymirror.ErrStop
 }
 
 // record applies ev to the known keys, and adds a missing previous value to ev.

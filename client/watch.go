@@ -17,7 +17,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -180,11 +180,11 @@ func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	case f.cluster == 0:
 		f.cluster = id
 	case id != 0 && id != f.cluster:
-		return kv.Errorf(kv.OutOfRange, "%w: its ID has changed from %v to %v", follow.ErrReplaced, kv.ClusterID(f.cluster), kv.ClusterID(id))
+		return kv.Errorf(kv.OutOfRange, "%w: its ID has changed from %v to %v", keymirror.ErrReplaced, kv.ClusterID(f.cluster), kv.ClusterID(id))
 	}
 	return retry.Do(ctx, retry.Backoff{}, func() (err error) {
 		if kv.Revision(h.GetRevision()) < f.seen {
-			err = follow.CheckRevision(ctx, f.client, f.req.Key, f.seen)
+			err = keymirror.CheckRevision(ctx, f.client, f.req.Key, f.seen)
 		}
 		if err == nil && f.opened {
 			err = retry.Resumed(ctx)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"iter"
 
-	follower "github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -35,12 +35,12 @@ func Follow(ctx context.Context, s kv.Store, prefix string) iter.Seq2[*View, err
 // follow is like [Follow]. If single is true, it follows only the key that equals prefix. This key
 // has the name "" in each [View].
 func follow(ctx context.Context, s kv.Store, prefix string, single bool) iter.Seq2[*View, error] {
-	r := follower.Prefix(prefix, kv.Strong)
+	r := keymirror.Prefix(prefix, kv.Strong)
 	if single {
 		r.Watch.Key, r.Watch.End = []byte(prefix), nil
 	}
 	return func(yield func(*View, error) bool) {
-		for view, err := range follower.Views(ctx, s, prefix, r) {
+		for view, err := range keymirror.Views(ctx, s, prefix, r) {
 			if !yield((*View)(view), err) {
 				return
 			}

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/retry"
@@ -152,7 +152,7 @@ func (w *watcher) service() Service {
 func (w *watcher) follow(ctx context.Context, s kv.Store, level kv.ReadLevel) {
 	defer close(w.changed)
 	prefix := layout.ServicePrefix(w.name)
-	for view, err := range follow.Views(ctx, s, prefix, follow.Prefix(prefix, level)) {
+	for view, err := range keymirror.Views(ctx, s, prefix, keymirror.Prefix(prefix, level)) {
 		if err != nil {
 			w.err = err
 			return

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/cli"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -62,7 +63,7 @@ func TestUnixSocket(t *testing.T) {
 	s.Start()
 	defer s.Close()
 	code, out, errOut := runOn(t, "127.0.0.1:1,unix://"+path, "cluster", "remove", "n2", "--token", "me")
-	checkRun(t, code, out, errOut, cmdutil.ExitOK, "n2 (a2) removed\n", "")
+	checkRun(t, code, out, errOut, clierr.ExitOK, "n2 (a2) removed\n", "")
 }
 
 // After a lost response, the client sends a read to another member, but not a change.
@@ -84,12 +85,12 @@ func TestLostResponse(t *testing.T) {
 	defer good.Close()
 	both := broken.URL + "," + good.URL
 	code, out, errOut := runOn(t, both, "cluster", "remove", "n2")
-	checkRun(t, code, out, errOut, cmdutil.ExitUnavailable, "", "the outcome is unknown")
+	checkRun(t, code, out, errOut, clierr.ExitUnavailable, "", "the outcome is unknown")
 	if got := requests.Load(); got != 1 {
 		t.Errorf("the first member received %d requests, want 1", got)
 	}
 	code, out, errOut = runOn(t, both, "cluster", "members", "-o", "value")
-	checkRun(t, code, out, errOut, cmdutil.ExitOK, "a1\n", "")
+	checkRun(t, code, out, errOut, clierr.ExitOK, "a1\n", "")
 }
 
 // If an API error contains a next step, the command prints it as the hint.
@@ -97,11 +98,11 @@ func TestHintOfResponse(t *testing.T) {
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
 	code, out, errOut := runOn(t, other.URL, "cluster", "members")
-	checkRun(t, code, out, errOut, cmdutil.ExitError, "", "404 Not Found")
+	checkRun(t, code, out, errOut, clierr.ExitError, "", "404 Not Found")
 	if lines := strings.Count(errOut, "\n"); lines != 2 {
 		t.Errorf("standard error %q, want an error and a hint", errOut)
 	}
-	if got, want := cmdutil.HintFor(kv.WithNextStep(errors.New("e"), "do it")), "Do it."; got != want {
+	if got, want := clierr.HintFor(kv.WithNextStep(errors.New("e"), "do it")), "Do it."; got != want {
 		t.Errorf("hint %q, want %q", got, want)
 	}
 }
@@ -110,7 +111,7 @@ func TestHintOfResponse(t *testing.T) {
 func TestTokenNameInLatin1(t *testing.T) {
 	var out strings.Builder
 	code := cli.Run(t.Context(), []string{"token", "create", "--role", "root", "--name", "j\xe9", "--endpoints", "127.0.0.1:1"}, cmdutil.Streams{In: strings.NewReader(""), Out: &out, Err: &out})
-	if code != cmdutil.ExitUsage || !strings.Contains(out.String(), "not valid UTF-8") {
-		t.Errorf("got the exit code %d and the output %q, want %d and an error about UTF-8", code, out.String(), cmdutil.ExitUsage)
+	if code != clierr.ExitUsage || !strings.Contains(out.String(), "not valid UTF-8") {
+		t.Errorf("got the exit code %d and the output %q, want %d and an error about UTF-8", code, out.String(), clierr.ExitUsage)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -57,8 +57,8 @@ func TestPagesAreFromOneCluster(t *testing.T) {
 	r := cmdutil.NewPrefixReader(c, nil, 0)
 	_, err = r.Next(t.Context())
 	stopFirst()
-	if page, second := r.Next(t.Context()); err != nil || !errors.Is(second, follow.ErrReplaced) {
-		t.Errorf("got the error %v, and then %d keys and %v; want %v", err, len(page.KVs), second, follow.ErrReplaced)
+	if page, second := r.Next(t.Context()); err != nil || !errors.Is(second, keymirror.ErrReplaced) {
+		t.Errorf("got the error %v, and then %d keys and %v; want %v", err, len(page.KVs), second, keymirror.ErrReplaced)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/cli"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/loopback"
@@ -53,7 +54,7 @@ func TestImportWatchReportsReplacedCluster(t *testing.T) {
 			open(w, "new")
 			w.until("the end of the command", ended.Load)
 			cancel()
-			if got := <-code; got != cmdutil.ExitError || !strings.Contains(out.String(), "restored or created again") {
+			if got := <-code; got != clierr.ExitError || !strings.Contains(out.String(), "restored or created again") {
 				t.Errorf("got the exit code %d and %s, want an error that names the cause", got, out.String())
 			}
 		})

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
@@ -355,9 +356,9 @@ func (c *commandCase) run(t *testing.T, addr string, by *callerCase, situation s
 	code := cli.Run(ctx, args, cmdutil.Streams{In: strings.NewReader(c.stdin), Out: &out, Err: &out})
 	command = fmt.Sprintf("%s: 'concord %s' with %s", situation, c.args, by.name)
 	switch {
-	case !allowed && code != cmdutil.ExitDenied:
-		t.Errorf("%s: exit code %d, want %d: %s", command, code, cmdutil.ExitDenied, out.String())
-	case allowed && slices.Contains([]int{cmdutil.ExitDenied, cmdutil.ExitUnavailable, cmdutil.ExitError}, code):
+	case !allowed && code != clierr.ExitDenied:
+		t.Errorf("%s: exit code %d, want %d: %s", command, code, clierr.ExitDenied, out.String())
+	case allowed && slices.Contains([]int{clierr.ExitDenied, clierr.ExitUnavailable, clierr.ExitError}, code):
 		t.Errorf("%s: exit code %d, want a permitted request: %s", command, code, out.String())
 	}
 	if by.token != "" && strings.Contains(out.String(), by.token) {

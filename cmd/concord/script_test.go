@@ -23,7 +23,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/concord-kv/concord/internal/childprocess"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
@@ -339,8 +339,8 @@ func cmdDenied(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Logf("%s", out)
 	ts.Check(os.WriteFile(ts.MkAbs("denied"), out, 0o600))
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != cmdutil.ExitDenied {
-		ts.Fatalf("result %v, want exit code %d", err, cmdutil.ExitDenied)
+	if !errors.As(err, &exit) || exit.ExitCode() != clierr.ExitDenied {
+		ts.Fatalf("result %v, want exit code %d", err, clierr.ExitDenied)
 	}
 }
 

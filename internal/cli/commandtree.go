@@ -5,6 +5,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 // commandInfo describes a command with its subcommands. The program tools/packages creates manual
@@ -30,7 +31,7 @@ type flagInfo struct {
 func newCommandTreeCommand(std cmdutil.Streams) *cobra.Command {
 	return &cobra.Command{
 		Use: "__commands", Short: "Print all commands and their flags as JSON", Hidden: true, Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmdutil.PrintJSON(std.Out, commandTree(cmd.Root())) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return output.PrintJSON(std.Out, commandTree(cmd.Root())) },
 	}
 }
 

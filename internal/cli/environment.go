@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/spelling"
 )
@@ -22,7 +23,7 @@ func checkClientEnv(environ []string) error {
 		}
 		for _, known := range clientVariables {
 			if spelling.Distance(name, known) == 1 || sortedLetters(name) == sortedLetters(known) {
-				return cmdutil.Usage(fmt.Errorf("unknown environment variable %s", name), "The name of the variable is "+known+".")
+				return clierr.Usage(fmt.Errorf("unknown environment variable %s", name), "The name of the variable is "+known+".")
 			}
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/etcd"
@@ -101,5 +102,5 @@ func Run(ctx context.Context, args []string, std cmdutil.Streams) int {
 	}
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
-	return cmdutil.Report(std.Err, cmdutil.NameProfile(cmd, err))
+	return clierr.Report(std.Err, cmdutil.NameProfile(cmd, err))
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -33,7 +33,7 @@ func addMessageFlags(cmd *cobra.Command) {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		author := kv.Author{Message: *message}
 		if err := author.Check(); err != nil {
-			return cmdutil.Usagef("invalid value for --message: %v; nothing was done", err)
+			return clierr.Usagef("invalid value for --message: %v; nothing was done", err)
 		}
 		cmd.SetContext(kv.WithAuthor(cmd.Context(), author))
 		return run(cmd, args)

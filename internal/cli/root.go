@@ -9,6 +9,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/auth"
 	"github.com/concord-kv/concord/internal/cli/backup"
 	"github.com/concord-kv/concord/internal/cli/benchmark"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cluster"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/config"
@@ -33,7 +34,7 @@ configuration and service discovery. It supports the etcd v3 API.
   concord get greeting            read a key
   concord watch --prefix svc/     print changes as they happen
 
-` + cmdutil.ExitCodesHelp
+` + clierr.ExitCodesHelp
 
 // NewRootCommand returns the command concord with all its subcommands.
 func NewRootCommand(std cmdutil.Streams) *cobra.Command {

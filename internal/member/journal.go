@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -131,7 +131,7 @@ func (n *Node) maintainJournal(ctx context.Context) error {
 		}
 		var tick <-chan time.Time
 		if again || n.machine.History().Enabled {
-			tick = align.After(time.Second)
+			tick = wakeup.After(time.Second)
 		}
 		select {
 		case <-ctx.Done():

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -123,7 +123,7 @@ func (n *Node) fillJournal(ctx context.Context) error {
 		}
 		var tick <-chan time.Time
 		if n.machine.History().Enabled {
-			tick = align.After(time.Second)
+			tick = wakeup.After(time.Second)
 		}
 		select {
 		case <-ctx.Done():

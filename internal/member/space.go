@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/wakeup"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -60,7 +60,7 @@ func (n *Node) watchDiskSpace(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-align.After(diskPoll):
+		case <-wakeup.After(diskPoll):
 		}
 		was := full
 		if full = n.wal.DiskFull(); !full {
@@ -120,7 +120,7 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-align.After(diskPoll):
+		case <-wakeup.After(diskPoll):
 		}
 		used, data := n.diskUse(), n.machine.MemoryBytes()
 		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
@@ -171,7 +171,7 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-align.After(n.memory.Interval()):
+		case <-wakeup.After(n.memory.Interval()):
 		}
 	}
 }

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/wakeup"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -58,7 +58,7 @@ func (n *Node) sampleStats(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-align.After(idleSampleInterval):
+		case <-wakeup.After(idleSampleInterval):
 			continue
 		case <-applied:
 		}
@@ -197,7 +197,7 @@ func (n *Node) reportStatus(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-align.After(reportInterval):
+		case <-wakeup.After(reportInterval):
 		}
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/descriptors"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/registry/probe"
 	"github.com/concord-kv/concord/internal/registry/target"
+	"github.com/concord-kv/concord/internal/resources"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
@@ -32,7 +32,7 @@ const (
 //
 // Each check uses a file descriptor. The result is at least 64. That many descriptors are
 // available, because the server reserves descriptors that client connections cannot use.
-func maxProbes() int { return min(max(descriptors.Limit()/64, 64), 1024) }
+func maxProbes() int { return min(max(resources.DescriptorLimit()/64, 64), 1024) }
 
 // checker runs the health checks that are assigned to this member. While the cluster has health
 // checks, it stores a [layout.Checker] key that announces this member. That key has the same lease

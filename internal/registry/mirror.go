@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/kv"
@@ -77,7 +77,7 @@ func (m *mirror) reset() {
 
 // apply copies the changed keys of view into the mirror. If first is true, view contains all keys
 // and replaces the content of the mirror.
-func (m *mirror) apply(view *follow.View, first bool) {
+func (m *mirror) apply(view *keymirror.View, first bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if first {

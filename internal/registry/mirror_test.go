@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/kv"
 )
@@ -40,7 +40,7 @@ func (h *history) set(key []byte, value string) {
 	if value != "" {
 		keys[name] = kv.KeyValue{Key: key, Value: []byte(value), CreateRevision: h.revision, ModRevision: h.revision}
 	}
-	h.mirror.apply(&follow.View{Revision: h.revision, Keys: keys, Changed: []string{name}}, false)
+	h.mirror.apply(&keymirror.View{Revision: h.revision, Keys: keys, Changed: []string{name}}, false)
 }
 
 const instanceValue = `{"address":"10.0.0.1","port":80}`

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/dnsapi"
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
@@ -187,11 +187,11 @@ const retryPause = 200 * time.Millisecond
 
 // follow updates the mirror until ctx ends.
 func (r *Registry) follow(ctx context.Context) {
-	keys := follow.Prefix(layout.Root, kv.Eventual)
+	keys := keymirror.Prefix(layout.Root, kv.Eventual)
 	keys.Watch.Progress = 0 // the watch of the own member is not resumed, so an idle member need not wake up
 	for logged := false; ; logged = true {
 		first := true
-		for view, err := range follow.Views(ctx, r.member, layout.Root, keys) {
+		for view, err := range keymirror.Views(ctx, r.member, layout.Root, keys) {
 			if err == nil {
 				r.mirror.apply(view, first)
 				first = false

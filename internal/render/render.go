@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/service"
 )
@@ -72,7 +72,7 @@ func Parse(name string, data []byte) (*Template, error) {
 
 // Render returns the output for the keys of s. The function timestamp advances only if the rest of the output has
 // changed, so that the time alone causes no reload.
-func (t *Template) Render(ctx context.Context, s *follow.Snapshot) ([]byte, error) {
+func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, error) {
 	if t.now.IsZero() {
 		t.now = time.Now()
 	}
@@ -107,7 +107,7 @@ func (t *Template) UsesDNS() bool { return len(t.hosts.used) > 0 }
 type execution struct {
 	ctx      context.Context
 	template *Template
-	snapshot *follow.Snapshot
+	snapshot *keymirror.Snapshot
 	now      time.Time
 
 	usedTime bool

@@ -15,7 +15,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/txtar"
 
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/kv"
@@ -57,7 +57,7 @@ func renderText(ctx context.Context, s pager.Reader, text string) (string, error
 	if err != nil {
 		return "", err
 	}
-	out, err := parsed.Render(ctx, follow.NewSnapshot(s))
+	out, err := parsed.Render(ctx, keymirror.NewSnapshot(s))
 	return string(out), err
 }
 
@@ -222,7 +222,7 @@ func TestDatacenters(t *testing.T) {
 			t.Fatal(err)
 		}
 		parsed.Datacenter = c.datacenter
-		got, err := parsed.Render(t.Context(), follow.NewSnapshot(s))
+		got, err := parsed.Render(t.Context(), keymirror.NewSnapshot(s))
 		if string(got) != c.want || (err != nil) != (c.wantErr != "") || !strings.Contains(fmt.Sprint(err), c.wantErr) {
 			t.Errorf("%s in %q: got %q, %v; want %q, %q", c.action, c.datacenter, got, err, c.want, c.wantErr)
 		}
@@ -344,7 +344,7 @@ func TestAddressesSurviveFailedExecution(t *testing.T) {
 		}
 		for _, step := range [][2]string{{"1", "[::1]1[::1]"}, {"x", ""}, {"x", ""}, {"2", "[::1]2[::1]"}} {
 			put(t, s, "n", step[0])
-			if got, err := parsed.Render(t.Context(), follow.NewSnapshot(s)); string(got) != step[1] {
+			if got, err := parsed.Render(t.Context(), keymirror.NewSnapshot(s)); string(got) != step[1] {
 				t.Errorf("got %q, %v; want %q", got, err, step[1])
 			}
 			dnsErr = &net.DNSError{IsTimeout: true}
@@ -363,7 +363,7 @@ func TestWarnings(t *testing.T) {
 	parsed.hosts.resolve = func(context.Context, string, string) ([]netip.Addr, error) {
 		return nil, &net.DNSError{IsTimeout: true}
 	}
-	_, err = parsed.Render(t.Context(), follow.NewSnapshot(s))
+	_, err = parsed.Render(t.Context(), keymirror.NewSnapshot(s))
 	got, want := parsed.Warnings(), []string{`web/broken" is ignored`, `"db": DNS has failed`, "line 2 of the output contains <no value>"}
 	if err != nil || !slices.EqualFunc(got, want, strings.Contains) {
 		t.Errorf("got %q, %v; want %q", got, err, want)

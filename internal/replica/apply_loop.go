@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
+	"github.com/concord-kv/concord/internal/wakeup"
 )
 
 type applyWork struct {
@@ -16,7 +16,7 @@ type applyWork struct {
 // tasks, it calls Machine.Maintain: repeatedly until nothing is left to clean up, and then once per
 // second, because running reads can delay the cleanup.
 func (r *Replica) runTasks() error {
-	idle := align.After(time.Second)
+	idle := wakeup.After(time.Second)
 	more := true // of the machine's cleanup
 	for {
 		for _, work := range r.tasks.take() {
@@ -51,7 +51,7 @@ func (r *Replica) runTasks() error {
 			return nil
 		case <-r.tasks.wake:
 		case <-idle:
-			idle = align.After(time.Second)
+			idle = wakeup.After(time.Second)
 			more = r.cfg.Machine.Maintain()
 		}
 	}

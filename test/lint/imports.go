@@ -26,9 +26,8 @@ var mayImport = map[string]string{
 	"internal/spelling":     "",
 	"internal/duration":     "",
 	"internal/pasttime":     "internal/duration",
-	"internal/descriptors":  "",
-	"internal/align":        "",
-	"internal/memshare":     "",
+	"internal/resources":    "",
+	"internal/wakeup":       "",
 
 	// Storage, state and replication. These packages must not import those in the groups below.
 	"internal/storage":       "internal/storage/vfs",
@@ -36,7 +35,7 @@ var mayImport = map[string]string{
 	"internal/cluster":       "internal/textfile",
 	"internal/state":         "kv",
 	"internal/state/machine": "kv internal/state",
-	"internal/replica":       "internal/align internal/cluster/transport internal/storage",
+	"internal/replica":       "internal/wakeup internal/cluster/transport internal/storage",
 	"internal/journal":       "kv internal/state internal/storage/vfs",
 	"internal/backup":        "kv internal/journal internal/replica internal/state/machine internal/storage internal/atomicfile",
 
@@ -44,14 +43,14 @@ var mayImport = map[string]string{
 	"internal/backup/archive":     "internal/textfile",
 	"internal/backup/destination": "internal/storage/vfs internal/textfile internal/atomicfile",
 	"internal/backup/series":      "kv internal/backup internal/storage/wal",
-	"internal/backup/schedule":    "kv observe internal/align internal/backup internal/storage",
+	"internal/backup/schedule":    "kv observe internal/wakeup internal/backup internal/storage",
 
 	// A member.
 	"internal/leader": "kv",
-	"internal/member": "kv observe internal/align internal/backup internal/cluster internal/journal internal/leader internal/member " +
+	"internal/member": "kv observe internal/wakeup internal/backup internal/cluster internal/journal internal/leader internal/member " +
 		"internal/registry/layout internal/replica internal/state internal/storage internal/testhooks internal/textfile",
 	"internal/member/events":   "kv observe internal/replica internal/state/machine internal/storage",
-	"internal/member/memlimit": "kv internal/memshare",
+	"internal/member/memlimit": "kv internal/resources",
 	"internal/member/password": "kv",
 	"internal/member/peertls":  "",
 	"internal/member/stats":    "kv internal/replica internal/storage/snapshot",
@@ -59,15 +58,15 @@ var mayImport = map[string]string{
 	".":                        "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
 
 	// Packages for any kv.Store.
-	"internal/lockkey": "kv",
-	"internal/retry":   "kv",
-	"internal/pager":   "kv internal/retry",
-	"internal/follow":  "kv internal/pager internal/retry",
-	"internal/bench":   "kv internal/retry",
-	"internal/filter":  "kv internal/pager internal/spelling",
-	"internal/migrate": "kv internal/migrate/etcdfile internal/pager internal/retry",
-	"config":           "internal/duration kv internal/follow internal/retry internal/textfile",
-	"coord":            "kv internal/lockkey internal/pager internal/retry",
+	"internal/lockkey":   "kv",
+	"internal/retry":     "kv",
+	"internal/pager":     "kv internal/retry",
+	"internal/keymirror": "kv internal/pager internal/retry",
+	"internal/bench":     "kv internal/retry",
+	"internal/filter":    "kv internal/pager internal/spelling",
+	"internal/migrate":   "kv internal/migrate/etcdfile internal/pager internal/retry",
+	"config":             "internal/duration kv internal/keymirror internal/retry internal/textfile",
+	"coord":              "kv internal/lockkey internal/pager internal/retry",
 
 	// History and undo.
 	"internal/applyrecord": "kv",
@@ -76,33 +75,34 @@ var mayImport = map[string]string{
 	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
 	"internal/registry/target": "kv",
-	"service":                  "internal/duration kv service internal/follow internal/pager internal/registry/layout internal/registry/target internal/retry",
-	"internal/registry":        "kv service internal/api/dnsapi internal/descriptors internal/follow internal/registry internal/retry",
+	"service":                  "internal/duration kv service internal/keymirror internal/pager internal/registry/layout internal/registry/target internal/retry",
+	"internal/registry":        "kv service internal/api/dnsapi internal/resources internal/keymirror internal/registry internal/retry",
 
 	// Templates.
-	"internal/render": "kv service internal/configfile internal/follow internal/registry/layout internal/textfile internal/strictjson",
+	"internal/render": "kv service internal/configfile internal/keymirror internal/registry/layout internal/textfile internal/strictjson",
 
 	// APIs. They use a member only through kv, and do not import each other.
 	"api":                    "",
 	"api/internal/generate":  "kv internal/api/httpapi internal/api/wire internal/member",
 	"internal/api/extension": "",
-	"internal/api/handlers":  "",
+	"internal/api/grpcwrap":  "",
 	"internal/api/gate":      "internal/duration kv",
 	"internal/api/wire":      "kv coord history service",
 	"internal/api/dnsapi":    "internal/retry",
-	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/handlers internal/api/wire " +
+	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/grpcwrap internal/api/wire " +
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
 	"internal/api/httpapi": "internal/duration kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
 		"history internal/pasttime internal/spelling internal/textfile internal/strictjson",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
-	"client":                       "kv internal/profile internal/api/extension internal/api/wire internal/filter internal/follow internal/pager internal/retry",
+	"client": "kv internal/profile internal/api/extension internal/api/wire internal/filter " +
+		"internal/keymirror internal/pager internal/retry",
 
 	// The server.
 	"internal/console":          "internal/api/httpapi",
-	"internal/telemetry":        "kv observe internal/api/handlers internal/descriptors",
+	"internal/telemetry":        "kv observe internal/api/grpcwrap internal/resources",
 	"internal/telemetry/docgen": "internal/telemetry/metrics",
-	"internal/server": "kv observe api internal/align internal/api internal/console internal/descriptors internal/memshare internal/retry " +
+	"internal/server": "kv observe api internal/wakeup internal/api internal/console internal/resources internal/retry " +
 		"internal/server internal/telemetry/metrics",
 	"server": "kv internal/api internal/server internal/telemetry/metrics",
 
@@ -113,9 +113,9 @@ var mayImport = map[string]string{
 		"internal/storage internal/textfile internal/atomicfile",
 	"internal/certs": "internal/storage/vfs internal/textfile internal/atomicfile",
 	"internal/cli": "internal/duration . kv client coord history service server internal/filter internal/pasttime " +
-		"internal/align internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
+		"internal/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/invitation internal/profile internal/setup " +
-		"internal/certs internal/childprocess internal/cli internal/configfile internal/follow internal/member internal/migrate " +
+		"internal/certs internal/childprocess internal/cli internal/configfile internal/keymirror internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
 		"internal/render internal/spelling internal/telemetry/tracing internal/textfile internal/atomicfile internal/keyfiles",
 	"cmd/concord": "internal/cli",
@@ -177,7 +177,7 @@ func ownImport(quoted string) (dir string, ok bool) {
 // Programs can then embed them without dependencies, and reviewers can read all their code.
 var standardOnly = []string{
 	"kv", "observe", "coord", "config", "service", "kv/kvtest", "internal/cluster/transport", "internal/cluster/bootstrap",
-	"internal/follow", "internal/pager", "internal/retry",
+	"internal/keymirror", "internal/pager", "internal/retry",
 }
 
 // checkStandardOnly reports imports of other modules in packages that must not have dependencies.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/extension"
-	"github.com/concord-kv/concord/internal/api/handlers"
+	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -136,7 +136,7 @@ func MethodsWithoutRight(services map[string]grpc.ServiceInfo) (methods []string
 // to each method that it registers. It adds no check to public methods, or to methods for which the
 // store checks the permissions.
 func (a *API) CheckRights(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
-	return handlers.Wrap(s, a.checkUnary, a.checkStream)
+	return grpcwrap.Wrap(s, a.checkUnary, a.checkStream)
 }
 
 func (a *API) checkUnary(service string, m *grpc.MethodDesc) {

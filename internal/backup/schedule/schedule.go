@@ -13,12 +13,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/internal/wakeup"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -116,7 +116,7 @@ func Run(ctx context.Context, member Member, cfg Config) {
 func (s *scheduler) wait(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
-	case <-align.After(s.tick()):
+	case <-wakeup.After(s.tick()):
 	}
 	return ctx.Err() == nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -36,7 +37,7 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 		return err
 	}
 	if len(key) == 0 {
-		return cmdutil.Usagef("invalid argument KEY: it is empty; --prefix '' selects all keys")
+		return clierr.Usagef("invalid argument KEY: it is empty; --prefix '' selects all keys")
 	}
 	who, secret, err := tokenArgument(env.Streams, args[0])
 	if err != nil {
@@ -61,7 +62,7 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 		return err
 	}
 	if !result.Allowed {
-		return cmdutil.Exit(cmdutil.ExitDenied)
+		return clierr.Exit(clierr.ExitDenied)
 	}
 	return nil
 }

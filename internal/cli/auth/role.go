@@ -7,7 +7,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,7 +27,7 @@ func newRoleAddCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{Use: "add NAME", Short: "Add a role without permissions", Args: cobra.ExactArgs(1)}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if args[0] == "" {
-			return cmdutil.Usagef("invalid argument NAME: it is empty")
+			return clierr.Usagef("invalid argument NAME: it is empty")
 		}
 		return changeAuth(ctx, env, "role "+args[0]+" added", func(ctx context.Context, c *client.Client) (kv.Header, error) {
 			return c.AddRole(ctx, args[0])
@@ -60,13 +62,13 @@ func printRole(printer *cmdutil.Printer, role kv.AuthRole, h kv.Header) error {
 		permissions := make([]jsonPermission, len(role.Permissions))
 		for i, p := range role.Permissions {
 			out := jsonPermission{Access: p.Access.String()}
-			out.Key, out.KeyBase64 = cmdutil.JSONText(p.Key)
+			out.Key, out.KeyBase64 = output.JSONText(p.Key)
 			if len(p.End) > 0 {
-				out.End, out.EndBase64 = cmdutil.JSONText(p.End)
+				out.End, out.EndBase64 = output.JSONText(p.End)
 			}
 			permissions[i] = out
 		}
-		return cmdutil.PrintJSON(printer.Out, map[string]any{"permissions": permissions, "revision": int64(h.Revision)})
+		return output.PrintJSON(printer.Out, map[string]any{"permissions": permissions, "revision": int64(h.Revision)})
 	}
 	for _, p := range role.Permissions {
 		if _, err := fmt.Fprintf(printer.Out, "%s %s\n", p.Access, cmdutil.RangeText(p.Key, p.End)); err != nil {
@@ -115,7 +117,7 @@ func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
 		for p.Access.String() != args[1] {
 			p.Access++
 			if p.Access > kv.ReadWriteAccess {
-				return cmdutil.Usagef("invalid access %q: must be read, write or readwrite", args[1])
+				return clierr.Usagef("invalid access %q: must be read, write or readwrite", args[1])
 			}
 		}
 		var err error

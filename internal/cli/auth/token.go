@@ -13,7 +13,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/kv"
 )
@@ -33,7 +36,7 @@ type tokenOptions struct {
 	roles          []string
 	prefixes, keys []string
 	allow          string
-	ttl            cmdutil.TTL
+	ttl            flagvalue.TTL
 	login          bool
 }
 
@@ -72,15 +75,15 @@ func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	hasKeys := len(o.prefixes)+len(o.keys) > 0
 	switch {
 	case o.allow != "" && !known:
-		return r, cmdutil.Usagef("invalid value %q for --allow: must be read, write or all", o.allow)
+		return r, clierr.Usagef("invalid value %q for --allow: must be read, write or all", o.allow)
 	case o.allow != "" && !hasKeys:
-		return r, cmdutil.Usagef("--allow requires --prefix or --key")
+		return r, clierr.Usagef("--allow requires --prefix or --key")
 	case hasKeys && o.allow == "":
-		return r, cmdutil.Usagef("--prefix and --key require --allow read, write or all")
+		return r, clierr.Usagef("--prefix and --key require --allow read, write or all")
 	case !utf8.ValidString(o.name): // the JSON encoder would change the name
-		return r, cmdutil.Usagef("invalid value %q for --name: it is not valid UTF-8", o.name)
+		return r, clierr.Usagef("invalid value %q for --name: it is not valid UTF-8", o.name)
 	case !hasKeys && len(o.roles) == 0:
-		return r, cmdutil.Usagef("the token would have no permissions: specify --role, or --prefix or --key with --allow")
+		return r, clierr.Usagef("the token would have no permissions: specify --role, or --prefix or --key with --allow")
 	}
 	r = kv.NewAccessToken{Name: o.name, Roles: o.roles, TTL: time.Duration(o.ttl)}
 	for _, key := range slices.Concat(o.prefixes, o.keys) {
@@ -97,7 +100,7 @@ func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	}
 	for _, key := range o.keys {
 		if key == "" {
-			return r, cmdutil.Usagef("invalid value for --key: it is empty; --prefix '' selects all keys")
+			return r, clierr.Usagef("invalid value for --key: it is empty; --prefix '' selects all keys")
 		}
 		r.Permissions = append(r.Permissions, kv.Permission{Access: allowed, Key: []byte(key)})
 	}
@@ -134,7 +137,7 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 			return err
 		}
 		if env.Format == "json" {
-			return cmdutil.PrintJSON(env.Out, wire.CreatedToken{Token: wire.FromToken(&t, h.Time), Secret: secret, Header: wire.FromHeader(h)})
+			return output.PrintJSON(env.Out, wire.CreatedToken{Token: wire.FromToken(&t, h.Time), Secret: secret, Header: wire.FromHeader(h)})
 		}
 		lifetime := "valid until it is revoked"
 		if t.Expires != 0 {
@@ -197,13 +200,13 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 				return err
 			}
 			if env.Format == "json" {
-				return cmdutil.PrintJSON(env.Out, wire.FromTokens(all, h))
+				return output.PrintJSON(env.Out, wire.FromTokens(all, h))
 			}
 			var rows [][]string
 			for i := range all {
 				rows = append(rows, tokenRow(&all[i], h.Time))
 			}
-			return cmdutil.PrintTable(env.Out, []string{"ID", "NAME", "PERMISSIONS", "AGE", "EXPIRES IN", "LAST USED"}, rows)
+			return output.PrintTable(env.Out, []string{"ID", "NAME", "PERMISSIONS", "AGE", "EXPIRES IN", "LAST USED"}, rows)
 		})
 	})
 }
@@ -217,7 +220,7 @@ func tokenRow(t *kv.AccessToken, now kv.Time) []string {
 	if !t.LastUsed.IsZero() {
 		used = t.LastUsed.Local().Format("2006-01-02 15h")
 	}
-	name := cmdutil.OrDash(cmdutil.Printable([]byte(t.Name)))
+	name := output.OrDash(output.Printable([]byte(t.Name)))
 	return []string{t.ID.String(), name, rightsText(t.Roles, t.Permissions), seconds(now.Sub(t.Created)), expires, used}
 }
 
@@ -308,7 +311,7 @@ func parseTokenArgument(arg string) (name string, isSecret bool, err error) {
 		id, err := cmdutil.ParseAccessToken(arg)
 		return wire.FromTokenID(id), true, err
 	case arg == "":
-		return "", false, cmdutil.Usagef("invalid token name: it is empty; 'concord token ls' lists names and IDs")
+		return "", false, clierr.Usagef("invalid token name: it is empty; 'concord token ls' lists names and IDs")
 	}
 	return arg, false, nil
 }

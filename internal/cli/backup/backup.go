@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/backupsource"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -69,10 +70,10 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 
 func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) error {
 	if opts.dataDir == "" {
-		return cmdutil.Usagef("missing flag --data-dir")
+		return clierr.Usagef("missing flag --data-dir")
 	}
 	if opts.bump < 0 || opts.bump > 1<<40 {
-		return cmdutil.Usagef("invalid value %d for --bump-revision: must be 0 to %d", opts.bump, int64(1)<<40)
+		return clierr.Usagef("invalid value %d for --bump-revision: must be 0 to %d", opts.bump, int64(1)<<40)
 	}
 	if err := cmdutil.CheckMemberName(opts.name); err != nil {
 		return err
@@ -85,7 +86,7 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 	if addr := peers[opts.name]; addr != "" {
 		self.PeerAddrs = []string{addr}
 	} else if len(peers) > 0 {
-		return cmdutil.Usagef("--peers does not contain this member, %s: add %s=HOST:PORT", opts.name, opts.name)
+		return clierr.Usagef("--peers does not contain this member, %s: add %s=HOST:PORT", opts.name, opts.name)
 	}
 	dir, err := filepath.Abs(opts.dataDir)
 	if err != nil {

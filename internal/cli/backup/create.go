@@ -14,7 +14,9 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 type createOptions struct {
@@ -49,18 +51,18 @@ func runBackupCreate(ctx context.Context, env *cmdutil.Env, opts createOptions, 
 		return err
 	}
 	if destination.IsURL(file) {
-		return cmdutil.Usage(errors.New("FILE must be a file, not a URL"), "'concord serve --backup-to' stores backups in S3.")
+		return clierr.Usage(errors.New("FILE must be a file, not a URL"), "'concord serve --backup-to' stores backups in S3.")
 	}
 	recipients, err := archive.ParseRecipients(opts.recipients)
 	if err != nil {
-		return cmdutil.Usagef("invalid value for --recipient: %w", err)
+		return clierr.Usagef("invalid value for --recipient: %w", err)
 	}
 	c, err := env.Connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	count := cmdutil.NewProgress(env.Err, "backup", "bytes", 0)
+	count := output.NewProgress(env.Err, "backup", "bytes", 0)
 	write, verify := func(w io.Writer) error { return c.Backup(ctx, io.MultiWriter(w, count)) }, backup.Verify
 	if opts.compress || len(recipients) > 0 {
 		a := &archiveWriter{recipients: recipients, source: write}

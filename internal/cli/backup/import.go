@@ -16,7 +16,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/migrate"
 	"github.com/concord-kv/concord/internal/migrate/etcdfile"
 	"github.com/concord-kv/concord/kv"
@@ -96,16 +98,16 @@ func (o *importOptions) source(
 ) (source migrate.Source, remote *client.Client, closer io.Closer, err error) {
 	switch {
 	case (o.endpoint == "") == (o.file == ""):
-		return nil, nil, nil, cmdutil.Usagef("missing source: specify either --endpoint or --file, for example --endpoint http://127.0.0.1:2379")
+		return nil, nil, nil, clierr.Usagef("missing source: specify either --endpoint or --file, for example --endpoint http://127.0.0.1:2379")
 	case o.file != "" && (o.watch || o.auth):
-		return nil, nil, nil, cmdutil.Usagef("--watch and --auth require --endpoint: a snapshot file contains only keys and leases")
+		return nil, nil, nil, clierr.Usagef("--watch and --auth require --endpoint: a snapshot file contains only keys and leases")
 	case o.file != "":
 		f, err := etcdfile.Open(o.file)
 		if path := (*fs.PathError)(nil); errors.As(err, &path) {
 			return nil, nil, nil, fmt.Errorf("--file: %w", path)
 		}
 		if err != nil {
-			return nil, nil, nil, cmdutil.WithHint(err,
+			return nil, nil, nil, clierr.WithHint(err,
 				"Specify a file that 'etcdctl snapshot save' wrote, or the file member/snap/db of a stopped etcd member.")
 		}
 		return migrate.FromFile(f), nil, f, nil
@@ -130,7 +132,7 @@ func (o *importOptions) source(
 	if source, err = migrate.FromStore(first, remote); err != nil {
 		err = errors.Join(fmt.Errorf("read etcd at %s: %w", o.endpoint, err), remote.Close())
 		if kv.CodeOf(err) == kv.Unavailable {
-			err = cmdutil.WithHint(err, "Check that etcd is running, and that --endpoint is its client address.")
+			err = clierr.WithHint(err, "Check that etcd is running, and that --endpoint is its client address.")
 		}
 		return nil, nil, nil, err
 	}
@@ -142,7 +144,7 @@ func (o *importOptions) tls() (func() *tls.Config, error) {
 		return nil, nil
 	}
 	if (o.certFile == "") != (o.keyFile == "") {
-		return nil, cmdutil.Usagef("--etcd-cert and --etcd-key must be specified together")
+		return nil, clierr.Usagef("--etcd-cert and --etcd-key must be specified together")
 	}
 	source, err := certs.Open(certs.Files{Cert: o.certFile, Key: o.keyFile, CA: o.caFile}, nil)
 	if err != nil {
@@ -194,7 +196,7 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 	}
 	if err != nil {
 		s := &summary.Summary
-		return cmdutil.WithHint(fmt.Errorf("import: %w", err),
+		return clierr.WithHint(fmt.Errorf("import: %w", err),
 			fmt.Sprintf("%d keys were compared and %d changes were started. Run the command again to continue.",
 				s.Keys, s.Written+s.Deleted+s.Changes))
 	}
@@ -215,7 +217,7 @@ func checkDifferentClusters(ctx context.Context, source, target *client.Client, 
 		return err
 	}
 	if x.Cluster == y.Cluster {
-		return cmdutil.Usagef("--endpoint (source) and --endpoints (target) are addresses of the same cluster, %v", x.Cluster)
+		return clierr.Usagef("--endpoint (source) and --endpoints (target) are addresses of the same cluster, %v", x.Cluster)
 	}
 	return nil
 }
@@ -233,7 +235,7 @@ func (o *importOptions) copyKeys(
 	if err != nil {
 		return migrate.New(plan), err
 	}
-	count := cmdutil.NewProgress(std.Err, "import", "keys", total)
+	count := output.NewProgress(std.Err, "import", "keys", total)
 	defer count.End()
 	plan.Progress = count
 	c := migrate.New(plan)
@@ -241,7 +243,7 @@ func (o *importOptions) copyKeys(
 }
 
 func (o *importOptions) follow(ctx context.Context, std cmdutil.Streams, c *migrate.Copier) error {
-	count := cmdutil.NewProgress(std.Err, "import", "changes", 0)
+	count := output.NewProgress(std.Err, "import", "changes", 0)
 	defer count.End()
 	return c.Follow(ctx, func() { _, _ = count.Write([]byte{0}) })
 }
@@ -257,7 +259,7 @@ type importSummary struct {
 func (d *importSummary) print(printer *cmdutil.Printer) error {
 	s := &d.Summary
 	if printer.Format == "json" {
-		return cmdutil.PrintJSON(printer.Out, map[string]any{
+		return output.PrintJSON(printer.Out, map[string]any{
 			"read_revision": int64(d.Revision), "revision": int64(s.Revision), "seconds": d.Seconds,
 			"keys": s.Keys, "written": s.Written, "unchanged": s.Unchanged, "deleted": s.Deleted, "extra": s.Extra,
 			"without_lease": s.Orphans, "leases": s.Leases, "leases_granted": s.Granted, "changes_followed": s.Changes,

@@ -18,7 +18,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/migrate"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -69,7 +71,7 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, error) {
 	for _, name := range []string{"CONSUL_NAMESPACE", "CONSUL_PARTITION"} {
 		if value := os.Getenv(name); value != "" && value != "default" {
-			return nil, cmdutil.Usage(fmt.Errorf("%s is %q, but the command cannot select a namespace or a partition", name, value),
+			return nil, clierr.Usage(fmt.Errorf("%s is %q, but the command cannot select a namespace or a partition", name, value),
 				"Unset the variable, or use 'consul kv export' and 'concord load'. Nothing was written.")
 		}
 	}
@@ -95,7 +97,7 @@ func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, e
 		}
 	}
 	if err != nil {
-		return nil, cmdutil.WithHint(fmt.Errorf("read Consul at %s: %w", r.Address.Redacted(), err),
+		return nil, clierr.WithHint(fmt.Errorf("read Consul at %s: %w", r.Address.Redacted(), err),
 			"Nothing was written. Check ADDRESS, and the variables CONSUL_HTTP_TOKEN and CONSUL_CACERT.")
 	}
 	return source, nil
@@ -105,7 +107,7 @@ func consulURL(address string) (*url.URL, error) {
 	secure, _ := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL"))
 	u, ok := migrate.ConsulURL(address, secure)
 	if !ok {
-		return nil, cmdutil.Usage(errors.New("invalid argument ADDRESS"), "Specify HOST:PORT, http://HOST:PORT or https://HOST:PORT.")
+		return nil, clierr.Usage(errors.New("invalid argument ADDRESS"), "Specify HOST:PORT, http://HOST:PORT or https://HOST:PORT.")
 	}
 	return u, nil
 }
@@ -128,7 +130,7 @@ func consulTLS() (*tls.Config, error) {
 	config := &tls.Config{}
 	files := certs.Files{CA: os.Getenv("CONSUL_CACERT"), Cert: os.Getenv("CONSUL_CLIENT_CERT"), Key: os.Getenv("CONSUL_CLIENT_KEY")}
 	if (files.Cert == "") != (files.Key == "") {
-		return nil, cmdutil.Usagef("CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY must be set together")
+		return nil, clierr.Usagef("CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY must be set together")
 	}
 	if files.CA+files.Cert != "" {
 		source, err := certs.Open(files, nil)
@@ -146,7 +148,7 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 		fmt.Fprintln(printer.Err, "warning: Consul has omitted keys that the token cannot read")
 	}
 	if printer.Format == "json" {
-		return cmdutil.PrintJSON(printer.Out, map[string]any{
+		return output.PrintJSON(printer.Out, map[string]any{
 			"index": int64(s.Revision), "keys": s.Keys, "written": s.Written, "unchanged": s.Unchanged, "filtered": source.Filtered,
 			"without_flags": append([]string{}, source.Flagged...), "without_session": append([]string{}, source.Locked...),
 			"reserved": append([]string{}, source.Reserved...),
@@ -157,10 +159,10 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 	list := func(text string, keys []string) {
 		const most = 20
 		if len(keys) > 0 {
-			fmt.Fprintf(&b, "not copied "+text+":\n", cmdutil.Count(len(keys), "key"))
+			fmt.Fprintf(&b, "not copied "+text+":\n", output.Count(len(keys), "key"))
 		}
 		for _, key := range keys[:min(len(keys), most)] {
-			fmt.Fprintf(&b, "           %s\n", cmdutil.OneLine(key))
+			fmt.Fprintf(&b, "           %s\n", output.OneLine(key))
 		}
 		if len(keys) > most {
 			fmt.Fprintf(&b, "           and %d more; -o json lists all\n", len(keys)-most)

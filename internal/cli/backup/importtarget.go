@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -33,7 +33,7 @@ func watchTarget(ctx context.Context, target kv.Watcher, key []byte) error {
 		for _, err := range target.Watch(ctx, kv.WatchRequest{Key: key}) {
 			switch {
 			case err == nil, ctx.Err() != nil, retry.Temporary(err):
-			case errors.Is(err, follow.ErrReplaced), !errors.Is(err, kv.ErrCompacted):
+			case errors.Is(err, keymirror.ErrReplaced), !errors.Is(err, kv.ErrCompacted):
 				return fmt.Errorf("watch the target: %w", err)
 			}
 		}

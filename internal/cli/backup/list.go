@@ -14,7 +14,9 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/backupsource"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 func newBackupListCommand(std cmdutil.Streams) *cobra.Command {
@@ -53,7 +55,7 @@ func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *backupso
 		return fmt.Errorf("list backups: %w", err)
 	}
 	if !backupsource.IsDestination(location) {
-		return cmdutil.Usage(fmt.Errorf("%s is not a directory", location), "'concord backup verify' describes a single backup.")
+		return clierr.Usage(fmt.Errorf("%s is not a directory", location), "'concord backup verify' describes a single backup.")
 	}
 	_, all, branch, err := opts.List(ctx, location)
 	if err != nil {
@@ -71,9 +73,9 @@ func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *backupso
 	}
 	switch printer.Format {
 	case "json":
-		return cmdutil.PrintJSON(printer.Out, listed)
+		return output.PrintJSON(printer.Out, listed)
 	case "jsonl":
-		return cmdutil.PrintJSONLines(printer.Out, listed)
+		return output.PrintJSONLines(printer.Out, listed)
 	case "value":
 		for _, p := range listed {
 			fmt.Fprintln(printer.Out, p.label, p.From.Format(time.RFC3339Nano), p.To.Format(time.RFC3339Nano))
@@ -83,10 +85,10 @@ func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *backupso
 	var rows [][]string
 	for _, p := range listed {
 		rows = append(rows, []string{
-			p.label, backupsource.FormatTime(p.From), backupsource.FormatTime(p.To), strconv.Itoa(p.Fulls), cmdutil.FormatBytes(p.Bytes), p.encryption,
+			p.label, backupsource.FormatTime(p.From), backupsource.FormatTime(p.To), strconv.Itoa(p.Fulls), output.FormatBytes(p.Bytes), p.encryption,
 		})
 	}
-	return cmdutil.PrintTable(printer.Out, []string{"CLUSTER", "FROM", "TO", "FULL BACKUPS", "SIZE", "ENCRYPTED"}, rows)
+	return output.PrintTable(printer.Out, []string{"CLUSTER", "FROM", "TO", "FULL BACKUPS", "SIZE", "ENCRYPTED"}, rows)
 }
 
 func listPeriods(b series.Branches, s *series.Series) (listed []listedPeriod) {

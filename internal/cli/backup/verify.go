@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/backupsource"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -81,7 +82,7 @@ func verifyDestination(ctx context.Context, printer *cmdutil.Printer, opts *back
 	}
 	defer b.Close()
 	if len(b.Skipped) > 0 {
-		return cmdutil.WithHint(b.Skipped[0], "An older full backup can still restore the state of "+backupsource.FormatTime(b.Time)+".")
+		return clierr.WithHint(b.Skipped[0], "An older full backup can still restore the state of "+backupsource.FormatTime(b.Time)+".")
 	}
 	if b.Locked > 0 {
 		fmt.Fprintf(printer.Err, "warning: older full backups that need another key were not verified: %d; add their key with --identity\n",

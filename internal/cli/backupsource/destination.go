@@ -13,7 +13,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -36,7 +38,7 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 	b, branchErr := strconv.ParseUint(suffix, 10, 30)
 	switch {
 	case err != nil || hasBranch && branchErr != nil:
-		return 0, 0, cmdutil.Usagef("invalid value %q for --cluster-id: must be an ID that 'concord backup ls' prints", o.cluster)
+		return 0, 0, clierr.Usagef("invalid value %q for --cluster-id: must be an ID that 'concord backup ls' prints", o.cluster)
 	case hasBranch:
 		return kv.ClusterID(n), int(b), nil
 	}
@@ -48,7 +50,7 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 func (o *Options) List(ctx context.Context, location string) (_ destination.Store, _ []series.Branches, branch int, err error) {
 	store, err := o.open(location)
 	if err != nil {
-		return nil, nil, 0, cmdutil.Usagef("invalid destination: %w", err)
+		return nil, nil, 0, clierr.Usagef("invalid destination: %w", err)
 	}
 	id, branch, err := o.parseCluster()
 	if err != nil {
@@ -83,15 +85,15 @@ func (o *Options) noBackups(ctx context.Context, location string, store destinat
 		}
 		if above, err := o.open(parent); err == nil {
 			if b, _ := series.List(ctx, above, kv.ClusterID(id)); !b.Latest().Empty() { // only for a better message
-				return cmdutil.Usage(fmt.Errorf("%s is a directory inside the destination %v", location, above),
+				return clierr.Usage(fmt.Errorf("%s is a directory inside the destination %v", location, above),
 					fmt.Sprintf("Specify %v and --cluster-id %v.", above, kv.ClusterID(id)))
 			}
 		}
 	}
 	if destination.IsURL(location) {
-		return cmdutil.WithHint(kv.Errorf(kv.NotFound, "%v contains no scheduled backups", store), "Specify the value of --backup-to.")
+		return clierr.WithHint(kv.Errorf(kv.NotFound, "%v contains no scheduled backups", store), "Specify the value of --backup-to.")
 	}
-	return cmdutil.Usage(fmt.Errorf("%s is a directory without scheduled backups", location),
+	return clierr.Usage(fmt.Errorf("%s is a directory without scheduled backups", location),
 		"Specify the value of --backup-to, or a file that 'concord backup create' wrote.")
 }
 
@@ -117,7 +119,7 @@ func describeClusters(all []series.Branches) string {
 // The caller must end the progress.
 func (o *Options) OpenSeries(
 	ctx context.Context, std cmdutil.Streams, task, location string, at time.Time,
-) (*series.Reader, *cmdutil.Progress, error) {
+) (*series.Reader, *output.Progress, error) {
 	const choose = "Select one with --cluster-id. 'concord backup ls' shows their periods."
 	keys, err := o.readKeys(std, location)
 	if err != nil {
@@ -128,7 +130,7 @@ func (o *Options) OpenSeries(
 		return nil, nil, err
 	}
 	if len(all) > 1 {
-		return nil, nil, cmdutil.Usage(fmt.Errorf("%v contains the backups of %d clusters: %s", store, len(all), describeClusters(all)), choose)
+		return nil, nil, clierr.Usage(fmt.Errorf("%v contains the backups of %d clusters: %s", store, len(all), describeClusters(all)), choose)
 	}
 	s := all[0].Get(branch)
 	if branch == AnyBranch {
@@ -136,7 +138,7 @@ func (o *Options) OpenSeries(
 	}
 	switch {
 	case errors.Is(err, series.ErrConcurrent):
-		return nil, nil, cmdutil.Usage(err, choose)
+		return nil, nil, clierr.Usage(err, choose)
 	case err != nil:
 		return nil, nil, Explain(err)
 	}
@@ -144,7 +146,7 @@ func (o *Options) OpenSeries(
 	fmt.Fprintf(std.Err, "reading the backups of cluster %s in %v; the newest object is %s old (%s)\n",
 		Label(all[0], s), store, kv.FormatDuration(max(0, time.Since(newest)).Round(time.Second)), FormatTime(newest))
 	WarnAboutBranch(std.Err, all[0], s)
-	count := cmdutil.NewProgress(std.Err, task, "bytes", 0)
+	count := output.NewProgress(std.Err, task, "bytes", 0)
 	return &series.Reader{Store: store, Series: s, Keys: keys, Progress: count}, count, nil
 }
 

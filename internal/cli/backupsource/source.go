@@ -17,7 +17,9 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/migrate/etcdfile"
 	"github.com/concord-kv/concord/internal/pasttime"
 )
@@ -66,7 +68,7 @@ func (o *Options) Moment() (time.Time, error) {
 		err = errors.New("must be after 1970")
 	}
 	if err != nil {
-		return m.Time, cmdutil.Usagef("invalid value %q for --at: %w", o.at, err)
+		return m.Time, clierr.Usagef("invalid value %q for --at: %w", o.at, err)
 	}
 	return m.Time, nil
 }
@@ -79,9 +81,9 @@ func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Id
 	for _, file := range files {
 		switch {
 		case strings.Contains(strings.ToUpper(file), "AGE-SECRET-KEY-"):
-			return nil, cmdutil.Usagef("--identity and CONCORD_BACKUP_IDENTITY take the name of a file, not the key itself")
+			return nil, clierr.Usagef("--identity and CONCORD_BACKUP_IDENTITY take the name of a file, not the key itself")
 		case file == "-" && location == "-":
-			return nil, cmdutil.Usagef("the backup and the key cannot both be read from standard input")
+			return nil, clierr.Usagef("the backup and the key cannot both be read from standard input")
 		}
 		in, _, closeFile, err := openFile(std, file)
 		if err != nil {
@@ -89,7 +91,7 @@ func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Id
 		}
 		keys, err := archive.ReadIdentities(in)
 		if err = errors.Join(err, closeFile()); err != nil {
-			return nil, cmdutil.Usagef("--identity %s: %w", file, err)
+			return nil, clierr.Usagef("--identity %s: %w", file, err)
 		}
 		all = append(all, keys...)
 	}
@@ -99,8 +101,8 @@ func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Id
 // openFile opens a file, or standard input for -. The size is 0 if it is unknown.
 func openFile(std cmdutil.Streams, file string) (in io.Reader, size int64, closeFile func() error, err error) {
 	if file == "-" {
-		if cmdutil.IsTerminal(std.In) {
-			return nil, 0, nil, cmdutil.Usagef("- means standard input, which is a terminal; use a pipe or <FILE")
+		if output.IsTerminal(std.In) {
+			return nil, 0, nil, clierr.Usagef("- means standard input, which is a terminal; use a pipe or <FILE")
 		}
 		return std.In, 0, func() error { return nil }, nil
 	}
@@ -122,7 +124,7 @@ type File struct {
 	Name  string
 	in    io.Reader
 	keys  archive.Identities
-	count *cmdutil.Progress
+	count *output.Progress
 	Close func() error
 }
 
@@ -132,7 +134,7 @@ func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, err
 		if _, err := os.Stat(name); err != nil && name != "-" {
 			return nil, fmt.Errorf("%s: %w", task, err)
 		}
-		return nil, cmdutil.Usagef("--at and --cluster-id need the destination of scheduled backups, but %s is a single backup", name)
+		return nil, clierr.Usagef("--at and --cluster-id need the destination of scheduled backups, but %s is a single backup", name)
 	}
 	keys, err := o.readKeys(std, name)
 	if err != nil {
@@ -145,7 +147,7 @@ func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, err
 	if name == "-" {
 		name = "standard input"
 	}
-	return &File{name, in, keys, cmdutil.NewProgress(std.Err, task, "bytes", size), closeFile}, nil
+	return &File{name, in, keys, output.NewProgress(std.Err, task, "bytes", size), closeFile}, nil
 }
 
 // fileHead keeps the first bytes that are written to it.
@@ -170,14 +172,14 @@ func (f *File) Read(use func(content io.Reader) error) error {
 	case err == nil, unreadable:
 		return err
 	case etcdfile.HasSignature(head):
-		return cmdutil.WithHint(fmt.Errorf("%s is a snapshot in the format of etcd, not a backup of Concord", f.Name),
+		return clierr.WithHint(fmt.Errorf("%s is a snapshot in the format of etcd, not a backup of Concord", f.Name),
 			"'concord import etcd --file FILE' copies its keys into a running cluster.")
 	case damage != nil:
-		return cmdutil.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint) // name of a package
+		return clierr.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint) // name of a package
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
 		return Explain(fmt.Errorf("%s: %w", f.Name, err))
 	}
-	return cmdutil.WithHint(fmt.Errorf("%s is damaged or has an unknown format: %w", f.Name, err), hint)
+	return clierr.WithHint(fmt.Errorf("%s is damaged or has an unknown format: %w", f.Name, err), hint)
 }
 
 // Explain adds the next step to an error of a backup.
@@ -185,11 +187,11 @@ func Explain(err error) error {
 	limit, limited := errors.AsType[*series.LimitError](err)
 	switch {
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
-		return cmdutil.WithHint(err, "Specify the file with the private key in --identity or CONCORD_BACKUP_IDENTITY.")
+		return clierr.WithHint(err, "Specify the file with the private key in --identity or CONCORD_BACKUP_IDENTITY.")
 	case limited && limit.Time() != "":
-		return cmdutil.WithHint(err, "'concord backup restore' restores that state with --at "+limit.Time())
+		return clierr.WithHint(err, "'concord backup restore' restores that state with --at "+limit.Time())
 	case limited:
-		return cmdutil.WithHint(err, "'concord backup ls' shows the periods in the destination.")
+		return clierr.WithHint(err, "'concord backup ls' shows the periods in the destination.")
 	}
 	return err
 }

@@ -16,7 +16,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -38,7 +41,7 @@ const compareRounds = 5
 type options struct {
 	load                               bench.Load
 	rounds, keys, watches, connections int
-	value                              cmdutil.ByteSize
+	value                              flagvalue.ByteSize
 	prefix, compare, compareUser       string
 }
 
@@ -103,7 +106,7 @@ func selectOperations(names []string) (selected []bench.Operation, err error) {
 			for _, op := range all {
 				known = append(known, op.Name)
 			}
-			return nil, cmdutil.Usagef("unknown operation %q: must be %s", name, cmdutil.OneOf(known))
+			return nil, clierr.Usagef("unknown operation %q: must be %s", name, output.OneOf(known))
 		}
 		selected = append(selected, all[i])
 	}
@@ -119,20 +122,20 @@ func (o *options) check() error {
 		{"keys", o.keys, maxKeys}, {"watches", o.watches, maxClients},
 	} {
 		if n.value < 1 || n.value > n.most {
-			return cmdutil.Usagef("invalid value %d for --%s: must be between 1 and %d", n.value, n.flag, n.most)
+			return clierr.Usagef("invalid value %d for --%s: must be between 1 and %d", n.value, n.flag, n.most)
 		}
 	}
 	switch {
 	case math.IsNaN(o.load.Rate) || o.load.Rate < 0 || o.load.Rate > maxRate:
-		return cmdutil.Usagef("invalid value %v for --rate: must be between 0 and %d", o.load.Rate, maxRate)
+		return clierr.Usagef("invalid value %v for --rate: must be between 0 and %d", o.load.Rate, maxRate)
 	case o.load.Duration < time.Millisecond || o.load.Duration > maxDuration:
-		return cmdutil.Usagef("invalid value %v for --duration: must be between 1ms and %v", o.load.Duration, maxDuration)
+		return clierr.Usagef("invalid value %v for --duration: must be between 1ms and %v", o.load.Duration, maxDuration)
 	case o.load.Rate > 0 && o.load.Rate*o.load.Duration.Seconds() < 1:
-		return cmdutil.Usagef("no call is due within --duration %v at --rate %v; raise one of them", o.load.Duration, o.load.Rate)
+		return clierr.Usagef("no call is due within --duration %v at --rate %v; raise one of them", o.load.Duration, o.load.Rate)
 	case o.value > maxValue:
-		return cmdutil.Usagef("invalid value %v for --value-size: must be at most %v", o.value, cmdutil.ByteSize(maxValue))
+		return clierr.Usagef("invalid value %v for --value-size: must be at most %v", o.value, flagvalue.ByteSize(maxValue))
 	case o.compareUser != "" && o.compare == "":
-		return cmdutil.Usagef("--compare-user needs --compare")
+		return clierr.Usagef("--compare-user needs --compare")
 	}
 	return nil
 }
@@ -162,7 +165,7 @@ func (o *options) connect(ctx context.Context, cfg client.Config) (_ *target, er
 	if err := t.Delete(ctx); err != nil {
 		t.close()
 		if errors.Is(err, kv.ErrPermissionDenied) {
-			err = cmdutil.WithHint(err, "Choose a prefix that you may read and write with --prefix.")
+			err = clierr.WithHint(err, "Choose a prefix that you may read and write with --prefix.")
 		}
 		return nil, fmt.Errorf("%s: %w", t.name, err)
 	}
@@ -179,7 +182,7 @@ func (t *target) close() {
 func (t *target) cleanUp(ctx context.Context) error {
 	defer t.close()
 	if err := t.Delete(context.WithoutCancel(ctx)); err != nil {
-		return fmt.Errorf("%s: the keys with the prefix %s were not deleted: %w", t.name, cmdutil.Printable([]byte(t.Prefix)), err)
+		return fmt.Errorf("%s: the keys with the prefix %s were not deleted: %w", t.name, output.Printable([]byte(t.Prefix)), err)
 	}
 	return nil
 }
@@ -207,9 +210,9 @@ func (o *options) configs(env *cmdutil.Env) ([]client.Config, error) {
 // withCompareHint adapts the hint of an error to the second cluster, which has its own flags.
 func withCompareHint(err error) error {
 	if code := kv.CodeOf(err); code == kv.PermissionDenied || code == kv.Unauthenticated {
-		return cmdutil.WithHint(err, "With --compare-user, specify a user of the second cluster that may read and write the keys of --prefix.")
+		return clierr.WithHint(err, "With --compare-user, specify a user of the second cluster that may read and write the keys of --prefix.")
 	}
-	return cmdutil.WithHint(err, strings.ReplaceAll(cmdutil.HintFor(err), "--endpoints", "--compare"))
+	return clierr.WithHint(err, strings.ReplaceAll(clierr.HintFor(err), "--endpoints", "--compare"))
 }
 
 // run prints the results after the cleanup, because a write to a closed pipe ends the process.
@@ -237,7 +240,7 @@ func measure(ctx context.Context, env *cmdutil.Env, opts *options, operations []
 			return nil, failed
 		}
 		defer func() { err = bench.JoinErrors(err, t.cleanUp(ctx)) }()
-		fmt.Fprintf(env.Err, "Using keys with the prefix %s on %s.\n", cmdutil.Printable([]byte(t.Prefix)), t.name)
+		fmt.Fprintf(env.Err, "Using keys with the prefix %s on %s.\n", output.Printable([]byte(t.Prefix)), t.name)
 		targets = append(targets, t)
 	}
 	progress := startProgress(env.Err, len(operations)*opts.rounds*len(targets), opts.load.Duration)
@@ -254,7 +257,7 @@ func measure(ctx context.Context, env *cmdutil.Env, opts *options, operations []
 	case ctx.Err() != nil && !errors.Is(err, bench.ErrLeasesRemain):
 		return nil, errors.New("the benchmark was interrupted")
 	case errors.Is(err, bench.ErrPreparation) && errors.Is(err, kv.ErrRateLimited):
-		return nil, cmdutil.WithHint(err, "The keys and leases are created at full speed, also with --rate. Lower --keys and --clients.")
+		return nil, clierr.WithHint(err, "The keys and leases are created at full speed, also with --rate. Lower --keys and --clients.")
 	case err != nil:
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 const (
@@ -34,7 +34,7 @@ type progress struct {
 
 func startProgress(stderr io.Writer, runs int, duration time.Duration) *progress {
 	p := &progress{runs: runs, duration: duration, width: barWidth, stop: make(chan struct{}), done: -1, operation: "preparing"}
-	terminal := cmdutil.Terminal(stderr)
+	terminal := output.Terminal(stderr)
 	if terminal == nil {
 		return p
 	}

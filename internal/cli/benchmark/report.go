@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/bench"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 // report is the JSON output.
@@ -105,7 +106,7 @@ func buckets(h *bench.Histogram) (all []bucket) {
 
 func (r *report) print(p *cmdutil.Printer) error {
 	if p.Format == "json" {
-		return cmdutil.PrintJSON(p.Out, r)
+		return output.PrintJSON(p.Out, r)
 	}
 	header, compared := []string{"OPERATION", "CALLS/S", "P50", "P90", "P99", "MAX"}, len(r.Operations[0].Clusters) == 2
 	if compared {
@@ -123,16 +124,16 @@ func (r *report) print(p *cmdutil.Printer) error {
 		}
 	}
 	fmt.Fprintf(p.Out, "clients: %d, connections: %d, keys: %d of %s, rounds: %d of %v s\n",
-		r.Clients, r.Connections, r.Keys, cmdutil.FormatBytes(r.ValueBytes), r.Rounds, r.Seconds)
-	if err := cmdutil.PrintTable(p.Out, header, rows); err != nil || !compared {
+		r.Clients, r.Connections, r.Keys, output.FormatBytes(r.ValueBytes), r.Rounds, r.Seconds)
+	if err := output.PrintTable(p.Out, header, rows); err != nil || !compared {
 		return err
 	}
 	fmt.Fprintln(p.Out, "\nThe first cluster divided by the second: median and range of the rounds.")
-	return cmdutil.PrintTable(p.Out, []string{"OPERATION", "CALLS/S", "P99"}, ratios)
+	return output.PrintTable(p.Out, []string{"OPERATION", "CALLS/S", "P99"}, ratios)
 }
 
 func (c *clusterReport) printHistogram(w io.Writer, operation string) {
-	fmt.Fprintf(w, "%s on %s: %s\n", operation, cmdutil.ReplaceUnprintable(c.Endpoints), cmdutil.Count(int(c.Calls), "call"))
+	fmt.Fprintf(w, "%s on %s: %s\n", operation, output.ReplaceUnprintable(c.Endpoints), output.Count(int(c.Calls), "call"))
 	for _, b := range c.Histogram {
 		share := float64(b.Calls) / float64(c.Calls)
 		line := fmt.Sprintf("  up to %8s %5.1f %%  %s", latency(b.UpTo), 100*share, strings.Repeat("#", int(math.Ceil(share*barWidth))))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
 )
@@ -118,7 +119,7 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 			return leaveWithProfile(ctx, env, strings.Join(args, ""))
 		}
 		if strings.Contains(env.Endpoints, ",") {
-			return cmdutil.Usagef("invalid value %q for --endpoints: 'concord cluster leave' requires the address of one member", env.Endpoints)
+			return clierr.Usagef("invalid value %q for --endpoints: 'concord cluster leave' requires the address of one member", env.Endpoints)
 		}
 		if err := cmdutil.CheckNotEmpty("MEMBER", args); err != nil {
 			return err
@@ -130,7 +131,7 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 // leaveWithProfile sends the request to the member with a name or ID, because a profile describes the whole cluster.
 func leaveWithProfile(ctx context.Context, env *cmdutil.Env, member string) error {
 	if member == "" {
-		return cmdutil.Usage(errors.New("missing argument MEMBER: the profile contains several members"),
+		return clierr.Usage(errors.New("missing argument MEMBER: the profile contains several members"),
 			"Run 'concord cluster leave NAME'. 'concord cluster members' lists the names.")
 	}
 	members, err := cmdutil.Call(ctx, env, (*client.Client).ClusterMembers)

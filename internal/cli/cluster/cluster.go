@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 // NewClusterCommand returns the command 'concord cluster'.
@@ -34,9 +35,9 @@ func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {
 		all := wire.FromMembers(members)
 		switch env.Format {
 		case "json":
-			return cmdutil.PrintJSON(env.Out, all)
+			return output.PrintJSON(env.Out, all)
 		case "jsonl":
-			return cmdutil.PrintJSONLines(env.Out, all.Members)
+			return output.PrintJSONLines(env.Out, all.Members)
 		case "value":
 			for i := range all.Members {
 				fmt.Fprintln(env.Out, all.Members[i].ID)
@@ -50,9 +51,9 @@ func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {
 				role = "learner"
 			}
 			rows[i] = []string{
-				m.ID, cmdutil.OrDash(m.Name), role, cmdutil.OrDash(strings.Join(m.PeerAddrs, ",")), cmdutil.OrDash(strings.Join(m.ClientAddrs, ",")),
+				m.ID, output.OrDash(m.Name), role, output.OrDash(strings.Join(m.PeerAddrs, ",")), output.OrDash(strings.Join(m.ClientAddrs, ",")),
 			}
 		}
-		return cmdutil.PrintTable(env.Out, []string{"ID", "NAME", "ROLE", "PEER ADDRESSES", "CLIENT ADDRESSES"}, rows)
+		return output.PrintTable(env.Out, []string{"ID", "NAME", "ROLE", "PEER ADDRESSES", "CLIENT ADDRESSES"}, rows)
 	})
 }

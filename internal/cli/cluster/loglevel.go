@@ -11,7 +11,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 type endpointLogLevel struct {
@@ -38,7 +40,7 @@ func NewLogLevelCommand(std cmdutil.Streams) *cobra.Command {
 		if len(args) > 0 {
 			to = new(slog.Level)
 			if to.UnmarshalText([]byte(args[0])) != nil {
-				return cmdutil.Usagef("invalid log level %q: must be debug, info, warn or error", args[0])
+				return clierr.Usagef("invalid log level %q: must be debug, info, warn or error", args[0])
 			}
 		}
 		if all {
@@ -76,7 +78,7 @@ func allLogLevels(ctx context.Context, env *cmdutil.Env, to *slog.Level) error {
 		levels = append(levels, endpointLogLevel{single.Endpoints, level})
 	}
 	if env.Format == "json" {
-		errs = append(errs, cmdutil.PrintJSON(env.Out, levels))
+		errs = append(errs, output.PrintJSON(env.Out, levels))
 		return errors.Join(errs...)
 	}
 	for _, l := range levels {

@@ -8,7 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,7 +28,7 @@ func NewCompactCommand(std cmdutil.Streams) *cobra.Command {
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		rev, err := strconv.ParseInt(args[0], 10, 64)
 		if err != nil || rev < 1 {
-			return cmdutil.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number", args[0]),
+			return clierr.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number", args[0]),
 				"The output of 'concord get KEY -o json' contains revisions.")
 		}
 		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
@@ -115,12 +117,12 @@ func newAlarmListCommand(std cmdutil.Streams) *cobra.Command {
 func printAlarms(printer *cmdutil.Printer, active []jsonAlarm) error {
 	switch printer.Format {
 	case "json":
-		return cmdutil.PrintJSON(printer.Out, active)
+		return output.PrintJSON(printer.Out, active)
 	case "jsonl":
-		return cmdutil.PrintJSONLines(printer.Out, active)
+		return output.PrintJSONLines(printer.Out, active)
 	case "value":
 		for i := range active {
-			fmt.Fprintln(printer.Out, cmdutil.OneLine(active[i].label()), active[i].Alarm)
+			fmt.Fprintln(printer.Out, output.OneLine(active[i].label()), active[i].Alarm)
 		}
 		return nil
 	}
@@ -130,9 +132,9 @@ func printAlarms(printer *cmdutil.Printer, active []jsonAlarm) error {
 	}
 	rows := make([][]string, len(active))
 	for i, a := range active {
-		rows[i] = []string{a.Member, cmdutil.OrDash(a.Name), a.Alarm}
+		rows[i] = []string{a.Member, output.OrDash(a.Name), a.Alarm}
 	}
-	return cmdutil.PrintTable(printer.Out, []string{"MEMBER", "NAME", "ALARM"}, rows)
+	return output.PrintTable(printer.Out, []string{"MEMBER", "NAME", "ALARM"}, rows)
 }
 
 func newAlarmClearCommand(std cmdutil.Streams) *cobra.Command {
@@ -168,7 +170,7 @@ func newAlarmClearCommand(std cmdutil.Streams) *cobra.Command {
 
 func printCleared(printer *cmdutil.Printer, cleared []jsonAlarm, args []string) error {
 	if printer.Format == "json" {
-		return cmdutil.PrintJSON(printer.Out, cleared)
+		return output.PrintJSON(printer.Out, cleared)
 	}
 	for i := range cleared {
 		fmt.Fprintf(printer.Out, "cleared %s of %s\n", cleared[i].Alarm, cleared[i].label())

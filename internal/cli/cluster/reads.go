@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -34,7 +35,7 @@ func newClusterReadsCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var leader bool
 	var history time.Duration
-	var historyBytes cmdutil.ByteSize
+	var historyBytes flagvalue.ByteSize
 	cmd := &cobra.Command{
 		Use: "reads", Short: "Show or change the retention of old revisions and the reads from the leader", Long: readsHelp,
 		Example: "  concord cluster reads\n  concord cluster reads --history 1h --history-bytes 1GiB\n  concord cluster reads --leader-reads",
@@ -69,7 +70,7 @@ func printReads(printer *cmdutil.Printer, r kv.ReadRules) error {
 	if printer.Format != "table" {
 		return printer.PrintValue(wire.FromReadRules(r), retention)
 	}
-	history := "for " + retention + ", up to " + cmdutil.ByteSize(r.HistoryBytes).String() +
+	history := "for " + retention + ", up to " + flagvalue.ByteSize(r.HistoryBytes).String() +
 		" or the size of the current keys, whichever is larger"
 	if r.HistoryBytes == math.MaxInt64 {
 		history = "as configured on the command lines of the members"

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -137,5 +138,5 @@ func (r *recoveryResult) startText(name, dir string) string {
 		return "as before, with the same settings: start its service, " +
 			"or repeat its 'concord init --start', 'concord join' or 'concord serve'."
 	}
-	return fmt.Sprintf("with: concord serve --name %s --data-dir %s", cmdutil.ShellQuote(name), cmdutil.ShellQuote(dir))
+	return fmt.Sprintf("with: concord serve --name %s --data-dir %s", output.ShellQuote(name), output.ShellQuote(dir))
 }

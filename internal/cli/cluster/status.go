@@ -9,7 +9,9 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -49,7 +51,7 @@ func newClusterStatusCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		if !s.Health.Serving {
-			return cmdutil.Exit(cmdutil.ExitUnavailable)
+			return clierr.Exit(clierr.ExitUnavailable)
 		}
 		return nil
 	})
@@ -59,12 +61,12 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus, upgrade bool
 	advice := adviseUpgrade(s, concord.FeatureLevel)
 	switch printer.Format {
 	case "json":
-		return cmdutil.PrintJSON(printer.Out, struct {
+		return output.PrintJSON(printer.Out, struct {
 			*client.ClusterStatus
 			Upgrade upgradeAdvice `json:"upgrade"`
 		}{s, advice})
 	case "jsonl":
-		return cmdutil.PrintJSONLines(printer.Out, s.Members)
+		return output.PrintJSONLines(printer.Out, s.Members)
 	case "value":
 		_, err := fmt.Fprintln(printer.Out, s.Health.Summary)
 		return err
@@ -81,13 +83,13 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus, upgrade bool
 	for i := range s.Members {
 		rows[i] = statusRow(s, &s.Members[i])
 	}
-	if err := cmdutil.PrintTable(printer.Out, []string{"NAME", "ROLE", "LAG", "RTT", "LOG P99", "MEMORY", "FREE", "VERSION", "UP"},
+	if err := output.PrintTable(printer.Out, []string{"NAME", "ROLE", "LAG", "RTT", "LOG P99", "MEMORY", "FREE", "VERSION", "UP"},
 		rows); err != nil {
 		return err
 	}
 	if b := s.Backups; b != nil {
 		fmt.Fprintf(printer.Out, "\nbackups to %s: last verified backup %s, last upload %s\n",
-			cmdutil.OneLine(b.Destination), ageText(b.VerifiedAgeMillis), ageText(b.UploadAgeMillis))
+			output.OneLine(b.Destination), ageText(b.VerifiedAgeMillis), ageText(b.UploadAgeMillis))
 	}
 	if !upgrade {
 		return nil
@@ -129,7 +131,7 @@ func statusRow(s *client.ClusterStatus, m *client.MemberStatus) []string {
 	if m.Disk.WriteP99Micros > 0 {
 		row[4] = formatMicros(m.Disk.WriteP99Micros)
 	}
-	row[5], row[6], row[7] = cmdutil.FormatBytes(m.Memory.ResidentBytes), cmdutil.FormatBytes(m.Disk.FreeBytes), m.Version
+	row[5], row[6], row[7] = output.FormatBytes(m.Memory.ResidentBytes), output.FormatBytes(m.Disk.FreeBytes), m.Version
 	if m.Disk.Full {
 		row[6] = "full"
 	}

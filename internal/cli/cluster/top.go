@@ -13,7 +13,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/retry"
 )
@@ -53,7 +55,7 @@ func NewTopCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{Use: "top", Short: "Show the load of the members continuously", Args: cobra.NoArgs, Long: topHelp}
 	cmd.Flags().Var(duration.Flag(&opts.interval, 2*time.Second), "interval", "time between two updates")
 	cmd.Flags().BoolVar(&opts.once, "once", false, "print one table after one interval and exit")
-	cmd.Flags().StringVar(&opts.sort, "sort", "name", "sort by "+cmdutil.OneOf(orderNames()))
+	cmd.Flags().StringVar(&opts.sort, "sort", "name", "sort by "+output.OneOf(orderNames()))
 	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error { return runTop(ctx, env, opts) })
 }
 
@@ -83,10 +85,10 @@ const maxRates = 30
 func runTop(ctx context.Context, env *cmdutil.Env, opts topOptions) error {
 	t := &top{printer: &env.Printer, interval: opts.interval, order: slices.Index(orderNames(), opts.sort)}
 	if t.order < 0 {
-		return cmdutil.Usagef("invalid value %q for --sort: must be %s", opts.sort, cmdutil.OneOf(orderNames()))
+		return clierr.Usagef("invalid value %q for --sort: must be %s", opts.sort, output.OneOf(orderNames()))
 	}
 	if opts.interval < 100*time.Millisecond {
-		return cmdutil.Usagef("invalid value %v for --interval: must be at least 100ms", opts.interval)
+		return clierr.Usagef("invalid value %v for --interval: must be at least 100ms", opts.interval)
 	}
 	var err error
 	if t.client, err = newStatusClient(env); err != nil {
@@ -98,7 +100,7 @@ func runTop(ctx context.Context, env *cmdutil.Env, opts topOptions) error {
 		return err
 	}
 	t.addSample(first)
-	if !opts.once && env.Format == "table" && cmdutil.IsTerminal(env.Out) && cmdutil.IsTerminal(env.In) {
+	if !opts.once && env.Format == "table" && output.IsTerminal(env.Out) && output.IsTerminal(env.In) {
 		return t.runInteractive(ctx)
 	}
 	return t.print(ctx, opts.once)
@@ -133,7 +135,7 @@ func (t *top) print(ctx context.Context, once bool) error {
 			return err
 		}
 		if once && !t.view.Health.Serving {
-			return cmdutil.Exit(cmdutil.ExitUnavailable)
+			return clierr.Exit(clierr.ExitUnavailable)
 		}
 		if once {
 			return nil
@@ -144,7 +146,7 @@ func (t *top) print(ctx context.Context, once bool) error {
 func (t *top) write(first bool) error {
 	if t.printer.Format == "json" {
 		topOrders[t.order].sort(t.view.Members)
-		return cmdutil.PrintJSONLine(t.printer.Out, &t.view)
+		return output.PrintJSONLine(t.printer.Out, &t.view)
 	}
 	s := topScreen{order: topOrders[t.order]}
 	text := strings.Join(s.lines(&t.view), "\n") + "\n"
@@ -165,7 +167,7 @@ const (
 )
 
 func (t *top) runInteractive(ctx context.Context) error {
-	in, out := cmdutil.Terminal(t.printer.In), cmdutil.Terminal(t.printer.Out)
+	in, out := output.Terminal(t.printer.In), output.Terminal(t.printer.Out)
 	state, err := term.MakeRaw(int(in.Fd()))
 	if err != nil {
 		return fmt.Errorf("set the terminal to raw mode: %w", err)

@@ -7,7 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -35,12 +35,12 @@ var topColumns = []topColumn{
 	{"LOG P99", 2, func(m *topMember) string { return formatLatency(m.Log.P99) }, nil},
 	{"LAG", 1, lagText, func(m *topMember) bool { return m.LagMillis >= time.Second.Milliseconds() }},
 	{"WAIT", 4, func(m *topMember) string { return formatNumber(float64(m.Waiting)) }, nil},
-	{"SEND", 6, func(m *topMember) string { return cmdutil.FormatBytes(m.Queued) }, nil},
+	{"SEND", 6, func(m *topMember) string { return output.FormatBytes(m.Queued) }, nil},
 	{"CONN", 4, func(m *topMember) string { return formatNumber(float64(m.Connections)) }, nil},
 	{"WATCH", 5, func(m *topMember) string { return formatNumber(float64(m.Watches)) }, nil},
 	{"CPU", 3, func(m *topMember) string { return fmt.Sprintf("%.0f%%", m.Processor*100) }, nil},
-	{"MEM", 3, func(m *topMember) string { return cmdutil.FormatBytes(m.Resident) }, nil},
-	{"FREE", 5, func(m *topMember) string { return cmdutil.FormatBytes(m.DiskFree) }, nil},
+	{"MEM", 3, func(m *topMember) string { return output.FormatBytes(m.Resident) }, nil},
+	{"FREE", 5, func(m *topMember) string { return output.FormatBytes(m.DiskFree) }, nil},
 	{"LEADERS", 7, func(m *topMember) string { return fmt.Sprint(m.LeaderChanges) }, nil},
 	{"UP", 7, func(m *topMember) string { return kv.FormatDuration(time.Duration(m.UpMillis) * time.Millisecond) }, nil},
 }
@@ -161,7 +161,7 @@ func (s *topScreen) table(members []topMember) []string {
 		for j, c := range topColumns {
 			text := "-"
 			if members[i].Answered || j < fixedColumns {
-				text = cmdutil.ReplaceUnprintable(c.text(&members[i]))
+				text = output.ReplaceUnprintable(c.text(&members[i]))
 			}
 			cells[i] = append(cells[i], text)
 			widths[j] = max(widths[j], len(c.header), utf8.RuneCountInString(text))
@@ -237,7 +237,7 @@ func (s *topScreen) sparkline() string {
 }
 
 func (s *topScreen) truncate(text string, reserved int) string {
-	text = cmdutil.ReplaceUnprintable(text)
+	text = output.ReplaceUnprintable(text)
 	room := s.width - reserved
 	if s.width == 0 || utf8.RuneCountInString(text) <= room {
 		return text

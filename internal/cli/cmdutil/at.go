@@ -11,6 +11,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/filter"
 	"github.com/concord-kv/concord/internal/pasttime"
 	"github.com/concord-kv/concord/kv"
@@ -73,7 +76,7 @@ func (p PastTime) NoteSameSecond(ctx context.Context, c *client.Client, stderr i
 
 // AddStateFlags adds the flags --rev and --at, which select the state that a command reads. The command must
 // connect with [Env.WithState].
-func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *NonNegative) {
+func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *flagvalue.NonNegative) {
 	flags.Var(rev, "rev", "read at this revision; 0 means the latest revision")
 	flags.Var(&env.at, "at", "read the state at this time: "+TimeFormats)
 }
@@ -82,7 +85,7 @@ func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *NonNegative) {
 // in *rev. If the history lacks keys that f has read, WithState returns an error after f has printed the others.
 func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *State) error) error {
 	if !env.at.IsZero() && *rev != 0 {
-		return Usagef("--rev and --at cannot be combined")
+		return clierr.Usagef("--rev and --at cannot be combined")
 	}
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
 		if !env.at.IsZero() {
@@ -146,6 +149,6 @@ func PrintGaps(stderr io.Writer, gaps []kv.HistoryGap) {
 // PrintUnknown prints the keys whose old state is unknown.
 func PrintUnknown(stderr io.Writer, keys []kv.UnknownKey) {
 	for _, k := range keys {
-		fmt.Fprintf(stderr, "unknown: %s, because %s\n", Printable(k.Key), history.Reason(k.Reason.String()).Explain())
+		fmt.Fprintf(stderr, "unknown: %s, because %s\n", output.Printable(k.Key), history.Reason(k.Reason.String()).Explain())
 	}
 }

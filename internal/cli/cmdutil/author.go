@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -60,8 +61,8 @@ func (env *Env) CommandLine(args ...string) string {
 
 // quoteArgument is like ShellQuote, but writes unprintable bytes as escapes, which bash and zsh accept.
 func quoteArgument(arg string) string {
-	if ReplaceUnprintable(arg) == arg && strings.ToValidUTF8(arg, "") == arg {
-		return ShellQuote(arg)
+	if output.ReplaceUnprintable(arg) == arg && strings.ToValidUTF8(arg, "") == arg {
+		return output.ShellQuote(arg)
 	}
 	var b strings.Builder
 	for _, c := range []byte(arg) {
@@ -91,7 +92,7 @@ func historyStatus(ctx context.Context, s kv.KV) kv.HistoryStatus {
 
 // HintUndo prints the command that reverts a revision, if standard error is a terminal and the history is on.
 func (env *Env) HintUndo(ctx context.Context, s kv.KV, rev kv.Revision) {
-	if !IsTerminal(env.Err) {
+	if !output.IsTerminal(env.Err) {
 		return
 	}
 	if status := historyStatus(ctx, s); status.Enabled {

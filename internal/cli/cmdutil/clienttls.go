@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 )
 
 type clientTLS struct{ ca, cert, key, serverName string }
@@ -44,7 +45,7 @@ func (c *clientTLS) apply(cfg *client.Config) error {
 		return nil
 	}
 	if (c.cert == "") != (c.key == "") {
-		return Usagef("--tls-cert and --tls-key must be specified together")
+		return clierr.Usagef("--tls-cert and --tls-key must be specified together")
 	}
 	source, err := certs.Open(certs.Files{Cert: c.cert, Key: c.key, CA: c.ca}, nil)
 	if err != nil {

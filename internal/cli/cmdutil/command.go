@@ -3,10 +3,11 @@ package cmdutil
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/clierr"
 )
 
 // DataDirCommand sets up cmd as a command for a data directory. The command passes the argument
@@ -19,12 +20,12 @@ func DataDirCommand(printer *Printer, cmd *cobra.Command, run func(dir string) e
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case len(args) == 1 && dir != "":
-			return Usagef("DIR and --data-dir cannot be combined")
+			return clierr.Usagef("DIR and --data-dir cannot be combined")
 		case len(args) == 1:
 			dir = args[0]
 		}
 		if dir == "" {
-			return Usage(fmt.Errorf("missing argument DIR"), "For example: "+cmd.CommandPath()+" data")
+			return clierr.Usage(fmt.Errorf("missing argument DIR"), "For example: "+cmd.CommandPath()+" data")
 		}
 		return run(dir)
 	}
@@ -45,15 +46,6 @@ func NewGroup(use, short, long string, cmds ...*cobra.Command) *cobra.Command {
 	}
 	group.AddCommand(cmds...)
 	return group
-}
-
-// OneOf returns the values as "a, b or c".
-func OneOf(values []string) string {
-	last := len(values) - 1
-	if last < 1 {
-		return strings.Join(values, "")
-	}
-	return strings.Join(values[:last], ", ") + " or " + values[last]
 }
 
 // NormalizeFlagName returns the current name of a flag. It is the normalization function of all commands.

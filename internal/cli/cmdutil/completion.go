@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -30,7 +31,7 @@ func (env *Env) completeKey(cmd *cobra.Command, args []string, prefix string) (k
 	_ = env.WithStore(cmd.Context(), func(ctx context.Context, s kv.Store) error {
 		res, err := s.Range(ctx, kv.Range{Key: first, End: end, Limit: 100, KeysOnly: true, Level: kv.Eventual})
 		for i := range res.KVs {
-			if key := res.KVs[i].Key; Printable(key) == string(key) {
+			if key := res.KVs[i].Key; output.Printable(key) == string(key) {
 				keys = append(keys, string(key))
 			}
 		}

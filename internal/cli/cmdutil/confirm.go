@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 // AddYesFlag adds the flag that disables questions.
@@ -16,7 +18,7 @@ func (env *Env) AddYesFlag(flags *pflag.FlagSet) {
 }
 
 // Interactive reports whether to ask the user.
-func (env *Env) Interactive() bool { return !env.yes && IsTerminal(env.In) }
+func (env *Env) Interactive() bool { return !env.yes && output.IsTerminal(env.In) }
 
 var errNotConfirmed = errors.New("not confirmed; nothing was done")
 
@@ -33,7 +35,7 @@ func (env *Env) Confirm(ctx context.Context, text string) error {
 	answers := make(chan string, 1)
 	go func() { // after an interrupt, it runs until the process ends
 		line := make([]byte, 64)
-		n, _ := Terminal(env.In).Read(line) // a terminal returns one line
+		n, _ := output.Terminal(env.In).Read(line) // a terminal returns one line
 		answers <- strings.ToLower(strings.TrimSpace(string(line[:n])))
 	}()
 	select {

@@ -15,6 +15,8 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -47,9 +49,9 @@ func credentialVariables() credentials {
 func (c credentials) resolve() (user, token string, err error) {
 	switch {
 	case c.user != "" && c.token != "":
-		return "", "", Usagef("--user and --token cannot be combined")
+		return "", "", clierr.Usagef("--user and --token cannot be combined")
 	case c.tokenFile != "" && (c.user != "" || c.token != ""):
-		return "", "", Usagef("--token-file cannot be combined with --user or --token")
+		return "", "", clierr.Usagef("--token-file cannot be combined with --user or --token")
 	case c.tokenFile != "":
 		c.token, err = readTokenFile(c.tokenFile, OpenInput)
 	}
@@ -84,9 +86,9 @@ func (std Streams) ReadPassword(user, variable, suffix string) (name, password s
 	if password, found = os.LookupEnv(variable); found {
 		return name, password, nil
 	}
-	terminal := Terminal(std.In)
+	terminal := output.Terminal(std.In)
 	if terminal == nil {
-		return name, "", Usagef("missing password of user %s%s: set %s, or run the command on a terminal", name, suffix, variable)
+		return name, "", clierr.Usagef("missing password of user %s%s: set %s, or run the command on a terminal", name, suffix, variable)
 	}
 	password, err = promptPassword(terminal, std.Err, "Password of "+name+suffix)
 	return name, password, err
@@ -123,7 +125,7 @@ func readTokenFile(path string, open func(string) (io.Reader, func() error, erro
 	defer closeFile()
 	err = certs.CheckSecretFile(path)
 	if exposed := (*certs.ExposedError)(nil); errors.As(err, &exposed) {
-		return "", Usage(
+		return "", clierr.Usage(
 			fmt.Errorf("other users can access the token file %s: its mode is %04o", path, exposed.Mode.Perm()),
 			"Run 'chmod 600 "+path+"'. If another user may have read the file, revoke the token and create a new one.",
 		)
@@ -141,7 +143,7 @@ func ReadFirstLine(r io.Reader, empty string) (string, error) {
 		return "", fmt.Errorf("read token: %w", err)
 	}
 	if line == "" {
-		return "", Usagef("%s", empty)
+		return "", clierr.Usagef("%s", empty)
 	}
 	return line, nil
 }
@@ -152,11 +154,11 @@ func ParseAccessToken(secret string) (kv.TokenID, error) {
 	id, err := kv.ParseSecretToken(secret)
 	switch {
 	case err != nil && strings.HasPrefix(secret, invitation.JoinPrefix):
-		err = WithHint(err, "This is a join token, which only 'concord join' accepts.")
+		err = clierr.WithHint(err, "This is a join token, which only 'concord join' accepts.")
 	case err != nil && strings.HasPrefix(secret, invitation.LoginPrefix):
-		err = WithHint(err, "This is a login code. Run 'concord login', and paste it at the prompt.")
+		err = clierr.WithHint(err, "This is a login code. Run 'concord login', and paste it at the prompt.")
 	case err != nil:
-		err = WithHint(err, fmt.Sprintf("Copy the token again. It consists of %s and %d letters and digits.",
+		err = clierr.WithHint(err, fmt.Sprintf("Copy the token again. It consists of %s and %d letters and digits.",
 			kv.TokenPrefix, kv.SecretLength-len(kv.TokenPrefix)))
 	}
 	return id, err
@@ -165,7 +167,7 @@ func ParseAccessToken(secret string) (kv.TokenID, error) {
 // ReadSecret prompts for a line that the terminal does not display. Without a terminal, it returns the first
 // line of standard input.
 func (std Streams) ReadSecret(prompt string) (string, error) {
-	if terminal := Terminal(std.In); terminal != nil {
+	if terminal := output.Terminal(std.In); terminal != nil {
 		return promptPassword(terminal, std.Err, prompt)
 	}
 	return ReadFirstLine(std.In, "standard input is empty")
@@ -174,7 +176,7 @@ func (std Streams) ReadSecret(prompt string) (string, error) {
 // ReadNewPassword prompts for a new password twice. Without a terminal, it returns the
 // first line of standard input.
 func (std Streams) ReadNewPassword(prompt string) (string, error) {
-	terminal := Terminal(std.In)
+	terminal := output.Terminal(std.In)
 	if terminal == nil {
 		line, err := textfile.FirstLine(std.In, func(line string) string { return strings.TrimRight(line, "\r\n") })
 		switch {
@@ -183,7 +185,7 @@ func (std Streams) ReadNewPassword(prompt string) (string, error) {
 		case line == "":
 			return "", missingPassword("no password in standard input")
 		case !utf8.ValidString(line):
-			return "", Usagef("invalid password in standard input: it is not in UTF-8")
+			return "", clierr.Usagef("invalid password in standard input: it is not in UTF-8")
 		}
 		return line, nil
 	}
@@ -196,7 +198,7 @@ func (std Streams) ReadNewPassword(prompt string) (string, error) {
 	case err != nil:
 		return "", err
 	case password != again:
-		return "", Usagef("the two passwords are different")
+		return "", clierr.Usagef("the two passwords are different")
 	case password == "":
 		return "", missingPassword("the password is empty")
 	}
@@ -204,8 +206,9 @@ func (std Streams) ReadNewPassword(prompt string) (string, error) {
 }
 
 func missingPassword(text string) error {
-	return Usage(errors.New(text), "Enter the password at the prompt, or read it from a file: 'concord user add NAME < password-file'. "+
-		"'concord user add NAME --no-password' adds a user without a password.")
+	return clierr.Usage(errors.New(text),
+		"Enter the password at the prompt, or read it from a file: 'concord user add NAME < password-file'. "+
+			"'concord user add NAME --no-password' adds a user without a password.")
 }
 
 // promptPassword reads a line that the terminal does not display. A signal restores the terminal and

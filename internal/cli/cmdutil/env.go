@@ -1,5 +1,4 @@
-// Package cmdutil contains what the commands share: streams, connection flags, output formats,
-// errors with hints, and exit codes.
+// Package cmdutil contains what the commands share: streams, common flags and arguments, and the connection to the cluster.
 package cmdutil
 
 import (
@@ -13,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -121,7 +121,7 @@ func splitEndpoints(list string) (endpoints []string) {
 // baseConfig returns a configuration without TLS and credentials.
 func (env *Env) baseConfig(endpoints []string) (client.Config, error) {
 	if env.Timeout < 0 {
-		return client.Config{}, Usagef("invalid value %v for --timeout: must be positive, or 0 for no limit", env.Timeout)
+		return client.Config{}, clierr.Usagef("invalid value %v for --timeout: must be positive, or 0 for no limit", env.Timeout)
 	}
 	timeout := env.Timeout
 	if timeout == 0 {

@@ -5,6 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/clierr"
 )
 
 // The titles of the flag groups in the help. Flags without a group are printed under
@@ -62,7 +64,7 @@ func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 				fmt.Fprintf(out, "\n%s\n%s", group, flags.FlagUsagesWrapped(helpWidth))
 			}
 		}
-		fmt.Fprintf(out, "\n%s", ExitCodesHelp)
+		fmt.Fprintf(out, "\n%s", clierr.ExitCodesHelp)
 		return nil
 	}
 }

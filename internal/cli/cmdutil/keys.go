@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -41,11 +43,11 @@ func (f *RangeFlags) Range(args []string) (key, end []byte, err error) {
 	to := f.To
 	switch {
 	case len(args) == 2 && to != "":
-		return nil, nil, Usagef("END and --to cannot be combined")
+		return nil, nil, clierr.Usagef("END and --to cannot be combined")
 	case len(args) == 2:
 		to = args[1]
 	case f.Flags.Changed("to") && to == "":
-		return nil, nil, Usagef("invalid value for --to: it is empty; --from-key selects KEY and all keys after it")
+		return nil, nil, clierr.Usagef("invalid value for --to: it is empty; --from-key selects KEY and all keys after it")
 	}
 	if err := CheckKey("value of --to", f.To); err != nil {
 		return nil, nil, err
@@ -64,15 +66,15 @@ func (f *RangeFlags) RangeToDelete(args []string, all bool) (key, end []byte, er
 	case f.Prefix && args[0] == "" && !all:
 		return nil, nil, ErrEmptyPrefix
 	case (len(args) == 2 || f.To != "") && args[0] == "" && !all:
-		return nil, nil, Usage(errors.New("an empty KEY selects all keys up to END; nothing was deleted"), emptyPrefixHint)
+		return nil, nil, clierr.Usage(errors.New("an empty KEY selects all keys up to END; nothing was deleted"), emptyPrefixHint)
 	case all && !f.Prefix && args[0] != "":
-		return nil, nil, Usagef("--all cannot be combined with KEY; nothing was deleted")
+		return nil, nil, clierr.Usagef("--all cannot be combined with KEY; nothing was deleted")
 	}
 	return f.Range(args)
 }
 
 // ErrEmptyPrefix rejects a deletion with an empty prefix.
-var ErrEmptyPrefix = Usage(
+var ErrEmptyPrefix = clierr.Usage(
 	errors.New("an empty prefix matches all keys; nothing was deleted"),
 	emptyPrefixHint,
 )
@@ -84,7 +86,7 @@ const emptyPrefixHint = "Check that the variable in the command is set. To delet
 // unrelated keys.
 func CheckWritePrefix(flags *pflag.FlagSet, prefix string) error {
 	if flags.Changed("prefix") && prefix == "" {
-		return Usage(errors.New("--prefix is empty; nothing was written"),
+		return clierr.Usage(errors.New("--prefix is empty; nothing was written"),
 			"Check that the variable in the command is set. To write keys without a prefix, omit --prefix.")
 	}
 	return CheckKey("value of --prefix", prefix)
@@ -103,11 +105,11 @@ func KeyRange(key, end []byte, prefix, fromKey bool) (first, last []byte, err er
 		}
 	}
 	if selections > 1 {
-		return nil, nil, Usagef("END, --to, --prefix and --from-key cannot be combined")
+		return nil, nil, clierr.Usagef("END, --to, --prefix and --from-key cannot be combined")
 	}
 	switch {
 	case len(end) > 0 && string(end) != "\x00" && bytes.Compare(end, key) <= 0:
-		return nil, nil, Usagef("invalid range: END %q must sort after KEY %q", end, key)
+		return nil, nil, clierr.Usagef("invalid range: END %q must sort after KEY %q", end, key)
 	case prefix:
 		end = kv.Prefix(key)
 	case fromKey:
@@ -152,7 +154,7 @@ func CheckKey(what, key string) error {
 	default:
 		return nil
 	}
-	return Usage(
+	return clierr.Usage(
 		fmt.Errorf("invalid %s %q: it starts with %s; nothing was done", what, key, start),
 		`Type flags with - or --, and quotes as " or '. If the key really starts with this character, write -- before the keys.`,
 	)
@@ -161,7 +163,8 @@ func CheckKey(what, key string) error {
 // CheckNotEmpty rejects empty arguments, which often come from unset shell variables.
 func CheckNotEmpty(name string, args []string) error {
 	if slices.Contains(args, "") {
-		return Usage(fmt.Errorf("invalid argument %s: it is empty; nothing was done", name), "Check that the variable in the command is set.")
+		return clierr.Usage(fmt.Errorf("invalid argument %s: it is empty; nothing was done", name),
+			"Check that the variable in the command is set.")
 	}
 	return nil
 }
@@ -170,7 +173,7 @@ func CheckNotEmpty(name string, args []string) error {
 func CheckFlagsNotEmpty(flags *pflag.FlagSet, names ...string) error {
 	for _, name := range names {
 		if f := flags.Lookup(name); f.Changed && strings.Trim(f.Value.String(), "[]") == "" {
-			return Usagef("empty value for --%s: a variable in the command line may be unset; omit the flag to use the default", name)
+			return clierr.Usagef("empty value for --%s: a variable in the command line may be unset; omit the flag to use the default", name)
 		}
 	}
 	return nil
@@ -182,11 +185,11 @@ func RangeText(key, end []byte) string {
 	case kv.FromKey(end) && len(key) == 0, kv.FromKey(end) && kv.FromKey(key):
 		return "all keys"
 	case kv.FromKey(end):
-		return Printable(key) + " and all keys after it"
+		return output.Printable(key) + " and all keys after it"
 	case len(end) == 0:
-		return Printable(key)
+		return output.Printable(key)
 	case string(kv.Prefix(key)) == string(end):
-		return Printable(key) + "*"
+		return output.Printable(key) + "*"
 	}
-	return Printable(key) + " up to " + Printable(end)
+	return output.Printable(key) + " up to " + output.Printable(end)
 }

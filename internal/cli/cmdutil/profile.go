@@ -1,7 +1,6 @@
 package cmdutil
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -11,8 +10,8 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/profile"
-	"github.com/concord-kv/concord/kv"
 )
 
 // These flags and variables describe a connection. A command that has one of them uses a profile only if it is named.
@@ -90,13 +89,13 @@ func (env *Env) Profile() (*profile.Profile, error) {
 func (env *Env) profileName() (string, error) {
 	switch {
 	case env.changed("profile") && env.profile.flag == "":
-		return "", Usagef("invalid value for --profile: it is empty")
+		return "", clierr.Usagef("invalid value for --profile: it is empty")
 	case env.profile.flag != "":
 		return env.profile.flag, nil
 	case os.Getenv(profile.Variable) != "":
 		for _, name := range connectionVariables {
 			if os.Getenv(name) != "" {
-				return "", Usage(fmt.Errorf("both %s and %s are set; nothing was done", profile.Variable, name),
+				return "", clierr.Usage(fmt.Errorf("both %s and %s are set; nothing was done", profile.Variable, name),
 					"Unset one of the variables, or specify --profile, which ignores both.")
 			}
 		}
@@ -196,45 +195,10 @@ func (env *Env) ProfileConfig(p *profile.Profile, password *string) (cfg client.
 	return cfg, err
 }
 
-// NameProfile adds the name of the profile that cmd has used to err; see [ProfileError].
+// NameProfile adds the name of the profile that cmd has used to err; see [clierr.ProfileError].
 func NameProfile(cmd *cobra.Command, err error) error {
-	if err == nil || cmd == nil || cmd.Annotations[profileAnnotation] == "" || IsUsage(err) {
+	if err == nil || cmd == nil || cmd.Annotations[profileAnnotation] == "" || clierr.IsUsage(err) {
 		return err
 	}
-	return ProfileError(cmd.Annotations[profileAnnotation], err)
-}
-
-// IsOtherCluster reports whether a member has another cluster ID than the profile. gRPC passes on only the text of this error.
-func IsOtherCluster(err error) bool {
-	return strings.Contains(err.Error(), "belongs to another cluster")
-}
-
-// ProfileError adds the name of a profile to err. It replaces hints whose flags or variables would turn the profile off.
-func ProfileError(name string, err error) error {
-	named, flag := fmt.Errorf("profile %s: %w", name, err), "--profile "+ShellQuote(name)
-	switch text, hint := err.Error(), HintFor(err); {
-	case errors.As(err, new(*hintedError)):
-		return named
-	case errors.Is(err, kv.ErrInvalidAuthToken):
-		return WithHint(named, "The token was revoked or has expired. Run 'concord login' with a new code of 'concord token create --login'.")
-	case hint == credentialsHint:
-		return WithHint(named, "'concord can' checks the permissions of the profile. For other credentials, add "+flag+
-			" and --token-file FILE or --user NAME, or save another profile with 'concord login'.")
-	case kv.CodeOf(err) != kv.Unavailable:
-		return named
-	case IsOtherCluster(err):
-		return WithHint(named, "If the cluster was restored from a backup, run 'concord login --refresh "+flag+"'.")
-	case strings.Contains(text, "signed by unknown authority"):
-		return WithHint(named, "Another cluster has this address, or the authority was replaced. Run 'concord login' with a new code, "+
-			"or 'concord login --refresh "+flag+" --tls-ca FILE' with the new ca.pem.")
-	case strings.Contains(text, "certificate has expired"):
-		return WithHint(named, "Check the clocks of this machine and of the members. If they are correct, the certificate "+
-			"or its authority has expired, and must be replaced.")
-	case hint == noResponseHint, hint == startingHint: // other members can refuse connections
-		return named
-	case hint == noMemberHint, strings.Contains(text, "connection refused"), strings.Contains(text, "no connection before the timeout"):
-		return WithHint(named, "Check that the members are running. If their addresses have changed, run "+
-			"'concord login --refresh "+flag+" --endpoints ADDRESS'.")
-	}
-	return named
+	return clierr.ProfileError(cmd.Annotations[profileAnnotation], err)
 }

@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 // WriteTemporary writes a value to a new file that only this user can read. For pattern, see [os.CreateTemp].
@@ -26,18 +27,6 @@ func WriteTemporary(pattern string, value []byte) (path string, err error) {
 	return f.Name(), nil
 }
 
-// ShellQuote quotes a word for a shell, unless it contains only characters without a special
-// meaning.
-func ShellQuote(word string) string {
-	plain := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("_-./:,@%+=", r)
-	}
-	if word != "" && !strings.ContainsFunc(word, func(r rune) bool { return !plain(r) }) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-}
-
 // ProgramArgs returns the arguments NAME and PROGRAM of cmd. PROGRAM follows --.
 func ProgramArgs(cmd *cobra.Command, args []string) (name string, program []string, err error) {
 	usage := "Usage: " + cmd.CommandPath() + " NAME -- PROGRAM"
@@ -50,16 +39,17 @@ func ProgramArgs(cmd *cobra.Command, args []string) (name string, program []stri
 	}
 	switch {
 	case len(args) == 0:
-		return "", nil, Usage(errors.New("missing argument NAME"), usage)
+		return "", nil, clierr.Usage(errors.New("missing argument NAME"), usage)
 	case len(args) > 1:
-		return "", nil, Usage(
+		return "", nil, clierr.Usage(
 			fmt.Errorf("unexpected argument %q; nothing was done", args[1]),
-			"Write -- before the program: '"+cmd.CommandPath()+" "+ShellQuote(args[0])+" -- "+ShellQuote(args[1])+"'.",
+			"Write -- before the program: '"+cmd.CommandPath()+" "+output.ShellQuote(args[0])+" -- "+output.ShellQuote(args[1])+"'.",
 		)
 	case args[0] == "":
-		return "", nil, Usage(errors.New("the argument NAME is empty; nothing was done"), "Check that the variable in the command is set.")
+		return "", nil, clierr.Usage(errors.New("the argument NAME is empty; nothing was done"),
+			"Check that the variable in the command is set.")
 	case dash >= 0 && (len(program) == 0 || program[0] == ""):
-		return "", nil, Usage(errors.New("there is no program after --; nothing was done"), usage)
+		return "", nil, clierr.Usage(errors.New("there is no program after --; nothing was done"), usage)
 	}
 	return args[0], program, nil
 }
@@ -74,7 +64,7 @@ func ProgramResult(ctx context.Context, std Streams, program string, status chil
 	if status.Code == 0 {
 		return nil
 	}
-	return Exit(status.Code)
+	return clierr.Exit(status.Code)
 }
 
 // ShellCommand returns the program and the arguments that run command in the shell of the system.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -36,7 +37,7 @@ func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	switch err := <-results; {
 	case kv.CodeOf(err) != kv.Unavailable:
 		return nil
-	case IsOtherCluster(err):
+	case clierr.IsOtherCluster(err):
 		return err
 	}
 	return kv.ErrNoLeader
@@ -55,7 +56,7 @@ func ReportOutages(ctx context.Context, w io.Writer, s kv.KV, key []byte) (stop 
 			case err == nil || ctx.Err() != nil:
 				reportedOutage, reportedOther = false, false
 			case reportedOther:
-			case IsOtherCluster(err):
+			case clierr.IsOtherCluster(err):
 				reportedOther = true
 				fmt.Fprintf(w, "waiting: changes can be missing: %v\n  If the cluster was restored from a backup, "+
 					"run 'concord login --refresh', and then restart this command.\n", err)

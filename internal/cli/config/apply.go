@@ -13,7 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile/apply"
 	"github.com/concord-kv/concord/kv"
 )
@@ -77,7 +79,7 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 		if !flags.Changed("name") {
 			opts.name = opts.prefix
 		} else if opts.name == "" && opts.prefix != "" { // the name of the configuration without a prefix
-			return cmdutil.Usage(errors.New("--name is empty; nothing was written"),
+			return clierr.Usage(errors.New("--name is empty; nothing was written"),
 				"Check that the variable in the command is set, or omit --name.")
 		}
 		return runApply(ctx, env, &opts)
@@ -93,12 +95,12 @@ func noFileArguments(cmd *cobra.Command, args []string) error {
 	if cmd.Flags().Changed("file") {
 		hint = "Write -f before each directory or file."
 	}
-	return cmdutil.Usage(fmt.Errorf("unexpected argument %q; nothing was written", args[0]), hint)
+	return clierr.Usage(fmt.Errorf("unexpected argument %q; nothing was written", args[0]), hint)
 }
 
 func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	if o.check && o.dryRun {
-		return cmdutil.Usagef("--check and --dry-run cannot be combined")
+		return clierr.Usagef("--check and --dry-run cannot be combined")
 	}
 	entries, err := o.read(env.Streams)
 	if err != nil {
@@ -106,7 +108,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	}
 	if o.prefix != "" && !strings.HasSuffix(o.prefix, "/") {
 		fmt.Fprintf(env.Err, "note: --prefix does not end with /, so the key of %s is %s\n", entries[0].Key,
-			cmdutil.Printable([]byte(o.prefix+entries[0].Key)))
+			output.Printable([]byte(o.prefix+entries[0].Key)))
 	}
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 		p, err := apply.New(ctx, s, apply.Request{Prefix: o.prefix, Entries: entries, Name: o.name, Prune: o.prune, Adopt: o.adopt})
@@ -119,7 +121,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 			if err := printChanges(&env.Printer, p, 0); err != nil || !o.check || len(p.Changes) == 0 {
 				return err
 			}
-			return cmdutil.Exit(cmdutil.ExitConflict)
+			return clierr.Exit(clierr.ExitConflict)
 		}
 		return commitPlan(ctx, env, s, p)
 	})
@@ -127,16 +129,16 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 
 func explainPlan(std cmdutil.Streams, p *apply.Plan) {
 	for _, key := range p.Retained {
-		fmt.Fprintf(std.Err, "not deleted: %s, because another client has changed it\n", cmdutil.Printable([]byte(key)))
+		fmt.Fprintf(std.Err, "not deleted: %s, because another client has changed it\n", output.Printable([]byte(key)))
 	}
 	for _, key := range p.Released {
-		fmt.Fprintf(std.Err, "not deleted: %s, because another configuration contains it\n", cmdutil.Printable([]byte(key)))
+		fmt.Fprintf(std.Err, "not deleted: %s, because another configuration contains it\n", output.Printable([]byte(key)))
 	}
 	for _, key := range p.Adopted {
-		fmt.Fprintf(std.Err, "note: %s is unchanged, and moves from another configuration to this one\n", cmdutil.Printable([]byte(key)))
+		fmt.Fprintf(std.Err, "note: %s is unchanged, and moves from another configuration to this one\n", output.Printable([]byte(key)))
 	}
 	for _, key := range p.TakenOver {
-		fmt.Fprintf(std.Err, "note: this configuration adopts %s\n", cmdutil.Printable([]byte(key)))
+		fmt.Fprintf(std.Err, "note: this configuration adopts %s\n", output.Printable([]byte(key)))
 	}
 	if p.NoOtherRecords {
 		fmt.Fprintf(std.Err, "note: without permission to read the keys %sapply/*, --prune also deletes keys that other configurations contain\n",
@@ -173,30 +175,30 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 	changes := make([]jsonChange, len(p.Changes))
 	for i, c := range p.Changes {
 		out := jsonChange{Change: "update", Temporary: c.Temporary}
-		out.Key, out.KeyBase64 = cmdutil.JSONText([]byte(c.Key))
+		out.Key, out.KeyBase64 = output.JSONText([]byte(c.Key))
 		if c.Old == nil {
 			out.Change = "create"
 		} else {
-			out.Old, out.OldBase64 = cmdutil.JSONText(c.Old)
+			out.Old, out.OldBase64 = output.JSONText(c.Old)
 		}
 		if c.New == nil {
 			out.Change = "delete"
 		} else {
-			out.New, out.NewBase64 = cmdutil.JSONText(c.New)
+			out.New, out.NewBase64 = output.JSONText(c.New)
 		}
 		changes[i] = out
 	}
 	retained := append([]string{}, slices.Concat(p.Retained, p.Released)...)
-	return cmdutil.PrintJSON(printer.Out,
+	return output.PrintJSON(printer.Out,
 		map[string]any{"changes": changes, "unchanged": p.Unchanged, "revision": int64(revision), "retained": retained})
 }
 
 func changeText(c apply.Change) (text string) {
 	if !c.Temporary || !bytes.Equal(c.Old, c.New) {
-		text = cmdutil.ValueDiff(c.Key, c.Old, c.New)
+		text = output.ValueDiff(c.Key, c.Old, c.New)
 	}
 	if c.Temporary {
-		text += "~ " + cmdutil.Printable([]byte(c.Key)) + ": the lease or TTL is removed\n"
+		text += "~ " + output.Printable([]byte(c.Key)) + ": the lease or TTL is removed\n"
 	}
 	return text
 }
@@ -228,9 +230,9 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s kv.Store, p *apply.Plan
 	revision, err := p.Commit(ctx, s)
 	switch {
 	case errors.Is(err, apply.ErrConflict):
-		return cmdutil.WithHint(err, "Run the command again to see the new differences.")
+		return clierr.WithHint(err, "Run the command again to see the new differences.")
 	case errors.Is(err, kv.ErrTooManyOps), errors.Is(err, kv.ErrRequestTooLarge):
-		return cmdutil.WithHint(fmt.Errorf("apply %d changes: %w", len(p.Changes), err),
+		return clierr.WithHint(fmt.Errorf("apply %d changes: %w", len(p.Changes), err),
 			"Nothing was written. Apply parts of the configuration with their own --prefix, or start the members with a higher limit.")
 	case err != nil:
 		return err

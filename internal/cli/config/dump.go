@@ -9,7 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/keyfiles"
 	"github.com/concord-kv/concord/kv"
@@ -27,7 +30,7 @@ load': it can contain any number of keys, with their complete names.`
 func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var prefix string
-	var rev cmdutil.NonNegative
+	var rev flagvalue.NonNegative
 	cmd := &cobra.Command{
 		Use: "dump [DIR]", Short: "Write keys to files that 'concord apply' can read",
 		Long: dumpHelp, Args: cobra.MaximumNArgs(1),
@@ -41,7 +44,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		if len(args) == 1 && flags.Changed("output") {
-			return cmdutil.Usagef("DIR and --output cannot be combined")
+			return clierr.Usagef("DIR and --output cannot be combined")
 		}
 		revision := kv.Revision(rev)
 		return env.WithState(ctx, &revision, func(ctx context.Context, s *cmdutil.State) error {
@@ -53,7 +56,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 				err = dumpEntries(ctx, &env.Printer, r, strings.Join(args, ""))
 			}
 			if errors.Is(err, kv.ErrCompacted) && r.Revision != revision {
-				return cmdutil.WithHint(err, "The dump is incomplete. Run the command again, and write to a file instead of a slow pipe.")
+				return clierr.WithHint(err, "The dump is incomplete. Run the command again, and write to a file instead of a slow pipe.")
 			}
 			return err
 		})
@@ -74,7 +77,7 @@ func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader
 			return err
 		}
 		for i := range res.KVs {
-			if err := cmdutil.PrintJSONLine(&lines, cmdutil.ToJSONKeyValue(&res.KVs[i], res.Time, true)); err != nil {
+			if err := output.PrintJSONLine(&lines, output.ToJSONKeyValue(&res.KVs[i], res.Time, true)); err != nil {
 				return err
 			}
 		}
@@ -105,7 +108,7 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 				if !isFolder(k) {
 					return namelessError(k)
 				}
-				fmt.Fprintf(printer.Err, "note: the empty key %s is equal to the prefix, and is omitted\n", cmdutil.Printable(k.Key))
+				fmt.Fprintf(printer.Err, "note: the empty key %s is equal to the prefix, and is omitted\n", output.Printable(k.Key))
 				continue
 			}
 			if k.Lease != 0 || k.Expires != 0 {
@@ -115,7 +118,7 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		}
 	}
 	if len(entries) == 0 {
-		return &kv.Error{Code: kv.NotFound, Message: "no keys start with " + cmdutil.Printable(r.Prefix), Err: kv.ErrKeyNotFound}
+		return &kv.Error{Code: kv.NotFound, Message: "no keys start with " + output.Printable(r.Prefix), Err: kv.ErrKeyNotFound}
 	}
 	if temporary > 0 {
 		fmt.Fprintf(printer.Err, "warning: %d keys have a lease or a TTL, which the files do not contain\n", temporary)
@@ -131,23 +134,23 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 	err := keyfiles.WriteDirectory(dir, entries)
 	switch {
 	case errors.Is(err, keyfiles.ErrNotEmpty):
-		return cmdutil.Usage(err, "Specify a new directory, or delete the files in it.")
+		return clierr.Usage(err, "Specify a new directory, or delete the files in it.")
 	case err != nil:
 		return lossError(err)
 	}
-	fmt.Fprintf(printer.Err, "OK, %s in %s, revision %d\n", cmdutil.Count(len(entries), "file"), dir, r.Revision)
+	fmt.Fprintf(printer.Err, "OK, %s in %s, revision %d\n", output.Count(len(entries), "file"), dir, r.Revision)
 	return nil
 }
 
 // namelessError returns the error for a key that is equal to the prefix.
 func namelessError(k *kv.KeyValue) error {
-	return cmdutil.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", cmdutil.Printable(k.Key)),
+	return clierr.WithHint(fmt.Errorf("the key %s is equal to the prefix, so its file would have no name", output.Printable(k.Key)),
 		"Use a shorter --prefix, or the format jsonl.")
 }
 
 func lossError(err error) error {
 	if invalid := (*configfile.KeyError)(nil); errors.As(err, &invalid) {
-		return cmdutil.WithHint(err, "Nothing was written. A directory (DIR), -o yaml or -o jsonl can store more keys.")
+		return clierr.WithHint(err, "Nothing was written. A directory (DIR), -o yaml or -o jsonl can store more keys.")
 	}
 	return err
 }

@@ -15,7 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -52,7 +54,7 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 		return err
 	}
 	if !utf8.Valid(old.Value) || strings.Contains(string(old.Value), "\x00") {
-		return cmdutil.WithHint(fmt.Errorf("the value of %s is not text", cmdutil.Printable([]byte(key))),
+		return clierr.WithHint(fmt.Errorf("the value of %s is not text", output.Printable([]byte(key))),
 			"'concord get KEY -o raw > FILE' and 'concord put KEY < FILE' change binary values.")
 	}
 	header, err := s.Range(ctx, kv.Range{Key: []byte(key), KeysOnly: true}) // the cluster time, for the remaining TTL
@@ -73,7 +75,7 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 		err = checkDocument(format, value)
 	}
 	if err != nil {
-		return cmdutil.WithHint(err, "Nothing was written. Your text is in "+path+"; 'concord put KEY < FILE' writes a file.")
+		return clierr.WithHint(err, "Nothing was written. Your text is in "+path+"; 'concord put KEY < FILE' writes a file.")
 	}
 	t := kv.Txn{
 		Compare: []kv.Compare{{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(old.ModRevision)}},
@@ -84,10 +86,10 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 	}
 	res, err := s.Txn(context.WithoutCancel(ctx), t) // Ctrl-C in the editor does not discard the text
 	if err == nil && !res.Succeeded {
-		err = fmt.Errorf("edit %s: another client has changed the key in the meantime: %w", cmdutil.Printable([]byte(key)), cmdutil.ErrConflict)
+		err = fmt.Errorf("edit %s: another client has changed the key in the meantime: %w", output.Printable([]byte(key)), clierr.ErrConflict)
 	}
 	if err != nil {
-		return cmdutil.WithHint(err, "Your text is in "+path+". Compare it with 'concord get KEY', and write it with 'concord put KEY < FILE'.")
+		return clierr.WithHint(err, "Your text is in "+path+". Compare it with 'concord get KEY', and write it with 'concord put KEY < FILE'.")
 	}
 	return errors.Join(cmdutil.PrintPut(printer, res), os.Remove(path))
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/atomicfile"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 )
 
 // layers is the value of a text flag that can be repeated. A value that occurs twice counts at its last position.
@@ -39,7 +39,7 @@ func (f *accessFlags) parse() (a atomicfile.Access, err error) {
 	if f.mode != "" {
 		mode, err := strconv.ParseUint(strings.TrimPrefix(f.mode, "0o"), 8, 32)
 		if err != nil || mode > 0o777 || mode&0o400 == 0 {
-			return a, cmdutil.Usagef("invalid value %q for --mode: must be an octal number from 0400 to 0777, for example 0640", f.mode)
+			return a, clierr.Usagef("invalid value %q for --mode: must be an octal number from 0400 to 0777, for example 0640", f.mode)
 		}
 		a.Mode = new(fs.FileMode(mode))
 	}
@@ -48,7 +48,7 @@ func (f *accessFlags) parse() (a atomicfile.Access, err error) {
 		a.GID, err = ownerID(group, user.LookupGroup, func(g *user.Group) string { return g.Gid })
 	}
 	if err != nil {
-		return a, cmdutil.Usagef("invalid value %q for --owner: %v", f.owner, err)
+		return a, clierr.Usagef("invalid value %q for --owner: %v", f.owner, err)
 	}
 	return a, nil
 }

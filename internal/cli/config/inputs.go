@@ -8,7 +8,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/keyfiles"
 )
@@ -33,13 +35,13 @@ func (in *inputs) check() error {
 	}
 	switch {
 	case len(in.files) == 0 || slices.Contains(in.files, ""):
-		return cmdutil.Usage(errors.New("missing flag --file, or its value is empty"), "Specify a directory or file with -f.")
+		return clierr.Usage(errors.New("missing flag --file, or its value is empty"), "Specify a directory or file with -f.")
 	case in.format != "" && !slices.Contains(formatNames(), in.format):
-		return cmdutil.Usagef("invalid value %q for --format: must be %s", in.format, cmdutil.OneOf(formatNames()))
+		return clierr.Usagef("invalid value %q for --format: must be %s", in.format, output.OneOf(formatNames()))
 	}
 	for _, d := range in.documents {
 		if err := configfile.Selector(d).Check(); err != nil {
-			return cmdutil.Usagef("invalid value for --document: %v", err)
+			return clierr.Usagef("invalid value for --document: %v", err)
 		}
 	}
 	return nil
@@ -70,18 +72,18 @@ func (in *inputs) read(std cmdutil.Streams) ([]configfile.Entry, error) {
 			values += len(d.Entries)
 		}
 		if values == 0 {
-			return nil, cmdutil.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
+			return nil, clierr.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
 				"Check the path. 'concord del --prefix' deletes all keys with a prefix.")
 		}
 	}
 	for _, d := range in.documents {
 		if !matched[d] {
-			return nil, cmdutil.Usagef("--document %s selects no document; nothing was done", cmdutil.ShellQuote(d))
+			return nil, clierr.Usagef("--document %s selects no document; nothing was done", output.ShellQuote(d))
 		}
 	}
 	merged, notes, err := configfile.Merge(all...)
 	if err != nil {
-		return nil, cmdutil.Usage(err, "Nothing was written.")
+		return nil, clierr.Usage(err, "Nothing was written.")
 	}
 	for _, note := range notes {
 		fmt.Fprintf(std.Err, "note: %s\n", note)
@@ -110,7 +112,7 @@ func (in *inputs) selectDocuments(
 	for _, d := range all[:min(len(all), 20)] {
 		lines = append(lines, strconv.Itoa(d.Line))
 	}
-	return nil, cmdutil.Usage(
+	return nil, clierr.Usage(
 		fmt.Errorf("%s has %d documents, which start in the lines %s, and none is selected", path, len(all), strings.Join(lines, ", ")),
 		"Select documents with --document NUMBER or --document NAME=VALUE, for example --document 1. Nothing was written.")
 }
@@ -145,7 +147,7 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 	switch info, err := os.Stat(path); {
 	case path == "-":
 		if format == "" {
-			return nil, cmdutil.Usagef("standard input has no file name; specify its format with --format")
+			return nil, clierr.Usagef("standard input has no file name; specify its format with --format")
 		}
 		if data, err = configfile.ReadAll(std.In, configfile.MaxBytes); err != nil {
 			return nil, fmt.Errorf("read standard input: %w", err)
@@ -155,12 +157,12 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 	case info.IsDir():
 		return readDirectory(std, path)
 	case info.Size() > configfile.MaxBytes:
-		return nil, cmdutil.Usagef("%s has %d bytes; the maximum is %d", path, info.Size(), int64(configfile.MaxBytes))
+		return nil, clierr.Usagef("%s has %d bytes; the maximum is %d", path, info.Size(), int64(configfile.MaxBytes))
 	default:
 		// With several inputs, --format is only for those whose name has no format.
 		named, err := configfile.FormatOf(path)
 		if err != nil && format == "" {
-			return nil, cmdutil.Usage(err, "Rename the file, or specify its format with --format.")
+			return nil, clierr.Usage(err, "Rename the file, or specify its format with --format.")
 		}
 		if err == nil && (format == "" || len(in.files) > 1) {
 			format = named
@@ -171,7 +173,7 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 	}
 	documents, err := configfile.ParseDocuments(format, data)
 	if err != nil {
-		return nil, cmdutil.Usage(fmt.Errorf("%s: %w", path, err), "Correct the file. Nothing was written.")
+		return nil, clierr.Usage(fmt.Errorf("%s: %w", path, err), "Correct the file. Nothing was written.")
 	}
 	return documents, nil
 }

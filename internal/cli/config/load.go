@@ -9,7 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile/load"
 	"github.com/concord-kv/concord/kv"
 )
@@ -89,7 +91,7 @@ func runLoad(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in io.Re
 			return err
 		}
 	}
-	count := cmdutil.NewProgress(printer.Err, "load", "lines", lines)
+	count := output.NewProgress(printer.Err, "load", "lines", lines)
 	defer count.End()
 	r.Progress = count
 	sum, err := load.Run(ctx, s, in, r)
@@ -113,13 +115,13 @@ func printLoad(printer *cmdutil.Printer, sum *load.Summary) error {
 		fmt.Fprintln(printer.Err, "warning: the input contains no keys; check that the export succeeded with a token that can read them")
 	}
 	if sum.Flagged > 0 {
-		fmt.Fprintf(printer.Err, "warning: Concord does not store the flags of %s of Consul\n", cmdutil.Count(int(sum.Flagged), "key"))
+		fmt.Fprintf(printer.Err, "warning: Concord does not store the flags of %s of Consul\n", output.Count(int(sum.Flagged), "key"))
 	}
 	if printer.Format == "json" {
-		return cmdutil.PrintJSON(printer.Out,
+		return output.PrintJSON(printer.Out,
 			map[string]int64{"lines": sum.Lines, "written": sum.Written, "continued": sum.Continued, "reserved": sum.Reserved})
 	}
-	text := fmt.Sprintf("OK, %s written", cmdutil.Count(int(sum.Written), "line"))
+	text := fmt.Sprintf("OK, %s written", output.Count(int(sum.Written), "line"))
 	if sum.Continued > 0 {
 		text += fmt.Sprintf(", and %d by an earlier import", sum.Continued)
 	}
@@ -140,9 +142,9 @@ func loadError(name string, err error, hint string) error {
 		if errors.Is(err, kv.ErrLeaseNotFound) {
 			hint += " --ignore-leases writes such keys as permanent keys."
 		}
-		return cmdutil.Usage(err, hint)
+		return clierr.Usage(err, hint)
 	}
-	return cmdutil.WithHint(err, hint)
+	return clierr.WithHint(err, hint)
 }
 
 func isRegular(f *os.File) bool {

@@ -16,11 +16,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/duration"
-	"github.com/concord-kv/concord/internal/follow"
 	"github.com/concord-kv/concord/internal/keyfiles"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -87,15 +89,15 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 func (o *runOptions) check() error {
 	switch {
 	case slices.Contains(o.prefixes, "") && len(o.prefixes) > 1:
-		return cmdutil.Usage(errors.New("a value of --prefix is empty"), "Check that the variable in the command is set.")
+		return clierr.Usage(errors.New("a value of --prefix is empty"), "Check that the variable in the command is set.")
 	case o.prefixes.String() == "":
-		return cmdutil.Usage(errors.New("missing flag --prefix"), "Specify the start of the keys, for example --prefix app/.")
+		return clierr.Usage(errors.New("missing flag --prefix"), "Specify the start of the keys, for example --prefix app/.")
 	case o.randomDelay < 0 || o.grace <= 0:
-		return cmdutil.Usagef("invalid duration: --random-delay must not be negative, and --grace must be positive")
+		return clierr.Usagef("invalid duration: --random-delay must not be negative, and --grace must be positive")
 	case o.files != "" && o.keepNames:
-		return cmdutil.Usagef("--files and --keep-names cannot be combined")
+		return clierr.Usagef("--files and --keep-names cannot be combined")
 	case o.files == "" && o.access != (accessFlags{}):
-		return cmdutil.Usagef("--mode and --owner require --files")
+		return clierr.Usagef("--mode and --owner require --files")
 	}
 	for _, prefix := range o.prefixes {
 		if err := cmdutil.CheckKey("value of --prefix", prefix); err != nil {
@@ -125,7 +127,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 	}
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 		r := runner{
-			std: env.Streams, runOptions: o, keys: follow.NewTracker(s), program: program, reload: reload, signals: make(chan os.Signal, 1),
+			std: env.Streams, runOptions: o, keys: keymirror.NewTracker(s), program: program, reload: reload, signals: make(chan os.Signal, 1),
 			dir: keyfiles.Files{Dir: o.files, Access: access}, noted: map[string]bool{}, profile: env.ProfileVariables(),
 		}
 		defer r.keys.Close()
@@ -136,7 +138,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		if o.files != "" {
 			release, err := r.dir.Claim(fmt.Sprintf("%q", o.prefixes.GetSlice()))
 			if errors.Is(err, keyfiles.ErrNotEmpty) || errors.Is(err, keyfiles.ErrInUse) {
-				return cmdutil.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
+				return clierr.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
 			} else if err != nil {
 				return err
 			}
@@ -152,7 +154,7 @@ type runner struct {
 	profile []string // variables that select the cluster of this command
 	std     cmdutil.Streams
 	*runOptions
-	keys *follow.Tracker
+	keys *keymirror.Tracker
 	dir  keyfiles.Files
 	// noted contains the keys whose escaped file names were reported.
 	noted   map[string]bool
@@ -171,7 +173,7 @@ type runner struct {
 // notePrefixes reports the prefixes that are probably not what the user means.
 func (r *runner) notePrefixes() {
 	for _, prefix := range r.emptyPrefixes {
-		fmt.Fprintf(r.std.Err, "note: no keys start with %s\n", cmdutil.Printable([]byte(prefix)))
+		fmt.Fprintf(r.std.Err, "note: no keys start with %s\n", output.Printable([]byte(prefix)))
 	}
 	for _, key := range r.nameless {
 		fmt.Fprintf(r.std.Err, "note: %s\n", namelessText(key))
@@ -180,7 +182,7 @@ func (r *runner) notePrefixes() {
 		i := slices.IndexFunc(r.entries, func(e configfile.Entry) bool { return strings.HasPrefix(e.Key, "/") && prefixOf(e) == prefix })
 		if i >= 0 && r.files == "" && !r.keepNames && !strings.HasSuffix(prefix, "/") {
 			fmt.Fprintf(r.std.Err, "note: --prefix %s does not end with /, so the variable of the key %s is %s\n",
-				cmdutil.Printable([]byte(prefix)), cmdutil.Printable([]byte(r.entries[i].Source)), r.nameOf(r.entries[i]))
+				output.Printable([]byte(prefix)), output.Printable([]byte(r.entries[i].Source)), r.nameOf(r.entries[i]))
 		}
 	}
 }
@@ -238,7 +240,7 @@ func (r *runner) run(ctx context.Context) error {
 		if status.Code == 0 {
 			return nil
 		}
-		return cmdutil.Exit(status.Code)
+		return clierr.Exit(status.Code)
 	}
 }
 
@@ -325,7 +327,7 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 			if e := entries[i]; name != e.Key && !r.noted[e.Key] {
 				r.noted[e.Key] = true
 				fmt.Fprintf(r.std.Err, "note: the file of the key %s has the name %s\n",
-					cmdutil.Printable([]byte(e.Source)), cmdutil.Printable([]byte(name)))
+					output.Printable([]byte(e.Source)), output.Printable([]byte(name)))
 			}
 		}
 		return nil, err
@@ -333,16 +335,16 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	variables := map[string]string{} // from each variable to its key
 	layer := map[string]string{}     // from each variable to the prefix of its key
 	for _, e := range entries {
-		name, key := r.nameOf(e), cmdutil.Printable([]byte(e.Source))
+		name, key := r.nameOf(e), output.Printable([]byte(e.Source))
 		switch other, exists := variables[name]; {
 		case !configfile.VariableName.MatchString(name):
-			return nil, cmdutil.WithHint(fmt.Errorf("key %s: %q is not a valid name of an environment variable", key, name),
+			return nil, clierr.WithHint(fmt.Errorf("key %s: %q is not a valid name of an environment variable", key, name),
 				"Use letters, digits and _, and no digit at the start, or use --files.")
 		case exists && layer[name] == prefixOf(e):
-			return nil, cmdutil.WithHint(fmt.Errorf("the keys %s and %s are the same environment variable %s", other, key, name),
+			return nil, clierr.WithHint(fmt.Errorf("the keys %s and %s are the same environment variable %s", other, key, name),
 				"Rename a key, or use --files.")
 		case strings.Contains(string(e.Value), "\x00"):
-			return nil, cmdutil.WithHint(fmt.Errorf("key %s: an environment variable cannot contain a zero byte", key), "Use --files.")
+			return nil, clierr.WithHint(fmt.Errorf("key %s: an environment variable cannot contain a zero byte", key), "Use --files.")
 		}
 		variables[name], layer[name] = key, prefixOf(e)
 	}

@@ -8,8 +8,9 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,12 +23,12 @@ func (e *readError) Unwrap() error { return e.error }
 // is its complete key. A prefix can be empty, but not all of them.
 func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, _ error) {
 	var all []configfile.Layer
-	err := r.keys.Read(ctx, func(s *follow.Snapshot) error {
+	err := r.keys.Read(ctx, func(s *keymirror.Snapshot) error {
 		r.emptyPrefixes, r.nameless = nil, nil
 		for _, prefix := range r.prefixes {
 			keys, err := s.Prefix(ctx, prefix)
 			if err != nil && kv.CodeOf(err) == kv.PermissionDenied {
-				err = fmt.Errorf("read the prefix %s: %w", cmdutil.Printable([]byte(prefix)), err)
+				err = fmt.Errorf("read the prefix %s: %w", output.Printable([]byte(prefix)), err)
 			}
 			if err != nil {
 				return &readError{err}
@@ -55,9 +56,9 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 	if err == nil && len(entries) == 0 {
 		var names []string
 		for _, prefix := range r.prefixes {
-			names = append(names, cmdutil.Printable([]byte(prefix)))
+			names = append(names, output.Printable([]byte(prefix)))
 		}
-		message := "no keys start with " + cmdutil.OneOf(names)
+		message := "no keys start with " + output.OneOf(names)
 		if len(r.nameless) > 0 {
 			message = namelessText(r.nameless[0])
 		}
@@ -68,7 +69,7 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 
 func namelessText(key string) string {
 	return fmt.Sprintf("the key %s has no name after the prefix, and is not used; to use it, specify a shorter --prefix",
-		cmdutil.Printable([]byte(key)))
+		output.Printable([]byte(key)))
 }
 
 // merge lets a file replace a directory of an earlier prefix, and the reverse. The variables TLS and TLS_CERT can both exist.

@@ -13,9 +13,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/atomicfile"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/render"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -100,13 +102,13 @@ type renderer struct {
 func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*renderer, error) {
 	switch {
 	case file == "" && !o.dryRun:
-		return nil, cmdutil.Usage(errors.New("missing argument FILE"), "To print the output, specify --dry-run.")
+		return nil, clierr.Usage(errors.New("missing argument FILE"), "To print the output, specify --dry-run.")
 	case file == "-":
-		return nil, cmdutil.Usage(errors.New("FILE cannot be standard output"), "To print the output, specify --dry-run.")
+		return nil, clierr.Usage(errors.New("FILE cannot be standard output"), "To print the output, specify --dry-run.")
 	case o.wait < 0 || o.maxWait < 0 || o.runTimeout < 0:
-		return nil, cmdutil.Usagef("invalid duration: --wait, --max-wait and --command-timeout must not be negative")
+		return nil, clierr.Usagef("invalid duration: --wait, --max-wait and --command-timeout must not be negative")
 	case o.check != "" && !strings.Contains(o.check, "{}"):
-		return nil, cmdutil.Usage(errors.New("--check does not contain {}, so it would check the old file"),
+		return nil, clierr.Usage(errors.New("--check does not contain {}, so it would check the old file"),
 			"Write {} for the path of the new file, for example --check 'nginx -t -c {}'.")
 	}
 	access, err := o.access.parse()
@@ -117,13 +119,13 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	if file != "" {
 		_, existing, err := r.file.Target()
 		if err != nil {
-			return nil, cmdutil.Usage(err, "FILE must be a file in an existing directory. To print the output, specify --dry-run.")
+			return nil, clierr.Usage(err, "FILE must be a file in an existing directory. To print the output, specify --dry-run.")
 		}
 		if info, err := os.Stat(source); err == nil && existing != nil && os.SameFile(info, existing) {
-			return nil, cmdutil.Usagef("TEMPLATE and FILE are the same file; nothing was done")
+			return nil, clierr.Usagef("TEMPLATE and FILE are the same file; nothing was done")
 		}
 		if strings.HasSuffix(file, ".tmpl") || strings.HasSuffix(file, ".ctmpl") { // swapped arguments, or the pattern *.tmpl
-			return nil, cmdutil.Usage(fmt.Errorf("FILE %s has the name of a template; nothing was done", file),
+			return nil, clierr.Usage(fmt.Errorf("FILE %s has the name of a template; nothing was done", file),
 				"The first argument is the template, and the second is the file that the command replaces.")
 		}
 	}
@@ -132,10 +134,10 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 		return nil, fmt.Errorf("read the template: %w", err)
 	}
 	if textfile.Decode(data) == "" {
-		return nil, cmdutil.Usage(fmt.Errorf("the template %s is empty; nothing was done", source), `For an empty file, write {{ "" }}.`)
+		return nil, clierr.Usage(fmt.Errorf("the template %s is empty; nothing was done", source), `For an empty file, write {{ "" }}.`)
 	}
 	if r.template, err = render.Parse(source, data); err != nil {
-		return nil, cmdutil.Usage(err, "Correct the template. /usr/share/doc/concord/docs/reference/templates.md lists the functions.")
+		return nil, clierr.Usage(err, "Correct the template. /usr/share/doc/concord/docs/reference/templates.md lists the functions.")
 	}
 	if r.template.ChangedLineEnds {
 		fmt.Fprintf(env.Err, "note: the lines of %s end with CRLF or CR, but those of the output end with LF; "+
@@ -149,22 +151,22 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 }
 
 // render returns the output of the template, and prints the warnings that the previous output did not have.
-func (r *renderer) render(ctx context.Context, snapshot *follow.Snapshot) ([]byte, error) {
-	output, err := r.template.Render(ctx, snapshot)
+func (r *renderer) render(ctx context.Context, snapshot *keymirror.Snapshot) ([]byte, error) {
+	text, err := r.template.Render(ctx, snapshot)
 	for _, warning := range r.template.Warnings() {
 		if !slices.Contains(r.warned, warning) {
-			fmt.Fprintf(r.env.Err, "warning: %s\n", cmdutil.ReplaceUnprintable(warning))
+			fmt.Fprintf(r.env.Err, "warning: %s\n", output.ReplaceUnprintable(warning))
 		}
 	}
 	r.warned = r.template.Warnings()
-	return output, err
+	return text, err
 }
 
 func (r *renderer) run(ctx context.Context, s kv.Store) error {
 	if !r.once && !r.dryRun {
 		return r.follow(ctx, s)
 	}
-	snapshot := follow.NewSnapshot(s)
+	snapshot := keymirror.NewSnapshot(s)
 	output, err := r.render(ctx, snapshot)
 	switch {
 	case err != nil:
@@ -184,7 +186,7 @@ const firstRepeat, maxRepeat = time.Second, 30 * time.Second
 // follow ends with an error only if its first reads show that the credentials are wrong. Later it keeps
 // trying, because an operator can correct the cause.
 func (r *renderer) follow(ctx context.Context, s kv.Store) error {
-	keys := follow.NewTracker(s)
+	keys := keymirror.NewTracker(s)
 	defer keys.Close()
 	var stopReports func()
 	defer func() {
@@ -196,7 +198,7 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 	for first, pause := true, time.Duration(0); ; first = false {
 		var output []byte
 		var revision kv.Revision
-		err := keys.Read(ctx, func(snapshot *follow.Snapshot) (err error) {
+		err := keys.Read(ctx, func(snapshot *keymirror.Snapshot) (err error) {
 			output, err = r.render(ctx, snapshot)
 			if revision = snapshot.Revision(); revision != 0 && stopReports == nil { // before that, each read reports its error
 				stopReports = cmdutil.ReportOutages(ctx, r.env.Err, s, snapshot.FirstKey())
@@ -211,7 +213,7 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case err != nil && first && cmdutil.ExitCode(err) == cmdutil.ExitDenied:
+		case err != nil && first && clierr.ExitCode(err) == clierr.ExitDenied:
 			return err
 		case err != nil:
 			err = fmt.Errorf("%s is not changed: %w", r.file.Path, err)

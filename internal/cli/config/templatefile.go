@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -106,7 +107,7 @@ func (r *renderer) runCheck(ctx context.Context, path string) error {
 		return nil
 	}
 	if runtime.GOOS != "windows" {
-		path = cmdutil.ShellQuote(path)
+		path = output.ShellQuote(path)
 	}
 	return r.runCommand(ctx, "--check", strings.NewReplacer(`'{}'`, path, `"{}"`, path, "{}", path).Replace(r.check))
 }

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
+	"github.com/concord-kv/concord/internal/wakeup"
 )
 
 const (
@@ -78,7 +78,7 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 		select {
 		case <-ctx.Done():
 			return
-		case <-align.After(nextHeapLimit(limit + limit/4 - state - runtimeBytes())):
+		case <-wakeup.After(nextHeapLimit(limit + limit/4 - state - runtimeBytes())):
 		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/configfile"
@@ -76,9 +77,9 @@ func parseEtcd(std cmdutil.Streams, args, environ []string) (etcdValues, []start
 	case errors.Is(err, flag.ErrHelp):
 		return nil, nil, printEtcdHelp(std.Out)
 	case err != nil:
-		return nil, nil, cmdutil.Usage(err, "'concord etcd --help' lists the flags.")
+		return nil, nil, clierr.Usage(err, "'concord etcd --help' lists the flags.")
 	case fs.NArg() > 0:
-		return nil, nil, cmdutil.Usagef("%q is not a valid flag", fs.Arg(0))
+		return nil, nil, clierr.Usagef("%q is not a valid flag", fs.Arg(0))
 	case *version:
 		_, err := fmt.Fprintf(std.Out, "etcd Version: %s\nConcord Version: %s\nGo Version: %s\nGo OS/Arch: %s/%s\n",
 			etcdVersion, concord.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
@@ -128,7 +129,7 @@ func (v etcdValues) readEnv(env map[string]string) (notes []startupWarning, err 
 				return nil, err
 			}
 			if err := value.Set(text); err != nil {
-				return nil, cmdutil.Usagef("invalid value %q for %s: %w", text, variable, err)
+				return nil, clierr.Usagef("invalid value %q for %s: %w", text, variable, err)
 			}
 		}
 	}
@@ -156,7 +157,7 @@ func (v etcdValues) readFile(path string) (notes []startupWarning, err error) {
 	if errors.As(err, new(*fs.PathError)) {
 		return nil, fmt.Errorf("read settings file: %w", err)
 	} else if err != nil {
-		return nil, cmdutil.Usagef("read settings file %s: %w", path, err)
+		return nil, clierr.Usagef("read settings file %s: %w", path, err)
 	}
 	for _, setting := range settings {
 		prefix, isSection := etcdFileSections[setting.Name]
@@ -177,7 +178,7 @@ func (v etcdValues) readFile(path string) (notes []startupWarning, err error) {
 			}
 		}
 		if err != nil {
-			return nil, cmdutil.Usagef("settings file %s: %w", path, err)
+			return nil, clierr.Usagef("settings file %s: %w", path, err)
 		}
 	}
 	return notes, nil
@@ -214,7 +215,7 @@ func (v etcdValues) complete() (notes []startupWarning, err error) {
 		switch {
 		case !value.isSet || value.value == "":
 		case f.rejected != "" && value.value != f.def:
-			return nil, cmdutil.Usagef("--%s is not supported: %s", f.name, f.rejected)
+			return nil, clierr.Usagef("--%s is not supported: %s", f.name, f.rejected)
 		case f.ignored != "" && value.value != f.def:
 			notes = append(notes, startupWarning{"flag has no effect", []any{"flag", f.name, "reason", f.ignored}})
 		}
@@ -278,7 +279,7 @@ func (v etcdValues) checkEtcd() error {
 			perMillion)},
 	} {
 		if bad.is {
-			return cmdutil.Usagef("%s", bad.text)
+			return clierr.Usagef("%s", bad.text)
 		}
 	}
 	_, err := v.compaction()
@@ -292,7 +293,7 @@ func printEtcdHelp(out io.Writer) error {
 	for _, f := range slices.Concat(etcdFlags, ownFlags) {
 		fmt.Fprintf(&b, "  --%s '%s'\n    %s\n", f.name, f.def, f.helpText())
 	}
-	b.WriteString("\n" + cmdutil.ExitCodesHelp)
+	b.WriteString("\n" + clierr.ExitCodesHelp)
 	_, err := io.WriteString(out, b.String())
 	return err
 }

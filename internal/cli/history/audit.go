@@ -10,7 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -42,7 +44,7 @@ func NewAuditCommand(std cmdutil.Streams) *cobra.Command {
 			q.Series |= kv.SeriesBusy
 		}
 		if *admin && len(args) > 0 {
-			return cmdutil.Usagef("KEY and --admin cannot be combined")
+			return clierr.Usagef("KEY and --admin cannot be combined")
 		} else if *admin {
 			q.Series = kv.SeriesAdmin
 		}
@@ -54,7 +56,7 @@ func NewAuditCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			for _, change := range auditChanges(r) {
 				fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\n", r.Revision, cmdutil.LocalTime(r.Time), authorText(&r.Author),
-					sourceText(&r.Author), change, cmdutil.OrDash(noteText(&r.Author)))
+					sourceText(&r.Author), change, output.OrDash(noteText(&r.Author)))
 				rows++
 				if rows%auditBlock == 0 {
 					err = cmp.Or(err, table.Flush())
@@ -71,10 +73,10 @@ func auditChanges(r *kv.HistoryRecord) (all []string) {
 		if a.Details != "" {
 			text += ": " + a.Details
 		}
-		return []string{cmdutil.ReplaceUnprintable(text)}
+		return []string{output.ReplaceUnprintable(text)}
 	}
 	for _, c := range r.Changes {
-		all = append(all, "key "+wire.ChangeName(c.Prev, c.New)+" "+cmdutil.Printable(c.Key))
+		all = append(all, "key "+wire.ChangeName(c.Prev, c.New)+" "+output.Printable(c.Key))
 	}
 	return all
 }

@@ -9,7 +9,9 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -39,7 +41,7 @@ func NewBlameCommand(std cmdutil.Streams) *cobra.Command {
 				all.Revision, all.Keys, all.Gaps, r.Start = page.Revision, append(all.Keys, page.Keys...), mergeGaps(all.Gaps, page.Gaps), page.Next
 			}
 			if len(all.Keys) == 0 {
-				return cmdutil.WithHint(fmt.Errorf("%s: %w", cmdutil.RangeText(r.Key, r.End), kv.ErrKeyNotFound),
+				return clierr.WithHint(fmt.Errorf("%s: %w", cmdutil.RangeText(r.Key, r.End), kv.ErrKeyNotFound),
 					"--prefix selects all keys that start with KEY. 'concord history' also lists deleted keys.")
 			}
 			defer cmdutil.PrintGaps(env.Err, all.Gaps)
@@ -51,16 +53,16 @@ func NewBlameCommand(std cmdutil.Streams) *cobra.Command {
 func printBlame(printer *cmdutil.Printer, b *history.BlameResult) error {
 	switch printer.Format {
 	case "json":
-		return cmdutil.PrintJSON(printer.Out, wire.FromBlame(b))
+		return output.PrintJSON(printer.Out, wire.FromBlame(b))
 	case "jsonl":
-		return cmdutil.PrintJSONLines(printer.Out, wire.FromBlame(b).Keys)
+		return output.PrintJSONLines(printer.Out, wire.FromBlame(b).Keys)
 	}
 	rows := make([][]string, len(b.Keys))
 	for i, k := range b.Keys {
-		rows[i] = []string{cmdutil.Printable(k.Key), fmt.Sprint(k.Revision), "unknown", "unknown", "-", "-"}
+		rows[i] = []string{output.Printable(k.Key), fmt.Sprint(k.Revision), "unknown", "unknown", "-", "-"}
 		if r := k.Record; r != nil {
-			copy(rows[i][2:], []string{cmdutil.LocalTime(r.Time), authorText(&r.Author), sourceText(&r.Author), cmdutil.OrDash(noteText(&r.Author))})
+			copy(rows[i][2:], []string{cmdutil.LocalTime(r.Time), authorText(&r.Author), sourceText(&r.Author), output.OrDash(noteText(&r.Author))})
 		}
 	}
-	return cmdutil.PrintTable(printer.Out, []string{"KEY", "REVISION", "TIME", "AUTHOR", "SOURCE", "MESSAGE"}, rows)
+	return output.PrintTable(printer.Out, []string{"KEY", "REVISION", "TIME", "AUTHOR", "SOURCE", "MESSAGE"}, rows)
 }

@@ -13,7 +13,10 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,14 +29,14 @@ is 1. With --check, the exit code is 4 if there are differences.`
 // pastState is a state of the keys, selected by a time or a revision.
 type pastState struct {
 	at       cmdutil.PastTime
-	revision cmdutil.NonNegative
+	revision flagvalue.NonNegative
 }
 
 func (s *pastState) isSet() bool { return !s.at.IsZero() || s.revision != 0 }
 
 func (s *pastState) check(atFlag, revFlag string) error {
 	if !s.at.IsZero() && s.revision != 0 {
-		return cmdutil.Usagef("--%s and --%s cannot be combined", revFlag, atFlag)
+		return clierr.Usagef("--%s and --%s cannot be combined", revFlag, atFlag)
 	}
 	return nil
 }
@@ -86,7 +89,7 @@ func runDiff(ctx context.Context, env *cmdutil.Env, o *diffOptions, args []strin
 		return err
 	}
 	if !o.from.isSet() {
-		return cmdutil.Usage(errors.New("missing flag --at or --rev"), "Select the old state, for example with --at 1h.")
+		return clierr.Usage(errors.New("missing flag --at or --rev"), "Select the old state, for example with --at 1h.")
 	}
 	if err := cmp.Or(o.from.check("at", "rev"), o.to.check("to-at", "to-rev")); err != nil {
 		return err
@@ -109,7 +112,7 @@ func runDiff(ctx context.Context, env *cmdutil.Env, o *diffOptions, args []strin
 func printDiff(printer *cmdutil.Printer, o *diffOptions, d *history.Difference) error {
 	var err error
 	if printer.Format == "json" {
-		err = cmdutil.PrintJSON(printer.Out, wire.FromDifference(d))
+		err = output.PrintJSON(printer.Out, wire.FromDifference(d))
 	} else {
 		err = writeChanges(printer.Out, d.Changes)
 	}
@@ -123,7 +126,7 @@ func printDiff(printer *cmdutil.Printer, o *diffOptions, d *history.Difference) 
 	case len(d.Unknown) > 0 || slices.ContainsFunc(d.Gaps, func(g kv.HistoryGap) bool { return g.Series != kv.SeriesBusy }):
 		return fmt.Errorf("the difference is incomplete: %w", kv.ErrHistoryGap)
 	case o.check && len(d.Changes) > 0:
-		return cmdutil.Exit(cmdutil.ExitConflict)
+		return clierr.Exit(clierr.ExitConflict)
 	}
 	return nil
 }

@@ -16,7 +16,10 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -54,14 +57,14 @@ type recordList struct {
 	flags           *pflag.FlagSet
 	keys            cmdutil.RangeFlags
 	since, until    cmdutil.PastTime
-	limit, revision cmdutil.NonNegative
+	limit, revision flagvalue.NonNegative
 	author          string
 	all             bool
 	// beforeNotes, if set, completes the output of the records.
 	beforeNotes func() error
 }
 
-func newRecordList(env *cmdutil.Env, cmd *cobra.Command, limit cmdutil.NonNegative) *recordList {
+func newRecordList(env *cmdutil.Env, cmd *cobra.Command, limit flagvalue.NonNegative) *recordList {
 	l := &recordList{env: env, flags: cmd.Flags(), limit: limit}
 	l.keys.AddFlags(cmd)
 	l.flags.Var(&l.since, "since", "only changes from this time on: "+cmdutil.TimeFormats)
@@ -86,7 +89,7 @@ func (l *recordList) query(args []string) (q kv.HistoryQuery, err error) {
 	}
 	switch {
 	case !l.until.IsZero() && l.since.After(l.until.Time):
-		return q, cmdutil.Usagef("--since (%v) is after --until (%v)", l.since, l.until)
+		return q, clierr.Usagef("--since (%v) is after --until (%v)", l.since, l.until)
 	case len(args) > 0 || l.keys.Prefix || l.keys.FromKey || l.keys.To != "":
 		if q.Key, q.End, err = selectKeys(&l.keys, args); err != nil {
 			return q, err
@@ -98,7 +101,7 @@ func (l *recordList) query(args []string) (q kv.HistoryQuery, err error) {
 // selectKeys returns the range that the argument KEY and the flags select.
 func selectKeys(flags *cmdutil.RangeFlags, args []string) (key, end []byte, err error) {
 	if len(args) == 0 {
-		return nil, nil, cmdutil.Usagef("missing argument KEY")
+		return nil, nil, clierr.Usagef("missing argument KEY")
 	}
 	if key, end, err = flags.Range(args); err == nil && len(key) == 0 {
 		err = cmdutil.CheckNotEmpty("KEY", args)
@@ -117,7 +120,7 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 		record := whole
 		whole, record.Partial = nil, false
 		if l.env.Format == "jsonl" {
-			return cmdutil.PrintJSONLine(l.env.Out, wire.FromRecord(record, !q.Audit))
+			return output.PrintJSONLine(l.env.Out, wire.FromRecord(record, !q.Audit))
 		}
 		all.Records = append(all.Records, *record)
 		return nil
@@ -145,7 +148,7 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 		err = cmp.Or(err, l.beforeNotes())
 	}
 	if err == nil && l.env.Format == "json" {
-		err = cmdutil.PrintJSON(l.env.Out, struct {
+		err = output.PrintJSON(l.env.Out, struct {
 			wire.HistoryPage
 			More bool `json:"more"`
 		}{wire.FromHistoryPage(&all, !q.Audit), found.more})
@@ -167,9 +170,9 @@ func noMatchError(q *kv.HistoryQuery) error {
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")
 	switch {
 	case len(q.Key) > 0 && len(q.End) == 0:
-		return cmdutil.WithHint(err, "--prefix selects all keys that start with KEY.")
+		return clierr.WithHint(err, "--prefix selects all keys that start with KEY.")
 	case q.Series&(kv.SeriesMain|kv.SeriesBusy) == kv.SeriesMain:
-		return cmdutil.WithHint(err, "--all includes heartbeats and lock traffic.")
+		return clierr.WithHint(err, "--all includes heartbeats and lock traffic.")
 	}
 	return err
 }

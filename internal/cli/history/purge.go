@@ -11,7 +11,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -56,7 +58,7 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 	}
 	res, err := c.Purge(ctx, key, end)
 	if errors.Is(err, kv.ErrKeyNotFound) {
-		return cmdutil.WithHint(err, nothingPurgedHint(ctx, env, c, key, end))
+		return clierr.WithHint(err, nothingPurgedHint(ctx, env, c, key, end))
 	} else if err != nil {
 		return err
 	}
@@ -80,7 +82,7 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 	if len(res.Pending) > 0 {
 		var names []string
 		for _, m := range res.Pending {
-			names = append(names, cmdutil.ReplaceUnprintable(cmp.Or(m.Name, m.ID.String())))
+			names = append(names, output.ReplaceUnprintable(cmp.Or(m.Name, m.ID.String())))
 		}
 		fmt.Fprintf(env.Err, "  in the journals of %s, until these members have processed the purge\n", strings.Join(names, ", "))
 	}

@@ -12,7 +12,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -52,7 +55,7 @@ func (a age) Type() string { return "age" }
 type settingsOptions struct {
 	enable, disable  bool
 	maxAge           age
-	maxBytes         cmdutil.ByteSize
+	maxBytes         flagvalue.ByteSize
 	exclude, include []string
 }
 
@@ -98,7 +101,7 @@ func (o *settingsOptions) change(flags *pflag.FlagSet) (*kv.HistoryChange, error
 	c := &kv.HistoryChange{AddExclude: o.exclude, RemoveExclude: o.include}
 	switch {
 	case flags.Changed("enable") != o.enable || flags.Changed("disable") != o.disable || o.enable && o.disable:
-		return nil, cmdutil.Usagef("specify either --enable or --disable, without a value")
+		return nil, clierr.Usagef("specify either --enable or --disable, without a value")
 	case o.enable || o.disable:
 		c.Enabled = &o.enable
 	}
@@ -116,7 +119,7 @@ func (o *settingsOptions) change(flags *pflag.FlagSet) (*kv.HistoryChange, error
 			return nil, err
 		}
 		if strings.HasSuffix(prefix, "*") {
-			return nil, cmdutil.Usagef("invalid value %q for --exclude: it is a prefix and not a pattern, so omit the *", prefix)
+			return nil, clierr.Usagef("invalid value %q for --exclude: it is a prefix and not a pattern, so omit the *", prefix)
 		}
 	}
 	return c, nil
@@ -155,10 +158,10 @@ func printSettings(env *cmdutil.Env, s *kv.HistoryStatus) error {
 	if !s.Enabled {
 		fmt.Fprintf(&b, "The history is off. To record changes, run: %s\n", env.CommandLine("cluster", "history", "--enable"))
 	} else {
-		fmt.Fprintf(&b, "The history is on. Changes are retained for %s, up to %v per member.\n", age(s.MaxAge), cmdutil.ByteSize(s.MaxBytes))
-		fmt.Fprintf(&b, "The journal of this member uses %s of disk space.\n", cmdutil.FormatBytes(s.Journal.Bytes))
+		fmt.Fprintf(&b, "The history is on. Changes are retained for %s, up to %v per member.\n", age(s.MaxAge), flagvalue.ByteSize(s.MaxBytes))
+		fmt.Fprintf(&b, "The journal of this member uses %s of disk space.\n", output.FormatBytes(s.Journal.Bytes))
 		if s.Journal.Limit > 0 && s.Journal.Limit < s.MaxBytes {
-			fmt.Fprintf(&b, "Its disk limits the journal to %s.\n", cmdutil.FormatBytes(s.Journal.Limit))
+			fmt.Fprintf(&b, "Its disk limits the journal to %s.\n", output.FormatBytes(s.Journal.Limit))
 		}
 		if !s.Oldest.IsZero() {
 			fmt.Fprintf(&b, "Its oldest change is from %s.\n", cmdutil.LocalTime(s.Oldest))
@@ -168,7 +171,7 @@ func printSettings(env *cmdutil.Env, s *kv.HistoryStatus) error {
 		}
 	}
 	for _, prefix := range s.Exclude {
-		fmt.Fprintf(&b, "The values of %s* are not recorded.\n", cmdutil.Printable([]byte(prefix)))
+		fmt.Fprintf(&b, "The values of %s* are not recorded.\n", output.Printable([]byte(prefix)))
 	}
 	_, err := fmt.Fprint(env.Out, b.String())
 	return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,7 +23,7 @@ func recordHead(r *kv.HistoryRecord) string {
 
 // authorText returns the user and the stated name. The name is quoted, so that it cannot imitate other fields.
 func authorText(a *kv.Author) string {
-	user := cmdutil.ReplaceUnprintable(a.User)
+	user := output.ReplaceUnprintable(a.User)
 	switch {
 	case a.Name != "":
 		return strings.TrimPrefix(user+" "+strconv.Quote(a.Name)+" (unverified)", " ")
@@ -35,7 +36,7 @@ func authorText(a *kv.Author) string {
 }
 
 func sourceText(a *kv.Author) string {
-	text := cmdutil.OrDash(cmdutil.ReplaceUnprintable(a.Interface))
+	text := output.OrDash(output.ReplaceUnprintable(a.Interface))
 	if a.Address.IsValid() {
 		text += " from " + a.Address.String()
 	}
@@ -73,18 +74,18 @@ func changeText(c *kv.KeyChange) string {
 	if c.Omitted == kv.ValuePurged {
 		why = "values were purged"
 	}
-	return fmt.Sprintf("%s %s (%s)\n", sign, cmdutil.Printable(c.Key), why)
+	return fmt.Sprintf("%s %s (%s)\n", sign, output.Printable(c.Key), why)
 }
 
 // differenceText returns the lines that describe a change of the value and of the lifetime.
 func differenceText(c history.Change) string {
 	if c.Old == nil || c.New == nil {
-		return cmdutil.ValueDiff(string(c.Key), valueOf(c.Old), valueOf(c.New))
+		return output.ValueDiff(string(c.Key), valueOf(c.Old), valueOf(c.New))
 	}
-	head, before, after, text := "~ "+cmdutil.Printable(c.Key), lifetimeText(c.Old), lifetimeText(c.New), ""
+	head, before, after, text := "~ "+output.Printable(c.Key), lifetimeText(c.Old), lifetimeText(c.New), ""
 	sameValue := bytes.Equal(c.Old.Value, c.New.Value)
 	if !sameValue {
-		text = cmdutil.ValueDiff(string(c.Key), valueOf(c.Old), valueOf(c.New))
+		text = output.ValueDiff(string(c.Key), valueOf(c.Old), valueOf(c.New))
 	}
 	switch {
 	case before != after:

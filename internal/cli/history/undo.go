@@ -17,7 +17,9 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -79,7 +81,7 @@ func (o *undoOptions) request(flags *pflag.FlagSet, args []string) (r history.Un
 	for _, arg := range args {
 		rev, err := strconv.ParseInt(arg, 10, 64)
 		if err != nil || rev < 1 {
-			return r, cmdutil.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number; nothing was done", arg),
+			return r, clierr.Usage(fmt.Errorf("invalid revision %q: must be a positive whole number; nothing was done", arg),
 				"'concord history KEY' lists the revisions of a key. 'concord undo --key KEY --at TIME' restores an earlier value.")
 		}
 		r.Revisions = append(r.Revisions, kv.Revision(rev))
@@ -89,7 +91,7 @@ func (o *undoOptions) request(flags *pflag.FlagSet, args []string) (r history.Un
 	}
 	switch {
 	case o.prefix != "" && o.key != "", o.all && o.prefix+o.key != "":
-		return r, cmdutil.Usagef("--prefix, --key and --all cannot be combined")
+		return r, clierr.Usagef("--prefix, --key and --all cannot be combined")
 	case o.all:
 		r.Key, r.End = []byte{0}, []byte{0}
 	case o.prefix != "":
@@ -99,14 +101,14 @@ func (o *undoOptions) request(flags *pflag.FlagSet, args []string) (r history.Un
 	}
 	switch {
 	case flags.Changed("rev") && o.to.revision == 0:
-		return r, cmdutil.Usagef("invalid value 0 for --rev: the first revision is 1")
+		return r, clierr.Usagef("invalid value 0 for --rev: the first revision is 1")
 	case o.to.isSet() && len(args) > 0:
-		return r, cmdutil.Usagef("REV cannot be combined with --at and --rev")
+		return r, clierr.Usagef("REV cannot be combined with --at and --rev")
 	case o.to.isSet() && r.Key == nil:
-		return r, cmdutil.Usage(errors.New("--at and --rev need --prefix, --key or --all; nothing was done"),
+		return r, clierr.Usage(errors.New("--at and --rev need --prefix, --key or --all; nothing was done"),
 			"To revert one revision, run 'concord undo REV'.")
 	case !o.to.isSet() && (o.all || r.Key != nil && len(args) == 0):
-		return r, cmdutil.Usage(errors.New("missing flag --at or --rev; nothing was done"),
+		return r, clierr.Usage(errors.New("missing flag --at or --rev; nothing was done"),
 			"Select the state to restore, for example with --at 14:05. 'concord history' lists the changes.")
 	}
 	return r, nil
@@ -129,9 +131,9 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	var res history.UndoResult
 	switch err = p.Check(); {
 	case errors.Is(err, history.ErrConflict):
-		err = cmdutil.WithHint(err, "Undo the later revisions first. --force overwrites the later changes, and --partial skips these keys.")
+		err = clierr.WithHint(err, "Undo the later revisions first. --force overwrites the later changes, and --partial skips these keys.")
 	case err != nil:
-		err = cmdutil.WithHint(err, "--partial reverts the other keys. A backup can contain the missing values.")
+		err = clierr.WithHint(err, "--partial reverts the other keys. A backup can contain the missing values.")
 	case len(p.Changes) == 0:
 		fmt.Fprintln(env.Err, "nothing to undo: no key needs to be written")
 		if r.To == 0 && len(r.Revisions) == 0 {
@@ -141,7 +143,7 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 		res, err = commit(ctx, env, o, p)
 	}
 	if env.Format == "json" {
-		err = cmp.Or(err, cmdutil.PrintJSON(env.Out, wire.FromUndo(p, &res, math.MaxInt, math.MaxInt64)))
+		err = cmp.Or(err, output.PrintJSON(env.Out, wire.FromUndo(p, &res, math.MaxInt, math.MaxInt64)))
 	}
 	return err
 }
@@ -151,14 +153,14 @@ var suggestedUndo = regexp.MustCompile(`concord undo [^']+`)
 // withConnectionFlags completes the commands that package history suggests in the next step of err.
 // Without these flags, they would revert the same revisions of another cluster.
 func withConnectionFlags(env *cmdutil.Env, err error) error {
-	hint := cmdutil.HintFor(err)
+	hint := clierr.HintFor(err)
 	complete := suggestedUndo.ReplaceAllStringFunc(hint, func(command string) string {
 		return env.CommandLine(strings.Fields(command)[1:]...)
 	})
 	if complete == hint {
 		return err
 	}
-	return cmdutil.WithHint(err, complete)
+	return clierr.WithHint(err, complete)
 }
 
 func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
@@ -184,7 +186,7 @@ func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
 		}
 	}
 	for _, s := range p.Skipped[:min(shown, len(p.Skipped))] {
-		fmt.Fprintf(env.Err, "skipped: %s, because %s\n", cmdutil.Printable(s.Key), s.Reason.Explain())
+		fmt.Fprintf(env.Err, "skipped: %s, because %s\n", output.Printable(s.Key), s.Reason.Explain())
 	}
 	if more := len(p.Skipped) - shown; more > 0 {
 		fmt.Fprintf(env.Err, "… %d more skipped keys; --dry-run displays all\n", more)
@@ -199,7 +201,7 @@ func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
 
 func commit(ctx context.Context, env *cmdutil.Env, o *undoOptions, p *history.Plan) (res history.UndoResult, err error) {
 	if env.Interactive() {
-		if err := env.Confirm(ctx, "write "+cmdutil.Count(len(p.Changes), "change")); err != nil {
+		if err := env.Confirm(ctx, "write "+output.Count(len(p.Changes), "change")); err != nil {
 			return res, err
 		}
 	}
@@ -218,9 +220,9 @@ func commit(ctx context.Context, env *cmdutil.Env, o *undoOptions, p *history.Pl
 	}
 	switch again := env.CommandLine(o.resumeArgs(&p.Request)...); {
 	case err != nil && (res.Keys > 0 || errors.Is(err, kv.ErrUnavailable) || ctx.Err() != nil):
-		return res, cmdutil.WithHint(err, "To resume the undo, run: "+again)
+		return res, clierr.WithHint(err, "To resume the undo, run: "+again)
 	case errors.Is(err, history.ErrConflict):
-		return res, cmdutil.WithHint(err, "To see the new differences, run: "+again)
+		return res, clierr.WithHint(err, "To see the new differences, run: "+again)
 	}
 	return res, err
 }

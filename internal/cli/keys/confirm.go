@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -34,7 +35,7 @@ func confirmDelete(ctx context.Context, env *cmdutil.Env, s kv.Store, ops ...kv.
 		default:
 			text += fmt.Sprintf(": %d keys", res.Count)
 			for i := range res.KVs {
-				text += "\n  " + cmdutil.Printable(res.KVs[i].Key)
+				text += "\n  " + output.Printable(res.KVs[i].Key)
 			}
 			if res.More {
 				text += "\n  …"

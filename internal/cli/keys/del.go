@@ -6,8 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/locks"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -68,13 +70,13 @@ func printDel(printer *cmdutil.Printer, res kv.TxnResult) error {
 	if printer.Format == "json" {
 		out := map[string]any{"revision": int64(res.Revision), "deleted": deleted.Deleted}
 		if len(deleted.Prev) > 0 {
-			prev := make([]cmdutil.JSONKeyValue, len(deleted.Prev))
+			prev := make([]output.JSONKeyValue, len(deleted.Prev))
 			for i := range deleted.Prev {
-				prev[i] = cmdutil.ToJSONKeyValue(&deleted.Prev[i], res.Time, true)
+				prev[i] = output.ToJSONKeyValue(&deleted.Prev[i], res.Time, true)
 			}
 			out["prev"] = prev
 		}
-		if err := cmdutil.PrintJSON(printer.Out, out); err != nil {
+		if err := output.PrintJSON(printer.Out, out); err != nil {
 			return err
 		}
 	} else {
@@ -82,13 +84,13 @@ func printDel(printer *cmdutil.Printer, res kv.TxnResult) error {
 			return err
 		}
 		for i := range deleted.Prev {
-			if _, err := fmt.Fprintf(printer.Out, "%s\n%s\n", cmdutil.OneLine(deleted.Prev[i].Key), deleted.Prev[i].Value); err != nil {
+			if _, err := fmt.Fprintf(printer.Out, "%s\n%s\n", output.OneLine(deleted.Prev[i].Key), deleted.Prev[i].Value); err != nil {
 				return err
 			}
 		}
 	}
 	if deleted.Deleted == 0 {
-		return cmdutil.Exit(cmdutil.ExitNotFound)
+		return clierr.Exit(clierr.ExitNotFound)
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
@@ -77,7 +78,7 @@ func versionMemory(k *kv.KeyValue) int64 { return versionOverhead + int64(len(k.
 
 func runUsage(ctx context.Context, printer *cmdutil.Printer, s kv.Store, prefix string) error {
 	table := usageTable{prefix: prefix, names: map[string]*usage{}}
-	count := cmdutil.NewProgress(printer.Err, "read", "keys and changes", 0)
+	count := output.NewProgress(printer.Err, "read", "keys and changes", 0)
 	defer count.End()
 	r := cmdutil.NewPrefixReader(s, []byte(prefix), 0)
 	r.All = true
@@ -105,7 +106,7 @@ func runUsage(ctx context.Context, printer *cmdutil.Printer, s kv.Store, prefix 
 
 // addHistory adds the sizes of the old versions of keys to the table. It reads these versions from
 // a watch that has the option PrevKV.
-func (t *usageTable) addHistory(ctx context.Context, s kv.Store, r *cmdutil.PrefixReader, count *cmdutil.Progress) error {
+func (t *usageTable) addHistory(ctx context.Context, s kv.Store, r *cmdutil.PrefixReader, count *output.Progress) error {
 	keys := pager.Prefix(r.Prefix)
 	w := kv.WatchRequest{Key: keys.Key, End: keys.End, Start: 1, PrevKV: true, Progress: historyProgress}
 	for {
@@ -118,7 +119,7 @@ func (t *usageTable) addHistory(ctx context.Context, s kv.Store, r *cmdutil.Pref
 	}
 }
 
-func (t *usageTable) addChanges(ctx context.Context, s kv.Store, w kv.WatchRequest, last kv.Revision, count *cmdutil.Progress) error {
+func (t *usageTable) addChanges(ctx context.Context, s kv.Store, w kv.WatchRequest, last kv.Revision, count *output.Progress) error {
 	if w.Start > last {
 		return nil
 	}
@@ -160,17 +161,17 @@ func printUsage(printer *cmdutil.Printer, t *usageTable) error {
 	rows := make([][]string, len(names), len(names)+1)
 	var total usage
 	row := func(name string, u *usage) []string {
-		return []string{name, strconv.FormatInt(u.Keys, 10), cmdutil.FormatBytes(u.Current), cmdutil.FormatBytes(u.History)}
+		return []string{name, strconv.FormatInt(u.Keys, 10), output.FormatBytes(u.Current), output.FormatBytes(u.History)}
 	}
 	for i, name := range names {
 		u := t.names[name]
 		total.Keys, total.Current, total.History = total.Keys+u.Keys, total.Current+u.Current, total.History+u.History
-		rows[i] = row(cmdutil.Printable([]byte(name)), u)
-		out[i].Key, out[i].KeyBase64 = cmdutil.JSONText([]byte(name))
+		rows[i] = row(output.Printable([]byte(name)), u)
+		out[i].Key, out[i].KeyBase64 = output.JSONText([]byte(name))
 		out[i].usage = *u
 	}
 	if printer.Format == "json" {
-		return cmdutil.PrintJSON(printer.Out, map[string]any{"names": out, "total": total})
+		return output.PrintJSON(printer.Out, map[string]any{"names": out, "total": total})
 	}
-	return cmdutil.PrintTable(printer.Out, []string{"KEY", "KEYS", "CURRENT", "OLD"}, append(rows, row("total", &total)))
+	return output.PrintTable(printer.Out, []string{"KEY", "KEYS", "CURRENT", "OLD"}, append(rows, row("total", &total)))
 }

@@ -7,7 +7,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -59,7 +61,7 @@ func NewFindCommand(std cmdutil.Streams) *cobra.Command {
 func searchedRange(f *cmdutil.RangeFlags, args []string) (key, end []byte, err error) {
 	if len(args) == 0 {
 		if f.Prefix || f.FromKey || f.To != "" {
-			return nil, nil, cmdutil.Usagef("--prefix, --from-key and --to require KEY before the condition")
+			return nil, nil, clierr.Usagef("--prefix, --from-key and --to require KEY before the condition")
 		}
 		return cmdutil.KeyRange(nil, nil, true, false)
 	}
@@ -93,11 +95,11 @@ func find(ctx context.Context, env *cmdutil.Env, r kv.Range, where string) error
 }
 
 type foundKeys struct {
-	KVs      []cmdutil.JSONKeyValue `json:"kvs"`
-	More     bool                   `json:"more"`
-	Revision int64                  `json:"revision"`
-	Scanned  int64                  `json:"scanned"`
-	Skipped  int64                  `json:"skipped"`
+	KVs      []output.JSONKeyValue `json:"kvs"`
+	More     bool                  `json:"more"`
+	Revision int64                 `json:"revision"`
+	Scanned  int64                 `json:"scanned"`
+	Skipped  int64                 `json:"skipped"`
 }
 
 func printFound(printer *cmdutil.Printer, res *client.FindResult, r *kv.Range) error {
@@ -110,11 +112,11 @@ func printFound(printer *cmdutil.Printer, res *client.FindResult, r *kv.Range) e
 		return printKVs(printer, keys, !r.KeysOnly)
 	}
 	out := foundKeys{
-		KVs: make([]cmdutil.JSONKeyValue, len(res.KVs)), More: res.More, Revision: int64(res.Revision),
+		KVs: make([]output.JSONKeyValue, len(res.KVs)), More: res.More, Revision: int64(res.Revision),
 		Scanned: res.Scanned, Skipped: res.Skipped,
 	}
 	for i := range res.KVs {
-		out.KVs[i] = cmdutil.ToJSONKeyValue(&res.KVs[i], res.Time, !r.KeysOnly)
+		out.KVs[i] = output.ToJSONKeyValue(&res.KVs[i], res.Time, !r.KeysOnly)
 	}
-	return cmdutil.PrintJSON(printer.Out, out)
+	return output.PrintJSON(printer.Out, out)
 }

@@ -12,12 +12,15 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
 type getOptions struct {
-	revision, limit cmdutil.NonNegative
+	revision, limit flagvalue.NonNegative
 	sort, order     string
 	consistency     string
 	keysOnly, count bool
@@ -77,7 +80,7 @@ func runGet(ctx context.Context, env *cmdutil.Env, opts getOptions, keys *cmduti
 	case !single && !formatSet:
 		env.Format = "table"
 	case !single && env.Format == "raw":
-		return cmdutil.Usagef("--output raw requires a single key")
+		return clierr.Usagef("--output raw requires a single key")
 	}
 	return printRange(ctx, env, r, single)
 }
@@ -95,15 +98,15 @@ func (o *getOptions) addFlags(env *cmdutil.Env, flags *pflag.FlagSet) {
 func (o *getOptions) request(key []byte, end []byte) (kv.Range, error) {
 	level, err := kv.ParseReadLevel(o.consistency)
 	if err != nil {
-		return kv.Range{}, cmdutil.Usagef("invalid value %q for --consistency: must be strong, leader or eventual", o.consistency)
+		return kv.Range{}, clierr.Usagef("invalid value %q for --consistency: must be strong, leader or eventual", o.consistency)
 	}
 	by, ok := sortTargets[o.sort]
 	if !ok {
-		return kv.Range{}, cmdutil.Usagef("invalid value %q for --sort: must be key, version, create, mod or value", o.sort)
+		return kv.Range{}, clierr.Usagef("invalid value %q for --sort: must be key, version, create, mod or value", o.sort)
 	}
 	order, ok := sortOrders[o.order]
 	if !ok {
-		return kv.Range{}, cmdutil.Usagef("invalid value %q for --order: must be asc or desc", o.order)
+		return kv.Range{}, clierr.Usagef("invalid value %q for --order: must be asc or desc", o.order)
 	}
 	return kv.Range{
 		Key: key, End: end, Revision: kv.Revision(o.revision), Limit: int64(o.limit), Level: level,
@@ -131,7 +134,7 @@ func printRange(ctx context.Context, env *cmdutil.Env, r kv.Range, single bool) 
 func suggestPrefix(ctx context.Context, std cmdutil.Streams, s kv.KV, r kv.Range, notFound error) error {
 	prefix := string(r.Key)
 	if !strings.HasSuffix(prefix, "/") {
-		if !cmdutil.IsTerminal(std.Err) {
+		if !output.IsTerminal(std.Err) {
 			return notFound
 		}
 		prefix += "/"
@@ -141,8 +144,8 @@ func suggestPrefix(ctx context.Context, std cmdutil.Streams, s kv.KV, r kv.Range
 	if res, err := s.Range(ctx, r); err != nil || len(res.KVs) == 0 {
 		return notFound
 	}
-	command := "concord get --prefix " + cmdutil.ShellQuote(cmdutil.OneLine(prefix))
-	return cmdutil.WithHint(notFound, "Other keys start with this name. To print them, run: "+command)
+	command := "concord get --prefix " + output.ShellQuote(output.OneLine(prefix))
+	return clierr.WithHint(notFound, "Other keys start with this name. To print them, run: "+command)
 }
 
 func printRangeResult(printer *cmdutil.Printer, r kv.Range, res kv.RangeResult, single bool) error {
@@ -150,14 +153,14 @@ func printRangeResult(printer *cmdutil.Printer, r kv.Range, res kv.RangeResult, 
 		return printCount(printer, res)
 	}
 	if single && len(res.KVs) == 0 {
-		return &kv.Error{Code: kv.NotFound, Message: "key " + cmdutil.Printable(r.Key) + " not found", Err: kv.ErrKeyNotFound}
+		return &kv.Error{Code: kv.NotFound, Message: "key " + output.Printable(r.Key) + " not found", Err: kv.ErrKeyNotFound}
 	}
 	return printKVs(printer, res, !r.KeysOnly)
 }
 
 func printCount(printer *cmdutil.Printer, res kv.RangeResult) error {
 	if printer.Format == "json" || printer.Format == "jsonl" {
-		return cmdutil.PrintJSONLine(printer.Out, map[string]int64{"count": res.Count, "revision": int64(res.Revision)})
+		return output.PrintJSONLine(printer.Out, map[string]int64{"count": res.Count, "revision": int64(res.Revision)})
 	}
 	_, err := fmt.Fprintln(printer.Out, res.Count)
 	return err
@@ -174,7 +177,7 @@ func printKVs(printer *cmdutil.Printer, res kv.RangeResult, values bool) error {
 		for i := range res.KVs {
 			text := string(res.KVs[i].Value)
 			if !values {
-				text = cmdutil.OneLine(res.KVs[i].Key)
+				text = output.OneLine(res.KVs[i].Key)
 			}
 			if _, err := io.WriteString(out, text+end); err != nil {
 				return err
@@ -184,14 +187,14 @@ func printKVs(printer *cmdutil.Printer, res kv.RangeResult, values bool) error {
 	case "table":
 		return printKVTable(printer.Streams, res, values)
 	}
-	kvs := make([]cmdutil.JSONKeyValue, len(res.KVs))
+	kvs := make([]output.JSONKeyValue, len(res.KVs))
 	for i := range res.KVs {
-		kvs[i] = cmdutil.ToJSONKeyValue(&res.KVs[i], res.Time, values)
+		kvs[i] = output.ToJSONKeyValue(&res.KVs[i], res.Time, values)
 	}
 	if printer.Format == "jsonl" {
-		return cmdutil.PrintJSONLines(out, kvs)
+		return output.PrintJSONLines(out, kvs)
 	}
-	return cmdutil.PrintJSON(out, map[string]any{
+	return output.PrintJSON(out, map[string]any{
 		"kvs": kvs, "count": res.Count, "more": res.More, "revision": int64(res.Revision),
 	})
 }
@@ -204,14 +207,14 @@ func printKVTable(std cmdutil.Streams, res kv.RangeResult, values bool) error {
 	rows := make([][]string, len(res.KVs))
 	for i := range res.KVs {
 		k := &res.KVs[i]
-		row := []string{cmdutil.Printable(k.Key)}
+		row := []string{output.Printable(k.Key)}
 		if values {
-			row = append(row, cmdutil.Printable(k.Value))
+			row = append(row, output.Printable(k.Value))
 		}
 		rows[i] = append(row, strconv.FormatInt(int64(k.ModRevision), 10),
 			strconv.FormatInt(k.Version, 10), leaseText(k.Lease), ttlLeft(k.Expires, res.Time))
 	}
-	if err := cmdutil.PrintTable(std.Out, header, rows); err != nil {
+	if err := output.PrintTable(std.Out, header, rows); err != nil {
 		return err
 	}
 	if res.More {

@@ -8,7 +8,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -31,9 +34,9 @@ func newLeaseGrantCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	cmd.Flags().Var(&id, "id", "use this lease ID, in hexadecimal")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		duration, err := cmdutil.ParseTTL(args[0])
+		duration, err := flagvalue.ParseTTL(args[0])
 		if err != nil {
-			return cmdutil.Usagef("invalid TTL %q: %w", args[0], err)
+			return clierr.Usagef("invalid TTL %q: %w", args[0], err)
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			res, err := c.Grant(ctx, kv.Grant{TTL: duration, ID: kv.LeaseID(id)})
@@ -69,9 +72,9 @@ func printLease(printer *cmdutil.Printer, res kv.LeaseResult, text string) error
 		out["left_ms"] = res.Left.Milliseconds()
 	}
 	if res.Keys != nil {
-		keys := make([]cmdutil.JSONKeyValue, len(res.Keys))
+		keys := make([]output.JSONKeyValue, len(res.Keys))
 		for i, k := range res.Keys {
-			keys[i].Key, keys[i].KeyBase64 = cmdutil.JSONText(k)
+			keys[i].Key, keys[i].KeyBase64 = output.JSONText(k)
 		}
 		out["keys"] = keys
 	}
@@ -129,8 +132,8 @@ func newLeaseRevokeCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{Use: "revoke ID", Short: "Revoke a lease and delete its keys"}
 	return leaseCommand(env, cmd, func(ctx context.Context, c *client.Client, id kv.LeaseID) error {
 		if res, err := c.TimeToLive(ctx, id, true); err == nil && len(res.Keys) > 0 { // without the permission to read, it can still revoke
-			fmt.Fprintf(env.Err, "keys to delete: %d, from %s to %s\n", len(res.Keys), cmdutil.Printable(res.Keys[0]),
-				cmdutil.Printable(res.Keys[len(res.Keys)-1]))
+			fmt.Fprintf(env.Err, "keys to delete: %d, from %s to %s\n", len(res.Keys), output.Printable(res.Keys[0]),
+				output.Printable(res.Keys[len(res.Keys)-1]))
 		}
 		if _, err := c.Revoke(ctx, id); err != nil {
 			return err
@@ -151,7 +154,7 @@ func newLeaseTTLCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		text := fmt.Sprintf("lease %s: TTL %v, %v remaining", res.ID, res.TTL, res.Left)
 		for _, k := range res.Keys {
-			text += "\n" + cmdutil.OneLine(k)
+			text += "\n" + output.OneLine(k)
 		}
 		return printLease(&env.Printer, res, text)
 	})

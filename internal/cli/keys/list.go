@@ -12,7 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -54,14 +56,14 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		for _, name := range []string{"sort", "order", "count"} {
 			if cmd.Flags().Changed(name) {
-				return cmdutil.Usagef("--one-level and --tree cannot be combined with --%s", name)
+				return clierr.Usagef("--one-level and --tree cannot be combined with --%s", name)
 			}
 		}
 		switch formatSet := cmd.Flags().Changed("output"); {
 		case oneLevel && tree:
-			return cmdutil.Usagef("--one-level and --tree cannot be combined")
+			return clierr.Usagef("--one-level and --tree cannot be combined")
 		case tree && (formatSet || opts.limit > 0):
-			return cmdutil.Usagef("--tree cannot be combined with --output and --limit")
+			return clierr.Usagef("--tree cannot be combined with --output and --limit")
 		case tree:
 			return env.WithState(ctx, &r.Revision, func(ctx context.Context, s *cmdutil.State) error {
 				return printTree(ctx, std, s, prefix, r.Revision)
@@ -162,8 +164,8 @@ func printChildren(printer *cmdutil.Printer, res kv.ChildrenResult) error {
 	children := make([]jsonChild, len(res.Children))
 	rows := make([][]string, len(res.Children))
 	for i, c := range res.Children {
-		children[i].Key, children[i].KeyBase64 = cmdutil.JSONText(c.Key)
-		rows[i] = []string{cmdutil.Printable(c.Key), "-"}
+		children[i].Key, children[i].KeyBase64 = output.JSONText(c.Key)
+		rows[i] = []string{output.Printable(c.Key), "-"}
 		if c.Group {
 			children[i].Keys = c.Count
 			rows[i][1] = strconv.FormatInt(c.Count, 10)
@@ -171,12 +173,12 @@ func printChildren(printer *cmdutil.Printer, res kv.ChildrenResult) error {
 	}
 	switch printer.Format {
 	case "json":
-		return cmdutil.PrintJSON(printer.Out, map[string]any{"children": children, "more": res.More, "revision": int64(res.Revision)})
+		return output.PrintJSON(printer.Out, map[string]any{"children": children, "more": res.More, "revision": int64(res.Revision)})
 	case "jsonl":
-		return cmdutil.PrintJSONLines(printer.Out, children)
+		return output.PrintJSONLines(printer.Out, children)
 	case "value":
 		for _, c := range res.Children {
-			if _, err := fmt.Fprintln(printer.Out, cmdutil.OneLine(c.Key)); err != nil {
+			if _, err := fmt.Fprintln(printer.Out, output.OneLine(c.Key)); err != nil {
 				return err
 			}
 		}
@@ -185,7 +187,7 @@ func printChildren(printer *cmdutil.Printer, res kv.ChildrenResult) error {
 	if res.More {
 		fmt.Fprintln(printer.Err, "the level has more names; increase --limit to print more")
 	}
-	return cmdutil.PrintTable(printer.Out, []string{"KEY", "KEYS"}, rows)
+	return output.PrintTable(printer.Out, []string{"KEY", "KEYS"}, rows)
 }
 
 func printTree(ctx context.Context, std cmdutil.Streams, s kv.KV, prefix []byte, revision kv.Revision) error {
@@ -219,7 +221,7 @@ func writeTree(b *strings.Builder, keys []string, start int, indent string) {
 			if name == "" { // the key is equal to the name of the level
 				name = `""`
 			}
-			fmt.Fprintf(b, "%s%s\n", indent, cmdutil.Printable([]byte(name)))
+			fmt.Fprintf(b, "%s%s\n", indent, output.Printable([]byte(name)))
 			keys = keys[1:]
 			continue
 		}
@@ -228,7 +230,7 @@ func writeTree(b *strings.Builder, keys []string, start int, indent string) {
 		for n < len(keys) && strings.HasPrefix(keys[n], group) {
 			n++
 		}
-		fmt.Fprintf(b, "%s%s (%d)\n", indent, cmdutil.Printable([]byte(name[:end+1])), n)
+		fmt.Fprintf(b, "%s%s (%d)\n", indent, output.Printable([]byte(name[:end+1])), n)
 		writeTree(b, keys[:n], len(group), indent+"  ")
 		keys = keys[n:]
 	}

@@ -9,13 +9,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/locks"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
 type putOptions struct {
-	ttl      cmdutil.TTL
+	ttl      flagvalue.TTL
 	lease    leaseID
 	prev     bool
 	ifAbsent bool
@@ -60,7 +63,7 @@ func runPut(ctx context.Context, env *cmdutil.Env, opts putOptions, args []strin
 			return err
 		}
 		if len(value) == 0 && len(args) == 1 { // for example, an unset variable in a script
-			return cmdutil.Usage(
+			return clierr.Usage(
 				fmt.Errorf("missing argument VALUE for key %s, and standard input is empty; nothing was written", args[0]),
 				"To write an empty value, specify '' or -.",
 			)
@@ -81,10 +84,10 @@ func runPut(ctx context.Context, env *cmdutil.Env, opts putOptions, args []strin
 }
 
 func readValue(std cmdutil.Streams) ([]byte, error) {
-	if cmdutil.IsTerminal(std.In) {
+	if output.IsTerminal(std.In) {
 		fmt.Fprintln(std.Err, "Enter the value. Ctrl-D at the start of a line ends the input.")
 	}
-	count := cmdutil.NewProgress(std.Err, "read the value", "bytes", 0)
+	count := output.NewProgress(std.Err, "read the value", "bytes", 0)
 	defer count.End()
 	value, err := io.ReadAll(io.TeeReader(std.In, count))
 	if err != nil {
@@ -109,7 +112,7 @@ func runWrite(ctx context.Context, env *cmdutil.Env, lock *locks.Condition, verb
 			return err
 		}
 		if !res.Succeeded {
-			return fmt.Errorf("%s %s: %w", verb, cmdutil.Printable(t.Success[0].Key), cmdutil.ErrConflict)
+			return fmt.Errorf("%s %s: %w", verb, output.Printable(t.Success[0].Key), clierr.ErrConflict)
 		}
 		if err := print(res); err != nil || t.Success[0].Kind != kv.OpDelete {
 			return err
@@ -124,7 +127,7 @@ func runWrite(ctx context.Context, env *cmdutil.Env, lock *locks.Condition, verb
 func writeConditions(key []byte, ifAbsent bool, ifRev revisionCondition) ([]kv.Compare, error) {
 	switch {
 	case ifAbsent && ifRev.isSet:
-		return nil, cmdutil.Usagef("--if-absent and --if-rev cannot be combined")
+		return nil, clierr.Usagef("--if-absent and --if-rev cannot be combined")
 	case ifAbsent:
 		return []kv.Compare{{Key: key, Target: kv.CompareCreate, Relation: kv.Equal}}, nil
 	case ifRev.isSet:

@@ -8,8 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/locks"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -73,10 +75,10 @@ func runTxn(ctx context.Context, env *cmdutil.Env, lock *locks.Condition, args [
 	t, err := parseTxn(textfile.Decode(text))
 	if err != nil {
 		hint := "'concord txn --help' describes the format."
-		if own := cmdutil.UsageHint(err); own != "" {
+		if own := clierr.UsageHint(err); own != "" {
 			hint = own
 		}
-		return cmdutil.Usage(err, hint)
+		return clierr.Usage(err, hint)
 	}
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 		if err := confirmDelete(ctx, env, s, slices.Concat(t.Success, t.Failure)...); err != nil {
@@ -94,7 +96,7 @@ func runTxn(ctx context.Context, env *cmdutil.Env, lock *locks.Condition, args [
 			return err
 		}
 		if !res.Succeeded {
-			return cmdutil.Exit(cmdutil.ExitConflict)
+			return clierr.Exit(clierr.ExitConflict)
 		}
 		return nil
 	})
@@ -106,7 +108,7 @@ func printTxn(printer *cmdutil.Printer, res kv.TxnResult) error {
 		for i := range res.Ops {
 			ops[i] = jsonOpResult(&res.Ops[i], res.Time)
 		}
-		return cmdutil.PrintJSON(printer.Out, map[string]any{
+		return output.PrintJSON(printer.Out, map[string]any{
 			"succeeded": res.Succeeded, "revision": int64(res.Revision), "results": ops,
 		})
 	}
@@ -124,7 +126,7 @@ func printTxn(printer *cmdutil.Printer, res kv.TxnResult) error {
 			fmt.Fprintln(printer.Out, op.Deleted)
 		case kv.OpRange:
 			for j := range op.Range.KVs {
-				fmt.Fprintf(printer.Out, "%s\n%s\n", cmdutil.OneLine(op.Range.KVs[j].Key), op.Range.KVs[j].Value)
+				fmt.Fprintf(printer.Out, "%s\n%s\n", output.OneLine(op.Range.KVs[j].Key), op.Range.KVs[j].Value)
 			}
 		}
 	}
@@ -137,9 +139,9 @@ func jsonOpResult(op *kv.OpResult, now kv.Time) map[string]any {
 	case kv.OpDelete:
 		out["deleted"] = op.Deleted
 	case kv.OpRange:
-		kvs := make([]cmdutil.JSONKeyValue, len(op.Range.KVs))
+		kvs := make([]output.JSONKeyValue, len(op.Range.KVs))
 		for i := range op.Range.KVs {
-			kvs[i] = cmdutil.ToJSONKeyValue(&op.Range.KVs[i], now, true)
+			kvs[i] = output.ToJSONKeyValue(&op.Range.KVs[i], now, true)
 		}
 		out["kvs"], out["count"] = kvs, op.Range.Count
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -161,7 +162,7 @@ func parseOp(line string) (kv.Op, error) {
 	var keys cmdutil.RangeFlags
 	var all bool
 	var lease string
-	var expiry cmdutil.TTL
+	var expiry flagvalue.TTL
 	cmd := &cobra.Command{Use: words[0]}
 	flags := cmd.Flags()
 	flags.SetOutput(io.Discard)

@@ -4,14 +4,15 @@ import (
 	"errors"
 	"strconv"
 
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/kv"
 )
 
 // revisionCondition is the value of --if-rev. Revision 0 means that the key must not exist.
 type revisionCondition struct {
 	isSet    bool
-	revision cmdutil.NonNegative
+	revision flagvalue.NonNegative
 }
 
 func (c *revisionCondition) Set(text string) error {
@@ -58,7 +59,7 @@ func (l leaseID) Type() string { return "id" }
 func parseLease(text string) (kv.LeaseID, error) {
 	var id leaseID
 	if err := id.Set(text); err != nil {
-		return 0, cmdutil.Usagef("invalid lease ID %q: %w", text, err)
+		return 0, clierr.Usagef("invalid lease ID %q: %w", text, err)
 	}
 	return kv.LeaseID(id), nil
 }

@@ -3,7 +3,7 @@ package keys
 import (
 	"testing"
 
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -20,7 +20,7 @@ func TestTTLLeft(t *testing.T) {
 
 func TestNumberFlags(t *testing.T) {
 	for _, text := range []string{"", "-1", "x", "1.5", "9223372036854775808", "0x1"} {
-		var n cmdutil.NonNegative
+		var n flagvalue.NonNegative
 		var c revisionCondition
 		if err := n.Set(text); err == nil {
 			t.Errorf("nonNegative.Set(%q): value %v, want an error", text, n)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -74,7 +75,7 @@ func runWait(ctx context.Context, env *cmdutil.Env, opts *waitOptions, key []byt
 			}
 			return &kv.Error{
 				Code:    kv.FailedPrecondition,
-				Message: fmt.Sprintf("the key %s has not reached the requested state within %v", cmdutil.Printable(key), limit),
+				Message: fmt.Sprintf("the key %s has not reached the requested state within %v", output.Printable(key), limit),
 			}
 		case err != nil || opts.deleted:
 			return err

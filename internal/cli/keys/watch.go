@@ -10,14 +10,17 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/follow"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 
 type watchOptions struct {
 	keys            cmdutil.RangeFlags
-	revision, limit cmdutil.NonNegative
+	revision, limit flagvalue.NonNegative
 	prev            bool
 	where, exec     string
 	changed         bool
@@ -70,7 +73,7 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 		return err
 	}
 	if opts.initial && opts.revision != 0 {
-		return cmdutil.Usagef("--initial and --rev cannot be combined")
+		return clierr.Usagef("--initial and --rev cannot be combined")
 	}
 	if opts.exec != "" {
 		w.PrevKV = true
@@ -95,10 +98,10 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 		switch {
 		case ctx.Err() != nil:
 			return nil // an interrupt is the normal end
-		case errors.Is(err, follow.ErrReplaced):
-			return cmdutil.WithHint(err, "Start the command again. With --initial, it prints the differences and continues in the new cluster.")
+		case errors.Is(err, keymirror.ErrReplaced):
+			return clierr.WithHint(err, "Start the command again. With --initial, it prints the differences and continues in the new cluster.")
 		case errors.Is(err, kv.ErrCompacted):
-			return cmdutil.WithHint(err,
+			return clierr.WithHint(err,
 				"Use a later revision, or --initial: the command then starts with the current keys, and continues after a compaction.")
 		case err != nil:
 			return err
@@ -126,22 +129,22 @@ func handleEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.R
 type jsonEvent struct {
 	Type string `json:"type"`
 	// Change is the event's effect on the set of matching keys: initial, enter, change or leave.
-	Change   string                `json:"change,omitempty"`
-	Revision int64                 `json:"revision"`
-	KV       cmdutil.JSONKeyValue  `json:"kv"`
-	Prev     *cmdutil.JSONKeyValue `json:"prev,omitempty"`
+	Change   string               `json:"change,omitempty"`
+	Revision int64                `json:"revision"`
+	KV       output.JSONKeyValue  `json:"kv"`
+	Prev     *output.JSONKeyValue `json:"prev,omitempty"`
 }
 
 func printEvent(printer *cmdutil.Printer, rev kv.Revision, ev *kv.Event) error {
 	if printer.Format == "jsonl" {
 		out := jsonEvent{
-			Type: ev.Type.String(), Change: ev.Match.String(), Revision: int64(rev), KV: cmdutil.ToJSONKeyValue(&ev.KV, 0, ev.Type == kv.PutEvent),
+			Type: ev.Type.String(), Change: ev.Match.String(), Revision: int64(rev), KV: output.ToJSONKeyValue(&ev.KV, 0, ev.Type == kv.PutEvent),
 		}
 		if ev.Prev != nil {
-			prev := cmdutil.ToJSONKeyValue(ev.Prev, 0, true)
+			prev := output.ToJSONKeyValue(ev.Prev, 0, true)
 			out.Prev = &prev
 		}
-		return cmdutil.PrintJSONLine(printer.Out, out)
+		return output.PrintJSONLine(printer.Out, out)
 	}
 	effect := ev.Type.String()
 	if ev.Match != 0 {
@@ -149,10 +152,10 @@ func printEvent(printer *cmdutil.Printer, rev kv.Revision, ev *kv.Event) error {
 	}
 	_, err := fmt.Fprintln(printer.Out, effect)
 	if err == nil && ev.Prev != nil {
-		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", cmdutil.OneLine(ev.Prev.Key), ev.Prev.Value)
+		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", output.OneLine(ev.Prev.Key), ev.Prev.Value)
 	}
 	if err == nil {
-		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", cmdutil.OneLine(ev.KV.Key), ev.KV.Value)
+		_, err = fmt.Fprintf(printer.Out, "%s\n%s\n", output.OneLine(ev.KV.Key), ev.KV.Value)
 	}
 	return err
 }

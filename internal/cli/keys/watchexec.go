@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -36,7 +37,7 @@ func runForEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.R
 	std := env.Streams
 	if !isEnvKey(ev.KV.Key) { // an empty variable could make the command change the wrong files
 		fmt.Fprintf(std.Err, "the command of --exec was not run for the key %s at revision %d: CONCORD_KEY cannot contain this key\n",
-			cmdutil.Printable(ev.KV.Key), rev)
+			output.Printable(ev.KV.Key), rev)
 		return nil
 	}
 	name, args := cmdutil.ShellCommand(command)
@@ -59,12 +60,12 @@ func runForEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.R
 		return nil // the loop over the events ends
 	case err != nil:
 		return fmt.Errorf("start the command of --exec: %w", err)
-	case cmdutil.IsBrokenPipe(std.Out):
+	case output.IsBrokenPipe(std.Out):
 		_, err = fmt.Fprintln(std.Out) // ends this process with SIGPIPE, like a watch that prints the changes
 		return err
 	case status.Code != 0:
 		fmt.Fprintf(std.Err, "the command of --exec failed with exit code %d for the key %s at revision %d\n",
-			status.Code, cmdutil.Printable(ev.KV.Key), rev)
+			status.Code, output.Printable(ev.KV.Key), rev)
 	}
 	return nil
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,19 +62,19 @@ func (c *Condition) Store(s kv.Store) (kv.Store, error) {
 	token, err := strconv.ParseInt(fence, 10, 64)
 	switch {
 	case key == "":
-		return nil, cmdutil.Usage(
+		return nil, clierr.Usage(
 			fmt.Errorf("this process does not hold the lock %s: %s is not set; nothing was written",
-				cmdutil.Printable([]byte(c.name)), lockVariable),
-			"Start the script with 'concord lock "+cmdutil.ShellQuote(c.name)+" -- SCRIPT'.",
+				output.Printable([]byte(c.name)), lockVariable),
+			"Start the script with 'concord lock "+output.ShellQuote(c.name)+" -- SCRIPT'.",
 		)
 	case name != c.name && name != c.name+"/claims" || lease == "": // the second form is a job of the queue c.name
-		return nil, cmdutil.Usage(
+		return nil, clierr.Usage(
 			fmt.Errorf("this process does not hold the lock %s; it holds the lock %s; nothing was written",
-				cmdutil.Printable([]byte(c.name)), cmdutil.Printable([]byte(name))),
+				output.Printable([]byte(c.name)), output.Printable([]byte(name))),
 			lockVariable+" contains the key of the lock that was acquired last.",
 		)
 	case err != nil || token <= 0:
-		return nil, cmdutil.Usagef("invalid fencing token %q in %s: must be a positive number; nothing was written", fence, fenceVariable)
+		return nil, clierr.Usagef("invalid fencing token %q in %s: must be a positive number; nothing was written", fence, fenceVariable)
 	}
 	return lockedStore{s, kv.Compare{Key: []byte(key), Target: kv.CompareCreate, Number: token}}, nil
 }
@@ -91,7 +92,7 @@ func (s lockedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return kv.TxnResult{}, err
 	}
 	if !res.Succeeded {
-		return kv.TxnResult{}, cmdutil.WithHint(
+		return kv.TxnResult{}, clierr.WithHint(
 			fmt.Errorf("nothing was written: %w", coord.ErrLost),
 			"'concord lock ls' shows the current holder.",
 		)

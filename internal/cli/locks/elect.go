@@ -12,7 +12,10 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -35,7 +38,7 @@ each new leader. With --watch --limit 1, the exit code is 3 if there is no leade
 type electOptions struct {
 	value string
 	watch bool
-	limit cmdutil.NonNegative
+	limit flagvalue.NonNegative
 	programOptions
 }
 
@@ -60,11 +63,11 @@ func NewElectCommand(std cmdutil.Streams) *cobra.Command {
 		case err != nil:
 			return err
 		case !opts.watch && opts.limit > 0:
-			err = cmdutil.Usagef("--limit requires --watch")
+			err = clierr.Usagef("--limit requires --watch")
 		case !opts.watch:
 			err = opts.check()
 		case len(program) > 0 || flags.Changed("value") || flags.Changed("ttl") || flags.Changed("on-lost"):
-			err = cmdutil.Usagef("--watch only prints the leader: it cannot be combined with a program, --value, --ttl or --on-lost")
+			err = clierr.Usagef("--watch only prints the leader: it cannot be combined with a program, --value, --ttl or --on-lost")
 		}
 		if err != nil {
 			return err
@@ -91,11 +94,11 @@ func lead(
 	ctx context.Context, env *cmdutil.Env, c *client.Client, e *coord.Election, opts *electOptions,
 	name string, program []string,
 ) error {
-	what := "election " + cmdutil.Printable([]byte(name))
+	what := "election " + output.Printable([]byte(name))
 	for {
 		l, err := e.Campaign(ctx, opts.value)
 		if ctx.Err() != nil && err != nil {
-			return cmdutil.Exit(exitInterrupted)
+			return clierr.Exit(exitInterrupted)
 		}
 		if err == nil {
 			h := &holder{env: env, client: c, what: what, lock: l, options: &opts.programOptions}
@@ -110,7 +113,7 @@ func lead(
 		}
 		fmt.Fprintf(env.Err, "%v; trying to become the leader again\n", err)
 		if !retry.Sleep(ctx, campaignPause) {
-			return cmdutil.Exit(exitInterrupted)
+			return clierr.Exit(exitInterrupted)
 		}
 	}
 }
@@ -139,7 +142,7 @@ func watchElection(ctx context.Context, printer *cmdutil.Printer, e *coord.Elect
 		limit--
 		if limit == 0 {
 			if leader.Key == "" {
-				return cmdutil.Exit(cmdutil.ExitNotFound)
+				return clierr.Exit(clierr.ExitNotFound)
 			}
 			return nil
 		}
@@ -149,13 +152,13 @@ func watchElection(ctx context.Context, printer *cmdutil.Printer, e *coord.Elect
 
 func printLeader(printer *cmdutil.Printer, name string, leader *coord.Leader) error {
 	if printer.Format == "json" {
-		return cmdutil.PrintJSONLine(printer.Out,
+		return output.PrintJSONLine(printer.Out,
 			electResult{lockResult{name, leader.Key, int64(leader.Token), leader.Lease.String()}, leader.Value})
 	}
 	if leader.Key == "" {
 		fmt.Fprintln(printer.Err, "no leader")
 		return nil
 	}
-	_, err := fmt.Fprintln(printer.Out, cmdutil.OneLine(leader.Value))
+	_, err := fmt.Fprintln(printer.Out, output.OneLine(leader.Value))
 	return err
 }

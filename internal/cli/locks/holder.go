@@ -15,11 +15,13 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 )
 
 type programOptions struct {
-	ttl    cmdutil.TTL
+	ttl    flagvalue.TTL
 	onLost string
 }
 
@@ -27,7 +29,7 @@ type programOptions struct {
 const minLockTTL = time.Second
 
 func (o *programOptions) add(flags *pflag.FlagSet, what string) {
-	o.ttl = cmdutil.TTL(coord.DefaultTTL)
+	o.ttl = flagvalue.TTL(coord.DefaultTTL)
 	flags.Var(&o.ttl, "ttl", "time after which another client can acquire the "+what+
 		" if this machine fails. The program ends after 4/5 of this time without a connection")
 	flags.StringVar(&o.onLost, "on-lost", "", "run this shell command after the "+what+" was lost and the program has ended")
@@ -35,7 +37,7 @@ func (o *programOptions) add(flags *pflag.FlagSet, what string) {
 
 func (o *programOptions) check() error {
 	if time.Duration(o.ttl) < minLockTTL {
-		return cmdutil.Usagef("invalid value %v for --ttl: must be at least %v", time.Duration(o.ttl), minLockTTL)
+		return clierr.Usagef("invalid value %v for --ttl: must be at least %v", time.Duration(o.ttl), minLockTTL)
 	}
 	return nil
 }

@@ -14,7 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -36,7 +38,7 @@ func newLockListCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord lock ls\n  concord lock ls deploy -o json", Aliases: []string{"list"},
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() >= 0 {
-				return cmdutil.Usage(errReservedName, "Choose another name for the lock.")
+				return clierr.Usage(errReservedName, "Choose another name for the lock.")
 			}
 			return cobra.MaximumNArgs(1)(cmd, args)
 		},
@@ -76,16 +78,16 @@ func printLocks(printer *cmdutil.Printer, all []coord.LockInfo) error {
 			mode = strconv.Itoa(l.Slots) + " slots"
 		}
 		rows[i] = []string{
-			l.Name, state, mode, l.Lease.String(), started, cmdutil.OrDash(l.Host), cmdutil.OrDash(l.Address), cmdutil.OrDash(lockProgram(&l)),
+			l.Name, state, mode, l.Lease.String(), started, output.OrDash(l.Host), output.OrDash(l.Address), output.OrDash(lockProgram(&l)),
 		}
 	}
 	switch printer.Format {
 	case "json":
-		return cmdutil.PrintJSON(printer.Out, map[string]any{"locks": locks})
+		return output.PrintJSON(printer.Out, map[string]any{"locks": locks})
 	case "jsonl":
-		return cmdutil.PrintJSONLines(printer.Out, locks)
+		return output.PrintJSONLines(printer.Out, locks)
 	}
-	return cmdutil.PrintTable(printer.Out, []string{"NAME", "STATE", "MODE", "LEASE", "REQUESTED", "HOST", "ADDRESS", "PROGRAM"}, rows)
+	return output.PrintTable(printer.Out, []string{"NAME", "STATE", "MODE", "LEASE", "REQUESTED", "HOST", "ADDRESS", "PROGRAM"}, rows)
 }
 
 // lockProgram returns the program name and the PID of a client that holds or waits for a lock. If
@@ -113,7 +115,7 @@ func newLockBreakCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord lock break deploy",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() >= 0 {
-				return cmdutil.Usage(errReservedName, "Choose another name for the lock.")
+				return clierr.Usage(errReservedName, "Choose another name for the lock.")
 			}
 			return cobra.ExactArgs(1)(cmd, args)
 		},
@@ -134,17 +136,17 @@ func breakLock(ctx context.Context, env *cmdutil.Env, s kv.Store, name string) e
 	}
 	holders := slices.DeleteFunc(all, func(l coord.LockInfo) bool { return l.Name != name || !l.Held })
 	if len(holders) == 0 {
-		return cmdutil.WithHint(fmt.Errorf("lock %s: %w", cmdutil.Printable([]byte(name)), coord.ErrNotHeld),
+		return clierr.WithHint(fmt.Errorf("lock %s: %w", output.Printable([]byte(name)), coord.ErrNotHeld),
 			"'concord lock ls' lists the locks.")
 	}
-	text := "release lock " + cmdutil.Printable([]byte(name)) + " by force; holders:"
+	text := "release lock " + output.Printable([]byte(name)) + " by force; holders:"
 	for _, l := range holders {
 		holder := "lease " + l.Lease.String()
 		if !l.Started.IsZero() {
 			holder += fmt.Sprintf(", %s on %s, requested %s",
 				lockProgram(&l), strings.Trim(l.Host+" "+l.Address, " "), l.Started.Local().Format(time.DateTime))
 		}
-		text += "\n  " + cmdutil.ReplaceUnprintable(holder)
+		text += "\n  " + output.ReplaceUnprintable(holder)
 	}
 	if err := env.Confirm(ctx, text); err != nil {
 		return err

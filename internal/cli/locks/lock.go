@@ -14,7 +14,10 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -51,7 +54,7 @@ Additional exit codes:
 
 // lockOptions contains the flags of 'concord lock'.
 type lockOptions struct {
-	slots         cmdutil.NonNegative
+	slots         flagvalue.NonNegative
 	shared, try   bool
 	wait, oncePer time.Duration
 	programOptions
@@ -94,19 +97,19 @@ func (o *lockOptions) check(cmd *cobra.Command, program []string) error {
 	flags := cmd.Flags()
 	switch {
 	case flags.Changed("slots") && o.slots == 0:
-		return cmdutil.Usagef("invalid value 0 for --slots: must be at least 1")
+		return clierr.Usagef("invalid value 0 for --slots: must be at least 1")
 	case o.shared && flags.Changed("slots"):
-		return cmdutil.Usagef("--shared and --slots cannot be combined")
+		return clierr.Usagef("--shared and --slots cannot be combined")
 	case o.try && flags.Changed("wait"):
-		return cmdutil.Usagef("--try and --wait cannot be combined")
+		return clierr.Usagef("--try and --wait cannot be combined")
 	case flags.Changed("wait") && o.wait <= 0:
-		return cmdutil.Usagef("invalid value %v for --wait: must be positive; --try does not wait", o.wait)
+		return clierr.Usagef("invalid value %v for --wait: must be positive; --try does not wait", o.wait)
 	case flags.Changed("once-per") && o.oncePer < time.Second:
-		return cmdutil.Usagef("invalid value %v for --once-per: must be at least 1s", o.oncePer)
+		return clierr.Usagef("invalid value %v for --once-per: must be at least 1s", o.oncePer)
 	case o.oncePer > 0 && (o.shared || flags.Changed("slots")):
-		return cmdutil.Usagef("--once-per cannot be combined with --shared or --slots")
+		return clierr.Usagef("--once-per cannot be combined with --shared or --slots")
 	case o.oncePer > 0 && len(program) == 0:
-		return cmdutil.Usage(errors.New("--once-per needs a program; nothing was done"), "Write -- and the program after the flags.")
+		return clierr.Usage(errors.New("--once-per needs a program; nothing was done"), "Write -- and the program after the flags.")
 	}
 	return o.programOptions.check()
 }
@@ -134,7 +137,7 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 		if err := checkConnection(ctx, c, name); err != nil {
 			return err
 		}
-		h := &holder{env: env, client: c, what: "lock " + cmdutil.Printable([]byte(name)), options: &opts.programOptions}
+		h := &holder{env: env, client: c, what: "lock " + output.Printable([]byte(name)), options: &opts.programOptions}
 		acquire := func(ctx context.Context) (err error) {
 			if h.lock, err = acquireLock(ctx, env.Streams, c, opts, name, program); err != nil {
 				return fmt.Errorf("%s: %w", h.what, err)
@@ -172,8 +175,8 @@ func acquireLock(
 	ctx context.Context, std cmdutil.Streams, s kv.Store, opts *lockOptions, name string, program []string,
 ) (*coord.Lock, error) {
 	waiting := time.AfterFunc(time.Second, func() {
-		if cmdutil.IsTerminal(std.Err) {
-			fmt.Fprintf(std.Err, "waiting for the lock; 'concord lock ls %s' shows its holder\n", cmdutil.ShellQuote(name))
+		if output.IsTerminal(std.Err) {
+			fmt.Fprintf(std.Err, "waiting for the lock; 'concord lock ls %s' shows its holder\n", output.ShellQuote(name))
 		}
 	})
 	defer waiting.Stop()
@@ -187,17 +190,17 @@ func acquireLock(
 	case err == nil:
 		return l, nil
 	case ctx.Err() != nil:
-		return nil, cmdutil.Exit(exitInterrupted)
+		return nil, clierr.Exit(exitInterrupted)
 	case limited.Err() != nil:
 		reason := cmp.Or(cmdutil.CheckQuorum(ctx, s, []byte(name+"/")), error(coord.ErrHeld))
 		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, reason)
 	case errors.Is(err, coord.ErrLost):
 		reason := strings.TrimSuffix(err.Error(), ": "+coord.ErrLost.Message)
-		err = cmdutil.WithHint(kv.Errorf(kv.FailedPrecondition, "the lock was not acquired, and this client no longer waits: %s", reason),
+		err = clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "the lock was not acquired, and this client no longer waits: %s", reason),
 			"Run the command again. With a longer --ttl, a waiting client survives a longer loss of its connection.")
 	}
 	if errors.Is(err, coord.ErrHeld) {
-		err = cmdutil.WithHint(err, "'concord lock ls "+cmdutil.ShellQuote(name)+"' shows the holder.")
+		err = clierr.WithHint(err, "'concord lock ls "+output.ShellQuote(name)+"' shows the holder.")
 	}
 	return nil, err
 }

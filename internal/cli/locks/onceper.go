@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -64,7 +65,7 @@ func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due boo
 	case err != nil:
 		return last, false, s.explain(err)
 	case json.Unmarshal(k.Value, &last) != nil || last.Period.IsZero():
-		return last, false, cmdutil.WithHint(fmt.Errorf("the key %s does not contain a run of --once-per", cmdutil.Printable(k.Key)),
+		return last, false, clierr.WithHint(fmt.Errorf("the key %s does not contain a run of --once-per", output.Printable(k.Key)),
 			"Use another name for the lock, or delete the key.")
 	}
 	return last, !time.Now().Before(s.earliest(last)), nil
@@ -83,7 +84,7 @@ func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, d
 		return last, false, err
 	}
 	if holders.Count > 0 && !retry.Sleep(ctx, min(startTime, s.period/10)) {
-		return last, false, cmdutil.Exit(exitInterrupted)
+		return last, false, clierr.Exit(exitInterrupted)
 	}
 	return s.isDue(ctx, store)
 }
@@ -140,7 +141,7 @@ func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquir
 	}
 	if err == nil {
 		fmt.Fprintf(h.env.Err, "%s: skipped, because %s started the program at %s; the next run is possible at %s\n", h.what,
-			cmdutil.OrDash(cmdutil.ReplaceUnprintable(last.Host)), last.Started.Local().Format(time.DateTime),
+			output.OrDash(output.ReplaceUnprintable(last.Host)), last.Started.Local().Format(time.DateTime),
 			plan.earliest(last).Local().Format(time.DateTime))
 	}
 	return err
@@ -155,7 +156,7 @@ func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan schedule, 
 		defer cancel()
 		if err := plan.store(limited, fenced, last); err != nil {
 			fmt.Fprintf(h.env.Err, "%s: the program has not run, but the period may be used up; delete the key %s to permit a run: %v\n",
-				h.what, cmdutil.ShellQuote(plan.key), err)
+				h.what, output.ShellQuote(plan.key), err)
 		}
 	}
 	run := plan.next(last, time.Now().UTC())
@@ -171,7 +172,7 @@ func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan schedule, 
 
 func (s schedule) explain(err error) error {
 	if errors.Is(err, kv.ErrPermissionDenied) {
-		return cmdutil.WithHint(err, "--once-per also needs the permission to read and write the key "+cmdutil.ShellQuote(s.key)+".")
+		return clierr.WithHint(err, "--once-per also needs the permission to read and write the key "+output.ShellQuote(s.key)+".")
 	}
 	return err
 }

@@ -13,8 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/coord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -28,7 +30,7 @@ func NewQueueCommand(std cmdutil.Streams) *cobra.Command {
 
 func withQueue(ctx context.Context, env *cmdutil.Env, name string, f func(context.Context, *coord.Queue) error) error {
 	if name == "" {
-		return cmdutil.Usage(errors.New("the argument NAME is empty; nothing was done"), "Check that the variable in the command is set.")
+		return clierr.Usage(errors.New("the argument NAME is empty; nothing was done"), "Check that the variable in the command is set.")
 	}
 	if err := cmdutil.CheckKey("name", name); err != nil {
 		return err
@@ -85,7 +87,7 @@ func jobData(std cmdutil.Streams, args []string) ([]byte, error) {
 	if len(args) == 1 && args[0] != "-" {
 		return []byte(args[0]), nil
 	}
-	if cmdutil.IsTerminal(std.In) {
+	if output.IsTerminal(std.In) {
 		fmt.Fprintln(std.Err, "Enter the data of the job. Ctrl-D at the start of a line ends the input.")
 	}
 	data, err := io.ReadAll(std.In)
@@ -93,7 +95,7 @@ func jobData(std cmdutil.Streams, args []string) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the job from standard input: %w", err)
 	case len(data) == 0 && len(args) == 0: // for example, an unset variable in a script
-		return nil, cmdutil.Usage(errors.New("missing argument DATA, and standard input is empty; nothing was added"),
+		return nil, clierr.Usage(errors.New("missing argument DATA, and standard input is empty; nothing was added"),
 			"To add a job without data, specify '' or -.")
 	}
 	return data, nil
@@ -142,24 +144,24 @@ func printJobs(ctx context.Context, printer *cmdutil.Printer, q *coord.Queue, on
 			rows = append(rows, jobRow(&j))
 		default:
 			r := jobResult{ID: j.ID, State: j.State, Attempts: j.Attempts, DelayMillis: j.Delay.Milliseconds(), Reason: j.Reason}
-			r.Data, r.DataBase64 = cmdutil.JSONText(j.Data)
+			r.Data, r.DataBase64 = output.JSONText(j.Data)
 			results = append(results, r)
 		}
 	}
 	switch printer.Format {
 	case "json":
-		return cmdutil.PrintJSON(printer.Out, map[string]any{"jobs": results})
+		return output.PrintJSON(printer.Out, map[string]any{"jobs": results})
 	case "jsonl":
-		return cmdutil.PrintJSONLines(printer.Out, results)
+		return output.PrintJSONLines(printer.Out, results)
 	}
-	return cmdutil.PrintTable(printer.Out, []string{"ID", "STATE", "ATTEMPTS", "RETRY IN", "DATA", "REASON"}, rows)
+	return output.PrintTable(printer.Out, []string{"ID", "STATE", "ATTEMPTS", "RETRY IN", "DATA", "REASON"}, rows)
 }
 
 // shownData is the number of bytes of a job that a table shows.
 const shownData = 40
 
 func jobRow(j *coord.JobInfo) []string {
-	delay, data := "-", cmdutil.Printable(j.Data[:min(len(j.Data), shownData)])
+	delay, data := "-", output.Printable(j.Data[:min(len(j.Data), shownData)])
 	if j.State == coord.JobDelayed {
 		delay = j.Delay.Round(time.Second).String()
 	}
@@ -167,8 +169,8 @@ func jobRow(j *coord.JobInfo) []string {
 		data += "…"
 	}
 	return []string{
-		cmdutil.Printable([]byte(j.ID)), string(j.State), strconv.FormatInt(j.Attempts, 10), delay, cmdutil.OrDash(data),
-		cmdutil.OrDash(cmdutil.ReplaceUnprintable(j.Reason)),
+		output.Printable([]byte(j.ID)), string(j.State), strconv.FormatInt(j.Attempts, 10), delay, output.OrDash(data),
+		output.OrDash(output.ReplaceUnprintable(j.Reason)),
 	}
 }
 
@@ -183,8 +185,8 @@ func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
 	all := cmd.Flags().Bool("all", false, "retry all dead letters")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if *all == (len(args) > 1) {
-			return cmdutil.Usage(errors.New("specify either IDs or --all; nothing was done"),
-				"'concord queue ls "+cmdutil.ShellQuote(args[0])+" --dead' lists the IDs.")
+			return clierr.Usage(errors.New("specify either IDs or --all; nothing was done"),
+				"'concord queue ls "+output.ShellQuote(args[0])+" --dead' lists the IDs.")
 		}
 		return withQueue(ctx, env, args[0], func(ctx context.Context, q *coord.Queue) error {
 			jobs, err := failedJobs(ctx, q, args[0], args[1:])
@@ -196,7 +198,7 @@ func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
 				if err := q.Retry(ctx, j); err == nil {
 					retried++
 				} else if !errors.Is(err, coord.ErrNotFailed) { // otherwise the job is already back in the queue
-					return fmt.Errorf("retry the job %s, after %d of %d jobs: %w", cmdutil.Printable([]byte(j.ID)), retried, len(jobs), err)
+					return fmt.Errorf("retry the job %s, after %d of %d jobs: %w", output.Printable([]byte(j.ID)), retried, len(jobs), err)
 				}
 			}
 			return env.PrintValue(map[string]any{"queue": args[0], "retried": retried}, strconv.Itoa(retried))
@@ -216,7 +218,7 @@ func failedJobs(ctx context.Context, q *coord.Queue, name string, ids []string) 
 		case err != nil:
 			return nil, err
 		case named && j.State != coord.JobDead && j.State != coord.JobDelayed:
-			return nil, fmt.Errorf("the job %s is %s; nothing was done: %w", cmdutil.Printable([]byte(j.ID)), j.State, coord.ErrNotFailed)
+			return nil, fmt.Errorf("the job %s is %s; nothing was done: %w", output.Printable([]byte(j.ID)), j.State, coord.ErrNotFailed)
 		case named:
 			found[j.ID], jobs = true, append(jobs, j)
 		case len(ids) == 0 && j.State == coord.JobDead:
@@ -224,8 +226,8 @@ func failedJobs(ctx context.Context, q *coord.Queue, name string, ids []string) 
 		}
 	}
 	if missing := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return found[id] }); len(missing) > 0 {
-		err := kv.Errorf(kv.NotFound, "the queue has no job %s; nothing was done", cmdutil.ReplaceUnprintable(strings.Join(missing, ", ")))
-		return nil, cmdutil.WithHint(err, "'concord queue ls "+cmdutil.ShellQuote(name)+"' lists the IDs.")
+		err := kv.Errorf(kv.NotFound, "the queue has no job %s; nothing was done", output.ReplaceUnprintable(strings.Join(missing, ", ")))
+		return nil, clierr.WithHint(err, "'concord queue ls "+output.ShellQuote(name)+"' lists the IDs.")
 	}
 	return jobs, nil
 }

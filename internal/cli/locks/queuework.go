@@ -16,7 +16,10 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
@@ -48,9 +51,9 @@ type worker struct {
 	env             *cmdutil.Env
 	name            string
 	program         []string
-	ttl             cmdutil.TTL
+	ttl             flagvalue.TTL
 	delay, maxDelay time.Duration
-	maxAttempts     cmdutil.NonNegative
+	maxAttempts     flagvalue.NonNegative
 	untilEmpty      bool
 
 	client  *client.Client
@@ -62,7 +65,7 @@ type worker struct {
 }
 
 func newQueueWorkCommand(std cmdutil.Streams) *cobra.Command {
-	w := &worker{env: cmdutil.NewEnv(std), ttl: cmdutil.TTL(coord.DefaultTTL)}
+	w := &worker{env: cmdutil.NewEnv(std), ttl: flagvalue.TTL(coord.DefaultTTL)}
 	cmd := &cobra.Command{
 		Use: "work NAME -- PROGRAM [ARG]...", Short: "Run a program for each job of a queue", Long: queueWorkHelp,
 		Example: "  concord queue work mails --max-attempts 5 -- ./send-mail", Args: cobra.ArbitraryArgs,
@@ -84,9 +87,9 @@ func newQueueWorkCommand(std cmdutil.Streams) *cobra.Command {
 		case err != nil:
 			return err
 		case len(w.program) == 0:
-			return cmdutil.Usage(errors.New("missing program; nothing was done"), "Write -- and the program after the flags.")
+			return clierr.Usage(errors.New("missing program; nothing was done"), "Write -- and the program after the flags.")
 		case w.delay < 0 || w.maxDelay < w.delay:
-			return cmdutil.Usagef("invalid delay: --retry-delay must not be negative, and must not exceed --max-retry-delay")
+			return clierr.Usagef("invalid delay: --retry-delay must not be negative, and must not exceed --max-retry-delay")
 		}
 		if err := (&programOptions{ttl: w.ttl}).check(); err != nil {
 			return err
@@ -113,7 +116,7 @@ func (w *worker) run(ctx context.Context, s *client.Client) error {
 		polling.Go(func() { w.stopWhenEmpty(working, q) })
 	}
 	if err := q.Work(working, w.runJob); working.Err() == nil {
-		return fmt.Errorf("queue %s: %w", cmdutil.Printable([]byte(w.name)), err)
+		return fmt.Errorf("queue %s: %w", output.Printable([]byte(w.name)), err)
 	}
 	if w.emptied.Load() && ctx.Err() == nil { // a job that was added in the meantime stays in the queue
 		return nil
@@ -140,20 +143,20 @@ func (w *worker) isDenied(ctx context.Context) bool {
 }
 
 func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
-	input, output, err := os.Pipe()
+	input, feed, err := os.Pipe()
 	if err != nil {
 		return w.stopWith(childprocess.Status{Code: exitCannotExecute}, err)
 	}
 	var writing sync.WaitGroup
 	writing.Go(func() {
-		_, _ = output.Write(j.Data) // the program need not read its input
-		_ = output.Close()
+		_, _ = feed.Write(j.Data) // the program need not read its input
+		_ = feed.Close()
 	})
 	defer writing.Wait()
-	defer output.Close() // ends the write if a daemon of the program has inherited the pipe
+	defer feed.Close() // ends the write if a daemon of the program has inherited the pipe
 	defer input.Close()
 	h := &holder{env: w.env, client: w.client, lock: j.Lock()}
-	h.what, h.kept = "job "+cmdutil.Printable([]byte(j.ID)), "the worker keeps the job"
+	h.what, h.kept = "job "+output.Printable([]byte(j.ID)), "the worker keeps the job"
 	cmd := h.command(w.program[0], w.program[1:]...)
 	cmd.Stdin, cmd.Env = input, append(cmd.Env, "CONCORD_JOB_ID="+j.ID, "CONCORD_JOB_ATTEMPT="+strconv.FormatInt(j.Attempt, 10))
 	status, err := h.runCommand(cmd, childprocess.Options{Interrupted: ctx, BeforeStop: w.stop})
@@ -166,7 +169,7 @@ func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
 		return w.stopWith(status, nil)
 	case status.Code == 0:
 		return nil
-	case cmdutil.IsBrokenPipe(w.env.Out), cmdutil.IsBrokenPipe(w.env.Err):
+	case output.IsBrokenPipe(w.env.Out), output.IsBrokenPipe(w.env.Err):
 		return w.stopWith(childprocess.Status{Code: 128 + int(syscall.SIGPIPE)}, nil)
 	case status.Code > 128:
 		retry.Sleep(ctx, signalWait)

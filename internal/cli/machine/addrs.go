@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/kv"
@@ -77,13 +77,13 @@ func (m *machine) checkAddressFlags() error {
 	hosts, _ := m.flags.GetStringSlice("host") // the flag exists
 	for _, host := range hosts {
 		if err := certs.CheckHost(host); err != nil {
-			return cmdutil.Usagef("--host: %w", err)
+			return clierr.Usagef("--host: %w", err)
 		}
 	}
 	for _, flag := range []string{"client-addr", "peer-addr"} {
 		_, port, err := net.SplitHostPort(m.flagText(flag))
 		if n, portErr := strconv.ParseUint(port, 10, 16); m.flags.Changed(flag) && (err != nil || portErr != nil || n == 0) {
-			return cmdutil.Usagef("invalid value %q for --%s: must be HOST:PORT, with a port other than 0", m.flagText(flag), flag)
+			return clierr.Usagef("invalid value %q for --%s: must be HOST:PORT, with a port other than 0", m.flagText(flag), flag)
 		}
 	}
 	return nil

@@ -15,7 +15,9 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
@@ -84,7 +86,7 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			return runInitStart(cmd.Context(), std, f, strings.Join(args, ""), *restore)
 		case f.Changed("restore") || f.Changed("name"):
-			return cmdutil.Usagef("--restore and --name require --start")
+			return clierr.Usagef("--restore and --name require --start")
 		case len(args) > 0:
 			return runInit(std, &opts, args[0])
 		}
@@ -106,18 +108,18 @@ func runInit(std cmdutil.Streams, opts *initOptions, dir string) error {
 
 func (o *initOptions) check(dir string) error {
 	if dir == "" || strings.HasPrefix(dir, "-") {
-		return cmdutil.Usagef("invalid argument DIR %q: must be the name of a directory", dir)
+		return clierr.Usagef("invalid argument DIR %q: must be the name of a directory", dir)
 	}
 	for flag, addr := range map[string]string{"--client-addr": o.clientAddr, "--peer-addr": o.peerAddr} {
 		if _, _, err := net.SplitHostPort(addr); err != nil && (addr != "" || flag == "--client-addr") {
-			return cmdutil.Usagef("invalid value %q for %s: must be HOST:PORT, for example 0.0.0.0:2379", addr, flag)
+			return clierr.Usagef("invalid value %q for %s: must be HOST:PORT, for example 0.0.0.0:2379", addr, flag)
 		}
 	}
 	switch {
 	case o.lifetime <= 0:
-		return cmdutil.Usagef("invalid value %v for --ttl: must be positive", o.lifetime)
+		return clierr.Usagef("invalid value %v for --ttl: must be positive", o.lifetime)
 	case o.expect < 1:
-		return cmdutil.Usagef("invalid value %d for --bootstrap-expect: must be at least 1, usually 3 or 5", o.expect)
+		return clierr.Usagef("invalid value %d for --bootstrap-expect: must be at least 1, usually 3 or 5", o.expect)
 	}
 	if err := settings.CheckClusterName(o.cluster); err != nil {
 		return err
@@ -153,7 +155,7 @@ func (o *initOptions) createFiles(dir string) (err error) {
 		return err
 	} else if len(entries) > 0 {
 		err := &fs.PathError{Op: "init", Path: dir, Err: errNotEmpty}
-		return cmdutil.WithHint(err, "Specify a new directory, or remove this one. Nothing was changed.")
+		return clierr.WithHint(err, "Specify a new directory, or remove this one. Nothing was changed.")
 	}
 	defer func() {
 		if err != nil { // an incomplete directory would block the next attempt
@@ -185,7 +187,7 @@ func (o *initOptions) nextSteps(dir string) string {
 	if abs, err := filepath.Abs(dir); err == nil {
 		dir = abs // the commands then work in any directory
 	}
-	in := func(name string) string { return cmdutil.ShellQuote(filepath.Join(dir, name)) }
+	in := func(name string) string { return output.ShellQuote(filepath.Join(dir, name)) }
 	fmt.Fprintf(&b, "%s contains the files for the cluster. Keep ca.key and admin.key on this machine. The members need all other files.\n\n",
 		dir)
 	if o.expect > 1 {
@@ -195,25 +197,25 @@ func (o *initOptions) nextSteps(dir string) string {
 	}
 	fmt.Fprintf(&b, "  concord serve --env prod --cluster %s --secret-file %s --root-token-file %s --tls-cert %s --tls-key %s "+
 		"--tls-client-ca %s --client-addr %s",
-		cmdutil.ShellQuote(o.cluster), in(secretFileName), in(settings.RootTokenFileName), in(serverCertName+".pem"),
-		in(serverCertName+".key"), in("ca.pem"), cmdutil.ShellQuote(o.clientAddr))
+		output.ShellQuote(o.cluster), in(secretFileName), in(settings.RootTokenFileName), in(serverCertName+".pem"),
+		in(serverCertName+".key"), in("ca.pem"), output.ShellQuote(o.clientAddr))
 	if o.expect != 3 {
 		fmt.Fprintf(&b, " --bootstrap-expect %d", o.expect)
 	}
 	if o.peerAddr != "" {
-		fmt.Fprintf(&b, " --peer-addr %s", cmdutil.ShellQuote(o.peerAddr))
+		fmt.Fprintf(&b, " --peer-addr %s", output.ShellQuote(o.peerAddr))
 	}
 	if o.dataDir != "" {
-		fmt.Fprintf(&b, " --data-dir %s", cmdutil.ShellQuote(o.dataDir))
+		fmt.Fprintf(&b, " --data-dir %s", output.ShellQuote(o.dataDir))
 	}
 	if join := o.peerAddrs(); len(join) > 0 && o.expect > 1 {
-		fmt.Fprintf(&b, " --join %s", cmdutil.ShellQuote(strings.Join(join, ",")))
+		fmt.Fprintf(&b, " --join %s", output.ShellQuote(strings.Join(join, ",")))
 	} else if o.expect > 1 {
 		fmt.Fprintf(&b, "\n\nIf the network does not support multicast, add --join with the addresses of the members.")
 	}
 	fmt.Fprintf(&b, "\n\nThen run on this machine:\n\n")
 	for _, line := range []string{
-		"export CONCORD_ENDPOINTS=" + cmdutil.ShellQuote(strings.Join(o.endpoints(), ",")),
+		"export CONCORD_ENDPOINTS=" + output.ShellQuote(strings.Join(o.endpoints(), ",")),
 		"export CONCORD_CLIENT_TLS_CA=" + in("ca.pem"),
 		"export CONCORD_CLIENT_TLS_CERT=" + in(adminCertName+".pem"),
 		"export CONCORD_CLIENT_TLS_KEY=" + in(adminCertName+".key"),

@@ -16,7 +16,9 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/backupsource"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/kv"
@@ -28,7 +30,7 @@ const recommendedMembers = 3
 // runInitStart implements 'concord init --start'. dir is empty for the service, and file is the value of --restore.
 func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet, dir, file string) error {
 	if flags.Changed("ttl") || flags.Changed("bootstrap-expect") {
-		return cmdutil.Usage(errors.New("--start cannot be combined with --ttl or --bootstrap-expect"),
+		return clierr.Usage(errors.New("--start cannot be combined with --ttl or --bootstrap-expect"),
 			"Members renew their certificates, and join one by one. For five voters, run 'concord cluster autopilot --voters 5' later.")
 	}
 	m, err := newMachine(std, flags, dir, "concord init --start DIR")
@@ -96,7 +98,7 @@ func (m *machine) createCluster(ctx context.Context, old *setup.State, file stri
 // firstKeys returns the keys that the operator has put back, or new keys.
 func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 	if err := profile.CheckName(cluster); err != nil || len(cluster) > 50 {
-		return setup.Keys{}, cmdutil.Usagef("invalid value %q for --cluster: use at most 50 letters, digits and dashes", cluster)
+		return setup.Keys{}, clierr.Usagef("invalid value %q for --cluster: use at most 50 letters, digits and dashes", cluster)
 	}
 	if saved {
 		return m.ReadKeys()
@@ -219,7 +221,7 @@ func (m *machine) reportFirst(ctx context.Context, state *setup.State, member *s
 	if missing < 1 {
 		return nil
 	}
-	if !cmdutil.IsTerminal(out) {
+	if !output.IsTerminal(out) {
 		_, err := fmt.Fprintf(out, "To add machines, run: %s\n", m.command(fmt.Sprint("cluster invite --machines ", missing)))
 		return err
 	}
@@ -229,7 +231,7 @@ func (m *machine) reportFirst(ctx context.Context, state *setup.State, member *s
 	}
 	command := "sudo concord join "
 	if !m.Service {
-		command = "concord join --dir " + cmdutil.ShellQuote(filepath.Base(m.Dir)) + " "
+		command = "concord join --dir " + output.ShellQuote(filepath.Base(m.Dir)) + " "
 	}
 	_, err = fmt.Fprintf(out, "Run this on %s within 1 hour:\n\n  %s%s\n\n", machinesText(missing, "more "), command, token.Encode())
 	return err
@@ -249,5 +251,5 @@ func (m *machine) command(args string) string {
 	if m.Service {
 		return "sudo concord " + args
 	}
-	return "concord " + args + " --profile " + cmdutil.ShellQuote(m.Dir)
+	return "concord " + args + " --profile " + output.ShellQuote(m.Dir)
 }

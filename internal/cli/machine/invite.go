@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/duration"
@@ -38,10 +39,10 @@ func NewInviteCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().Var(duration.Flag(ttl, defaultInviteTTL), "ttl", "time until the token expires")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
 		if *machines < 1 || *machines > invitation.MaxUses {
-			return cmdutil.Usagef("invalid value %d for --machines: must be 1 to %d", *machines, invitation.MaxUses)
+			return clierr.Usagef("invalid value %d for --machines: must be 1 to %d", *machines, invitation.MaxUses)
 		}
 		if *ttl < time.Second || *ttl > maxInviteTTL {
-			return cmdutil.Usagef("invalid value %v for --ttl: must be 1s to 8760h", *ttl)
+			return clierr.Usagef("invalid value %v for --ttl: must be 1s to 8760h", *ttl)
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			token, err := invite(ctx, c, *machines, *ttl)

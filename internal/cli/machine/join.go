@@ -11,7 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/profile"
@@ -110,7 +112,7 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	defer p.close()
 	r, pending, err := m.redeem(ctx, p, token)
 	if kv.CodeOf(err) == kv.Unauthenticated { // the usual hint for this code is about credentials
-		return nil, cmdutil.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
+		return nil, clierr.WithHint(err, "Run 'concord cluster invite' on a member for a new token.")
 	}
 	if err != nil {
 		return nil, err
@@ -146,7 +148,7 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	if err != nil {
 		if ctx.Err() == nil {
 			fmt.Fprintf(m.std.Err, "Note: this machine keeps its previous keys and its profile, because it has received no new ones: %s\n",
-				cmdutil.ReplaceUnprintable(err.Error()))
+				output.ReplaceUnprintable(err.Error()))
 		}
 		return ctx.Err()
 	}
@@ -185,7 +187,7 @@ func (m *machine) saveKeys(state *setup.State, pending *setup.Pending, token *in
 		err = m.SaveState(state)
 	}
 	if err != nil {
-		return cmdutil.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
+		return clierr.WithHint(fmt.Errorf("save the keys of the cluster: %w", err),
 			"One use of the token is consumed. Remove the cause, and run 'concord cluster invite' on a member for a new token.")
 	}
 	return nil
@@ -202,7 +204,7 @@ func (m *machine) noteOtherAddress(r *setup.Joined) {
 		if slices.Contains(otherEndpoints(other.ClientAddrs, other.PeerAddrs), r.Endpoint) {
 			fmt.Fprintf(m.std.Err, "Note: %s advertises the client address %s, which this machine cannot reach. If clients cannot reach it "+
 				"either, repeat the command on %[1]s with --client-addr %[3]s\n",
-				cmdutil.ReplaceUnprintable(other.Name), strings.Join(other.ClientAddrs, ", "), r.Endpoint)
+				output.ReplaceUnprintable(other.Name), strings.Join(other.ClientAddrs, ", "), r.Endpoint)
 		}
 	}
 }

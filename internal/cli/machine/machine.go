@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
@@ -46,7 +47,7 @@ func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) 
 		return m, err
 	}
 	if m.Layout, err = setup.OfService(); err != nil {
-		return nil, cmdutil.Usage(err, "With the package and systemd, run the command with sudo. "+
+		return nil, clierr.Usage(err, "With the package and systemd, run the command with sudo. "+
 			"To run the member in the foreground, specify a directory for its files: "+withDir)
 	}
 	return m, nil
@@ -130,7 +131,7 @@ func (m *machine) completeSettings(s *settings.Member) (err error) {
 		}
 	}
 	if s.Cluster.Secret != "" || s.TLS.PeerCert != "" || len(s.Peers.All) > 0 {
-		return cmdutil.Usage(errors.New("secret, peers or peer-tls-cert is set; nothing was changed"),
+		return clierr.Usage(errors.New("secret, peers or peer-tls-cert is set; nothing was changed"),
 			"Remove these settings from "+m.SettingsFile()+" and from the environment, or start the member with 'concord serve'.")
 	}
 	if s.Name == "" {
@@ -148,7 +149,7 @@ func (m *machine) completeSettings(s *settings.Member) (err error) {
 	}
 	for _, addr := range []string{s.ClientAddr, s.Peers.Addr} {
 		if strings.HasSuffix(addr, ":0") {
-			return cmdutil.Usagef("invalid address %s: other machines must know the port, so it cannot be 0", addr)
+			return clierr.Usagef("invalid address %s: other machines must know the port, so it cannot be 0", addr)
 		}
 	}
 	s.Cluster.Name = cmp.Or(s.Cluster.Name, "concord")

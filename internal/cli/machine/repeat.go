@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/kv"
@@ -29,7 +29,7 @@ func (m *machine) checkRepetition(state *setup.State) error {
 			same = samePath(m.flagText(flag), value)
 		}
 		if !same {
-			return cmdutil.Usage(fmt.Errorf("this machine is already set up, with another value of --%s, %s; nothing was changed", flag, value),
+			return clierr.Usage(fmt.Errorf("this machine is already set up, with another value of --%s, %s; nothing was changed", flag, value),
 				fmt.Sprintf("Repeat the command without the flag. The value is the setting %s in %s.", flag, m.SettingsFile()))
 		}
 	}

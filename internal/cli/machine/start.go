@@ -13,8 +13,9 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/profile"
@@ -50,7 +51,7 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 	isNew := state.Pending != nil // the service may run with earlier settings
 	if isNew {
 		if err := m.Finish(state); err != nil {
-			return cmdutil.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
+			return clierr.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
 		}
 	}
 	undo, err := m.saveChangedAddrs(state.Cluster)
@@ -111,9 +112,9 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *sett
 		}
 		if err := m.await(ctx, state, s, report); err == nil {
 			fmt.Fprintf(m.std.Out, "The member runs until you press Ctrl-C. For commands in another terminal, run: export %s=%s\n",
-				profile.Variable, cmdutil.ShellQuote(m.ProfileFile(state.Cluster)))
+				profile.Variable, output.ShellQuote(m.ProfileFile(state.Cluster)))
 		} else if ctx.Err() == nil {
-			cmdutil.Report(std.Err, err) // the member continues to wait
+			clierr.Report(std.Err, err) // the member continues to wait
 		}
 	})
 	err := settings.Serve(ctx, std, *s)
@@ -129,7 +130,7 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *sett
 func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) error {
 	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
 	if err != nil {
-		return cmdutil.WithHint(fmt.Errorf("the member was started, but its state is unknown: %w", err),
+		return clierr.WithHint(fmt.Errorf("the member was started, but its state is unknown: %w", err),
 			"For a new profile, "+renewProfile+".")
 	}
 	cfg.Endpoints, cfg.Timeout = []string{localEndpoint(s.ClientAddr)}, 3*time.Second
@@ -144,7 +145,7 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Mem
 			break
 		}
 		if !retry.Sleep(ctx, pollInterval) {
-			return cmdutil.WithHint(ctx.Err(), "The service continues to start. 'systemctl status concord' shows its state.")
+			return clierr.WithHint(ctx.Err(), "The service continues to start. 'systemctl status concord' shows its state.")
 		}
 		if m.Service {
 			if err := setup.ServiceFailure(ctx); err != nil {

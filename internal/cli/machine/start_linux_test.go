@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/member"
@@ -71,7 +72,7 @@ func TestUnusableProfileNamesItsRenewal(t *testing.T) {
 		notReady(&s, kv.Errorf(kv.Unauthenticated, "invalid auth token")),
 	} {
 		var out strings.Builder
-		cmdutil.Report(&out, err)
+		clierr.Report(&out, err)
 		if !strings.Contains(out.String(), "'concord join' with a new token") {
 			t.Errorf("got %q, want the advice to join with a new token", out.String())
 		}
@@ -82,7 +83,7 @@ func TestConflictAtStartHasItsOwnAdvice(t *testing.T) {
 	var s settings.Member
 	s.Peers.Addr, s.ClientAddr = loopback.For(t), loopback.For(t)
 	var out strings.Builder
-	cmdutil.Report(&out, notReady(&s, fmt.Errorf("%s: found cluster 1", member.ErrClusterConflict.Error())))
+	clierr.Report(&out, notReady(&s, fmt.Errorf("%s: found cluster 1", member.ErrClusterConflict.Error())))
 	if got := out.String(); !strings.Contains(got, "move their data directories away") || strings.Contains(got, "--peer-addr") {
 		t.Errorf("got %q, want the advice for two clusters", got)
 	}

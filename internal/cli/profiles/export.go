@@ -13,7 +13,9 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -31,7 +33,7 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			format := map[string]func(*profile.Profile, string) (string, error){"etcdctl": etcdctlVariables, "curl": curlConfig}[args[0]]
 			if format == nil {
-				return cmdutil.Usagef("invalid argument PROGRAM %q: must be etcdctl or curl", args[0])
+				return clierr.Usagef("invalid argument PROGRAM %q: must be etcdctl or curl", args[0])
 			}
 			p, err := loadSelected(cmd, args[1:])
 			if err == nil {
@@ -114,7 +116,7 @@ func etcdctlVariables(p *profile.Profile, authorities string) (string, error) {
 		if v[1] == "" {
 			fmt.Fprintf(&b, "unset ETCDCTL_%s\n", v[0])
 		} else {
-			fmt.Fprintf(&b, "export ETCDCTL_%s=%s\n", v[0], cmdutil.ShellQuote(v[1]))
+			fmt.Fprintf(&b, "export ETCDCTL_%s=%s\n", v[0], output.ShellQuote(v[1]))
 		}
 	}
 	return b.String(), err

@@ -15,7 +15,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/kv"
@@ -37,7 +39,7 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			"  concord login --refresh",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return cmdutil.Usage(errors.New("'concord login' accepts no arguments, because other users of this machine can see them"),
+				return clierr.Usage(errors.New("'concord login' accepts no arguments, because other users of this machine can see them"),
 					"Run 'concord login', and paste the code at the prompt.")
 			}
 			return nil
@@ -96,7 +98,7 @@ func runLogin(ctx context.Context, env *cmdutil.Env, name string, yes bool) erro
 	if variable := cmdutil.ConnectionVariable(); variable != "" {
 		fmt.Fprintf(env.Err, "%s is set, so commands in this shell use the profile only with --profile.\n", variable)
 	} else if selected, err := profile.Default(); err != nil || selected != p.Name {
-		fmt.Fprintf(env.Err, "Select it with --profile %s or %s=%[1]s.\n", cmdutil.ShellQuote(p.Name), profile.Variable)
+		fmt.Fprintf(env.Err, "Select it with --profile %s or %s=%[1]s.\n", output.ShellQuote(p.Name), profile.Variable)
 	}
 	return nil
 }
@@ -126,7 +128,7 @@ func connection(env *cmdutil.Env) (p *profile.Profile, cfg client.Config, err er
 	}
 	for _, endpoint := range p.Endpoints {
 		if strings.Contains(endpoint, "://") && !strings.HasPrefix(endpoint, "https://") {
-			return nil, cfg, cmdutil.Usagef("invalid endpoint %s: a login code requires TLS; write HOST:PORT", endpoint)
+			return nil, cfg, clierr.Usagef("invalid endpoint %s: a login code requires TLS; write HOST:PORT", endpoint)
 		}
 	}
 	cfg, err = env.ProfileConfig(p, nil)
@@ -139,13 +141,13 @@ func loginError(err error, withCode bool) error {
 	case !withCode:
 		return err
 	case strings.Contains(text, "the clock of this machine"):
-		return cmdutil.WithHint(err, "Compare the output of 'date -u' on this machine and on a member.")
+		return clierr.WithHint(err, "Compare the output of 'date -u' on this machine and on a member.")
 	case errors.Is(err, kv.ErrInvalidAuthToken), strings.Contains(text, "belongs to another cluster"),
 		strings.Contains(text, certs.ErrOtherAuthority.Error()):
-		return cmdutil.WithHint(err, "The code was revoked, has expired, or belongs to another cluster. "+
+		return clierr.WithHint(err, "The code was revoked, has expired, or belongs to another cluster. "+
 			"Create a new one with 'concord token create --login'.")
 	case kv.CodeOf(err) == kv.Unavailable:
-		return cmdutil.WithHint(err, "If this machine reaches the members at other addresses, specify them with --endpoints.")
+		return clierr.WithHint(err, "If this machine reaches the members at other addresses, specify them with --endpoints.")
 	}
 	return err
 }
@@ -179,7 +181,7 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 		return old, err
 	}
 	return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "the profile %s belongs to another cluster; nothing was saved", p.Name),
-		"choose another name with --profile, or remove the old profile with 'concord profile rm "+cmdutil.ShellQuote(p.Name)+"'")
+		"choose another name with --profile, or remove the old profile with 'concord profile rm "+output.ShellQuote(p.Name)+"'")
 }
 
 // confirmCredentials asks before p replaces other credentials, because a profile can have the only copy of a
@@ -227,7 +229,7 @@ func describeToken(ctx context.Context, env *cmdutil.Env, p profile.Profile, tok
 func tokenName(ctx context.Context, c *client.Client, id kv.TokenID) (string, error) {
 	tokens, _, err := c.AccessTokens(ctx)
 	if at := slices.IndexFunc(tokens, func(t kv.AccessToken) bool { return t.ID == id && t.Name != "" }); at >= 0 {
-		return cmdutil.Printable([]byte(tokens[at].Name)), nil
+		return output.Printable([]byte(tokens[at].Name)), nil
 	}
 	return "", err
 }

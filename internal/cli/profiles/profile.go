@@ -8,7 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -59,9 +61,9 @@ func loadSelected(cmd *cobra.Command, names []string) (*profile.Profile, error) 
 	case len(names) == 0:
 		return load(flag)
 	case flag != "":
-		return nil, cmdutil.Usagef("NAME and --profile cannot be combined")
+		return nil, clierr.Usagef("NAME and --profile cannot be combined")
 	case names[0] == "": // a script that has failed to compute the name must not receive another profile
-		return nil, cmdutil.Usagef("invalid argument NAME: it is empty")
+		return nil, clierr.Usagef("invalid argument NAME: it is empty")
 	}
 	return load(names[0])
 }
@@ -108,7 +110,7 @@ func summarize(p *profile.Profile) summary {
 
 func cells(texts ...string) []string {
 	for i, text := range texts {
-		texts[i] = cmdutil.OrDash(cmdutil.ReplaceUnprintable(text))
+		texts[i] = output.OrDash(output.ReplaceUnprintable(text))
 	}
 	return texts
 }
@@ -130,9 +132,9 @@ func newListCommand(std cmdutil.Streams) *cobra.Command {
 			all, rows = append(all, s), append(rows, cells(s.Name, s.Cluster, s.ClusterID, s.Caller, strings.Join(s.Endpoints, ",")))
 		}
 		if printer.Format == "json" {
-			return cmdutil.PrintJSON(std.Out, all)
+			return output.PrintJSON(std.Out, all)
 		}
-		return cmdutil.PrintTable(std.Out, []string{"NAME", "CLUSTER", "ID", "CALLER", "ENDPOINTS"}, rows)
+		return output.PrintTable(std.Out, []string{"NAME", "CLUSTER", "ID", "CALLER", "ENDPOINTS"}, rows)
 	}
 	return cmd
 }
@@ -151,9 +153,9 @@ func newShowCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		s := summarize(p)
 		if printer.Format == "json" {
-			return cmdutil.PrintJSON(std.Out, s)
+			return output.PrintJSON(std.Out, s)
 		}
-		return cmdutil.PrintTable(std.Out, cells("profile", s.Name), [][]string{
+		return output.PrintTable(std.Out, cells("profile", s.Name), [][]string{
 			cells("file", s.Path), cells("cluster", s.Cluster), cells("cluster ID", s.ClusterID),
 			cells("endpoints", strings.Join(s.Endpoints, ",")), cells("caller", s.Caller),
 			cells("authorities", strings.Join(s.Authorities, ", ")), cells("server name", s.ServerName), cells("client certificate", s.Cert),

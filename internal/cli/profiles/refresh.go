@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -33,16 +35,16 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 	}
 	// The old cluster is preferred, because a restored copy can have one of its addresses.
 	advertised, err := update(ctx, cfg, p)
-	if err != nil && cmdutil.IsOtherCluster(err) {
+	if err != nil && clierr.IsOtherCluster(err) {
 		cfg.ClusterID = 0
 		if advertised, err = update(ctx, cfg, p); errors.Is(err, kv.ErrInvalidAuthToken) {
-			err = cmdutil.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),
+			err = clierr.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),
 				"The cluster was created again, or restored from a backup without the token. Run 'concord profile rm "+
-					cmdutil.ShellQuote(p.Name)+"', and 'concord login' with a new code of 'concord token create --login'.")
+					output.ShellQuote(p.Name)+"', and 'concord login' with a new code of 'concord token create --login'.")
 		}
 	}
 	if err != nil {
-		return cmdutil.ProfileError(p.Name, err)
+		return clierr.ProfileError(p.Name, err)
 	}
 	if p.ID() != old.ID() {
 		text := fmt.Sprintf("the cluster of the profile %s has the ID %v instead of %v, so it was restored or created again",

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/settings"
@@ -59,10 +60,10 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 
 func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err error) {
 	if opts.nodes < 1 || opts.nodes > 9 {
-		return cmdutil.Usagef("invalid value %d for --nodes: must be 1 to 9", opts.nodes)
+		return clierr.Usagef("invalid value %d for --nodes: must be 1 to 9", opts.nodes)
 	}
 	if opts.port < 0 || opts.port+100*(opts.nodes-1) > 65535 {
-		return cmdutil.Usagef("invalid value %d for --port: the ports of all members must be at most 65535; 0 means any free ports", opts.port)
+		return clierr.Usagef("invalid value %d for --port: the ports of all members must be at most 65535; 0 means any free ports", opts.port)
 	}
 	services := settings.Services{DNSAddr: cmp.Or(opts.dnsAddr, settings.DefaultDNSAddr)}
 	if opts.dnsAddr == "" && opts.port == 0 {
@@ -86,7 +87,7 @@ func runDev(ctx context.Context, std cmdutil.Streams, opts devOptions) (err erro
 	}
 	c := &devCluster{dir: dir, keepData: opts.dataDir != "", log: log, level: level, services: services, console: !opts.noConsole}
 	if err := c.listen(opts); err != nil {
-		return cmdutil.WithHint(errors.Join(err, c.closeListeners()),
+		return clierr.WithHint(errors.Join(err, c.closeListeners()),
 			"Another cluster may be running. Specify --port 0 to use free ports.")
 	}
 	started := time.Now()

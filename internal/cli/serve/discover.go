@@ -11,7 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/duration"
 )
@@ -42,7 +44,7 @@ func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 	printer.AddOutputFlag(cmd, cmdutil.TableFormats...)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if timeout <= 0 {
-			return cmdutil.Usagef("invalid value %v for --timeout: must be positive", timeout)
+			return clierr.Usagef("invalid value %v for --timeout: must be positive", timeout)
 		}
 		if c.SecretFile == "" {
 			c.Secret = os.Getenv("CONCORD_SECRET")
@@ -57,15 +59,15 @@ func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *settin
 	case err != nil:
 		return err
 	case c.Name == "" && c.SecretFile+strings.Join(append(c.Join, c.JoinDNS...), "") != "":
-		return cmdutil.Usagef("--secret-file, --join and --join-dns require --cluster")
+		return clierr.Usagef("--secret-file, --join and --join-dns require --cluster")
 	case c.Name == "":
 		c.Secret = ""
 	case c.Secret == "":
-		return cmdutil.Usagef("missing secret of cluster %s: specify --secret-file, or omit --cluster to list only cluster names", c.Name)
+		return clierr.Usagef("missing secret of cluster %s: specify --secret-file, or omit --cluster to list only cluster names", c.Name)
 	}
 	options := (&settings.Member{Cluster: *c}).ClusterOptions()
 	if c.Name == "" && c.NoMulticast {
-		return cmdutil.Usagef("--no-multicast requires --cluster and --join")
+		return clierr.Usagef("--no-multicast requires --cluster and --join")
 	}
 	s, err := concord.Discover(ctx, timeout, options...)
 	if err != nil {
@@ -82,7 +84,7 @@ func runClusterDiscover(ctx context.Context, printer *cmdutil.Printer, c *settin
 	if len(s.Neighbours) == 0 {
 		fmt.Fprintf(printer.Err, "concord: no process discovered in %v\n  If the network does not support multicast, "+
 			"specify the peer address of a member with --join.\n", timeout)
-		return cmdutil.Exit(cmdutil.ExitNotFound)
+		return clierr.Exit(clierr.ExitNotFound)
 	}
 	return nil
 }
@@ -132,13 +134,13 @@ func printProcesses(printer *cmdutil.Printer, s *concord.DiscoveryResult) error 
 		if len(n.PeerAddrs) > 0 {
 			addr = n.PeerAddrs[0]
 		}
-		rows[i] = []string{n.Cluster, cmdutil.OrDash(n.Name), state, cmdutil.OrDash(addr)}
+		rows[i] = []string{n.Cluster, output.OrDash(n.Name), state, output.OrDash(addr)}
 	}
 	switch printer.Format {
 	case "json":
-		return cmdutil.PrintJSON(printer.Out, map[string]any{"processes": all, "problems": append([]string{}, s.Problems...)})
+		return output.PrintJSON(printer.Out, map[string]any{"processes": all, "problems": append([]string{}, s.Problems...)})
 	case "jsonl":
-		return cmdutil.PrintJSONLines(printer.Out, all)
+		return output.PrintJSONLines(printer.Out, all)
 	case "value":
 		for i := range all {
 			fmt.Fprintln(printer.Out, rows[i][3])
@@ -148,7 +150,7 @@ func printProcesses(printer *cmdutil.Printer, s *concord.DiscoveryResult) error 
 	// Remove duplicates: processes of other clusters send no member ID, so rows can be equal.
 	rows = slices.CompactFunc(rows, slices.Equal)
 	if len(rows) > 0 {
-		if err := cmdutil.PrintTable(printer.Out, []string{"CLUSTER", "NAME", "STATE", "ADDRESS"}, rows); err != nil {
+		if err := output.PrintTable(printer.Out, []string{"CLUSTER", "NAME", "STATE", "ADDRESS"}, rows); err != nil {
 			return err
 		}
 	}

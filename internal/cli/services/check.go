@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/registry/target"
@@ -52,7 +53,7 @@ func (o *checkOptions) parse() (*service.Check, error) {
 				return nil, err
 			}
 		} else if strings.TrimSpace(header) == "" || strings.ContainsAny(header, "\r\n") {
-			return nil, cmdutil.Usagef("invalid value for --check-header: must be one line of the form 'NAME: VALUE'")
+			return nil, clierr.Usagef("invalid value for --check-header: must be one line of the form 'NAME: VALUE'")
 		}
 		c.Headers += header + "\n"
 	}
@@ -67,7 +68,7 @@ func (o *checkOptions) parse() (*service.Check, error) {
 	case c.URL != "":
 		return &c, nil
 	case c != service.Check{}:
-		return nil, cmdutil.Usage(errors.New("flags that start with --check- need the flag --check"),
+		return nil, clierr.Usage(errors.New("flags that start with --check- need the flag --check"),
 			"Specify the type of the health check, for example --check tcp.")
 	}
 	return nil, nil
@@ -79,7 +80,7 @@ const maxCheckFile = 8 * service.MaxValue
 func readCheckFile(flag, path string) (string, error) {
 	in, closeFile, err := cmdutil.OpenInput(path)
 	if err != nil {
-		return "", cmdutil.Usagef("read the file of %s: %v", flag, err)
+		return "", clierr.Usagef("read the file of %s: %v", flag, err)
 	}
 	defer closeFile()
 	data, err := io.ReadAll(io.LimitReader(in, maxCheckFile+1))
@@ -88,9 +89,9 @@ func readCheckFile(flag, path string) (string, error) {
 	case err != nil:
 		return "", fmt.Errorf("read the file of %s: %w", flag, err)
 	case len(data) > maxCheckFile:
-		return "", cmdutil.Usagef("the file %s of %s is too large: a check has at most %d bytes", path, flag, service.MaxValue)
+		return "", clierr.Usagef("the file %s of %s is too large: a check has at most %d bytes", path, flag, service.MaxValue)
 	case strings.TrimSpace(text) == "":
-		return "", cmdutil.Usagef("the file %s of %s is empty", path, flag)
+		return "", clierr.Usagef("the file %s of %s is empty", path, flag)
 	}
 	return text, nil
 }

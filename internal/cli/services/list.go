@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
@@ -84,17 +85,17 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 				fmt.Fprintf(printer.Err, "Disabled instances of %s: %d. 'concord service ls %[1]s --all' lists them.\n", s.Name, n)
 			}
 		}
-		return cmdutil.PrintTable(printer.Out, []string{"SERVICE", "UP", "UNKNOWN", "DOWN", "TAGS"}, serviceRows(services))
+		return output.PrintTable(printer.Out, []string{"SERVICE", "UP", "UNKNOWN", "DOWN", "TAGS"}, serviceRows(services))
 	}
 	var rows [][]string
 	for _, in := range selected[0].Instances {
 		rows = append(rows,
-			[]string{in.ID, in.HostPort(), instanceState(&in), cmdutil.OrDash(joinTags(in.Tags)), cmdutil.OrDash(in.Reason)})
+			[]string{in.ID, in.HostPort(), instanceState(&in), output.OrDash(joinTags(in.Tags)), output.OrDash(in.Reason)})
 	}
 	for _, in := range selected[0].Stopped {
 		rows = append(rows, []string{in.ID, "-", "disabled", "-", in.Reason + " (not registered)"})
 	}
-	err := cmdutil.PrintTable(printer.Out, []string{"ID", "ADDRESS", "STATE", "TAGS", "REASON"}, rows)
+	err := output.PrintTable(printer.Out, []string{"ID", "ADDRESS", "STATE", "TAGS", "REASON"}, rows)
 	if opts.all {
 		return err
 	}
@@ -119,7 +120,7 @@ func countDisabled(s service.Service) (n int) {
 
 func reportInvalidKeys(std cmdutil.Streams, keys []service.InvalidKey) {
 	for _, k := range keys {
-		fmt.Fprintf(std.Err, "The key %s is ignored: %s\n", cmdutil.Printable([]byte(k.Key)), cmdutil.ReplaceUnprintable(k.Reason))
+		fmt.Fprintf(std.Err, "The key %s is ignored: %s\n", output.Printable([]byte(k.Key)), output.ReplaceUnprintable(k.Reason))
 	}
 }
 
@@ -135,7 +136,7 @@ func serviceRows(services []service.Service) (rows [][]string) {
 		if len(s.Instances) > 0 {
 			rows = append(rows, []string{
 				s.Name, strconv.Itoa(counts[service.Up]), strconv.Itoa(counts[service.Unknown]), strconv.Itoa(counts[service.Down]),
-				cmdutil.OrDash(joinTags(slices.Sorted(maps.Keys(tags)))),
+				output.OrDash(joinTags(slices.Sorted(maps.Keys(tags)))),
 			})
 		}
 	}
@@ -188,7 +189,7 @@ func newServiceWatchCommand(std cmdutil.Streams) *cobra.Command {
 					reportInvalidKeys(std, next.Invalid)
 				}
 				for _, e := range serviceEvents(last.Instances, next.Instances) {
-					line := strings.TrimSpace(e.Event + " " + e.ID + " " + e.HostPort() + " " + cmdutil.ReplaceUnprintable(e.Reason))
+					line := strings.TrimSpace(e.Event + " " + e.ID + " " + e.HostPort() + " " + output.ReplaceUnprintable(e.Reason))
 					if err := env.PrintValue(e, line); err != nil {
 						return err
 					}

@@ -17,7 +17,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
@@ -43,7 +45,7 @@ The command returns the exit code of the program. Additional exit codes:
 
 func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
-	opts := instanceOptions{ttl: cmdutil.TTL(service.DefaultTTL)}
+	opts := instanceOptions{ttl: flagvalue.TTL(service.DefaultTTL)}
 	var drain time.Duration
 	cmd := &cobra.Command{
 		Use: "run NAME -- PROGRAM [ARG]...", Short: "Run a program and register it as an instance of a service",
@@ -61,10 +63,10 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 		case err != nil:
 			return err
 		case len(program) == 0:
-			return cmdutil.Usage(errors.New("missing program; nothing was done"),
+			return clierr.Usage(errors.New("missing program; nothing was done"),
 				"Write -- and the program after the flags, or use 'concord service register'.")
 		case opts.ttl == 0 || drain < 0:
-			return cmdutil.Usagef("invalid duration: --ttl must be at least %v, and --drain must not be negative", service.MinTTL)
+			return clierr.Usagef("invalid duration: --ttl must be at least %v, and --drain must not be negative", service.MinTTL)
 		}
 		in, err := opts.parse(cmd.Flags(), name)
 		if err != nil {

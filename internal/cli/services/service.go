@@ -17,8 +17,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -36,7 +38,7 @@ type instanceOptions struct {
 	instance service.Instance
 	check    checkOptions
 	meta     []string
-	ttl      cmdutil.TTL
+	ttl      flagvalue.TTL
 }
 
 func (o *instanceOptions) add(flags *pflag.FlagSet, stderr io.Writer) {
@@ -62,9 +64,9 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 	in.Service = name
 	switch {
 	case !flags.Changed("port"):
-		return in, cmdutil.Usage(errors.New("missing flag --port"), "Specify the port on which the service listens, for example --port 8080.")
+		return in, clierr.Usage(errors.New("missing flag --port"), "Specify the port on which the service listens, for example --port 8080.")
 	case in.Weight == 0:
-		return in, cmdutil.Usagef("invalid value 0 for --weight: must be 1 to 65535")
+		return in, clierr.Usagef("invalid value 0 for --weight: must be 1 to 65535")
 	}
 	if in.Check, err = o.check.parse(); err != nil {
 		return in, err
@@ -72,7 +74,7 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 	for _, entry := range o.meta {
 		key, value, ok := strings.Cut(entry, "=")
 		if !ok {
-			return in, cmdutil.Usagef("invalid value %q for --meta: must be NAME=VALUE", entry)
+			return in, clierr.Usagef("invalid value %q for --meta: must be NAME=VALUE", entry)
 		}
 		if in.Meta == nil {
 			in.Meta = map[string]string{}
@@ -80,7 +82,7 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 		in.Meta[key] = value
 	}
 	if d := time.Duration(o.ttl); d != 0 && d < service.MinTTL {
-		return in, cmdutil.Usagef("invalid value %v for --ttl: must be at least %v", d, service.MinTTL)
+		return in, clierr.Usagef("invalid value %v for --ttl: must be at least %v", d, service.MinTTL)
 	}
 	test := in // report invalid flags before the command connects to a member
 	if test.Address == "" {

@@ -6,7 +6,7 @@ import (
 	"net"
 
 	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -17,13 +17,13 @@ type authSettings struct {
 
 func (s *authSettings) check(env string) error {
 	if err := (server.AuthConfig{Token: s.Token}).Check(); err != nil {
-		return cmdutil.Usagef("--auth-token: %w", err)
+		return clierr.Usagef("--auth-token: %w", err)
 	}
 	if s.RootTokenFile == "" {
 		return nil
 	}
 	if env != "prod" {
-		return cmdutil.Usagef("--root-token-file requires --env prod, not %s, where 'concord auth enable' enables authentication", env)
+		return clierr.Usagef("--root-token-file requires --env prod, not %s, where 'concord auth enable' enables authentication", env)
 	}
 	_, err := readRootToken(s.RootTokenFile)
 	return err

@@ -13,7 +13,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/textfile"
@@ -27,14 +27,14 @@ const RootTokenFileName = "root.token"
 // readRootToken returns the ID of the token in a file. It fails if other users can read the file.
 func readRootToken(path string) (id kv.TokenID, err error) {
 	if err := certs.CheckSecretFile(path); err != nil {
-		return id, cmdutil.Usagef("root token: %w", err)
+		return id, clierr.Usagef("root token: %w", err)
 	}
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return id, fmt.Errorf("root token: %w", err)
 	}
 	if id, err = kv.ParseSecretToken(strings.Join(textfile.Lines(data), "\n")); err != nil {
-		return id, cmdutil.Usagef("root token in %s: %w", path, err)
+		return id, clierr.Usagef("root token in %s: %w", path, err)
 	}
 	return id, nil
 }

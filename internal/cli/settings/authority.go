@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/server"
 )
@@ -53,7 +53,7 @@ func (s *Member) joinKeys() (server.JoinKeys, error) {
 func HostName() (string, error) {
 	host, err := os.Hostname()
 	if host, _, _ = strings.Cut(host, "."); err != nil || host == "" {
-		return "", cmdutil.Usagef("unknown host name: specify the name of the member with --name")
+		return "", clierr.Usagef("unknown host name: specify the name of the member with --name")
 	}
 	return host, nil
 }

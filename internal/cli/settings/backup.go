@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/schedule"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/member"
@@ -43,9 +43,9 @@ func defaultBackupSettings() backupSettings {
 func (s *backupSettings) check(dataDir string) error {
 	switch {
 	case min(s.KeepDaily, s.KeepWeekly, s.KeepMonthly) < 0:
-		return cmdutil.Usagef("--backup-keep-daily, --backup-keep-weekly and --backup-keep-monthly must not be negative")
+		return clierr.Usagef("--backup-keep-daily, --backup-keep-weekly and --backup-keep-monthly must not be negative")
 	case s.To == "" && (len(s.Recipients) > 0 || s.Interval != defaultBackupSettings().Interval):
-		return cmdutil.Usagef("--backup-recipient and --backup-interval require --backup-to")
+		return clierr.Usagef("--backup-recipient and --backup-interval require --backup-to")
 	case s.To == "":
 		return nil
 	}
@@ -55,7 +55,7 @@ func (s *backupSettings) check(dataDir string) error {
 	}
 	dataDir, _ = filepath.Abs(dataDir) // the member reports an error
 	if below, err := filepath.Rel(resolveLinks(dataDir), resolveLinks(cfg.Store.String())); err == nil && filepath.IsLocal(below) {
-		return cmdutil.Usagef("--backup-to %s is in the data directory, and would be lost with it; use another disk", s.To)
+		return clierr.Usagef("--backup-to %s is in the data directory, and would be lost with it; use another disk", s.To)
 	}
 	return nil
 }
@@ -75,23 +75,23 @@ func resolveLinks(path string) string {
 // config returns the configuration without a logger. Its errors omit keys and URLs, which can contain secrets.
 func (s *backupSettings) config(checkSpace func(dir string) error) (cfg schedule.Config, err error) {
 	if cfg.Interval, err = parseWithUnit(s.Interval); err != nil || cfg.Interval < time.Second || cfg.Interval > 366*24*time.Hour {
-		return cfg, cmdutil.Usagef("invalid value %q for --backup-interval: must be 1s to 366d with a unit, for example 6h", s.Interval)
+		return cfg, clierr.Usagef("invalid value %q for --backup-interval: must be 1s to 366d with a unit, for example 6h", s.Interval)
 	}
 	all, err := parseWithUnit(s.KeepAll)
 	if err != nil {
-		return cfg, cmdutil.Usagef("invalid value %q for --backup-keep-all: %w", s.KeepAll, err)
+		return cfg, clierr.Usagef("invalid value %q for --backup-keep-all: %w", s.KeepAll, err)
 	}
 	if !s.KeepForever {
 		cfg.Retention = &series.Retention{All: all, Daily: s.KeepDaily, Weekly: s.KeepWeekly, Monthly: s.KeepMonthly}
 	}
 	if cfg.Recipients, err = archive.ParseRecipients(s.Recipients); err != nil {
-		return cfg, cmdutil.Usagef("invalid value for --backup-recipient: %w", err)
+		return cfg, clierr.Usagef("invalid value for --backup-recipient: %w", err)
 	}
 	cfg.Store, err = destination.Open(s.To, destination.Options{
 		Endpoint: s.Endpoint, Region: s.Region, CAFile: s.CA, CredentialsFile: s.Credentials, CheckSpace: checkSpace,
 	})
 	if err != nil {
-		return cfg, cmdutil.Usagef("--backup-to: %w", err)
+		return cfg, clierr.Usagef("--backup-to: %w", err)
 	}
 	return cfg, nil
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
@@ -49,15 +49,15 @@ func (c *Cluster) check(s *Member) error {
 			"--wait-after-removal": c.WaitAfterRemoval, "--join-only": c.JoinOnly,
 		} {
 			if isSet {
-				return cmdutil.Usagef("%s requires --cluster", flag)
+				return clierr.Usagef("%s requires --cluster", flag)
 			}
 		}
 	}
 	if c.JoinOnly && c.Expect != 0 {
-		return cmdutil.Usagef("--join-only and --bootstrap-expect cannot be combined: such a member never forms a cluster")
+		return clierr.Usagef("--join-only and --bootstrap-expect cannot be combined: such a member never forms a cluster")
 	}
 	if c.Name != "" && len(s.Peers.All) > 0 {
-		return cmdutil.Usagef("--cluster and --peers cannot be combined: members are either discovered or listed")
+		return clierr.Usagef("--cluster and --peers cannot be combined: members are either discovered or listed")
 	}
 	if err := c.ReadSecret(s.Env); err != nil {
 		return err
@@ -66,7 +66,7 @@ func (c *Cluster) check(s *Member) error {
 		return nil
 	}
 	if c.Secret == "" {
-		return cmdutil.Usagef("--cluster %s requires a cluster secret: create a file with 'concord secret FILE', copy it to all members, "+
+		return clierr.Usagef("--cluster %s requires a cluster secret: create a file with 'concord secret FILE', copy it to all members, "+
 			"and specify it with --secret-file", c.Name)
 	}
 	if err := CheckClusterName(c.Name); err != nil {
@@ -75,7 +75,7 @@ func (c *Cluster) check(s *Member) error {
 	for flag, addr := range map[string]string{"--peer-addr": s.Peers.Addr, "--gossip-addr": c.GossipAddr} {
 		_, port, err := net.SplitHostPort(addr)
 		if _, perr := strconv.ParseUint(port, 10, 16); addr != "" && (err != nil || perr != nil) {
-			return cmdutil.Usagef("invalid value %q for %s: must be HOST:PORT, for example :2380 or 10.0.0.1:2380", addr, flag)
+			return clierr.Usagef("invalid value %q for %s: must be HOST:PORT, for example :2380 or 10.0.0.1:2380", addr, flag)
 		}
 	}
 	c.findMember = s.Name == "" && s.DataDir == ""
@@ -87,7 +87,7 @@ func (c *Cluster) check(s *Member) error {
 // CheckClusterName validates the value of --cluster.
 func CheckClusterName(name string) error {
 	if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\\=,\x00") || strings.ContainsFunc(name, unicode.IsSpace) {
-		return cmdutil.Usagef("invalid value %q for --cluster: use letters, digits and dashes", name)
+		return clierr.Usagef("invalid value %q for --cluster: use letters, digits and dashes", name)
 	}
 	return nil
 }
@@ -96,22 +96,22 @@ func CheckClusterName(name string) error {
 func (c *Cluster) ReadSecret(env string) error {
 	switch {
 	case c.SecretFile != "" && c.Secret != "":
-		return cmdutil.Usagef("--secret (or CONCORD_SECRET) and --secret-file cannot be combined")
+		return clierr.Usagef("--secret (or CONCORD_SECRET) and --secret-file cannot be combined")
 	case c.Secret != "" && env == "prod" && os.Getenv("CONCORD_SECRET") != c.Secret:
-		return cmdutil.Usagef("--secret cannot be used with --env prod, because other users can see it in the process list: " +
+		return clierr.Usagef("--secret cannot be used with --env prod, because other users can see it in the process list: " +
 			"use --secret-file or CONCORD_SECRET")
 	case c.SecretFile == "":
 		return nil
 	}
 	data, err := os.ReadFile(c.SecretFile)
 	if err != nil {
-		return cmdutil.Usagef("--secret-file: %w; create the file with 'concord secret %s', and copy it to all members", err, c.SecretFile)
+		return clierr.Usagef("--secret-file: %w; create the file with 'concord secret %s', and copy it to all members", err, c.SecretFile)
 	}
 	if c.secretExposed = certs.CheckSecretFile(c.SecretFile); c.secretExposed != nil && env == "prod" {
-		return cmdutil.Usagef("--secret-file: %w", c.secretExposed)
+		return clierr.Usagef("--secret-file: %w", c.secretExposed)
 	}
 	if c.Secret = strings.Join(textfile.Lines(data), "\n"); c.Secret == "" {
-		return cmdutil.Usagef("--secret-file: %s contains no secret; use the file of another member, "+
+		return clierr.Usagef("--secret-file: %s contains no secret; use the file of another member, "+
 			"or create a new secret with 'concord secret FILE'", c.SecretFile)
 	}
 	return nil

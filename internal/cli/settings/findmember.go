@@ -13,7 +13,9 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
 )
 
 // findMember selects the name and the data directory of the member if neither --name nor --data-dir
@@ -44,7 +46,7 @@ func (s *Member) findMember(log *slog.Logger) error {
 		return nil
 	}
 	if len(stopped) > 1 {
-		return cmdutil.Usagef("%s contains the data of several members, but none has the name of this host, %s: "+
+		return clierr.Usagef("%s contains the data of several members, but none has the name of this host, %s: "+
 			"select one of them with --data-dir", s.DataDir, host)
 	}
 	s.Name, s.DataDir = stopped[0].Name, stopped[0].Dir
@@ -68,10 +70,10 @@ func (s *Member) checkStrayData() error {
 		if m.Name != s.Name && peers[m.Name] != "" {
 			continue // another member of this cluster
 		}
-		return cmdutil.Usage(
+		return clierr.Usage(
 			fmt.Errorf("%s contains the data of the member %s, but this member would start without data in %s", m.Dir, m.Name, s.DataDir),
 			fmt.Sprintf("To use the data, set --name %s --data-dir %s (name and data-dir in a settings file). "+
-				"To start without them, set --data-dir to a new directory.", cmdutil.ShellQuote(m.Name), cmdutil.ShellQuote(m.Dir)))
+				"To start without them, set --data-dir to a new directory.", output.ShellQuote(m.Name), output.ShellQuote(m.Dir)))
 	}
 	return nil
 }
@@ -114,7 +116,7 @@ func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) e
 			return err
 		}
 	}
-	return cmdutil.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
+	return clierr.Usagef("all ports for %d members on this machine are in use (2380, 2480, …): "+
 		"specify --peer-addr, --client-addr and --data-dir", maxLocalMembers)
 }
 

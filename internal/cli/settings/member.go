@@ -16,8 +16,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -58,19 +60,19 @@ type peerSettings struct {
 
 // requestSettings limits the size of requests.
 type requestSettings struct {
-	MaxBytes    cmdutil.ByteSize `set:"max-request-bytes" usage:"maximum size of the keys and values in one request, for example 67108864 or 64MiB"`
-	MaxKeyBytes cmdutil.ByteSize `set:"max-key-bytes" usage:"maximum size of a key, at most 64KiB"`
-	MaxTxnOps   int              `set:"max-txn-ops" usage:"maximum number of comparisons, and of operations per branch, in one transaction"`
+	MaxBytes    flagvalue.ByteSize `set:"max-request-bytes" usage:"maximum size of the keys and values in one request, for example 67108864 or 64MiB"`
+	MaxKeyBytes flagvalue.ByteSize `set:"max-key-bytes" usage:"maximum size of a key, at most 64KiB"`
+	MaxTxnOps   int                `set:"max-txn-ops" usage:"maximum number of comparisons, and of operations per branch, in one transaction"`
 }
 
 func (s *requestSettings) check() error {
 	switch {
 	case s.MaxKeyBytes < 1 || s.MaxKeyBytes > 64<<10:
-		return cmdutil.Usagef("invalid value %s for --max-key-bytes: must be 1 to 64KiB", s.MaxKeyBytes)
+		return clierr.Usagef("invalid value %s for --max-key-bytes: must be 1 to 64KiB", s.MaxKeyBytes)
 	case s.MaxBytes < 1 || s.MaxBytes > 1<<30:
-		return cmdutil.Usagef("invalid value %s for --max-request-bytes: must be 1 to 1GiB", s.MaxBytes)
+		return clierr.Usagef("invalid value %s for --max-request-bytes: must be 1 to 1GiB", s.MaxBytes)
 	case s.MaxTxnOps < 1:
-		return cmdutil.Usagef("invalid value %d for --max-txn-ops: must be positive", s.MaxTxnOps)
+		return clierr.Usagef("invalid value %d for --max-txn-ops: must be positive", s.MaxTxnOps)
 	}
 	return nil
 }
@@ -137,7 +139,7 @@ func (s *Member) Check() error {
 	case "prod":
 		base = "/var/lib/concord"
 	default:
-		return cmdutil.Usagef("invalid value %q for --env: must be dev or prod", s.Env)
+		return clierr.Usagef("invalid value %q for --env: must be dev or prod", s.Env)
 	}
 	if err := s.Cluster.check(s); err != nil {
 		return err
@@ -164,7 +166,7 @@ func (s *Member) checkAddrs() error {
 		for _, addr := range addrs {
 			host, port, err := net.SplitHostPort(addr)
 			if ip := net.ParseIP(host); err != nil || host == "" || port == "" || ip != nil && ip.IsUnspecified() {
-				return cmdutil.Usagef("invalid value %q for %s: must be the HOST:PORT at which others connect to this member, "+
+				return clierr.Usagef("invalid value %q for %s: must be the HOST:PORT at which others connect to this member, "+
 					"for example 10.0.0.1:2379", addr, flag)
 			}
 		}
@@ -180,7 +182,7 @@ func (s *Member) checkAddrs() error {
 	}
 	if len(s.Peers.All) == 0 {
 		if s.Peers.Addr != "" {
-			return cmdutil.Usagef("--peer-addr requires --cluster or --peers")
+			return clierr.Usagef("--peer-addr requires --cluster or --peers")
 		}
 		return nil
 	}
@@ -190,14 +192,14 @@ func (s *Member) checkAddrs() error {
 	}
 	own, ok := peers[s.Name]
 	if !ok {
-		return cmdutil.Usagef("--peers does not contain this member, %s, but only %s",
+		return clierr.Usagef("--peers does not contain this member, %s, but only %s",
 			s.Name, strings.Join(slices.Sorted(maps.Keys(peers)), ", "))
 	}
 	if s.Peers.Addr == "" {
 		s.Peers.Addr = own
 	}
 	if s.prod() && s.Cluster.Secret == "" && s.TLS.PeerCert == "" {
-		return cmdutil.Usagef("--env prod with --peers requires a cluster secret: create a file with 'concord secret FILE', " +
+		return clierr.Usagef("--env prod with --peers requires a cluster secret: create a file with 'concord secret FILE', " +
 			"copy it to all members, and specify it with --secret-file")
 	}
 	return s.checkAddr("--peer-addr", s.Peers.Addr)
@@ -206,14 +208,14 @@ func (s *Member) checkAddrs() error {
 func (s *Member) checkAddr(flag, addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if _, perr := strconv.ParseUint(port, 10, 16); err != nil || perr != nil {
-		return cmdutil.Usagef("invalid value %q for %s: must be HOST:PORT, for example 127.0.0.1:2379", addr, flag)
+		return clierr.Usagef("invalid value %q for %s: must be HOST:PORT, for example 127.0.0.1:2379", addr, flag)
 	}
 	encrypted := s.TLS.enabled()
 	if flag == "--peer-addr" {
 		encrypted = s.TLS.PeerCert != "" || s.Cluster.Secret != ""
 	}
 	if !s.Insecure && !encrypted && !IsLoopback(host) {
-		return cmdutil.Usagef("%s %s permits connections from the network without TLS: "+
+		return clierr.Usagef("%s %s permits connections from the network without TLS: "+
 			"use a loopback address, configure certificates, or specify --insecure if the network is trusted", flag, addr)
 	}
 	return nil

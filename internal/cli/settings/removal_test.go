@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 )
 
 // A removed member would join the cluster again if systemd restarted it.
@@ -17,7 +17,7 @@ func TestUnitDoesNotRestartRemovedMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := fmt.Sprintf("\nRestartPreventExitStatus=%d\n", cmdutil.Report(io.Discard, concord.ErrRemoved))
+	want := fmt.Sprintf("\nRestartPreventExitStatus=%d\n", clierr.Report(io.Discard, concord.ErrRemoved))
 	if !strings.Contains(string(unit), want) {
 		t.Errorf("the unit does not contain %q", want)
 	}

@@ -14,7 +14,9 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/textfile"
 )
@@ -34,7 +36,7 @@ func addSettingFlags(flags *pflag.FlagSet, settings any) {
 			flags.BoolVar(p, name, *p, usage)
 		case *int:
 			flags.IntVar(p, name, *p, usage)
-		case *cmdutil.ByteSize:
+		case *flagvalue.ByteSize:
 			flags.Var(p, name, usage)
 		case *time.Duration:
 			flags.Var(duration.Flag(p, *p), name, usage)
@@ -88,7 +90,7 @@ func loadSettings(flags *pflag.FlagSet, settings any, path string) error {
 			if errors.As(err, &invalid) {
 				err = invalid.Unwrap()
 			}
-			err = cmdutil.Usagef("%w", cmdutil.InvalidValue(source, flags.Lookup(name), value, err))
+			err = clierr.Usagef("%w", cmdutil.InvalidValue(source, flags.Lookup(name), value, err))
 		}
 	})
 	return err
@@ -153,7 +155,7 @@ func CheckLiteral(value, source string) error {
 	if _, err := os.Stat(value); err == nil {
 		return nil
 	}
-	return cmdutil.Usagef("invalid value %s for %s: %s", strings.TrimSpace(value), source, next)
+	return clierr.Usagef("invalid value %s for %s: %s", strings.TrimSpace(value), source, next)
 }
 
 // unknownSetting returns an error that suggests a setting with similar spelling, if one exists.
@@ -165,7 +167,7 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 			hint = "The name of the setting is " + name + ", or " + envName(name) + " in the environment."
 		}
 	}
-	return cmdutil.Usage(errors.New(text), hint)
+	return clierr.Usage(errors.New(text), hint)
 }
 
 // otherVariables matches the environment variables of other concord commands. It also matches the

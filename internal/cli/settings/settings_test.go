@@ -11,18 +11,20 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 )
 
 // TestSettingFlags loads settings of all types from flags, environment variables and defaults.
 func TestSettingFlags(t *testing.T) {
 	s := struct {
-		Text   string           `set:"text" usage:"u"`
-		On     bool             `set:"on"`
-		Number int              `set:"number"`
-		Size   cmdutil.ByteSize `set:"size"`
-		Wait   time.Duration    `set:"wait"`
-		List   []string         `set:"list"`
+		Text   string             `set:"text" usage:"u"`
+		On     bool               `set:"on"`
+		Number int                `set:"number"`
+		Size   flagvalue.ByteSize `set:"size"`
+		Wait   time.Duration      `set:"wait"`
+		List   []string           `set:"list"`
 		Other  int
 	}{Text: "t", Number: 3, Size: 1 << 20, Wait: time.Second}
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -141,8 +143,8 @@ func TestCheckEnv(t *testing.T) {
 		"CONCORD_DATADIR=x": "CONCORD_DATA_DIR", "CONCORD_X=x": "--help", "CONCORD_data_dir=x": "CONCORD_DATA_DIR",
 	} {
 		err := checkEnv([]string{"A=b", variable}, known)
-		if err == nil || cmdutil.ExitCode(err) != cmdutil.ExitUsage || !strings.Contains(cmdutil.HintFor(err), hint) {
-			t.Errorf("%s: error %v with the hint %q, want exit code 2 and the hint %q", variable, err, cmdutil.HintFor(err), hint)
+		if err == nil || clierr.ExitCode(err) != clierr.ExitUsage || !strings.Contains(clierr.HintFor(err), hint) {
+			t.Errorf("%s: error %v with the hint %q, want exit code 2 and the hint %q", variable, err, clierr.HintFor(err), hint)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 )
 
 type tlsSettings struct {
@@ -30,23 +30,23 @@ var minVersions = map[string]uint16{"1.2": tls.VersionTLS12, "1.3": tls.VersionT
 func (s *tlsSettings) check(hasPeers bool) error {
 	switch {
 	case minVersions[s.MinVersion] == 0:
-		return cmdutil.Usagef("invalid value %q for --tls-min-version: must be 1.3 or 1.2", s.MinVersion)
+		return clierr.Usagef("invalid value %q for --tls-min-version: must be 1.3 or 1.2", s.MinVersion)
 	case (s.Cert == "") != (s.Key == ""):
-		return cmdutil.Usagef("--tls-cert and --tls-key must be specified together")
+		return clierr.Usagef("--tls-cert and --tls-key must be specified together")
 	case s.Authority != "" && s.Cert != "":
-		return cmdutil.Usagef("--tls-authority and --tls-cert cannot be combined")
+		return clierr.Usagef("--tls-authority and --tls-cert cannot be combined")
 	case len(s.Hosts) > 0 && s.Authority == "":
-		return cmdutil.Usagef("--tls-hosts requires --tls-authority")
+		return clierr.Usagef("--tls-hosts requires --tls-authority")
 	case s.ClientCA != "" && !s.enabled():
-		return cmdutil.Usagef("--tls-client-ca requires --tls-cert and --tls-key")
+		return clierr.Usagef("--tls-client-ca requires --tls-cert and --tls-key")
 	case (s.PeerCert == "") != (s.PeerKey == "") || (s.PeerCert == "") != (s.PeerCA == ""):
-		return cmdutil.Usagef("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be specified together")
+		return clierr.Usagef("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be specified together")
 	case s.PeerCert != "" && !hasPeers:
-		return cmdutil.Usagef("--peer-tls-cert requires --peers or --cluster")
+		return clierr.Usagef("--peer-tls-cert requires --peers or --cluster")
 	}
 	for _, host := range s.Hosts {
 		if err := certs.CheckHost(host); err != nil {
-			return cmdutil.Usagef("--tls-hosts: %w", err)
+			return clierr.Usagef("--tls-hosts: %w", err)
 		}
 	}
 	return nil

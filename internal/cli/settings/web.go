@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/server"
 )
@@ -21,14 +22,14 @@ type webSettings struct {
 func (s *webSettings) check() error {
 	for _, host := range s.Hosts {
 		if strings.ContainsAny(host, "/: ") || host == "" {
-			return cmdutil.Usagef("invalid value %q for --allowed-hosts: must be a host name without scheme and port, "+
+			return clierr.Usagef("invalid value %q for --allowed-hosts: must be a host name without scheme and port, "+
 				"for example kv.example.com or *.example.com", host)
 		}
 	}
 	for _, origin := range s.Origins {
 		u, err := url.Parse(origin)
 		if origin != "*" && (err != nil || u.Scheme == "" || u.Host == "" || origin != u.Scheme+"://"+u.Host) {
-			return cmdutil.Usagef("invalid value %q for --allowed-origins: must be the origin of a web page, "+
+			return clierr.Usagef("invalid value %q for --allowed-origins: must be the origin of a web page, "+
 				"for example https://ui.example.com or https://ui.example.com:8443", origin)
 		}
 	}

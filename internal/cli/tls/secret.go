@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 )
 
@@ -28,7 +29,7 @@ func NewSecretCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			err := certs.CreateFile(args[0], []byte(concord.NewSecret()+"\n"), 0o600)
 			if errors.Is(err, fs.ErrExist) {
-				err = cmdutil.WithHint(err,
+				err = clierr.WithHint(err,
 					"The file was not changed, because all members of a cluster need the same secret. For another cluster, specify another file.")
 			}
 			return err

@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/concord-kv/concord/internal/memshare"
+	"github.com/concord-kv/concord/internal/resources"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,7 +32,7 @@ const (
 	// A member that has reached its memory limit accepts writes again when its memory use is at
 	// least 1/resumeShare of the limit below [Monitor.Usable].
 	resumeShare = 16
-	// Clients can fill their memory (see [memshare.Clients]) faster than a compaction frees memory.
+	// Clients can fill their memory (see [resources.ClientMemoryDivisor]) faster than a compaction frees memory.
 	// If too little memory is free for them (see Monitor.isTight), the history of revisions is
 	// therefore limited to 1/tightHistory of the limit.
 	tightHistory = 16
@@ -236,7 +236,7 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 // isTight reports whether new connections of clients could raise the memory use above the value at
 // which a full member accepts writes again. mu must be held.
 func (m *Monitor) isTight() bool {
-	return m.used+m.limit/memshare.Clients >= m.Usable()-m.limit/resumeShare
+	return m.used+m.limit/resources.ClientMemoryDivisor >= m.Usable()-m.limit/resumeShare
 }
 
 // MinHistory returns the size in bytes of the history that is retained while memory is scarce.

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/concord-kv/concord/internal/api/handlers"
+	"github.com/concord-kv/concord/internal/api/grpcwrap"
 )
 
 // Callers decides who may send large messages.
@@ -19,7 +19,7 @@ type Callers struct {
 // Registrar returns a registrar whose methods check the caller before they receive a message that is larger than
 // [StreamWindow]. Smaller messages reach their method, so that a login works, and errors have etcd's order.
 func (c Callers) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
-	return handlers.Wrap(s, c.wrapUnary, c.wrapStream)
+	return grpcwrap.Wrap(s, c.wrapUnary, c.wrapStream)
 }
 
 // parser returns the parser for the connection of a call, or nil if the call needs no check or permits none.

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
-	"github.com/concord-kv/concord/internal/api/handlers"
+	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -34,7 +34,7 @@ var unlimitedServices = map[string]bool{"grpc.health.v1.Health": true}
 
 // LimitCalls returns a registrar that registers services with s, and applies the limits to their calls.
 func (l *Limits) LimitCalls(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
-	return handlers.Wrap(s, l.limitUnary, l.limitStream)
+	return grpcwrap.Wrap(s, l.limitUnary, l.limitStream)
 }
 
 func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {

@@ -5,15 +5,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
-	"github.com/concord-kv/concord/internal/memshare"
+	"github.com/concord-kv/concord/internal/resources"
+	"github.com/concord-kv/concord/internal/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
 
 const (
 	// These constants define the memory budget that all clients share. The budget is 13/16 of the
 	// memory limit, minus the size of the stored data, minus processMemory. It is never less than
-	// 1/memshare.Clients of the memory limit. The fraction 13/16 is below 7/8, where the member starts
+	// 1/resources.ClientMemoryDivisor of the memory limit. The fraction 13/16 is below 7/8, where the member starts
 	// to reject writes.
 	processMemory = 48 << 20
 )
@@ -39,7 +39,7 @@ func (l *Limits) watchMemory(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-align.After(interval):
+		case <-wakeup.After(interval):
 		case <-l.open.exceeded:
 			time.Sleep(minCheckInterval)
 		}
@@ -53,7 +53,7 @@ func (l *Limits) limitClientMemory() bool {
 	if memory.Limit == 0 {
 		return false
 	}
-	budget := memory.Limit / memshare.Clients
+	budget := memory.Limit / resources.ClientMemoryDivisor
 	if !memory.Full {
 		budget = max(budget, memory.Limit-memory.Limit*3/16-processMemory-l.opts.Cluster.Status().MemoryBytes)
 	}

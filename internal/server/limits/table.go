@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
-	"github.com/concord-kv/concord/internal/descriptors"
+	"github.com/concord-kv/concord/internal/resources"
 )
 
 // Estimated memory in bytes of each connection, of each call in progress, and of each watch.
@@ -55,7 +55,7 @@ const reservedDescriptors = 256
 const closeBatch = 16
 
 func newConnTable() *connTable {
-	limit := descriptors.Limit()
+	limit := resources.DescriptorLimit()
 	return &connTable{open: map[uint64]*Account{}, descriptors: limit - min(reservedDescriptors, limit/4), exceeded: make(chan struct{}, 1)}
 }
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/concord-kv/concord/internal/align"
+	"github.com/concord-kv/concord/internal/wakeup"
 )
 
 // healthInterval is the time between two health checks for clients that watch
@@ -119,7 +119,7 @@ func (h *HealthService) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		_ = h.refresh(ctx) // only fails when ctx ends
 		select {
-		case <-align.After(healthInterval):
+		case <-wakeup.After(healthInterval):
 		case <-changes:
 		case <-ctx.Done():
 		}

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/concord-kv/concord/internal/api/handlers"
+	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
@@ -23,7 +23,7 @@ func AddMetrics(routes *router.Router, m *metrics.Metrics) {
 // CountCalls returns a registrar that registers services with g and counts all calls to them,
 // including rejected ones.
 func CountCalls(g grpc.ServiceRegistrar, m *metrics.Metrics) grpc.ServiceRegistrar {
-	return handlers.Wrap(g, counter{m}.countUnary, counter{m}.countStream)
+	return grpcwrap.Wrap(g, counter{m}.countUnary, counter{m}.countStream)
 }
 
 type counter struct{ metrics *metrics.Metrics }

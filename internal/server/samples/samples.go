@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/align"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -52,7 +52,7 @@ func (r *Recorder) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-align.After(interval):
+		case <-wakeup.After(interval):
 		}
 	}
 }

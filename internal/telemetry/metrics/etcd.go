@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/descriptors"
+	"github.com/concord-kv/concord/internal/resources"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -170,8 +170,8 @@ var etcdFamilies = []Family{
 			}
 		},
 	},
-	etcd(Gauge, "os_fd_used", "The number of used file descriptors.", func(*sample) float64 { return float64(descriptors.Used()) }),
-	etcd(Gauge, "os_fd_limit", "The file descriptor limit.", func(*sample) float64 { return float64(descriptors.Limit()) }),
+	etcd(Gauge, "os_fd_used", "The number of used file descriptors.", func(*sample) float64 { return float64(resources.OpenDescriptors()) }),
+	etcd(Gauge, "os_fd_limit", "The file descriptor limit.", func(*sample) float64 { return float64(resources.DescriptorLimit()) }),
 }
 
 // etcd returns a metric without labels.

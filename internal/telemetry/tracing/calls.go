@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/concord-kv/concord/internal/api/handlers"
+	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/observe"
 )
 
@@ -68,7 +68,7 @@ var untracedServices = []string{"grpc.health.", "grpc.reflection."}
 // bidirectional stream can last for days, so it has no span. The operations on the stream have
 // spans.
 func (t *Tracer) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
-	return handlers.Wrap(s, t.unary, t.stream)
+	return grpcwrap.Wrap(s, t.unary, t.stream)
 }
 
 func isTraced(service string) bool {

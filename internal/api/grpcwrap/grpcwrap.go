@@ -1,0 +1,36 @@
+// Package grpcwrap wraps the handlers of gRPC services at registration. A gRPC
+// interceptor would cost two more allocations per call.
+package grpcwrap
+
+import (
+	"slices"
+
+	"google.golang.org/grpc"
+)
+
+// Wrap returns a registrar for s. Before it registers a service, it calls unary with a
+// copy of each method's description, and stream with a copy of each stream's
+// description. Both functions may replace the field Handler.
+func Wrap(
+	s grpc.ServiceRegistrar, unary func(service string, m *grpc.MethodDesc), stream func(service string, m *grpc.StreamDesc),
+) grpc.ServiceRegistrar {
+	return &registrar{s, unary, stream}
+}
+
+type registrar struct {
+	next   grpc.ServiceRegistrar
+	unary  func(service string, m *grpc.MethodDesc)
+	stream func(service string, m *grpc.StreamDesc)
+}
+
+func (r *registrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	wrapped := *desc
+	wrapped.Methods, wrapped.Streams = slices.Clone(desc.Methods), slices.Clone(desc.Streams)
+	for i := range wrapped.Methods {
+		r.unary(desc.ServiceName, &wrapped.Methods[i])
+	}
+	for i := range wrapped.Streams {
+		r.stream(desc.ServiceName, &wrapped.Streams[i])
+	}
+	r.next.RegisterService(&wrapped, impl)
+}

@@ -1,0 +1,163 @@
+// Package clierr reports the error of a command: its message, a hint with the next step, and the exit code.
+package clierr
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+	"syscall"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The exit codes. ExitCodesHelp describes them.
+const (
+	ExitOK          = 0
+	ExitError       = 1
+	ExitUsage       = 2
+	ExitNotFound    = 3
+	ExitConflict    = 4
+	ExitUnavailable = 5
+	ExitDenied      = 6
+)
+
+// ExitCodesHelp is the last section of the help of each command.
+const ExitCodesHelp = `Exit codes:
+  0  success
+  1  other error
+  2  invalid flag, argument or setting
+  3  not found
+  4  conflict: a condition is not met, or the item exists already
+  5  unavailable: no member responds, or the cluster has no leader
+  6  permission denied, or not logged in
+`
+
+// exitCodes maps error codes to exit codes. The exit code for all other errors is
+// ExitError.
+var exitCodes = map[kv.Code]int{
+	kv.NotFound: ExitNotFound, kv.Exists: ExitConflict, kv.FailedPrecondition: ExitConflict,
+	kv.Unavailable: ExitUnavailable, kv.ResourceExhausted: ExitUnavailable,
+	kv.PermissionDenied: ExitDenied, kv.Unauthenticated: ExitDenied, kv.InvalidArgument: ExitUsage,
+}
+
+// Report prints err with its hint, and returns the exit code of the program. err can be nil.
+func Report(stderr io.Writer, err error) int {
+	if err == nil {
+		return ExitOK
+	}
+	var silent *exitCodeError
+	if !errors.As(err, &silent) {
+		fmt.Fprintf(stderr, "concord: %s\n", errorText(err))
+		if hint := HintFor(err); hint != "" {
+			fmt.Fprintf(stderr, "  %s\n", hint)
+		}
+	}
+	return ExitCode(err)
+}
+
+// ExitCode returns the exit code for an error.
+func ExitCode(err error) int {
+	var silent *exitCodeError
+	var usage *usageError
+	switch {
+	case errors.As(err, &silent):
+		return silent.code
+	case errors.As(err, &usage):
+		return ExitUsage
+	case errors.Is(err, ErrConflict):
+		return ExitConflict
+	}
+	if code := exitCodes[kv.CodeOf(err)]; code != 0 {
+		return code
+	}
+	switch { // errors of the operating system
+	case errors.Is(err, fs.ErrExist), errors.Is(err, syscall.EADDRINUSE):
+		return ExitConflict
+	case errors.Is(err, fs.ErrPermission):
+		return ExitDenied
+	}
+	return ExitError
+}
+
+// ErrConflict means that the condition of a write, such as --if-rev, is not met.
+var ErrConflict = errors.New("the condition is not met; nothing was written")
+
+// usageError is an error about a flag, an argument or a setting. Without a hint, the
+// program refers to --help.
+type usageError struct {
+	err  error
+	hint string
+}
+
+func (e *usageError) Error() string { return e.err.Error() }
+func (e *usageError) Unwrap() error { return e.err }
+
+// Usage marks err as an error about a flag, an argument or a setting. hint is the next step for the user.
+func Usage(err error, hint string) error { return &usageError{err, hint} }
+
+// IsUsage reports whether err is an error of [Usage] or [Usagef].
+func IsUsage(err error) bool {
+	var usage *usageError
+	return errors.As(err, &usage)
+}
+
+// UsageHint returns the hint that was passed to [Usage] for err, or "".
+func UsageHint(err error) string {
+	var usage *usageError
+	if errors.As(err, &usage) {
+		return usage.hint
+	}
+	return ""
+}
+
+// Usagef is like [Usage] with a formatted message. Its hint refers to --help.
+func Usagef(format string, args ...any) error {
+	return &usageError{err: fmt.Errorf(format, args...)}
+}
+
+// exitCodeError sets the exit code without an error message: the command has printed its result.
+type exitCodeError struct{ code int }
+
+func (e *exitCodeError) Error() string { return fmt.Sprintf("exit code %d", e.code) }
+
+// Exit returns an error that sets the exit code and prints no message.
+func Exit(code int) error { return &exitCodeError{code} }
+
+// WithHint adds the next step for the user to err.
+func WithHint(err error, hint string) error { return &hintedError{err, hint} }
+
+// hintedError is an error with a next step for the user.
+type hintedError struct {
+	err  error
+	hint string
+}
+
+func (e *hintedError) Error() string { return e.err.Error() }
+func (e *hintedError) Unwrap() error { return e.err }
+
+// errorText returns the message of err as one line. Some messages contain advice for the user after
+// a semicolon. From these messages, errorText removes the text of the wrapped error at the end,
+// such as ": key not found".
+func errorText(err error) string {
+	text := err.Error()
+	trim := func(cause error) {
+		rest, ok := strings.CutSuffix(text, ": "+cause.Error())
+		if ok && errors.Is(err, cause) && strings.Contains(rest, "; ") {
+			text = rest
+		}
+	}
+	if _, cause := wire.CommandAdvice(err); cause != nil {
+		trim(cause)
+	}
+	for _, h := range hints {
+		trim(h.is)
+	}
+	if errors.Is(err, context.Canceled) { // only a signal cancels the context of a command
+		text = strings.ReplaceAll(text, context.Canceled.Error(), "interrupted by a signal")
+	}
+	return strings.Join(strings.Fields(text), " ")
+}

@@ -1,8 +1,0 @@
-//go:build !unix
-
-package cmdutil
-
-import "io"
-
-// IsBrokenPipe cannot detect the end of the reader on this system.
-func IsBrokenPipe(io.Writer) bool { return false }

@@ -1,0 +1,60 @@
+package output
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestPrintable(t *testing.T) {
+	for in, want := range map[string]string{
+		"": "", "plain": "plain", "über €": "über €", "two\nlines": `"two\nlines"`, "\xff": `"\xff"`,
+		strings.Repeat("a", 80): strings.Repeat("a", 80),
+		strings.Repeat("a", 81): strings.Repeat("a", 80) + "… (81 bytes)",
+		// The text must not be cut within a character.
+		strings.Repeat("a", 79) + "€uro": strings.Repeat("a", 79) + "… (85 bytes)",
+	} {
+		if got := Printable([]byte(in)); got != want {
+			t.Errorf("printable(%q) = %q, want %q", in, got, want)
+		}
+	}
+}
+
+func TestFormatBytes(t *testing.T) {
+	for n, want := range map[int64]string{-1: "-", 0: "0B", 999: "999B", 1024: "1.0K", 43 << 20: "43M", 1000 << 20: "1.0G", 47 << 30: "47G", 1 << 50: "1.0P", 1 << 62: "4096P"} {
+		if got := FormatBytes(n); got != want {
+			t.Errorf("formatBytes(%d) = %q, want %q", n, got, want)
+		}
+	}
+}
+
+func TestProgress(t *testing.T) {
+	var terminal, other strings.Builder
+	p := NewProgress(&other, "backup", "bytes", 20)
+	p.next = time.Time{}
+	for _, out := range []io.Writer{nil, &terminal} {
+		p.terminal = out
+		if n, err := p.Write(make([]byte, 5)); n != 5 || err != nil {
+			t.Errorf("Write returned %d, %v; want 5, nil", n, err)
+		}
+	}
+	p.End()
+	if got, want := terminal.String(), "\rbackup: 10 of 20 bytes\n"; got != want {
+		t.Errorf("terminal: %q, want %q", got, want)
+	}
+	if got := other.String(); got != "" {
+		t.Errorf("output that is not a terminal: %q, want none", got)
+	}
+}
+
+func TestShellQuote(t *testing.T) {
+	for word, want := range map[string]string{
+		"": "''", "n1.example.com:2379": "n1.example.com:2379", "/etc/a b": "'/etc/a b'", "it's": `'it'\''s'`,
+		"[::]:2379": "'[::]:2379'", "$HOME": "'$HOME'", "~": "'~'", "*": "'*'",
+	} {
+		if got := ShellQuote(word); got != want {
+			t.Errorf("shellQuote(%q) = %s, want %s", word, got, want)
+		}
+	}
+}

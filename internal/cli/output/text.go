@@ -1,0 +1,116 @@
+// Package output formats the results of commands: JSON, tables, differences, and text that is safe for a terminal.
+package output
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"unicode"
+	"unicode/utf8"
+)
+
+// PrintTable writes aligned columns. It replaces the unprintable characters in rows.
+func PrintTable(w io.Writer, header []string, rows [][]string) error {
+	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	fmt.Fprintln(tw, strings.Join(header, "\t"))
+	for _, row := range rows {
+		for i, cell := range row {
+			row[i] = ReplaceUnprintable(cell)
+		}
+		fmt.Fprintln(tw, strings.Join(row, "\t"))
+	}
+	return tw.Flush()
+}
+
+// OneLine returns a key or name for output with one item per line. It quotes text with line breaks:
+// otherwise a script that reads the lines would process the wrong keys.
+func OneLine[T string | []byte](text T) string {
+	if strings.ContainsAny(string(text), "\r\n") {
+		return strconv.Quote(string(text))
+	}
+	return string(text)
+}
+
+// Printable returns b for display, shortened to 80 bytes. It quotes text with
+// unprintable characters.
+func Printable(b []byte) string {
+	const limit = 80
+	text, suffix := string(b), ""
+	if len(text) > limit {
+		text, suffix = text[:limit], fmt.Sprintf("… (%d bytes)", len(b))
+		for len(text) > 0 && !utf8.ValidString(text) && len(text) > limit-utf8.UTFMax {
+			text = text[:len(text)-1]
+		}
+	}
+	for _, r := range text {
+		if r == utf8.RuneError || !unicode.IsPrint(r) {
+			return strconv.Quote(text) + suffix
+		}
+	}
+	return text + suffix
+}
+
+// ReplaceUnprintable replaces control characters by ?, so that text cannot control the terminal.
+func ReplaceUnprintable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, text)
+}
+
+// OrDash returns text, or "-" for an empty cell of a table.
+func OrDash(text string) string {
+	if text == "" {
+		return "-"
+	}
+	return text
+}
+
+// FormatBytes formats n with at most three digits and a unit, for example 1.5M. It returns "-" if n
+// is negative, which means that the size is unknown.
+func FormatBytes(n int64) string {
+	if n < 0 {
+		return "-"
+	}
+	size, units := float64(n), []string{"B", "K", "M", "G", "T", "P"}
+	for size >= 1000 && len(units) > 1 {
+		size, units = size/1024, units[1:]
+	}
+	if size < 10 && units[0] != "B" {
+		return fmt.Sprintf("%.1f%s", size, units[0])
+	}
+	return fmt.Sprintf("%.0f%s", size, units[0])
+}
+
+// Count returns a number with a noun that has a regular plural, as in "1 key" or "2 keys".
+func Count(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+// OneOf returns the values as "a, b or c".
+func OneOf(values []string) string {
+	last := len(values) - 1
+	if last < 1 {
+		return strings.Join(values, "")
+	}
+	return strings.Join(values[:last], ", ") + " or " + values[last]
+}
+
+// ShellQuote quotes a word for a shell, unless it contains only characters without a special
+// meaning.
+func ShellQuote(word string) string {
+	plain := func(r rune) bool {
+		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("_-./:,@%+=", r)
+	}
+	if word != "" && !strings.ContainsFunc(word, func(r rune) bool { return !plain(r) }) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}

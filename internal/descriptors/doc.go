@@ -1,2 +1,0 @@
-// Package descriptors reports the file descriptors of this process.
-package descriptors

@@ -1,0 +1,191 @@
+// Package keymirror keeps a copy of a range of keys up to date. It lists the keys, watches them, and resumes the watch after a
+// failure. If the history that it needs is gone, because of a compaction or because the cluster was replaced, it lists the
+// keys again and reports the difference.
+package keymirror
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Source is the part of [kv.Store] that a follower reads.
+type Source interface {
+	pager.Reader
+	kv.Watcher
+}
+
+// Copy is what the caller knows about the keys. It does not have to store their values.
+type Copy interface {
+	// Keys yields the keys of the copy, in any order.
+	Keys() iter.Seq[string]
+	// Compare reports whether the copy contains the key of k, and whether it contains this state of the key. Equal
+	// revisions are no proof of that: another cluster uses the same revisions for other values.
+	Compare(k *kv.KeyValue) (exists, same bool)
+	// Apply changes the copy. A listing arrives as batches with More, whose events are the differences and have a Match.
+	// A listing that fails is followed by a new one. An error ends the follower, unless it is worth another listing.
+	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
+	// Listed is called after each complete listing: the copy now equals the store at rev.
+	Listed(rev kv.Revision) error
+}
+
+// ErrStop is the error with which a [Copy] ends its follower without a failure.
+var ErrStop = errors.New("the caller has stopped following the keys")
+
+// Request selects the keys to follow.
+type Request struct {
+	// Watch is the request for each watch. The follower sets its Start, and needs both puts and deletes.
+	Watch kv.WatchRequest
+	// Level is the read level of listings.
+	Level kv.ReadLevel
+	// FailFast makes a temporary error end the follower until the first listing is complete.
+	FailFast bool
+	// Retrying receives each temporary error after which the follower continues. It can be nil.
+	Retrying func(error)
+}
+
+// Run updates c until an error occurs that is not temporary. It returns nil when ctx ends, and after [ErrStop].
+func Run(ctx context.Context, s Source, r Request, c Copy) error {
+	f := &follower{Request: r, source: s, copy: c}
+	for list := true; ; {
+		err := f.step(ctx, list)
+		switch {
+		case ctx.Err() != nil || errors.Is(err, ErrStop):
+			return nil
+		case errors.Is(err, kv.ErrCompacted):
+			list = true
+			continue
+		case errors.Is(err, kv.ErrFutureRevision): // a later page came from a member that lags, or from another cluster
+		case !retry.Temporary(err) || f.FailFast && f.revision == 0:
+			return err
+		case f.Retrying != nil:
+			f.Retrying(err)
+		}
+		// A limit can refuse watches for a long time. Listings then keep the copy up to date.
+		list = !f.complete || kv.CodeOf(err) != kv.Unavailable
+		if !f.pause.Wait(ctx) {
+			return nil
+		}
+	}
+}
+
+type follower struct {
+	Request
+	source Source
+	copy   Copy
+	pause  retry.Backoff
+
+	revision kv.Revision // of the copy when it was last complete; 0 before the first listing
+	complete bool        // false from the start of a listing until its successful end
+}
+
+// step lists the keys if list is true, and then watches them. It always returns an error.
+func (f *follower) step(ctx context.Context, list bool) error {
+	if list {
+		if err := f.list(ctx); err != nil {
+			return err
+		}
+	}
+	return f.watch(ctx)
+}
+
+// errLagging is the error of a listing that is older than the copy.
+var errLagging = &kv.Error{Code: kv.Unavailable, Message: "the member that has responded lags behind the cluster"}
+
+// deletesPerBatch limits the size of the batches for the keys that a listing does not contain.
+const deletesPerBatch = 1000
+
+// list reads the keys at one revision, and applies the differences to the copy.
+func (f *follower) list(ctx context.Context) error {
+	f.complete = false
+	missing := map[string]bool{}
+	for key := range f.copy.Keys() {
+		missing[key] = true
+	}
+	var rev kv.Revision
+	for page, err := range pager.Pages(ctx, f.source, kv.Range{Key: f.Watch.Key, End: f.Watch.End, Level: f.Level}) {
+		if err == nil && rev == 0 {
+			err = f.checkListing(ctx, page.Revision)
+		}
+		if err != nil {
+			return err
+		}
+		rev = page.Revision
+		b := kv.WatchBatch{Revision: rev, More: true}
+		for i := range page.KVs {
+			k := &page.KVs[i]
+			delete(missing, string(k.Key))
+			if match := f.difference(k); match != 0 {
+				b.Events = append(b.Events, kv.Event{Match: match, KV: *k})
+			}
+		}
+		if err := f.copy.Apply(ctx, b, true); err != nil {
+			return err
+		}
+	}
+	for keys := range slices.Chunk(slices.Sorted(maps.Keys(missing)), deletesPerBatch) {
+		b := kv.WatchBatch{Revision: rev, More: true}
+		for _, key := range keys {
+			b.Events = append(b.Events, kv.Event{Type: kv.DeleteEvent, Match: kv.MatchLeave, KV: kv.KeyValue{Key: []byte(key), ModRevision: rev}})
+		}
+		if err := f.copy.Apply(ctx, b, true); err != nil {
+			return err
+		}
+	}
+	f.revision, f.complete = rev, true
+	return f.copy.Listed(rev)
+}
+
+// checkListing accepts a listing that is older than the copy only if the revisions of the cluster have decreased.
+func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
+	if rev >= f.revision || f.Level != kv.Eventual {
+		return nil
+	}
+	switch err := CheckRevision(ctx, f.source, f.Watch.Key, f.revision); {
+	case err == nil:
+		return errLagging
+	case !errors.Is(err, ErrReplaced):
+		return err
+	}
+	return nil
+}
+
+// difference returns the effect of a listed key on the copy, or 0 if it has none.
+func (f *follower) difference(k *kv.KeyValue) kv.Match {
+	switch exists, same := f.copy.Compare(k); {
+	case same:
+		return 0
+	case exists:
+		return kv.MatchChange
+	case f.revision != 0:
+		return kv.MatchEnter
+	}
+	return kv.MatchInitial
+}
+
+// watch applies the changes after f.revision to the copy.
+func (f *follower) watch(ctx context.Context) error {
+	w := f.Watch
+	w.Start, w.NoPut, w.NoDelete = f.revision+1, false, false
+	first := true
+	for b, err := range f.source.Watch(retry.OnResume(ctx, f.checkHistory), w) {
+		if err == nil && first && b.Revision < f.revision {
+			err = CheckRevision(ctx, f.source, w.Key, f.revision)
+		}
+		if err == nil {
+			err = f.copy.Apply(ctx, b, false)
+		}
+		if err != nil {
+			return err
+		}
+		first, f.revision = false, max(f.revision, b.Revision)
+		f.pause.Reset()
+	}
+	return kv.ErrUnavailable // the watch has ended without an error
+}

@@ -1,0 +1,40 @@
+package keymirror
+
+import (
+	"context"
+	"errors"
+
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+// checkHistory returns [ErrReplaced] unless the cluster had the keys of the copy at the revision of the copy. A restored
+// cluster can have the ID of the old one and higher revisions, so only the keys show the difference.
+func (f *follower) checkHistory(ctx context.Context) error {
+	unseen := 0
+	for range f.copy.Keys() {
+		unseen++
+	}
+	r := kv.Range{Key: f.Watch.Key, End: f.Watch.End, Level: f.Level, Revision: f.revision}
+	for page, err := range pager.Pages(ctx, f.source, r) {
+		if errors.Is(err, kv.ErrFutureRevision) {
+			err = CheckRevision(ctx, f.source, r.Key, f.revision)
+			if err == nil {
+				err = errLagging
+			}
+		}
+		if err != nil {
+			return err
+		}
+		for i := range page.KVs {
+			if _, same := f.copy.Compare(&page.KVs[i]); !same {
+				return ErrReplaced
+			}
+		}
+		unseen -= len(page.KVs)
+	}
+	if unseen != 0 {
+		return ErrReplaced
+	}
+	return nil
+}

@@ -1,0 +1,213 @@
+package keymirror
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Tracker is for a result that depends on several ranges of keys. The followers of two ranges are at different
+// revisions, so a Tracker uses them only to detect changes, and reads the keys again at one revision.
+// Its methods are not safe for concurrent use.
+type Tracker struct {
+	source  Source
+	changed chan struct{}
+
+	followers map[span]context.CancelFunc
+	running   sync.WaitGroup
+	again     *time.Timer // repeats a failed read; can be nil
+}
+
+// span is one key, or all keys that start with it.
+type span struct {
+	key    string
+	prefix bool
+}
+
+func (s span) keys() kv.Range {
+	if s.prefix {
+		return pager.Prefix(s.key)
+	}
+	return kv.Range{Key: []byte(s.key)}
+}
+
+const (
+	// MaxSpans is the maximum number of keys and prefixes in a [Snapshot]. Each needs a watch.
+	MaxSpans = 1000
+	// failurePause is the time between two attempts after an error that an operator must correct, such as a missing permission.
+	failurePause = time.Second
+	// firstPage is the number of keys of the first read of a prefix, so that most prefixes need one request.
+	firstPage = 5000
+)
+
+var errTooManySpans = kv.Errorf(kv.InvalidArgument,
+	"more than %d single keys and prefixes are read; read their common prefix first", MaxSpans)
+
+// NewTracker returns a tracker, which the caller must close.
+func NewTracker(s Source) *Tracker {
+	return &Tracker{source: s, changed: make(chan struct{}, 1), followers: map[span]context.CancelFunc{}}
+}
+
+// Changed has a value if a new call of [Tracker.Read] can have another result than the last one.
+func (t *Tracker) Changed() <-chan struct{} { return t.changed }
+
+// SetChanged gives [Tracker.Changed] a value. It is safe for concurrent use.
+func (t *Tracker) SetChanged() {
+	select {
+	case t.changed <- struct{}{}:
+	default:
+	}
+}
+
+// Read calls read with the latest revision, and then follows the keys that read has requested, also if it has
+// returned an error.
+func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
+	select {
+	case <-t.changed:
+	default:
+	}
+	s := NewSnapshot(t.source)
+	err := read(s)
+	if err != nil && s.failed {
+		t.cancelRepeat()
+		t.again = time.AfterFunc(failurePause, t.SetChanged)
+		return err
+	}
+	for sp, stop := range t.followers { // the order has no effect
+		if _, used := s.spans[sp]; !used {
+			stop()
+			delete(t.followers, sp)
+		}
+	}
+	for sp := range s.spans { // the order has no effect
+		if t.followers[sp] == nil {
+			following, stop := context.WithCancel(context.WithoutCancel(ctx))
+			t.followers[sp] = stop
+			t.running.Go(func() { t.follow(following, sp) })
+		}
+	}
+	return err
+}
+
+// follow reports each listing as a change, so it misses no change between the read and the start of its watch.
+func (t *Tracker) follow(ctx context.Context, sp span) {
+	r, keys := Prefix(sp.key, kv.Strong), sp.keys()
+	r.Watch.Key, r.Watch.End = keys.Key, keys.End
+	for Run(ctx, t.source, r, notifier(t.SetChanged)) != nil {
+		t.SetChanged() // the next read reports the error
+		retry.Sleep(ctx, failurePause)
+	}
+}
+
+func (t *Tracker) cancelRepeat() {
+	if t.again != nil {
+		t.again.Stop()
+	}
+}
+
+// Close ends all watches.
+func (t *Tracker) Close() {
+	t.cancelRepeat()
+	for _, stop := range t.followers { // the order has no effect
+		stop()
+	}
+	t.running.Wait()
+}
+
+// notifier is a [Copy] without keys. It is called after each change.
+type notifier func()
+
+func (notifier) Keys() iter.Seq[string]                   { return func(func(string) bool) {} }
+func (notifier) Compare(*kv.KeyValue) (exists, same bool) { return false, false }
+
+func (n notifier) Apply(_ context.Context, b kv.WatchBatch, listing bool) error {
+	if !listing && len(b.Events) > 0 {
+		n()
+	}
+	return nil
+}
+
+func (n notifier) Listed(kv.Revision) error {
+	n()
+	return nil
+}
+
+// Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the results.
+type Snapshot struct {
+	source   pager.Reader
+	origin   pager.Origin
+	revision kv.Revision
+	first    []byte
+	spans    map[span][]kv.KeyValue
+	prefixes []string // of the spans
+	failed   bool     // a read has returned an error
+}
+
+// NewSnapshot returns a snapshot for a caller that does not follow the keys.
+func NewSnapshot(s pager.Reader) *Snapshot {
+	return &Snapshot{source: s, spans: map[span][]kv.KeyValue{}}
+}
+
+// Revision returns the revision of the keys, or 0 before the first read.
+func (s *Snapshot) Revision() kv.Revision { return s.revision }
+
+// FirstKey returns the start of the first successful read: a key that the caller is permitted to read.
+func (s *Snapshot) FirstKey() []byte { return s.first }
+
+// Key returns a key, or no keys if it does not exist.
+func (s *Snapshot) Key(ctx context.Context, key string) ([]kv.KeyValue, error) {
+	return s.read(ctx, span{key: key})
+}
+
+// Prefix returns the keys that start with prefix, in ascending order.
+func (s *Snapshot) Prefix(ctx context.Context, prefix string) ([]kv.KeyValue, error) {
+	return s.read(ctx, span{key: prefix, prefix: true})
+}
+
+func (s *Snapshot) read(ctx context.Context, sp span) ([]kv.KeyValue, error) {
+	keys, known := s.spans[sp]
+	if known {
+		return keys, nil
+	}
+	for _, prefix := range s.prefixes {
+		if strings.HasPrefix(sp.key, prefix) {
+			return sp.within(s.spans[span{prefix, true}]), nil
+		}
+	}
+	if len(s.spans) == MaxSpans {
+		return nil, errTooManySpans
+	}
+	r := sp.keys()
+	r.Revision, r.Limit = s.revision, firstPage
+	for page, err := range pager.Pages(s.origin.Bind(ctx), s.source, r) {
+		if err != nil {
+			s.failed = true
+			return nil, err
+		}
+		s.revision, keys = page.Revision, append(keys, page.KVs...)
+	}
+	if s.spans[sp] = keys; s.first == nil {
+		s.first = r.Key
+	}
+	if sp.prefix {
+		s.prefixes = append(s.prefixes, sp.key)
+	}
+	return keys, nil
+}
+
+// within returns the part of the sorted keys that is in the span.
+func (s span) within(keys []kv.KeyValue) []kv.KeyValue {
+	first, _ := slices.BinarySearchFunc(keys, s.key, func(k kv.KeyValue, key string) int { return strings.Compare(string(k.Key), key) })
+	end := first
+	for end < len(keys) && (string(keys[end].Key) == s.key || s.prefix && strings.HasPrefix(string(keys[end].Key), s.key)) {
+		end++
+	}
+	return keys[first:end]
+}

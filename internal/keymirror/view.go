@@ -1,0 +1,103 @@
+package keymirror
+
+import (
+	"bytes"
+	"context"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+// View contains the followed keys at one revision. Package config publishes a type with the same fields.
+type View struct {
+	Revision kv.Revision
+	// Keys maps the names of the keys, without the prefix, to the keys.
+	Keys map[string]kv.KeyValue
+	// Changed contains the sorted names of the keys that were written or deleted since the previous view.
+	Changed []string
+}
+
+// progress is the interval between progress notifications. A failed watch resumes at the revision of the last
+// notification. This revision is recent, so it has rarely been compacted.
+const progress = 10 * time.Second
+
+// Prefix returns the request for the keys that start with prefix. With [kv.Eventual], the follower needs no quorum.
+func Prefix(prefix string, level kv.ReadLevel) Request {
+	keys := pager.Prefix(prefix)
+	return Request{Level: level, Watch: kv.WatchRequest{Key: keys.Key, End: keys.End, Progress: progress, RequireLeader: level != kv.Eventual}}
+}
+
+// Views yields a view of the keys of r, which all start with prefix, and then the same view after each change. It yields the
+// error of [Run], if there is one, with a nil view.
+func Views(ctx context.Context, s Source, prefix string, r Request) iter.Seq2[*View, error] {
+	return func(yield func(*View, error) bool) {
+		c := &viewCopy{prefix: prefix, yield: yield, view: View{Keys: map[string]kv.KeyValue{}}}
+		if err := Run(ctx, s, r, c); err != nil {
+			yield(nil, err)
+		}
+	}
+}
+
+// viewCopy is a [Copy] with values. It shows a listing only when it is complete.
+type viewCopy struct {
+	prefix string
+	yield  func(*View, error) bool
+	view   View
+	shown  bool // the first view was yielded
+}
+
+func (c *viewCopy) Keys() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for name := range c.view.Keys { // the order has no effect
+			if !yield(c.prefix + name) {
+				return
+			}
+		}
+	}
+}
+
+func (c *viewCopy) Compare(k *kv.KeyValue) (exists, same bool) {
+	old, exists := c.view.Keys[string(k.Key[len(c.prefix):])]
+	return exists, exists && old.ModRevision == k.ModRevision && old.CreateRevision == k.CreateRevision &&
+		old.Lease == k.Lease && bytes.Equal(old.Value, k.Value)
+}
+
+func (c *viewCopy) Apply(_ context.Context, b kv.WatchBatch, listing bool) error {
+	for i := range b.Events {
+		ev := &b.Events[i]
+		name := string(ev.KV.Key[len(c.prefix):])
+		if c.shown {
+			c.view.Changed = append(c.view.Changed, name)
+		}
+		if ev.Type == kv.DeleteEvent {
+			delete(c.view.Keys, name)
+		} else {
+			c.view.Keys[name] = ev.KV
+		}
+	}
+	if listing {
+		return nil
+	}
+	return c.Listed(max(c.view.Revision, b.Revision))
+}
+
+func (c *viewCopy) Listed(rev kv.Revision) error {
+	v := &c.view
+	v.Revision = rev
+	if !c.shown {
+		v.Changed = slices.Collect(maps.Keys(v.Keys))
+	} else if len(v.Changed) == 0 {
+		return nil
+	}
+	slices.Sort(v.Changed)
+	v.Changed, c.shown = slices.Compact(v.Changed), true
+	if !c.yield(v, nil) {
+		return ErrStop
+	}
+	v.Changed = nil
+	return nil
+}
