@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
@@ -51,15 +52,15 @@ func newQueueAddCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord queue add mails ann@example.com\n  concord queue add thumbnails < photo.jpg",
 		Args:    cobra.RangeArgs(1, 2),
 	}
-	flags, remember := cmd.Flags(), cmdutil.TTL(coord.DefaultRemember)
+	flags, remember := cmd.Flags(), flagvalue.TTL(coord.DefaultRemember)
 	id := flags.String("id", "", "ID of the job; while the queue remembers it, the command adds no second job (default: a random ID)")
 	flags.Var(&remember, "remember", "time for which the queue remembers --id, even if the job is done")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		switch {
 		case flags.Changed("id") && *id == "":
-			return cmdutil.Usage(errors.New("--id is empty; nothing was added"), "Check that the variable in the command is set.")
+			return clierr.Usage(errors.New("--id is empty; nothing was added"), "Check that the variable in the command is set.")
 		case flags.Changed("remember") && (*id == "" || remember == 0):
-			return cmdutil.Usagef("--remember needs --id and a time above 0; nothing was added")
+			return clierr.Usagef("--remember needs --id and a time above 0; nothing was added")
 		}
 		data, err := jobData(std, args[1:])
 		if err != nil {
@@ -78,7 +79,7 @@ func newQueueAddCommand(std cmdutil.Streams) *cobra.Command {
 			if !added {
 				fmt.Fprintln(std.Err, "A job with this ID was added earlier; nothing was added.")
 			}
-			return env.PrintValue(map[string]any{"queue": args[0], "id": *id, "added": added}, cmdutil.ReplaceUnprintable(*id))
+			return env.PrintValue(map[string]any{"queue": args[0], "id": *id, "added": added}, output.ReplaceUnprintable(*id))
 		})
 	})
 }
