@@ -141,8 +141,6 @@ func parseFloat(text string, bits int) (float64, error) {
 	return n, nil
 }
 
-// errDuration replaces the error of duration.Parse. That error contains the invalid value,
-// which can be a secret.
 var errDuration = errors.New("not a duration such as 1m30s")
 
 // invalidValue returns an error for a value. The error does not contain the value, which can be a secret.

@@ -63,7 +63,8 @@ type DoubleBarrier struct {
 }
 
 // NewDoubleBarrier returns the double barrier with the given name. size is the number of participants in
-// a group; all participants must use the same size. Only the options [TTL] and [WithLeaseOf] have an effect.
+// a group; all participants must use the same size. Only the options [TTL], [KeepWaiting], [Logger] and
+// [WithLeaseOf] have an effect.
 func NewDoubleBarrier(s kv.Store, name string, size int, opts ...Option) *DoubleBarrier {
 	return &DoubleBarrier{store: s, name: name, size: size, opts: newOptions(opts)}
 }
@@ -83,6 +84,10 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (context.Context, error) {
 	if b.lock != nil {
 		return nil, kv.Errorf(kv.FailedPrecondition, "this participant has already entered the double barrier %q; call Leave first", b.name)
 	}
+	return throughOutages(ctx, &b.opts, b.name, func() (context.Context, error) { return b.enterOnce(ctx) })
+}
+
+func (b *DoubleBarrier) enterOnce(ctx context.Context) (context.Context, error) {
 	l, err := newLock(ctx, b.store, &b.opts, func(id kv.LeaseID) string { return b.name + participant + id.String() })
 	if err != nil {
 		return nil, err

@@ -150,12 +150,13 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 	defer func() { _ = j.lock.Release(ctx) }() // also after a panic; if this fails, the lease expires
 	work, cancel := joined(context.WithValue(ctx, lockInContext{}, j.lock), j.lock.ctx)
 	defer cancel()
+	if ctx.Err() != nil {
+		return j.Interrupt(ctx)
+	}
+	err := do(work, j)
 	ending, cancel := retry.WithGrace(ctx, cleanupTimeout) // a job whose end is not stored counts as a crash
 	defer cancel()
-	if ctx.Err() != nil {
-		return j.Interrupt(ending)
-	}
-	if err := do(work, j); err != nil {
+	if err != nil {
 		return j.fail(ending, err, ctx.Err() != nil)
 	}
 	return j.Done(ending)
@@ -166,6 +167,10 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 	if err := q.opts.check(q.name); err != nil {
 		return nil, err
 	}
+	return throughOutages(ctx, &q.opts, q.name, func() (*Job, error) { return q.next(ctx) })
+}
+
+func (q *Queue) next(ctx context.Context) (*Job, error) {
 	if j, _, err := q.claim(ctx, q.tryClaim); j != nil || err != nil {
 		return j, err
 	}

@@ -43,8 +43,8 @@ const guardDelay = 200 * time.Millisecond
 // Acquire waits until this process holds the lock with the given name. ctx limits only the wait; the
 // context of the lock continues until [Lock.Release] or until the lock is lost.
 //
-// If the lease of a waiting client expires, Acquire returns [ErrLost] immediately. If Acquire
-// returns an error, this process does not hold the lock and does not wait for it.
+// If the lease of a waiting client expires, Acquire returns [ErrLost] immediately, unless [KeepWaiting] is set.
+// If Acquire returns an error, this process does not hold the lock and does not wait for it.
 func Acquire(ctx context.Context, s kv.Store, name string, opts ...Option) (*Lock, error) {
 	o := newOptions(opts)
 	if err := o.check(name); err != nil {
@@ -60,6 +60,10 @@ func Acquire(ctx context.Context, s kv.Store, name string, opts ...Option) (*Loc
 // acquire waits until this process holds the lock with the given name. value returns the
 // value to store in the lock's key.
 func acquire(ctx context.Context, s kv.Store, name string, value func(*process) []byte, o *options) (*Lock, error) {
+	return throughOutages(ctx, o, name, func() (*Lock, error) { return acquireOnce(ctx, s, name, value, o) })
+}
+
+func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*process) []byte, o *options) (*Lock, error) {
 	for tries := 1; ; tries++ {
 		l, err := newLock(ctx, s, o, func(id kv.LeaseID) string { return lockKey(name, id) })
 		if err != nil {

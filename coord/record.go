@@ -7,9 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/lockkey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -115,15 +115,5 @@ func lockKey(name string, lease kv.LeaseID) string {
 	return name + "/" + strconv.FormatInt(int64(lease), 16)
 }
 
-// lockOf returns the name of the lock to which k belongs. The key must have the form NAME/LEASE,
-// where LEASE is the ID of the key's lease; otherwise ok is false. Because of this rule, a key of
-// the lock "a/b" is not mistaken for a key of the lock "a".
-func lockOf(k *kv.KeyValue) (name string, ok bool) {
-	key := string(k.Key)
-	i := strings.LastIndexByte(key, '/')
-	if i < 1 || k.Lease == 0 {
-		return "", false
-	}
-	id, err := strconv.ParseUint(key[i+1:], 16, 64)
-	return key[:i], err == nil && kv.LeaseID(id) == k.Lease
-}
+// lockOf returns the name of the lock to which k belongs.
+func lockOf(k *kv.KeyValue) (name string, ok bool) { return lockkey.Name(k.Key, k.Lease) }

@@ -111,7 +111,7 @@ func cmdUntil(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: until PATTERN COMMAND...")
 	}
 	want := regexp.MustCompile("(?m)" + args[0])
-	for end := time.Now().Add(time.Minute); ; {
+	for end, pause := time.Now().Add(time.Minute), 20*time.Millisecond; ; pause = min(pause*3/2, 300*time.Millisecond) {
 		_ = ts.Exec(args[1], args[2:]...) // it can fail before the output matches
 		out := ts.ReadFile("stdout") + ts.ReadFile("stderr")
 		if want.MatchString(out) {
@@ -120,7 +120,7 @@ func cmdUntil(ts *testscript.TestScript, neg bool, args []string) {
 		if time.Now().After(end) {
 			ts.Fatalf("no output matched %s within one minute; last output:\n%s", args[0], out)
 		}
-		time.Sleep(20 * time.Millisecond)
+		time.Sleep(pause)
 	}
 }
 

@@ -24,7 +24,7 @@ type Options struct {
 	// WholeGroup means that Run returns only after all processes in the process group have ended.
 	// Otherwise, Run returns when the program has ended, and its background processes continue.
 	WholeGroup bool
-	// OnRemaining, if not nil, is called when the program has ended but its process group has not.
+	// OnRemaining, if not nil, is called if the process group still runs one second after the end of the program.
 	OnRemaining func()
 	// Interrupted is an optional context that ends when this process receives a signal such as
 	// SIGINT. If this context ends before the program has started, Run does not start the program.
@@ -34,6 +34,9 @@ type Options struct {
 	// program. Setting BeforeStop also changes the receiver of Ctrl-C: this process receives it
 	// instead of the program, until the program first reads from the terminal.
 	BeforeStop func()
+	// Finish, if not nil, is called instead of forwarding the first SIGINT or SIGTERM, so that the program can finish its work.
+	// It runs in another goroutine, and needs BeforeStop.
+	Finish func()
 	// Reloads means that the program decides what SIGHUP and SIGQUIT mean, as servers do. While the
 	// program runs, these signals do not end the context of [NotifyContext].
 	Reloads bool

@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -37,8 +38,10 @@ func TestMain(m *testing.M) {
 	ctx, _ := childprocess.NotifyContext(context.Background())
 	o := childprocess.Options{WholeGroup: os.Getenv("WHOLE_GROUP") != "", Interrupted: ctx}
 	o.OnRemaining = func() {
-		delay, _ := time.ParseDuration(os.Getenv("REPORT_DELAY"))
-		time.Sleep(delay)
+		if delay, err := time.ParseDuration(os.Getenv("REPORT_DELAY")); err == nil {
+			fmt.Println(os.Getpid())
+			time.Sleep(delay)
+		}
 		os.Stderr.WriteString("remaining\n")
 	}
 	if file := os.Getenv("EXPIRED_IF"); file != "" {

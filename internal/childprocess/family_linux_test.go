@@ -230,6 +230,7 @@ func testClosedOutput(t *testing.T, delay string) {
 		status, _ := os.ReadFile("/proc/" + strconv.Itoa(worker) + "/status")
 		return strings.Contains(string(status), "PPid:\t"+strconv.Itoa(r.Process.Pid)+"\n")
 	})
+	r.readPID() // the report has begun
 	if err := syscall.Kill(worker, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}

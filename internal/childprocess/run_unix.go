@@ -22,6 +22,8 @@ const (
 	// outputTime is the maximum time to wait for more output after the program has ended. The limit
 	// is needed because another process can keep the output pipe open.
 	outputTime = time.Second
+	// remainingTime is the delay of OnRemaining. Helper processes, as in Python's multiprocessing, end just after their program.
+	remainingTime = time.Second
 )
 
 // process is a running program. Only the goroutine of Run uses it.
@@ -40,10 +42,11 @@ type process struct {
 	resume   <-chan time.Time // when to continue the program if no SIGCONT arrives
 	inspect  <-chan time.Time // when to check whether a descendant waits for the terminal
 	delay    time.Duration    // until the next poll
-	reports  sync.WaitGroup   // the call of OnRemaining
+	reports  sync.WaitGroup   // the calls of OnRemaining and Finish
 
-	status Status // valid if ended
-	ended  bool   // whether the program has ended; other processes can still run
+	status  Status    // valid if ended
+	endedAt time.Time // valid if ended
+	ended   bool      // whether the program has ended; other processes can still run
 	// sent contains the signals that Run has sent to the program for the user or to terminate it.
 	sent map[syscall.Signal]bool
 	// stopping is true if the user has asked the program to end.
@@ -212,7 +215,7 @@ func reapChildren() (remaining bool) {
 }
 
 func (p *process) setEnded(status syscall.WaitStatus) {
-	p.ended, p.foreground = true, false
+	p.ended, p.endedAt, p.foreground = true, time.Now(), false
 	p.status.Code = status.ExitStatus()
 	if status.Signaled() {
 		s := status.Signal()
@@ -255,25 +258,23 @@ func (p *process) finished(ctx context.Context) bool {
 	if p.kill != nil && p.allEnded() {
 		return true
 	}
-	p.reportRemaining()
+	if p.OnRemaining != nil && p.kill == nil && time.Since(p.endedAt) >= remainingTime {
+		p.report(p.OnRemaining)
+		p.OnRemaining = nil
+	}
 	p.poll = time.After(p.delay)
 	p.delay = min(2*p.delay, maxPoll)
 	return false
 }
 
-// reportRemaining calls OnRemaining once, in another goroutine because a write to the output can block.
-// After a request to stop, the processes first get a moment to end.
-func (p *process) reportRemaining() {
-	if p.OnRemaining != nil && p.kill == nil && (!p.stopping || p.delay == maxPoll) {
-		report := p.OnRemaining
-		p.reports.Go(func() {
-			closed := make(chan os.Signal, 1) // Run can release its signals before the write
-			signal.Notify(closed, syscall.SIGPIPE)
-			defer signal.Stop(closed)
-			report()
-		})
-		p.OnRemaining = nil
-	}
+// report calls write in another goroutine, because a write to the output can block.
+func (p *process) report(write func()) {
+	p.reports.Go(func() {
+		closed := make(chan os.Signal, 1) // Run can release its signals before the write
+		signal.Notify(closed, syscall.SIGPIPE)
+		defer signal.Stop(closed)
+		write()
+	})
 }
 
 // terminate sends SIGTERM to the program and its descendants, and sets the time of SIGKILL. Further

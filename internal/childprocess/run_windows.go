@@ -15,7 +15,7 @@ import (
 // contains the program and all processes that it starts. The differences from other systems are:
 //   - When ctx ends, Windows ends all processes of the job immediately. Grace and Deadline have no effect.
 //   - All processes of the job end when the program has ended, and when this process ends.
-//   - Ctrl-C reaches the program directly, because both processes use the same console. BeforeStop has no effect.
+//   - Ctrl-C reaches the program directly, because both processes use the same console. BeforeStop and Finish have no effect.
 func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt) // only the program decides whether Ctrl-C ends it

@@ -63,6 +63,11 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 		if p.BeforeStop != nil {
 			p.BeforeStop()
 		}
+		if p.Finish != nil && s != syscall.SIGQUIT {
+			p.report(p.Finish)
+			p.Finish = nil
+			return
+		}
 		p.forwardEnd(s)
 	default:
 		if s == syscall.SIGHUP && (p.ended || p.terminal.isClosed()) {

@@ -17,8 +17,7 @@ func Name(key []byte, lease kv.LeaseID) (name string, ok bool) {
 	}
 	last := string(key[i+1:])
 	for _, base := range []int{16, 10} {
-		// etcd accepts negative IDs, which clients write with or without a sign.
-		if id, err := strconv.ParseUint(last, base, 64); err == nil && kv.LeaseID(id) == lease || last == strconv.FormatInt(int64(lease), base) {
+		if id, err := strconv.ParseUint(last, base, 64); err == nil && kv.LeaseID(id) == lease {
 			return string(key[:i]), true
 		}
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/retry"
-	"github.com/concord-kv/concord/kv"
 )
 
 const electHelp = `Run a program on one machine at a time. Start the command on several machines. One machine
@@ -130,7 +129,7 @@ func watchElection(ctx context.Context, printer *cmdutil.Printer, e *coord.Elect
 		switch {
 		case ctx.Err() != nil:
 			return nil // an interrupt is the normal end
-		case err != nil && kv.CodeOf(err) == kv.Unavailable:
+		case retry.Temporary(err):
 			fmt.Fprintf(printer.Err, "no response from the cluster, trying again: %v\n", err)
 			continue
 		case err != nil:

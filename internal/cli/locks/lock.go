@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -185,7 +184,7 @@ func acquireLock(
 		limited, cancel = context.WithTimeout(ctx, opts.wait)
 	}
 	defer cancel()
-	l, err := coord.Acquire(limited, s, name, opts.coordOptions(program)...)
+	l, err := coord.Acquire(limited, s, name, append(opts.coordOptions(program), coord.KeepWaiting(), logTo(std))...)
 	switch {
 	case err == nil:
 		return l, nil
@@ -194,10 +193,8 @@ func acquireLock(
 	case limited.Err() != nil:
 		reason := cmp.Or(cmdutil.CheckQuorum(ctx, s, []byte(name+"/")), error(coord.ErrHeld))
 		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, reason)
-	case errors.Is(err, coord.ErrLost):
-		reason := strings.TrimSuffix(err.Error(), ": "+coord.ErrLost.Message)
-		err = clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "the lock was not acquired, and this client no longer waits: %s", reason),
-			"Run the command again. With a longer --ttl, a waiting client survives a longer loss of its connection.")
+	case errors.Is(err, coord.ErrLost): // only with --try
+		err = kv.Errorf(kv.FailedPrecondition, "the lock was not acquired, because the lease of this client has ended")
 	}
 	if errors.Is(err, coord.ErrHeld) {
 		err = clierr.WithHint(err, "'concord lock ls "+output.ShellQuote(name)+"' shows the holder.")

@@ -40,8 +40,12 @@ func withQueue(ctx context.Context, env *cmdutil.Env, name string, f func(contex
 }
 
 func newQueue(std cmdutil.Streams, s kv.Store, name string, opts ...coord.Option) *coord.Queue {
+	return coord.NewQueue(s, name, append(opts, coord.OnlyAddedJobs(), logTo(std))...)
+}
+
+func logTo(std cmdutil.Streams) coord.Option {
 	log, _, _ := daemon.NewLogger(std, "info", "text") // the level and the format are valid
-	return coord.NewQueue(s, name, append(opts, coord.OnlyAddedJobs(), coord.Logger(log))...)
+	return coord.Logger(log)
 }
 
 func newQueueAddCommand(std cmdutil.Streams) *cobra.Command {

@@ -38,7 +38,9 @@ as with 'concord lock', the connection flags. 'concord put --with-lock NAME' wri
 this worker has the job.
 
 The command forwards SIGINT, SIGTERM, SIGQUIT and SIGHUP to the program, waits for it, and ends
-with its exit code. If the program has not finished its job, the job returns to the queue.
+with its exit code. If the program has not finished its job, the job returns to the queue. With
+--finish-job, the first SIGINT or SIGTERM is not forwarded: the worker ends after its current job.
+A systemd unit then needs KillMode=mixed, or systemd itself sends SIGTERM to the program.
 
 Additional exit codes:
   5    no member responds at the start
@@ -55,6 +57,7 @@ type worker struct {
 	delay, maxDelay time.Duration
 	maxAttempts     flagvalue.NonNegative
 	untilEmpty      bool
+	finishJob       bool
 
 	client  *client.Client
 	stop    context.CancelFunc
@@ -76,6 +79,7 @@ func newQueueWorkCommand(std cmdutil.Streams) *cobra.Command {
 	flags.Var(duration.Flag(&w.maxDelay, 5*time.Minute), "max-retry-delay", "longest delay of a failed job")
 	flags.Var(&w.maxAttempts, "max-attempts", "number of failed attempts after which a job becomes a dead letter (default: no limit)")
 	flags.BoolVar(&w.untilEmpty, "until-empty", false, "end when the queue has no waiting, running or delayed job")
+	flags.BoolVar(&w.finishJob, "finish-job", false, "after SIGINT or SIGTERM, finish the current job; a second signal stops it")
 	w.env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if !flags.Changed("max-retry-delay") {
@@ -159,7 +163,11 @@ func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
 	h.what, h.kept = "job "+output.Printable([]byte(j.ID)), "the worker keeps the job"
 	cmd := h.command(w.program[0], w.program[1:]...)
 	cmd.Stdin, cmd.Env = input, append(cmd.Env, "CONCORD_JOB_ID="+j.ID, "CONCORD_JOB_ATTEMPT="+strconv.FormatInt(j.Attempt, 10))
-	status, err := h.runCommand(cmd, childprocess.Options{Interrupted: ctx, BeforeStop: w.stop})
+	o := childprocess.Options{Interrupted: ctx, BeforeStop: w.stop}
+	if w.finishJob {
+		o.Finish = func() { fmt.Fprintf(w.env.Err, "%s: the worker ends after this job; a second signal stops the job\n", h.what) }
+	}
+	status, err := h.runCommand(cmd, o)
 	switch {
 	case j.Lock().Context().Err() != nil:
 		return fmt.Errorf("%s: this worker has lost the job, so another worker can receive it", h.what)

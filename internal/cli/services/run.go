@@ -47,6 +47,7 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	opts := instanceOptions{ttl: flagvalue.TTL(service.DefaultTTL)}
 	var drain time.Duration
+	var noPortCheck bool
 	cmd := &cobra.Command{
 		Use: "run NAME -- PROGRAM [ARG]...", Short: "Run a program and register it as an instance of a service",
 		Long: serviceRunHelp, Example: "  concord service run web --port 8080 --tag v2 --ttl 10s -- ./web",
@@ -56,6 +57,7 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().Var(&opts.ttl, "ttl", "time after which the instance disappears if this machine fails")
 	cmd.Flags().Var(duration.Flag(&drain, 100*time.Millisecond), "drain",
 		"time between the deregistration and the signal that stops the program")
+	cmd.Flags().BoolVar(&noPortCheck, "no-port-check", false, "register without waiting for a TCP port; for UDP services")
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		name, program, err := cmdutil.ProgramArgs(cmd, args)
@@ -77,6 +79,7 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 				return err
 			}
 			s := &serviceProcess{profile: env.ProfileVariables(), std: std, store: c, instance: in, ttl: time.Duration(opts.ttl)}
+			s.noPortCheck = noPortCheck
 			return s.run(ctx, program, drain)
 		})
 	}
@@ -124,6 +127,8 @@ type serviceProcess struct {
 	instance service.Instance
 	ttl      time.Duration
 	profile  []string // variables that select the cluster of this command
+
+	noPortCheck bool
 }
 
 // run runs the user's program, unless ctx is already canceled. If ctx is canceled later, the
@@ -133,7 +138,8 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
-	portInUse, ended := s.accepts(ctx), make(chan bool)
+	// Without the check, the port can be in use.
+	portInUse, ended := s.noPortCheck || s.accepts(ctx), make(chan bool)
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
 		if err != nil {
@@ -201,10 +207,11 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 	}
 	started, hinted, warned := time.Now(), false, false
 	for ; retry.Sleep(ctx, wait) && ctx.Err() == nil; wait = min(portPoll+time.Since(started)/20, time.Second) {
-		if !s.accepts(ctx) {
+		if !s.noPortCheck && !s.accepts(ctx) {
 			if !hinted && time.Since(started) > portHint && ctx.Err() == nil {
 				hinted = true
-				s.report("not registered yet, because %s accepts no connections; check --address and --port", s.instance.HostPort())
+				s.report("not registered yet, because %s accepts no TCP connections; check --address and --port, "+
+					"or use --no-port-check for a UDP service", s.instance.HostPort())
 			}
 			continue
 		}

@@ -1,0 +1,25 @@
+package coord
+
+import (
+	"context"
+	"errors"
+
+	"github.com/concord-kv/concord/internal/retry"
+)
+
+// throughOutages calls wait, and repeats it as [KeepWaiting] describes. A store that is unavailable from the start is an error.
+func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
+	result, err := wait()
+	if !o.keepWaiting || o.try || o.lease != nil || !errors.Is(err, ErrLost) {
+		return result, err
+	}
+	for pause := backoff(); errors.Is(err, ErrLost) || retry.TemporaryOrFull(err); result, err = wait() {
+		if errors.Is(err, ErrLost) {
+			o.log.WarnContext(ctx, "this client has lost its place in the queue; waiting again", "name", name)
+		}
+		if !pause.Wait(ctx) {
+			return result, context.Cause(ctx)
+		}
+	}
+	return result, err
+}
