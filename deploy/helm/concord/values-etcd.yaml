@@ -4,7 +4,6 @@ mode: etcd
 nameOverride: etcd
 tls:
   enabled: false
-# The members accept the flags and the environment variables of etcd.
-extraEnv:
-  # By default, etcd retains all old revisions until a client compacts them. Concord keeps them in memory.
-  - {name: ETCD_AUTO_COMPACTION_RETENTION, value: 1h}
+# By default, etcd retains all old revisions until a client compacts them. Concord keeps them in memory.
+autoCompactionRetention: 1h
+# The members accept the flags and the environment variables of etcd in extraArgs and extraEnv.

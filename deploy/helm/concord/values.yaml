@@ -75,6 +75,9 @@ serviceAccountName: ""
 extraArgs: []
 extraEnv: []
 
+# In the mode etcd: the time for which old revisions are kept, unless extraArgs or extraEnv configure the compaction.
+autoCompactionRetention: ""
+
 # Additional volumes of the pods, their mounts in the container of the member, and init containers, in the syntax
 # of Kubernetes. The volume with the data has the name "data".
 extraVolumes: []

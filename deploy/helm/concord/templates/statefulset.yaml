@@ -86,6 +86,11 @@ spec:
             - name: CONCORD_BACKUP_{{ $setting }}
               value: {{ quote $value }}
             {{- end }}
+            {{- $retention := get .Values "autoCompactionRetention" }}
+            {{- if and $retention (not (regexMatch "(?i)auto.compaction.retention" (toJson (list .Values.extraArgs .Values.extraEnv)))) }}
+            - name: ETCD_AUTO_COMPACTION_RETENTION
+              value: {{ quote $retention }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
