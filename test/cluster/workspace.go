@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 )
 
@@ -76,44 +75,6 @@ func Root() (string, error) {
 			return "", fmt.Errorf("the working directory %s is not in Concord's repository", start)
 		}
 	}
-}
-
-// Build compiles the main package pkg and writes the program to file. module is the directory of
-// the Go module, and flags are passed to 'go build'.
-func Build(ctx context.Context, module, pkg, file string, flags ...string) error {
-	file, err := filepath.Abs(file)
-	if err != nil {
-		return err
-	}
-	cmd := exec.CommandContext(ctx, "go", slices.Concat([]string{"build", "-o", file}, flags, []string{pkg})...)
-	cmd.Dir = module
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build %s: %w\n%s", pkg, err, out)
-	}
-	return nil
-}
-
-// BuildCommit extracts a commit of the repository into the new directory source, and writes its
-// program concord to file.
-func BuildCommit(ctx context.Context, commit, source, file string) error {
-	root, err := Root()
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(source, 0o700); err != nil {
-		return err
-	}
-	archive, err := filepath.Abs(source + ".tar")
-	if err != nil {
-		return err
-	}
-	if _, err := Run("git", "-C", root, "archive", "--output", archive, commit); err != nil {
-		return err
-	}
-	if _, err := Run("tar", "-x", "-f", archive, "-C", source); err != nil {
-		return err
-	}
-	return Build(ctx, source, "./cmd/concord", file)
 }
 
 // Run runs a command and returns its output without surrounding space.

@@ -1,0 +1,97 @@
+package cluster
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+)
+
+// Build compiles the main package pkg and writes the program to file. module is the directory of
+// the Go module, and flags are passed to 'go build'.
+func Build(ctx context.Context, module, pkg, file string, flags ...string) error {
+	cached, err := cachePath(pkg, flags...)
+	if err != nil {
+		return err
+	}
+	// The go command does not cache programs, but it skips the linker if the existing file has the right build ID.
+	_ = copyProgram(cached, file)
+	if err := goBuild(ctx, module, pkg, file, flags...); err != nil {
+		return err
+	}
+	return copyProgram(file, cached)
+}
+
+// BuildCommit extracts a commit of the repository into the new directory source, and writes its
+// program concord to file. Each commit is compiled once per machine.
+func BuildCommit(ctx context.Context, commit, source, file string) error {
+	root, err := Root()
+	if err != nil {
+		return err
+	}
+	hash, err := Run("git", "-C", root, "rev-parse", "--verify", commit+"^{commit}")
+	if err != nil {
+		return fmt.Errorf("commit %s is not in the history of this clone: run 'git fetch --unshallow' (%w)", commit, err)
+	}
+	if err := os.MkdirAll(source, 0o700); err != nil {
+		return err
+	}
+	archive, err := filepath.Abs(source + ".tar")
+	if err != nil {
+		return err
+	}
+	if _, err := Run("git", "-C", root, "archive", "--output", archive, hash); err != nil {
+		return err
+	}
+	if _, err := Run("tar", "-x", "-f", archive, "-C", source); err != nil {
+		return err
+	}
+	cached, err := cachePath(hash)
+	if err != nil || copyProgram(cached, file) == nil {
+		return err
+	}
+	if err := goBuild(ctx, source, "./cmd/concord", file); err != nil {
+		return err
+	}
+	return copyProgram(file, cached)
+}
+
+func goBuild(ctx context.Context, module, pkg, file string, flags ...string) error {
+	file, err := filepath.Abs(file)
+	if err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, "go", slices.Concat([]string{"build", "-o", file}, flags, []string{pkg})...)
+	cmd.Dir = module
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("build %s: %w\n%s", pkg, err, out)
+	}
+	return nil
+}
+
+// cachePath returns the file for a program in a directory below Go's build cache.
+func cachePath(name string, flags ...string) (string, error) {
+	cache, err := Run("go", "env", "GOCACHE")
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(cache, "concord-programs")
+	return filepath.Join(dir, fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, name, flags)))), os.MkdirAll(dir, 0o755)
+}
+
+// copyProgram replaces the file to in one step, because tests run side by side. cp writes it: a child process that another
+// goroutine starts would inherit a descriptor of this process, and the program could not be executed (ETXTBSY).
+func copyProgram(from, to string) error {
+	dir, err := os.MkdirTemp(filepath.Dir(to), "copy-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if _, err := Run("cp", from, dir); err != nil {
+		return err
+	}
+	return os.Rename(filepath.Join(dir, filepath.Base(from)), to)
+}
