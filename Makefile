@@ -74,8 +74,7 @@ rotation: ## change the cluster secret of three members twice while clients writ
 
 .PHONY: upgrade
 upgrade: ## upgrade a cluster from each released commit member by member while clients write
-	go -C test/programs run ./upgrade -release 97e1580
-	go -C test/programs run ./upgrade -release a1e7b4b0
+	go -C test/programs run ./upgrade
 
 .PHONY: limits
 limits: ## test a member with clients that use many connections, watches and large results (needs ulimit -n 20000)

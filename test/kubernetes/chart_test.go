@@ -194,3 +194,22 @@ func TestDecodeIsStrict(t *testing.T) {
 		}
 	}
 }
+
+func TestEtcdModeCompacts(t *testing.T) {
+	const name = "ETCD_AUTO_COMPACTION_RETENTION"
+	for set, want := range map[string]string{
+		"extraEnv[0].name=ETCD_LOG_LEVEL,extraEnv[0].value=warn": "1h",
+		"extraEnv[0].name=" + name + ",extraEnv[0].value=5m":     "5m",
+		"extraArgs[0]=--auto-compaction-retention=5m":            "", // etcd rejects a variable beside its flag
+	} {
+		got := ""
+		for _, v := range mustRender(t, "etcd", "-f", etcdValues, "--set", set).set.Spec.Template.Spec.Containers[0].Env {
+			if v.Name == name {
+				got += v.Value
+			}
+		}
+		if got != want {
+			t.Errorf("%s with %s: got %q, want %q", name, set, got, want)
+		}
+	}
+}

@@ -38,6 +38,24 @@ func (t *upgradeTest) enableHistory(ctx context.Context) error {
 	if err := t.checkDowngradeFails(ctx, n2); err != nil {
 		return err
 	}
+	return t.compareHistories(ctx)
+}
+
+// keepHistory upgrades the three members of a cluster that has a history already.
+func (t *upgradeTest) keepHistory(ctx context.Context) error {
+	if _, err := t.concord(ctx, "", "put before 1 -m released"); err != nil {
+		return err
+	}
+	if err := errors.Join(t.replace(ctx, t.Program, t.members...), t.checkStatus(ctx, "all members run the new program")); err != nil {
+		return err
+	}
+	if out, err := t.concord(ctx, "", "history before"); !strings.Contains(out, "released") {
+		return fmt.Errorf("history of a key from before the upgrade: got %q, %v; want its message", out, err)
+	}
+	return t.compareHistories(ctx)
+}
+
+func (t *upgradeTest) compareHistories(ctx context.Context) error {
 	records, err := cluster.EqualHistories(ctx, timeout, t.members)
 	if err == nil && records == 0 {
 		return errors.New("the history contains no write")

@@ -1,11 +1,11 @@
-// Command upgrade tests a rolling upgrade from a released version of Concord to the version
+// Command upgrade tests a rolling upgrade from each released version of Concord to the version
 // in the current directory. It builds the released version from the history of git.
 //
 // The program replaces three released members one after the other while clients write. It stops a
 // member as soon as 'concord cluster status' reports that the next member can be replaced. It returns to
 // the released version during the upgrade, and also afterwards if the status reports that this is possible.
 // No write may fail, and each member must return every write. A second test enables history after the
-// upgrade. A third test forms a new cluster from members of both versions.
+// upgrade. A third test forms a new cluster from members of both versions, and a fourth opens backups and profiles.
 //
 //	go -C test/programs run ./upgrade
 package main
@@ -20,6 +20,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/test/cluster"
@@ -34,6 +35,7 @@ const timeout = time.Minute
 type upgradeTest struct {
 	cluster.Workspace // contains the new program
 	released          string
+	hasHistory        bool   // the released program has feature level 2
 	name              string // of the current cluster
 	members           []*cluster.Member
 	peerAddrs         []string // of the first three members
@@ -42,7 +44,7 @@ type upgradeTest struct {
 func main() {
 	var t upgradeTest
 	t.AddFlags()
-	release := flag.String("release", "97e1580", "commit of the released version")
+	release := flag.String("release", "*", "released commit, or a pattern for the commits in surface/released")
 	flag.StringVar(&t.released, "released-binary", "", "program of the released version (default: build it from the commit)")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -54,29 +56,33 @@ func main() {
 }
 
 func (t *upgradeTest) run(ctx context.Context, release string) error {
-	if err := checkCommit(release); err != nil {
-		return err
-	}
 	if err := t.Prepare(ctx); err != nil {
 		return err
 	}
-	if t.released == "" {
-		t.released = filepath.Join(t.Dir, "concord-released")
-		if err := cluster.BuildCommit(ctx, release, filepath.Join(t.Dir, "released-source"), t.released); err != nil {
+	lists, _ := filepath.Glob("test/programs/surface/released/" + release + ".txt")
+	if len(lists) == 0 || len(lists) > 1 && t.released != "" {
+		return fmt.Errorf("-release %s matches %d commits in test/programs/surface/released", release, len(lists))
+	}
+	for _, list := range lists {
+		commit := strings.TrimSuffix(filepath.Base(list), ".txt")
+		fmt.Println("upgrade from", commit)
+		one := *t
+		one.Dir = filepath.Join(t.Dir, commit)
+		if err := os.Mkdir(one.Dir, 0o700); err != nil {
 			return err
 		}
-	}
-	if err := t.test(ctx); err != nil {
-		return fmt.Errorf("%w (data and logs are in %s)", err, t.Dir)
+		if one.released == "" {
+			one.released = filepath.Join(one.Dir, "concord-released")
+			if err := cluster.BuildCommit(ctx, commit, filepath.Join(one.Dir, "released-source"), one.released); err != nil {
+				return err
+			}
+		}
+		one.hasHistory = exec.CommandContext(ctx, one.released, "undo", "--help").Run() == nil
+		if err := one.test(ctx); err != nil {
+			return fmt.Errorf("%w (data and logs are in %s)", err, one.Dir)
+		}
 	}
 	return t.Remove()
-}
-
-func checkCommit(commit string) error {
-	if _, err := cluster.Run("git", "cat-file", "-e", commit+"^{commit}"); err != nil {
-		return fmt.Errorf("commit %s of the released version is not in the history of this clone: run 'git fetch --unshallow' (%w)", commit, err)
-	}
-	return nil
 }
 
 func (t *upgradeTest) test(ctx context.Context) error {
@@ -87,10 +93,17 @@ func (t *upgradeTest) test(ctx context.Context) error {
 	if err := os.WriteFile(filepath.Join(t.Dir, "secret"), secret, 0o600); err != nil {
 		return err
 	}
+	if err := t.openFiles(ctx); err != nil {
+		return err
+	}
 	if err := t.withCluster(ctx, "rolling", []string{t.released, t.released, t.released}, t.roll); err != nil {
 		return err
 	}
-	if err := t.withCluster(ctx, "history", []string{t.released, t.released, t.released}, t.enableHistory); err != nil {
+	history := t.enableHistory
+	if t.hasHistory {
+		history = t.keepHistory
+	}
+	if err := t.withCluster(ctx, "history", []string{t.released, t.released, t.released}, history); err != nil {
 		return err
 	}
 	return t.withCluster(ctx, "mixed", []string{t.released, t.Program, t.released}, func(ctx context.Context) error {

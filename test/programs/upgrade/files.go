@@ -1,0 +1,81 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/loopback"
+)
+
+// openFiles lets the released program write a data directory and a backup, and reads a key from each with the new program.
+// With history, the release also has 'init --start', profiles and scheduled backups, whose files the new program must accept too.
+func (t *upgradeTest) openFiles(ctx context.Context) error {
+	addr, release, err := loopback.Reserve()
+	if err != nil {
+		return err
+	}
+	defer release()
+	peer, release, err := loopback.Reserve()
+	if err != nil {
+		return err
+	}
+	defer release()
+	type session struct{ program, start, commands string }
+	serve, at := "serve --client-addr "+addr+" --data-dir ", " --endpoints "+addr
+	sessions := []session{
+		{t.released, serve + "plain", "put k v" + at + ";backup create file.backup" + at},
+		{t.Program, serve + "plain", "get k" + at + ";backup restore file.backup --data-dir from-file"},
+		{t.Program, serve + "from-file", "get k" + at},
+	}
+	if t.hasHistory {
+		machine := "init machine --start --host 127.0.0.1 --data-dir secure --client-addr " + addr + " --peer-addr " + peer
+		sessions = append(sessions,
+			session{t.released, serve + "from-file --backup-to scheduled", "backup verify scheduled"},
+			session{t.Program, serve + "plain", "backup restore scheduled --data-dir from-schedule"},
+			session{t.Program, serve + "from-schedule", "get k" + at},
+			session{t.released, machine, "put k v"},
+			session{t.Program, machine, "get k;history k;cluster invite"})
+	}
+	for _, s := range sessions {
+		if err := t.withMember(ctx, s.program, s.start, strings.Split(s.commands, ";")); err != nil {
+			return err
+		}
+	}
+	fmt.Println("the new program has opened the files of the released program")
+	return nil
+}
+
+// withMember starts a member with the arguments start, and repeats each command until it succeeds.
+func (t *upgradeTest) withMember(ctx context.Context, program, start string, commands []string) (err error) {
+	command := func(args string) *exec.Cmd {
+		cmd := exec.CommandContext(ctx, program, strings.Fields(args)...)
+		cmd.Dir, cmd.Env = t.Dir, os.Environ()
+		if t.hasHistory { // earlier releases reject unknown variables
+			cmd.Env = append(cmd.Env, "CONCORD_PROFILE_DIR="+filepath.Join(t.Dir, "profiles"), "CONCORD_DNS_ADDR=off", "CONCORD_NO_MULTICAST=true")
+		}
+		return cmd
+	}
+	member, err := cluster.Start(command(start), filepath.Join(t.Dir, "files.log"))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, member.Terminate()) }()
+	for _, args := range commands {
+		err := cluster.Retry(ctx, timeout, func(context.Context) error {
+			if out, err := command(args).CombinedOutput(); err != nil || strings.HasPrefix(args, "get ") && strings.TrimSpace(string(out)) != "v" {
+				return fmt.Errorf("%s %s, after %s: %v: %s", filepath.Base(program), args, start, err, out)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
