@@ -20,6 +20,10 @@ type Plan struct {
 	// Delete enables the deletion of keys that exist only in the target store. Keys that Concord
 	// reserves for its own data are not deleted.
 	Delete bool
+	// KeepLeased exempts keys with a lease from Delete. For a source without leases, they are locks and other keys of running clients.
+	KeepLeased bool
+	// OnExtra, if not nil, receives each key that exists only in the target store.
+	OnExtra func(key []byte, deleted bool)
 	// If Progress is not nil, the Copier writes one byte to it for each key that it compares.
 	Progress io.Writer
 }
@@ -168,7 +172,11 @@ func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
 	if bytes.HasPrefix(t.Key, reserved) && !bytes.HasPrefix(c.plan.Prefix, reserved) {
 		return nil
 	}
-	if !c.plan.Delete {
+	keep := !c.plan.Delete || c.plan.KeepLeased && t.Lease != 0
+	if c.plan.OnExtra != nil {
+		c.plan.OnExtra(t.Key, !keep)
+	}
+	if keep {
 		c.sum.Extra++
 		return nil
 	}

@@ -181,14 +181,14 @@ func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
 	var c *migrate.Copier
 	if o.watch {
 		err = whileTargetRemains(ctx, target, firstKey, func(ctx context.Context) (err error) {
-			if c, err = o.copyKeys(ctx, env.Streams, source, target); err != nil {
+			if c, err = o.copyKeys(ctx, env.Streams, migrate.Plan{From: source, To: target}); err != nil {
 				return err
 			}
 			fmt.Fprintln(env.Err, "copy complete; copying further changes until interrupted")
 			return o.follow(ctx, env.Streams, c)
 		})
 	} else {
-		c, err = o.copyKeys(ctx, env.Streams, source, target)
+		c, err = o.copyKeys(ctx, env.Streams, migrate.Plan{From: source, To: target})
 	}
 	summary.Summary, summary.Seconds = c.Summary(), time.Since(started).Seconds()
 	if code := kv.CodeOf(err); err != nil && (code == kv.InvalidArgument || code == kv.PermissionDenied) {
@@ -223,15 +223,13 @@ func checkDifferentClusters(ctx context.Context, source, target *client.Client, 
 }
 
 // copyKeys copies the keys with the prefix o.prefix, and displays the progress on a terminal.
-func (o *importOptions) copyKeys(
-	ctx context.Context, std cmdutil.Streams, source migrate.Source, target kv.Store,
-) (*migrate.Copier, error) {
+func (o *importOptions) copyKeys(ctx context.Context, std cmdutil.Streams, plan migrate.Plan) (*migrate.Copier, error) {
 	key, end := []byte(o.prefix), kv.Prefix([]byte(o.prefix))
 	if o.prefix == "" {
 		key, end = []byte{0}, []byte{0}
 	}
-	plan := migrate.Plan{From: source, To: target, Prefix: []byte(o.prefix), Delete: o.delete}
-	total, err := source.Count(ctx, key, end)
+	plan.Prefix, plan.Delete = []byte(o.prefix), o.delete
+	total, err := plan.From.Count(ctx, key, end)
 	if err != nil {
 		return migrate.New(plan), err
 	}

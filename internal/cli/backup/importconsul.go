@@ -28,8 +28,11 @@ import (
 
 const importConsulHelp = `Copy the keys of a running Consul into a running cluster. ADDRESS is the HTTP address of an
 agent; the default port is 8500, or 443 after https://. The command reads all keys at one
-index, writes only those that are different, and deletes nothing. Run it again after an
-interruption, or to update the copy.
+index, writes only those that are different, and lists the keys that exist only in Concord.
+Run it again after an interruption, or to update the copy.
+
+With --delete, the command deletes those keys, except keys with a lease, such as locks. Use a
+token that can read all keys: the command refuses to delete if Consul reports omitted keys.
 
 These are not copied: flags and sessions of keys, which the command lists, and services, ACLs
 and the keys of other datacenters. Consul omits the keys that the token cannot read.
@@ -49,23 +52,43 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord import consul 10.0.0.1:8500\n  concord import consul https://consul.example.com:8501 --prefix app/",
 	}
 	cmd.Flags().StringVar(&opts.prefix, "prefix", "", "copy only keys that start with this prefix")
+	cmd.Flags().BoolVar(&opts.delete, "delete", false, "delete keys that Consul does not have; with --prefix, only keys with this prefix")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if err := cmdutil.CheckWritePrefix(cmd.Flags(), opts.prefix); err != nil {
 			return err
+		}
+		if opts.delete && opts.prefix == "/" { // as in --prefix "$APP/"
+			return clierr.Usage(errors.New("--prefix / selects all keys; nothing was done"), "To use --delete for all keys, omit --prefix.")
 		}
 		opts.prefix = strings.TrimPrefix(opts.prefix, "/") // as the program consul does
 		source, err := readConsul(ctx, args[0], opts.prefix)
 		if err != nil {
 			return err
 		}
+		if opts.delete && source.Filtered {
+			return clierr.WithHint(kv.Errorf(kv.PermissionDenied, "--delete would delete the copies of keys that the token cannot read in Consul"),
+				"Nothing was written. Set CONSUL_HTTP_TOKEN to a token that can read all keys, or use a longer --prefix.")
+		}
 		return env.WithStore(ctx, func(ctx context.Context, target kv.Store) error {
-			c, err := opts.copyKeys(ctx, env.Streams, source, target)
+			only := onlyInConcord{kept: []string{}, deleted: []string{}}
+			c, err := opts.copyKeys(ctx, env.Streams, migrate.Plan{From: source, To: target, KeepLeased: true, OnExtra: only.add})
 			if err != nil {
 				return fmt.Errorf("import: %w", err)
 			}
-			return printConsulImport(&env.Printer, source, c.Summary())
+			return printConsulImport(&env.Printer, source, c.Summary(), only)
 		})
 	})
+}
+
+// onlyInConcord contains the keys that Consul does not have.
+type onlyInConcord struct{ kept, deleted []string }
+
+func (o *onlyInConcord) add(key []byte, deleted bool) {
+	if deleted {
+		o.deleted = append(o.deleted, string(key))
+	} else {
+		o.kept = append(o.kept, string(key))
+	}
 }
 
 func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, error) {
@@ -104,7 +127,10 @@ func readConsul(ctx context.Context, address, prefix string) (*migrate.Consul, e
 }
 
 func consulURL(address string) (*url.URL, error) {
-	secure, _ := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL"))
+	secure, err := strconv.ParseBool(cmp.Or(os.Getenv("CONSUL_HTTP_SSL"), "false"))
+	if err != nil {
+		return nil, clierr.Usagef("invalid value %q for CONSUL_HTTP_SSL: must be true or false", os.Getenv("CONSUL_HTTP_SSL"))
+	}
 	u, ok := migrate.ConsulURL(address, secure)
 	if !ok {
 		return nil, clierr.Usage(errors.New("invalid argument ADDRESS"), "Specify HOST:PORT, http://HOST:PORT or https://HOST:PORT.")
@@ -143,7 +169,7 @@ func consulTLS() (*tls.Config, error) {
 	return config, nil
 }
 
-func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migrate.Summary) error {
+func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migrate.Summary, only onlyInConcord) error {
 	if source.Filtered {
 		fmt.Fprintln(printer.Err, "warning: Consul has omitted keys that the token cannot read")
 	}
@@ -152,6 +178,7 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 			"index": int64(s.Revision), "keys": s.Keys, "written": s.Written, "unchanged": s.Unchanged, "filtered": source.Filtered,
 			"without_flags": append([]string{}, source.Flagged...), "without_session": append([]string{}, source.Locked...),
 			"reserved": append([]string{}, source.Reserved...),
+			"deleted":  s.Deleted, "extra": s.Extra, "deleted_keys": only.deleted, "extra_keys": only.kept,
 		})
 	}
 	var b strings.Builder
@@ -159,7 +186,7 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 	list := func(text string, keys []string) {
 		const most = 20
 		if len(keys) > 0 {
-			fmt.Fprintf(&b, "not copied "+text+":\n", output.Count(len(keys), "key"))
+			fmt.Fprintf(&b, text+":\n", output.Count(len(keys), "key"))
 		}
 		for _, key := range keys[:min(len(keys), most)] {
 			fmt.Fprintf(&b, "           %s\n", output.OneLine(key))
@@ -168,9 +195,11 @@ func printConsulImport(printer *cmdutil.Printer, source *migrate.Consul, s migra
 			fmt.Fprintf(&b, "           and %d more; -o json lists all\n", len(keys)-most)
 		}
 	}
-	list("the flags of %s", source.Flagged)
-	list("the sessions of %s, now permanent and not locked", source.Locked)
-	list("%s with the prefix "+kv.ReservedPrefix, source.Reserved)
+	list("deleted    %s that Consul does not have", only.deleted)
+	list("extra      %s only in Concord; --delete deletes those without a lease", only.kept)
+	list("not copied the flags of %s", source.Flagged)
+	list("not copied the sessions of %s, now permanent and not locked", source.Locked)
+	list("not copied %s with the prefix "+kv.ReservedPrefix, source.Reserved)
 	b.WriteString("not copied services, ACLs, other datacenters\n")
 	_, err := io.WriteString(printer.Out, b.String())
 	return err
