@@ -55,13 +55,18 @@ var ownershipCases = map[string][]ownershipCase{
 		{"concord put a/x 1 --endpoints $OTHER", "import etcd --endpoint $OTHER --prefix a/ --delete", "a/x a/y"},
 		{"concord put a/x 1 --endpoints $OTHER; concord apply -f n.yaml", "import etcd --endpoint $OTHER --delete", "a a/x a/y a0 ab/x n"},
 	},
-	"import consul": {{"concord apply -f n.yaml", "import consul $CONSUL", "a/x"}},
-	"dump":          {{"", "dump dir --prefix a/", ""}, {"", "dump file --prefix a/", ""}, {"rm dir/[cf]*; concord put a/.hidden 1", "dump dir --prefix a/", ""}},
+	"import consul": {
+		{"concord apply -f n.yaml", "import consul $CONSUL", "a/x"},
+		{"concord lease grant 1h --id 7; concord put a/lock 1 --lease 7", "import consul $CONSUL --prefix a/ --delete", "a/x a/y"},
+		{"concord apply -f n.yaml", "import consul $CONSUL --delete", "a a/x a/y a0 ab/x n"},
+		{"", "import consul $CONSUL --prefix '' --delete", ""}, {"", "import consul $CONSUL --prefix / --delete", ""},
+	},
+	"dump": {{"", "dump dir --prefix a/", ""}, {"", "dump file --prefix a/", ""}, {"rm dir/[cf]*; concord put a/.hidden 1", "dump dir --prefix a/", ""}},
 	"run": {
 		{"", "run --prefix a/ --files dir -- true", ""}, {"concord put a/../file 1", "run --prefix a/ --files new -- true", ""},
-		{"concord run --prefix a/ --files new -- true; concord del a/y", "run --prefix a/ --files new -- true", "./new/y"},
+		{"concord run --prefix a/ --files new -- true; concord del a/y", "run --prefix a/ --files new -- true", "./new/.concord-revision ./new/y"},
 		{"concord run --prefix a/ --files new -- true", "run --prefix a/ --files new -- concord run --prefix ab/ --files new -- true", ""},
-		{"concord run --prefix a/ --files new -- true; ln -sf ../file new/x; ln -s ../dir new/d", "run --prefix a/ --files new --mode 644 -- true", ""},
+		{"concord run --prefix a/ --files new -- true; ln -sf ../file new/x; ln -s ../dir new/d", "run --prefix a/ --files new --mode 644 -- true", "./new/.concord-run"},
 	},
 	"template": {
 		{"", "template t.tmpl file --once", "./file"}, {"", "template t.tmpl file --dry-run --check 'true {}'", ""},

@@ -25,22 +25,8 @@ type Entry struct {
 
 	// outline is Key with each name in the form of [outlineOf]. It is empty if it is equal to Key.
 	outline string
-}
-
-// outlineOf returns the form of a name that [Merge] compares. The slashes of a path such as /api/v1 do not make /api a
-// map, so they are like the dots of log.level.
-func outlineOf(name string) string {
-	if strings.HasPrefix(name, "/") {
-		return strings.ReplaceAll(name, "/", ".")
-	}
-	return name
-}
-
-func (e Entry) withOutline(outline string) Entry {
-	if outline != e.Key {
-		e.outline = outline
-	}
-	return e
+	// typed is the value that [Encode] writes instead of a text. See [WithTypes].
+	typed *typedValue
 }
 
 // Format is the format of a configuration in a single file.
@@ -134,6 +120,7 @@ func ParseDocuments(format Format, data []byte) (documents []Document, _ error) 
 		if err := t.root.flattenMap(nil, nil, &out); err != nil {
 			return nil, err
 		}
+		out.warnOfEmptyMaps()
 		documents = append(documents, Document{out.File, t.line})
 	}
 	return documents, nil
@@ -207,6 +194,19 @@ func lineAt(text string, offset int) int { return 1 + strings.Count(text[:offset
 type collector struct {
 	File
 	index map[string]int
+	// firstEmpty describes the first of the empty maps. A chart of Helm can have hundreds.
+	firstEmpty string
+	emptyMaps  int
+}
+
+func (c *collector) warnOfEmptyMaps() {
+	const advice = "to store the text {}, write it in quotes"
+	if c.emptyMaps == 1 {
+		c.Warnings = append(c.Warnings, c.firstEmpty+" is empty, so no key is written for it; "+advice)
+	} else if c.emptyMaps > 1 {
+		c.Warnings = append(c.Warnings,
+			fmt.Sprintf("%s and %d more are empty, so no keys are written for them; %s", c.firstEmpty, c.emptyMaps-1, advice))
+	}
 }
 
 func (c *collector) add(e Entry) error {

@@ -7,6 +7,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/concord-kv/concord/internal/strictjson"
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
@@ -35,7 +36,7 @@ func CheckDocument(format Format, value []byte) error {
 		} else if start[0] != '{' && start[0] != '[' {
 			return errNoDocument
 		}
-		return nil
+		return strictjson.Check([]byte(text))
 	}
 	documents, err := yamlDocuments(text)
 	if err != nil {

@@ -64,7 +64,7 @@ func encode(format Format, entries []Entry) ([]byte, error) {
 	case Properties:
 		return encodeProperties(entries), nil
 	case TOML:
-		err = toml.NewEncoder(&out).Encode(nested[string](entries))
+		err = toml.NewEncoder(&out).EnableMarshalerInterface().Encode(nested[string](entries))
 	default:
 		err = fmt.Errorf("unknown format %q", format)
 	}
@@ -92,7 +92,11 @@ func nested[Text ~string](entries []Entry) map[Text]any {
 			}
 			level = next
 		}
-		level[Text(strings.Join(path[last:], "/"))] = Text(entries[i].Value)
+		var value any = Text(entries[i].Value)
+		if entries[i].typed != nil {
+			value = entries[i].typed
+		}
+		level[Text(strings.Join(path[last:], "/"))] = value
 	}
 	return root
 }

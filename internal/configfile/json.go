@@ -134,7 +134,7 @@ func (p *jsonParser) value() (out *node, err error) {
 		_, err = p.in.Raw()
 		return out, err
 	default:
-		out.literal = first != '"'
+		out.typed = first != '"'
 		out.text, err = p.in.Text()
 		return out, err
 	}

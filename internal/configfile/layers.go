@@ -10,23 +10,37 @@ import (
 
 func dotted(name string) string { return strings.ReplaceAll(name, "/", ".") }
 
-// Selector selects documents of a file: a number from 1, or NAME=VALUE for those that contain this value, alone or in
+// Selector selects documents of a file: a number from 1, [Base], or NAME=VALUE for those that contain this value, alone or in
 // a list. The levels of NAME are separated by dots or slashes.
 type Selector string
 
-// Check returns an error if the selector has neither form.
-func (s Selector) Check() error {
-	if n, err := strconv.Atoi(string(s)); err == nil && n > 0 || strings.Index(string(s), "=") > 0 {
-		return nil
+// Base selects the documents without [Document.Conditions].
+const Base Selector = "base"
+
+// springConditions have the names by which Spring Boot restricts a document.
+var springConditions = []Selector{"spring.config.activate.on-profile=", "spring.config.activate.on-cloud-platform=", "spring.profiles="}
+
+// Conditions returns the entries that restrict d to an environment: those of Spring Boot, and those that a selector names.
+func (d Document) Conditions(selectors []Selector) (conditions []Entry) {
+	for _, s := range slices.Concat(selectors, springConditions) {
+		conditions = append(conditions, s.Named(d)...)
 	}
-	return fmt.Errorf("%q is neither a number from 1 nor NAME=VALUE", s)
+	return slices.DeleteFunc(conditions, func(e Entry) bool { return e.Null })
 }
 
-// Select returns the selected documents, in the order of the file.
-func (s Selector) Select(documents []Document) (selected []Document) {
+// Check returns an error if the selector has none of its forms.
+func (s Selector) Check() error {
+	if n, err := strconv.Atoi(string(s)); err == nil && n > 0 || s == Base || strings.Index(string(s), "=") > 0 {
+		return nil
+	}
+	return fmt.Errorf("%q is not a number from 1, base or NAME=VALUE", s)
+}
+
+// Select returns the selected documents, in the order of the file. all contains all selectors of the command.
+func (s Selector) Select(documents []Document, all ...Selector) (selected []Document) {
 	number, _ := strconv.Atoi(string(s)) // 0 for NAME=VALUE
 	for i, d := range documents {
-		if number == i+1 || s.Matches(d) {
+		if number == i+1 || s.Matches(d) || s == Base && len(d.Conditions(all)) == 0 {
 			selected = append(selected, d)
 		}
 	}

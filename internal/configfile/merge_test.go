@@ -21,6 +21,8 @@ func TestMerge(t *testing.T) {
 		"a/b/c=1 | a.b=2":                 "a.b=2",
 		"a.b=1 | a/b/c=2":                 "a/b/c=2",
 		"a.b=1 | a.b.c=2":                 "a.b=1 a.b.c=2",
+		"a a[0]=1 | a/b=2":                "a/b=2",
+		"a.b/c=1 | a.b | a[b]=2":          "a[b]=2",
 		"a | a/b=1":                       "a/b=1",
 		"a/b=1 | a":                       "a/b=1",
 		"a/b=1 | a=2 | a":                 "a=",

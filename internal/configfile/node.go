@@ -3,6 +3,7 @@ package configfile
 import (
 	"encoding/json"
 	"fmt"
+	"math/big"
 	"strings"
 	"unicode/utf8"
 )
@@ -21,8 +22,8 @@ type node struct {
 	line int
 	// text is the value of a scalar.
 	text string
-	// literal is true if text is a JSON number or a JSON boolean.
-	literal bool
+	// typed is true if the file contains a number or a boolean.
+	typed bool
 	// null is true if the value is missing; text is then empty.
 	null bool
 	// swallowed is set if the author probably wrote a value that YAML reads as syntax, so that the value is empty. It is
@@ -54,6 +55,14 @@ func (n *node) set(name string, child *node) error {
 	return nil
 }
 
+// walk calls visit for n and all values in it.
+func (n *node) walk(visit func(*node)) {
+	visit(n)
+	for _, child := range n.children {
+		child.walk(visit)
+	}
+}
+
 // duplicateError means that a map contains a name twice.
 type duplicateError struct {
 	name            string
@@ -81,24 +90,26 @@ func (n *node) flatten(path, outline []byte, out *collector) error {
 	value := n.text
 	switch {
 	case n.kind == mapNode && len(n.children) == 0:
-		out.warn(n.line, "the map %q is empty, so no key is written for it; to store the text {}, write it in quotes", string(path))
+		if out.emptyMaps++; out.emptyMaps == 1 {
+			out.firstEmpty = fmt.Sprintf("line %d: the map %q", n.line, path)
+		}
 		return nil
 	case n.kind == mapNode:
 		return n.flattenMap(append(path, '/'), append(outline, '/'), out)
 	case n.kind == listNode:
 		var b strings.Builder
-		if err := n.writeJSON(&b); err != nil {
+		if err := n.writeJSON(&b, ":"); err != nil {
 			return err
 		}
 		value = b.String()
 	}
 	e := Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line), Null: n.null}
-	n.warnOfSwallowed(e.Key, out)
+	n.warnOfChanges(e.Key, out)
 	return out.add(e.withOutline(string(outline)))
 }
 
-// warnOfSwallowed adds the warnings for a leaf, and for the values in it.
-func (n *node) warnOfSwallowed(key string, out *collector) {
+// warnOfChanges adds the warnings for a leaf, and for the values in it.
+func (n *node) warnOfChanges(key string, out *collector) {
 	if n.swallowed == ':' {
 		out.warn(n.line, "a name with a colon has no value in %q; if the value follows the colon, write a space before it", key)
 	} else if n.swallowed != 0 {
@@ -108,16 +119,21 @@ func (n *node) warnOfSwallowed(key string, out *collector) {
 		key = shorten(key) // a list can have a warning for each value
 	}
 	for _, child := range n.children {
-		child.warnOfSwallowed(key, out)
+		if child.typed && jsonLiteral(child.text) == "" {
+			out.warn(child.line, "the list %q stores %s as text, because JSON has no such number; write it in quotes, or as a decimal number",
+				key, shorten(child.text))
+		}
+		child.warnOfChanges(key, out)
 	}
 }
 
-func (n *node) writeJSON(b *strings.Builder) error {
+// writeJSON writes n in one line, with colon after each name.
+func (n *node) writeJSON(b *strings.Builder, colon string) error {
 	switch {
 	case n.null:
 		b.WriteString("null")
-	case n.literal:
-		b.WriteString(n.text)
+	case n.typed && jsonLiteral(n.text) != "":
+		b.WriteString(jsonLiteral(n.text))
 	case n.kind == scalarNode:
 		return writeString(b, n.text, n.line)
 	default:
@@ -134,9 +150,9 @@ func (n *node) writeJSON(b *strings.Builder) error {
 				if err := writeString(b, n.names[i], child.line); err != nil {
 					return err
 				}
-				b.WriteByte(':')
+				b.WriteString(colon)
 			}
-			if err := child.writeJSON(b); err != nil {
+			if err := child.writeJSON(b, colon); err != nil {
 				return err
 			}
 		}
@@ -160,4 +176,31 @@ func writeString(b *strings.Builder, text string, line int) error {
 
 func isNumber(text string) bool {
 	return text != "" && strings.ContainsRune("-0123456789", rune(text[0])) && json.Valid([]byte(text))
+}
+
+// jsonLiteral returns a number or boolean of YAML or TOML in the syntax of JSON, with all its digits. It returns "" for infinity,
+// for NaN, and for a number such as 0644, which is octal in YAML 1.1 and decimal in YAML 1.2.
+func jsonLiteral(text string) string {
+	if isNumber(text) {
+		return text
+	}
+	text = strings.ToLower(strings.TrimPrefix(strings.ReplaceAll(text, "_", ""), "+"))
+	if strings.ContainsAny(text, "xob") && len(text) < 100 {
+		if n, ok := new(big.Int).SetString(text, 0); ok {
+			return n.String()
+		}
+	}
+	if whole, fraction, found := strings.Cut(text, "."); found {
+		if whole == "" || whole == "-" {
+			whole += "0"
+		}
+		if fraction == "" || fraction[0] == 'e' {
+			fraction = "0" + fraction
+		}
+		text = whole + "." + fraction
+	}
+	if text == "true" || text == "false" || isNumber(text) {
+		return text
+	}
+	return ""
 }

@@ -45,9 +45,9 @@ func TestParse(t *testing.T) {
 		{JSON, `{"a": null, "b": ""}`, "a=;b="},
 		{Env, "A=\nB=''\nC= # none\n", "A=;B=;C="},
 		// Nested maps are levels. A list is one value in JSON.
-		{YAML, "db:\n  host: x\n  ports: [1, 0x10, 'a', no, null, {a: 2026-01-02, b: true}]\n", `db/host=x;db/ports=[1,"0x10","a","no",null,{"a":"2026-01-02","b":true}]`},
+		{YAML, "db:\n  host: x\n  ports: [1, 0x10, 'a', no, null, {a: 2026-01-02, b: true}]\n", `db/host=x;db/ports=[1,16,"a","no",null,{"a":"2026-01-02","b":true}]`},
 		{JSON, `{"db": {"host": "x", "ports": [1, 2.50, {"a": "<é>"}]}, "none": {}}`, `db/host=x;db/ports=[1,2.50,{"a":"<é>"}]`},
-		{TOML, "[db]\nhost = 'x'\nports = [1, 0x10] # list\na.b = 1\n[[server]]\nname = 'a'\n[server.tls]\non = true\n[[server]]\nname = 'b'\n", `db/host=x;db/ports=[1,"0x10"];db/a/b=1;server=[{"name":"a","tls":{"on":true}},{"name":"b"}]`},
+		{TOML, "[db]\nhost = 'x'\nports = [1, 0x10] # list\na.b = 1\n[[server]]\nname = 'a'\n[server.tls]\non = true\n[[server]]\nname = 'b'\n", `db/host=x;db/ports=[1,16];db/a/b=1;server=[{"name":"a","tls":{"on":true}},{"name":"b"}]`},
 		{JSON, `{"a/b": "1", "/c": "2", "d/": "3"}`, "a/b=1;/c=2;d/=3"},
 		// Anchors, merge keys and types.
 		{YAML, "base: &b {x: 1, y: 2}\napp:\n  <<: *b\n  y: 3\ncopy: *b\nbin: !!binary /w==\n8080: z\n", "base/x=1;base/y=2;app/y=3;app/x=1;copy/x=1;copy/y=2;bin=\xff;8080=z"},

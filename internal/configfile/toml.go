@@ -175,13 +175,13 @@ func (t *tomlTree) value(n *unstable.Node, line int) (*node, error) {
 			}
 		}
 	case unstable.Bool:
-		out.literal = true
+		out.typed = true
 	case unstable.String:
 	default: // a number or a date, which the parser does not check completely
 		if err := toml.Unmarshal([]byte("v="+out.text), new(map[string]any)); err != nil {
 			return nil, fmt.Errorf("line %d: %s", line, strings.TrimPrefix(err.Error(), "toml: "))
 		}
-		out.literal = isNumber(out.text)
+		out.typed = n.Kind == unstable.Integer || n.Kind == unstable.Float
 	}
 	return out, t.budget.spend(line, 0)
 }

@@ -36,6 +36,7 @@ func TestValuesInAllPositions(t *testing.T) {
 			{`"\ud83d\ude00"`, "😀", ""}, {`'\ud83d\ude00'`, `\ud83d\ude00`, ""}, {`"\ud800"`, fails, ""}, {"\"a\u0085b\"", "a\u0085b", ""},
 			{"\"a \u2028 b\"", fails, ""}, {"'a \u2029b'", fails, ""}, {"a\u2028    b", fails, ""}, {"1 # c\u2028c: 2", fails, ""},
 			{"!!binary //79", "\xff\xfe\xfd", fails}, {"!!binary YQ==", "a", ""}, {"!!null x", fails, ""}, {"!secret", fails, ""},
+			{"True", "True", "true"}, {".5", ".5", "0.5"}, {"-.5", "-.5", "-0.5"}, {"5.", "5.", "5.0"}, {"0xFF", "0xFF", "255"}, {"'+7'", "+7", ""},
 			{"0644", "0644", ""}, {".inf", ".inf", ""}, {"!!str 1", "1", ""}, {"1\u00a0# comment", fails, ""},
 			{"18446744073709551616", "18446744073709551616", "18446744073709551616"},
 			{"! 12", "12", ""}, {"! null", "null", ""}, {"&x ! true", "true", ""}, {"! &x ~", "~", ""}, {"&x 12", "12", "12"},
@@ -47,7 +48,8 @@ func TestValuesInAllPositions(t *testing.T) {
 			{`"/* a */ // b,]"`, "/* a */ // b,]", ""}, {`"\\"`, `\`, ""},
 			{`"\ufffd"`, "\ufffd", ""}, {"1e999", "1e999", "1e999"}, {"18446744073709551616", "18446744073709551616", "18446744073709551616"},
 		},
-		TOML: {{`"\ud800"`, fails, ""}, {"9223372036854775808", fails, ""}, {"nan", "nan", ""}, {"0o644", "0o644", ""}},
+		TOML: {{`"\ud800"`, fails, ""}, {"9223372036854775808", fails, ""}, {"nan", "nan", ""}, {"0o644", "0o644", "420"},
+			{"1_000", "1_000", "1000"}, {"+7", "+7", "7"}, {"+1_0.50", "+1_0.50", "10.50"}, {"07:30:00", "07:30:00", ""}},
 		Properties: {
 			{`\ud83d\ude00`, "😀", ""}, {`\ud800`, fails, ""}, {`\ude00\ud83d`, fails, ""}, {`\u+0e9`, fails, ""}, {`\\u00e9`, `\u00e9`, ""},
 			{`\u0000\t\r\n`, "\x00\t\r\n", ""}, {`\ x\ `, " x ", ""}, {`a#b`, "a#b", ""}, {"«x»", "«x»", ""}, {"\u00a0x", fails, ""},
@@ -171,6 +173,8 @@ func TestWarnings(t *testing.T) {
 		{Properties, "a=1\nb=C:\\dir\\sub\n", "line 2: the backslash before d is not stored"},
 		{YAML, "a: 1\nb: &secret\n", `line 2: the text that starts with & is not stored in "b"`},
 		{YAML, "b:\n- #1e90ff\n- x\n", comment}, {YAML, "b:\n- c: #1e90ff\n", comment}, {YAML, "b:\n- #\n- # none\n- #map\n  c: 1\n", ""},
+		{YAML, "a: {}\nb: {}\nc: {}\n", `line 1: the map "a" and 2 more are empty`}, {YAML, "a: 0644\nb: ['0644']\n", ""},
+		{YAML, "a: [{b: 0644}]\n", `line 1: the list "a" stores 0644 as text`}, {TOML, "a = [inf]\n", `line 1: the list "a" stores inf as text`},
 		{YAML, "b: >5\n", "line 1: the text that starts with > is not stored"}, {YAML, "b:\n- |\n", "line 2: the text that starts with |"},
 		{YAML, "b: {port:80}\n", `line 1: a name with a colon has no value in "b/port:80"`}, {YAML, "b:80:\nc: ''\n", ""},
 		{Properties, "a=1\n# title\n#---\nb=2\n", "line 3: #--- is next to a comment"},
@@ -276,7 +280,8 @@ func TestDocuments(t *testing.T) {
 	for value, want := range map[string]Format{
 		`{"a": 1}`: JSON, "\uFEFF[1]\n": JSON, "a: 1": YAML, "- a": YAML, "a: !Ref b\n---\nc: 2\n": YAML, "text\n---\na: 1": YAML,
 		"%YAML 1.2\n---\na: \"\\/\"": YAML, "a: &a [*a]": YAML,
-		"": "", "\n": "", "# comment": "", "hello": "", "5": "", "null": "", "---": "", "a: 1\n---\nb: [": "", "a: 1\n---\nb: 1\nb: 2": "",
+		`{"a": 1, "a": 2}`: "",
+		"":                 "", "\n": "", "# comment": "", "hello": "", "5": "", "null": "", "---": "", "a: 1\n---\nb: [": "", "a: 1\n---\nb: 1\nb: 2": "",
 	} {
 		if got := DocumentFormat([]byte(value)); got != want {
 			t.Errorf("%q: got the format %q, want %q", value, got, want)

@@ -10,12 +10,41 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-func parseYAML(text string) (trees []tree, _ error) {
+func parseYAML(text string) ([]tree, error) {
 	documents, err := yamlDocuments(text)
-	if err == nil {
-		err = checkSeparators(text, documents)
-	}
 	if err != nil {
+		return nil, err
+	}
+	return yamlTrees(text, documents)
+}
+
+// ReadYAML returns the documents of a text for a caller that decodes the types itself. The warnings describe valid
+// syntax that [Parse] rejects or warns of, because a part of it would be lost.
+func ReadYAML(text string) (documents []*yaml.Node, warnings []string, err error) {
+	if documents, err = yamlDocuments(text); err != nil {
+		return nil, nil, err
+	}
+	trees, err := yamlTrees(text, documents)
+	if err != nil {
+		return documents, []string{err.Error()}, nil
+	}
+	var out collector
+	b := newBudget(text)
+	for _, t := range trees {
+		if err := b.measure(t.root, -1, 0); err != nil {
+			return nil, nil, err
+		}
+		t.root.walk(func(n *node) {
+			if n.swallowed != 0 {
+				out.warn(n.line, "YAML reads %c as syntax, so the value is empty; write the text in quotes", n.swallowed)
+			}
+		})
+	}
+	return documents, out.Warnings, nil
+}
+
+func yamlTrees(text string, documents []*yaml.Node) (trees []tree, _ error) {
+	if err := checkSeparators(text, documents); err != nil {
 		return nil, err
 	}
 	t := yamlTree{budget: newBudget(text), anchors: map[*yaml.Node]*node{}}
@@ -262,12 +291,10 @@ func yamlScalar(n *yaml.Node) (*node, error) {
 			return nil, fmt.Errorf("line %d: the value of !!binary is not valid base64: %w", n.Line, err)
 		}
 		out.text = string(data)
-	case "!!int", "!!float":
-		out.literal = isNumber(n.Value)
-	case "!!bool":
-		out.text, out.literal = n.Value, n.Value == "true" || n.Value == "false"
+	case "!!int", "!!float", "!!bool":
+		out.typed = true
 	default:
-		out.literal = n.Style == 0 && isNumber(n.Value) // for the library, a number such as 1e999 is a text
+		out.typed = n.Style == 0 && isNumber(n.Value) // for the library, a number such as 1e999 is a text
 		return out, checkTag(n, "!!str", "!!timestamp", "!!merge")
 	}
 	return out, nil

@@ -93,15 +93,6 @@ func (s *yamlSource) markText(n *yaml.Node) {
 	}
 }
 
-// MarkYAMLTexts gives the type !!str to the values with the tag "!", as in "! 12" (YAML 1.2, 6.9.1). The library
-// does not keep this tag in its nodes, so the function looks for it in text, which must be the source of the documents.
-func MarkYAMLTexts(text string, documents ...*yaml.Node) {
-	source := newYAMLSource(text)
-	for _, d := range documents {
-		_ = walkYAML(d, func(n *yaml.Node) error { source.markText(n); return nil })
-	}
-}
-
 // commentStart returns the first two bytes of a comment that follows the spaces at the start of text, or "".
 func commentStart(text string) string {
 	if text = strings.TrimLeft(text, " \t"); strings.HasPrefix(text, "#") {

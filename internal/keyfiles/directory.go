@@ -75,6 +75,9 @@ func (r *directoryReader) read(path string, parents []string) error {
 	}
 	for _, f := range files {
 		name := filepath.Join(path, f.Name())
+		if f.Name() == dumpFile {
+			return incompleteError(dir)
+		}
 		if ignoredName(f.Name()) {
 			r.ignored = append(r.ignored, name)
 			continue
@@ -118,6 +121,14 @@ func (r *directoryReader) readFile(name string, info fs.FileInfo) error {
 	return nil
 }
 
+// dumpFile exists while [WriteDirectory] writes a directory, and remains after a crash.
+const dumpFile = ".concord-dump"
+
+func incompleteError(dir string) error {
+	return fmt.Errorf("%s is %w by 'concord dump', or that command was killed: it contains %s, so its files are incomplete",
+		dir, ErrInUse, dumpFile)
+}
+
 // WriteDirectory writes one file per entry to dir, which must be new or empty. Only the current
 // user can read the files, because values can be secrets. If a key cannot be used as a file name,
 // WriteDirectory writes no files and returns a [configfile.KeyError]. After a failed write, it deletes its files.
@@ -126,9 +137,18 @@ func WriteDirectory(dir string, entries []configfile.Entry) error {
 	if err != nil {
 		return err
 	}
+	if err := CheckOutside(dir); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+	if err := create(filepath.Join(dir, dumpFile)); errors.Is(err, fs.ErrExist) {
+		return incompleteError(dir)
+	} else if err != nil {
+		return err
+	}
+	defer os.Remove(filepath.Join(dir, dumpFile))
 	if existing, err := os.ReadDir(dir); err != nil {
 		return err
 	} else if slices.ContainsFunc(existing, func(f fs.DirEntry) bool { return !ignoredName(f.Name()) }) {

@@ -79,7 +79,7 @@ func checkPortable(t *testing.T, seed uint64, names []string) {
 func TestReadDirectory(t *testing.T) {
 	dir := t.TempDir()
 	for path, value := range map[string]string{
-		"port": "8080\n", "db/host": "x", "..data/port": "1", ".git/config": "1", "notes~": "1", "db/100%": "\xff\xfea\x00",
+		"port": "8080\n", "db/host": "x", "..data/port": "1", ".git/config": "1", "notes~": "1", "#port#": "1", "db/100%": "\xff\xfea\x00",
 	} {
 		file := filepath.Join(dir, path)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(value), 0o600)); err != nil {
@@ -99,7 +99,7 @@ func TestReadDirectory(t *testing.T) {
 	if err != nil || sortedText(got.Entries) != want {
 		t.Errorf("got %v\n%s\nwant\n%s", err, sortedText(got.Entries), want)
 	}
-	if want := []string{"..data", ".git", "notes~"}; !slices.Equal(got.Ignored, want) {
+	if want := []string{"#port#", "..data", ".git", "notes~"}; !slices.Equal(got.Ignored, want) {
 		t.Errorf("ignored %q, want %q", got.Ignored, want)
 	}
 	if err := os.Symlink("..", filepath.Join(dir, "db", "loop")); err != nil {

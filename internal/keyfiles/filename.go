@@ -147,5 +147,5 @@ func fileName(name string, foldedTwice bool) string {
 func ignoredName(name string) bool {
 	lower := strings.ToLower(name)
 	return strings.HasPrefix(name, ".") || strings.HasSuffix(name, "~") || strings.HasPrefix(name, "~$") ||
-		lower == "thumbs.db" || lower == "desktop.ini"
+		len(name) > 2 && name[0] == '#' && name[len(name)-1] == '#' || lower == "thumbs.db" || lower == "desktop.ini"
 }

@@ -16,7 +16,11 @@ func lockAlone(f *os.File) bool {
 
 // lockShared takes a shared lock on f, which replaces this process's exclusive lock. It waits while another process
 // holds an exclusive lock.
-func lockShared(f *os.File) {
-	for errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_SH), syscall.EINTR) {
+func lockShared(f *os.File) { awaitLock(f, syscall.LOCK_SH) }
+
+func lockExclusive(f *os.File) { awaitLock(f, syscall.LOCK_EX) }
+
+func awaitLock(f *os.File, how int) {
+	for errors.Is(syscall.Flock(int(f.Fd()), how), syscall.EINTR) {
 	}
 }

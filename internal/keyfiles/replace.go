@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	slashpath "path"
@@ -14,10 +15,14 @@ import (
 
 	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/kv"
 )
 
 // ownerFile marks a directory whose content [Files.Replace] may delete.
 const ownerFile, ownerText = ".concord-run", "'concord run --files' replaces all files in this directory.\n"
+
+// revisionFile contains the revision of the files. A process locks it while it writes them.
+const revisionFile = ".concord-revision"
 
 // ownName reports whether [Files] uses a name in its directory for itself.
 func ownName(name string) bool {
@@ -32,45 +37,41 @@ type Files struct {
 	Dir string
 	// Access defaults to files that only the current user can read.
 	Access atomicfile.Access
+
+	seen string // the content of revisionFile before the last read
 }
 
 // Names returns the path of the file for each entry, with slashes, or a [configfile.KeyError].
-func (Files) Names(entries []configfile.Entry) ([]string, error) {
+func (*Files) Names(entries []configfile.Entry) ([]string, error) {
 	return localNames(keysOf(entries), runtime.GOOS)
 }
 
-// ErrInUse means that a running process writes other keys to a directory.
-var ErrInUse = errors.New("another 'concord run' writes the keys of other prefixes to this directory")
-
-// Claim reserves the directory for the keys that source describes, until release is called. Processes with
+// Claim reserves the directory for the files that source describes, until release is called. Processes with
 // the same source can share it.
-func (f Files) Claim(source string) (release func() error, err error) {
+func (f *Files) Claim(source string) (release func() error, err error) {
 	dir, err := f.own()
 	if err != nil {
 		return nil, err
 	}
-	marker, err := os.OpenFile(filepath.Join(dir, ownerFile), os.O_RDWR, 0)
+	marker, err := claim(filepath.Join(dir, ownerFile), ownerText+source+"\n")
+	if errors.Is(err, ErrInUse) {
+		err = fmt.Errorf("%s is %w: another 'concord run' writes it with other prefixes, other flags or another cluster", f.Dir, err)
+	}
 	if err != nil {
 		return nil, err
-	}
-	want := ownerText + source + "\n"
-	if lockAlone(marker) {
-		_, err = marker.WriteAt([]byte(want), 0)
-		err = errors.Join(err, marker.Truncate(int64(len(want))))
-	}
-	lockShared(marker)
-	if got, _ := os.ReadFile(marker.Name()); err == nil && string(got) != want {
-		err = fmt.Errorf("%s: %w", f.Dir, ErrInUse)
-	}
-	if err != nil {
-		return nil, errors.Join(err, marker.Close())
 	}
 	return marker.Close, nil
 }
 
-// Replace makes the files equal to the entries, and deletes all other files. It replaces one file after
-// the other. While a program reads the files, use [Files.Switch] instead.
-func (f Files) Replace(entries []configfile.Entry) error {
+// BeforeRead must be called before the keys for the next write are read. If another process writes a later revision after this
+// call, that write does nothing. The revisions alone cannot decide this, because a restore lowers them.
+func (f *Files) BeforeRead() {
+	data, _ := os.ReadFile(filepath.Join(f.Dir, revisionFile)) // missing before the first write
+	f.seen = string(data)
+}
+
+// publish calls write while no other process writes the directory.
+func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write func(string, []string, []configfile.Entry) error) error {
 	names, err := f.Names(entries)
 	if err != nil {
 		return err
@@ -79,6 +80,32 @@ func (f Files) Replace(entries []configfile.Entry) error {
 	if err != nil {
 		return err
 	}
+	lock, err := os.OpenFile(filepath.Join(dir, revisionFile), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	lockExclusive(lock)
+	current, err := io.ReadAll(lock)
+	mine := fmt.Sprintf("%020d\n", revision) // sorts like the number
+	if err != nil || string(current) != f.seen && string(current) > mine {
+		return err
+	}
+	if err := write(dir, names, entries); err != nil {
+		return err
+	}
+	f.seen = mine
+	_, err = lock.WriteAt([]byte(mine), 0)
+	return err
+}
+
+// Replace makes the files equal to the entries, and deletes all other files. It replaces one file after
+// the other. While a program reads the files, use [Files.Switch] instead.
+func (f *Files) Replace(entries []configfile.Entry, revision kv.Revision) error {
+	return f.publish(entries, revision, f.replace)
+}
+
+func (f *Files) replace(dir string, names []string, entries []configfile.Entry) error {
 	// Delete first, because a new directory can have the name of an old file.
 	if err := deleteOthers(dir, names); err != nil {
 		return err
@@ -87,7 +114,7 @@ func (f Files) Replace(entries []configfile.Entry) error {
 }
 
 // write writes the files that do not have their content already. A reader sees the old or the new content of each.
-func (f Files) write(dir string, names []string, entries []configfile.Entry) error {
+func (f *Files) write(dir string, names []string, entries []configfile.Entry) error {
 	access, prepared := f.Access, map[string]bool{}
 	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600))) // also for a file that had another mode in an earlier run
 	for i, name := range names {
@@ -114,16 +141,19 @@ func (f Files) write(dir string, names []string, entries []configfile.Entry) err
 }
 
 // own creates the directory and its marker file if needed. It returns the directory with symlinks resolved.
-func (f Files) own() (string, error) {
+func (f *Files) own() (string, error) {
 	dir := f.Dir
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil { // otherwise dir does not exist
 		dir = resolved
+	}
+	if err := checkParents(f.Dir, filepath.Dir(resolve(dir))); err != nil {
+		return "", err
 	}
 	owner := filepath.Join(dir, ownerFile)
 	_, err := os.Stat(owner)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err = createEmpty(dir, f.Access); err == nil {
-			err = os.WriteFile(owner, []byte(ownerText), 0o600)
+			err = touch(owner)
 		}
 	}
 	if err != nil {
@@ -140,7 +170,7 @@ func createEmpty(dir string, access atomicfile.Access) error {
 		return err
 	}
 	existing, err := os.ReadDir(dir)
-	if err == nil && len(existing) > 0 {
+	if err == nil && len(existing) > 0 && !exists(filepath.Join(dir, ownerFile)) { // another process can start at the same time
 		err = fmt.Errorf("%s contains %q: %w", dir, existing[0].Name(), ErrNotEmpty)
 	}
 	return err
@@ -173,7 +203,7 @@ func deleteOthers(dir string, names []string) error {
 		}
 		name = filepath.ToSlash(name)
 		switch {
-		case name == ownerFile, retained[name] && d.IsDir() != files[name] && d.Type() != fs.ModeSymlink:
+		case name == ownerFile, name == revisionFile, retained[name] && d.IsDir() != files[name] && d.Type() != fs.ModeSymlink:
 			return nil
 		case !d.IsDir():
 			return os.Remove(path)

@@ -56,14 +56,14 @@ func TestReplaceDirectory(t *testing.T) {
 	}
 	for seed := range uint64(50) {
 		entries := oddEntries(seed)
-		write := Files{Dir: link}.Replace
+		write := (&Files{Dir: link}).Replace
 		if seed%5 >= 2 { // each function follows itself and the other one
-			write = Files{Dir: link}.Switch
+			write = (&Files{Dir: link}).Switch
 		}
-		if err := write(entries); err != nil {
+		if err := write(entries, 1); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
-		names, _ := Files{}.Names(entries)
+		names, _ := new(Files).Names(entries)
 		for i := range entries {
 			entries[i].Key = names[i]
 		}
@@ -76,7 +76,7 @@ func TestReplaceDirectory(t *testing.T) {
 		if err := os.WriteFile(other, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := (Files{Dir: filepath.Dir(other)}).Replace(nil); !errors.Is(err, ErrNotEmpty) {
+		if err := (&Files{Dir: filepath.Dir(other)}).Replace(nil, 1); !errors.Is(err, ErrNotEmpty) {
 			t.Errorf("a directory that contains %s: got %v, want ErrNotEmpty", name, err)
 		}
 		if _, err := os.Stat(other); err != nil {
@@ -95,7 +95,7 @@ func TestSwitchDirectory(t *testing.T) {
 		for _, name := range names {
 			entries = append(entries, configfile.Entry{Key: name, Value: []byte(strconv.Itoa(version))})
 		}
-		if err := (Files{Dir: dir}).Switch(entries); err != nil {
+		if err := (&Files{Dir: dir}).Switch(entries, 1); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,12 +1,16 @@
 package keyfiles
 
 import (
+	"bytes"
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/kv"
 )
 
 // CurrentLink is the name of the symbolic link to the files of the current configuration, see [Files.Switch].
@@ -21,14 +25,15 @@ const newLink, filesPrefix = ".new-link", ".files-"
 // Each configuration has its own hidden subdirectory, and the link [CurrentLink] refers to the current one. Each
 // visible name in the directory is a symbolic link to the same name below CurrentLink. The subdirectory of the previous
 // configuration remains until the next call, because a program may still read from it.
-func (f Files) Switch(entries []configfile.Entry) error {
-	names, err := f.Names(entries)
-	if err != nil {
-		return err
-	}
-	dir, err := f.own()
-	if err != nil {
-		return err
+func (f *Files) Switch(entries []configfile.Entry, revision kv.Revision) error {
+	return f.publish(entries, revision, f.switchLinks)
+}
+
+func (f *Files) switchLinks(dir string, names []string, entries []configfile.Entry) error {
+	previous, _ := os.Readlink(filepath.Join(dir, CurrentLink)) // empty before the first configuration
+	if previous != "" && hasOnly(dir, previous, names, entries) {
+		// A second switch to the same files would delete the previous ones too early. Only the access can differ.
+		return f.write(filepath.Join(dir, previous), names, entries)
 	}
 	next, err := os.MkdirTemp(dir, filesPrefix)
 	if err != nil {
@@ -37,8 +42,7 @@ func (f Files) Switch(entries []configfile.Entry) error {
 	if err := f.write(next, names, entries); err != nil {
 		return errors.Join(err, os.RemoveAll(next))
 	}
-	previous, _ := os.Readlink(filepath.Join(dir, CurrentLink)) // empty before the first configuration
-	retained := map[string]bool{ownerFile: true, CurrentLink: true, previous: true, filepath.Base(next): true}
+	retained := map[string]bool{ownerFile: true, revisionFile: true, CurrentLink: true, previous: true, filepath.Base(next): true}
 	for _, name := range names {
 		// Create a symbolic link for each new top-level name. Its target exists only after
 		// CurrentLink is changed below.
@@ -59,6 +63,30 @@ func (f Files) Switch(entries []configfile.Entry) error {
 		}
 	}
 	return err
+}
+
+// hasOnly reports whether dir contains exactly the links and files that a switch to the subdirectory current has written for entries.
+func hasOnly(dir, current string, names []string, entries []configfile.Entry) bool {
+	links := map[string]bool{}
+	for i, name := range names {
+		top, _, _ := strings.Cut(name, "/")
+		links[top] = true
+		if data, err := os.ReadFile(filepath.Join(dir, name)); err != nil || !bytes.Equal(data, entries[i].Value) {
+			return false
+		}
+	}
+	files := 0
+	err := filepath.WalkDir(filepath.Join(dir, current), func(_ string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() {
+			files++
+		}
+		return err
+	})
+	visible, unreadable := os.ReadDir(dir)
+	foreign := func(d fs.DirEntry) bool {
+		return !ownName(d.Name()) && (!links[d.Name()] || d.Type() != fs.ModeSymlink)
+	}
+	return err == nil && unreadable == nil && files == len(names) && !slices.ContainsFunc(visible, foreign)
 }
 
 // setLink makes path a symbolic link to target. It replaces an existing link in one atomic step.

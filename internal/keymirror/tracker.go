@@ -155,6 +155,9 @@ func NewSnapshot(s pager.Reader) *Snapshot {
 	return &Snapshot{source: s, spans: map[span][]kv.KeyValue{}}
 }
 
+// ClusterID returns the cluster of the keys. It is 0 before the first read, and for an embedded member.
+func (s *Snapshot) ClusterID() kv.ClusterID { return s.origin.Cluster() }
+
 // Revision returns the revision of the keys, or 0 before the first read.
 func (s *Snapshot) Revision() kv.Revision { return s.revision }
 

@@ -13,6 +13,9 @@ type Origin struct {
 	revision kv.Revision // the highest current revision in a linearizable response
 }
 
+// Cluster returns the cluster of the responses, or 0 before the first one.
+func (o *Origin) Cluster() kv.ClusterID { return o.cluster }
+
 type originKey struct{}
 
 // Bind returns a context for the reads of the sequence. If ctx belongs to a sequence already, the reads are part of that one.

@@ -6,10 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math/big"
 	"reflect"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"text/template"
@@ -19,6 +19,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/strictjson"
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
@@ -30,7 +31,7 @@ func encodingFunctions() template.FuncMap {
 		"parseInt":   parser(parseInt),
 		"parseUint":  parser(func(text string) (uint64, error) { return strconv.ParseUint(text, 10, 64) }),
 		"parseFloat": parser(func(text string) (float64, error) { return strconv.ParseFloat(text, 64) }),
-		"parseJSON":  parseJSON, "parseYAML": parseYAML, "toYAML": toYAML, "toTOML": toTOML,
+		"toYAML":     toYAML, "toTOML": toTOML,
 		"toJSON": toJSON("", true), "toJSONPretty": toJSON("  ", true),
 		"toUnescapedJSON": toJSON("", false), "toUnescapedJSONPretty": toJSON("  ", false),
 	}
@@ -80,80 +81,79 @@ func (n longNumber) MarshalYAML() (any, error) {
 	return &yaml.Node{Kind: yaml.ScalarNode, Value: string(n)}, nil
 }
 
-func parseJSON(text string) (value any, _ error) {
-	if text = textfile.Decode([]byte(text)); text == "" {
+func (e *execution) parseJSON(text string) (any, error) {
+	data := []byte(textfile.Decode([]byte(text)))
+	if len(data) == 0 {
 		return map[string]any{}, nil
 	}
-	if err := json.Unmarshal([]byte(text), new(json.RawMessage)); err != nil {
+	if err := strictjson.Unmarshal(data, new(json.RawMessage)); err != nil {
 		return nil, err
 	}
-	if !utf8.ValidString(text) || textfile.UnpairedSurrogate([]byte(text)) >= 0 {
-		return nil, errors.New("the JSON contains an incomplete character, or is not in UTF-8")
-	}
-	dec := json.NewDecoder(strings.NewReader(text))
-	dec.UseNumber()
-	err := dec.Decode(&value)
-	return convertNumbers(value), err
+	return e.jsonValue(strictjson.NewReader(data))
 }
 
-// convertNumbers replaces each [json.Number] by a decimal, unless the number would lose digits.
-func convertNumbers(value any) any {
-	switch value := value.(type) {
-	case map[string]any:
-		for name, item := range value { // the order has no effect
-			value[name] = convertNumbers(item)
-		}
-	case []any:
-		for i, item := range value {
-			value[i] = convertNumbers(item)
-		}
-	case json.Number:
-		const precision = 256
-		f, err := value.Float64()
-		written, _, _ := big.ParseFloat(value.String(), 10, precision, big.ToNearestEven)
-		printed, _, _ := big.ParseFloat(decimal(f).String(), 10, precision, big.ToNearestEven)
-		if err == nil && written != nil && written.Cmp(printed) == 0 {
-			return decimal(f)
-		}
-		if n, err := value.Int64(); err == nil {
-			return n
-		}
-		return longNumber(value)
-	}
-	return value
-}
-
-func parseYAML(text string) (value any, _ error) {
-	var document yaml.Node
-	text = textfile.Decode([]byte(text))
-	dec := yaml.NewDecoder(strings.NewReader(text))
-	if err := dec.Decode(&document); errors.Is(err, io.EOF) {
-		return map[string]any{}, nil
-	} else if err != nil {
-		return nil, err
-	}
-	if err := checkLastDocument(dec); err != nil {
-		return nil, err
-	}
-	configfile.MarkYAMLTexts(text, &document)
-	useYAML11(&document)
-	err := document.Decode(&value)
-	return value, err
-}
-
-// checkLastDocument returns an error unless the remaining documents are empty, as after a final "---".
-func checkLastDocument(dec *yaml.Decoder) error {
-	for {
-		var next any
-		switch err := dec.Decode(&next); {
-		case errors.Is(err, io.EOF):
-			return nil
-		case err != nil:
+func (e *execution) jsonValue(r *strictjson.Reader) (any, error) {
+	first := r.Peek()
+	switch first {
+	case '{':
+		object := map[string]any{}
+		return object, r.Each(func(name string) (err error) {
+			if _, repeated := object[name]; repeated {
+				e.warn("parseJSON: an object contains the name %.64q twice; only the last value is used", name)
+			}
+			object[name], err = e.jsonValue(r)
 			return err
-		case next != nil:
-			return errors.New("the YAML has several documents; store each of them in its own key")
-		}
+		})
+	case '[':
+		list := []any{}
+		err := r.Each(func(string) error {
+			item, err := e.jsonValue(r)
+			list = append(list, item)
+			return err
+		})
+		return list, err
 	}
+	switch text, err := r.Text(); first {
+	case '"':
+		return text, err
+	case '0':
+		return jsonNumber(text), err
+	case 'n':
+		return nil, err
+	default:
+		return first == 't', err
+	}
+}
+
+// jsonNumber returns a decimal, unless the number would lose digits.
+func jsonNumber(text string) any {
+	const precision = 256
+	f, err := strconv.ParseFloat(text, 64)
+	written, _, _ := big.ParseFloat(text, 10, precision, big.ToNearestEven)
+	printed, _, _ := big.ParseFloat(decimal(f).String(), 10, precision, big.ToNearestEven)
+	if err == nil && written != nil && written.Cmp(printed) == 0 {
+		return decimal(f)
+	}
+	if n, err := parseInt(text); err == nil {
+		return n
+	}
+	return longNumber(text)
+}
+
+func (e *execution) parseYAML(text string) (value any, _ error) {
+	documents, warnings, err := configfile.ReadYAML(textfile.Decode([]byte(text)))
+	if err != nil || len(documents) == 0 {
+		return map[string]any{}, err
+	}
+	if slices.ContainsFunc(documents[1:], func(d *yaml.Node) bool { return d.Content[0].ShortTag() != "!!null" }) {
+		return nil, errors.New("the YAML has several documents; store each of them in its own key")
+	}
+	for _, warning := range warnings {
+		e.warn("parseYAML: %s", warning)
+	}
+	useYAML11(documents[0])
+	err = documents[0].Decode(&value)
+	return value, err
 }
 
 // The plain scalars that YAML 1.1, which consul-template reads, treats as booleans (yaml.org/type/bool.html).

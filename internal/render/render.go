@@ -43,6 +43,7 @@ type Template struct {
 	ChangedLineEnds bool
 
 	parsed   *template.Template
+	usesName bool
 	hosts    hostCache
 	failed   bool // the last call of Render
 	warnings []string
@@ -52,8 +53,11 @@ type Template struct {
 	now  time.Time
 }
 
+// Delimiters enclose the actions of a template. The defaults are {{ and }}.
+type Delimiters struct{ Left, Right string }
+
 // Parse parses the content of a file. name is for error messages.
-func Parse(name string, data []byte) (*Template, error) {
+func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 	text, err := configfile.DecodeText(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -63,11 +67,14 @@ func Parse(name string, data []byte) (*Template, error) {
 	if crlf := strings.Count(saved, "\r\n"); crlf > 0 && crlf < strings.Count(saved, "\n") {
 		text = saved
 	}
-	parsed, err := template.New(name).Option("missingkey=zero").Funcs(new(execution).functions()).Parse(text)
+	parsed, err := template.New(name).Delims(d.Left, d.Right).Option("missingkey=zero").Funcs(new(execution).functions()).Parse(text)
 	if err != nil {
 		return nil, errors.New(strings.TrimPrefix(err.Error(), "template: "))
 	}
-	return &Template{parsed: parsed, ChangedLineEnds: text != saved}, nil
+	return &Template{
+		parsed: parsed, usesName: strings.Contains(text, ".Name"),
+		ChangedLineEnds: text != saved,
+	}, nil
 }
 
 // Render returns the output for the keys of s. The function timestamp advances only if the rest of the output has
@@ -129,6 +136,7 @@ func (e *execution) functions() template.FuncMap {
 		"ls": e.list(oneLevel, false), "safeLs": e.list(oneLevel, true), "tree": e.list(allLevels, false), "safeTree": e.list(allLevels, true),
 		"service": e.service, "services": e.allServices, "byTag": byTag, "byMeta": byMeta, "byPort": byPort, "lookupIP": e.lookupIP,
 		"scratch": func() scratch { return e.scratch }, "executeTemplate": e.executeTemplate, "timestamp": e.timestamp,
+		"parseJSON": e.parseJSON, "parseYAML": e.parseYAML,
 	}
 	for _, group := range []template.FuncMap{textFunctions(), encodingFunctions(), collectionFunctions(), numberFunctions()} {
 		maps.Copy(all, group)

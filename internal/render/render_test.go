@@ -53,7 +53,7 @@ func exampleStore(t testing.TB) *kvtest.Model {
 }
 
 func renderText(ctx context.Context, s pager.Reader, text string) (string, error) {
-	parsed, err := Parse("t", []byte(text))
+	parsed, err := Parse("t", []byte(text), Delimiters{})
 	if err != nil {
 		return "", err
 	}
@@ -217,7 +217,7 @@ func TestDatacenters(t *testing.T) {
 		{"dc1", `service "web@dc2"`, "", "another datacenter"},
 		{"dc1", `services "@dc2"`, "", "another datacenter"},
 	} {
-		parsed, err := Parse("t", []byte("{{"+c.action+"}}"))
+		parsed, err := Parse("t", []byte("{{"+c.action+"}}"), Delimiters{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -279,7 +279,7 @@ func TestOneRevision(t *testing.T) {
 // The time alone does not change the output, and a failure of DNS does not remove addresses.
 func TestTimeAndDNS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		parsed, err := Parse("t", []byte(`{{timestamp "04:05"}} {{lookupIP "db"}}`))
+		parsed, err := Parse("t", []byte(`{{timestamp "04:05"}} {{lookupIP "db"}}`), Delimiters{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -307,7 +307,7 @@ func TestTimeAndDNS(t *testing.T) {
 // lookupIP asks DNS every 30 s, also if the template is rendered in between with the cached address.
 func TestNextLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		parsed, err := Parse("t", []byte(`{{lookupIP "db"}}`))
+		parsed, err := Parse("t", []byte(`{{lookupIP "db"}}`), Delimiters{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -334,7 +334,7 @@ func TestNextLookup(t *testing.T) {
 // An execution that ends early does not forget the addresses of the remaining names.
 func TestAddressesSurviveFailedExecution(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		parsed, err := Parse("t", []byte(`{{lookupIP "a"}}{{parseInt (key "n")}}{{lookupIP "b"}}`))
+		parsed, err := Parse("t", []byte(`{{lookupIP "a"}}{{parseInt (key "n")}}{{lookupIP "b"}}`), Delimiters{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -356,7 +356,7 @@ func TestAddressesSurviveFailedExecution(t *testing.T) {
 func TestWarnings(t *testing.T) {
 	s := exampleStore(t)
 	put(t, s, service.Prefix+"web/broken", "{")
-	parsed, err := Parse("t", []byte(`{{len (service "web")}}{{len (service "web")}}{{lookupIP "db"}}`+"\n{{scratch.Get `a`}}"))
+	parsed, err := Parse("t", []byte(`{{len (service "web")}}{{len (service "web")}}{{lookupIP "db"}}`+"\n{{scratch.Get `a`}}"), Delimiters{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -377,7 +377,7 @@ func TestYAMLKeepsTexts(t *testing.T) {
 		text := parts[i%len(parts)] + parts[i/len(parts)%len(parts)] + parts[i/len(parts)/len(parts)]
 		want := map[string]any{"list": []any{text, []any{text}, map[string]any{text: text}}, "z": text}
 		encoded, err := toYAML(want)
-		got, parseErr := parseYAML(encoded + "\n")
+		got, parseErr := new(execution).parseYAML(encoded + "\n")
 		if err != nil || parseErr != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%q: %q gives %q, %v, %v", text, encoded, got, err, parseErr)
 		}

@@ -82,9 +82,10 @@ var (
 
 // query is the argument of the function service: [TAG.]NAME[@DATACENTER][|STATE,STATE].
 type query struct {
-	name   string
-	tags   []string
-	states []string
+	name    string
+	written string // the name with its capitals
+	tags    []string
+	states  []string
 }
 
 func (t *Template) parseQuery(text string) (q query, err error) {
@@ -108,6 +109,7 @@ func (t *Template) parseQuery(text string) (q query, err error) {
 		}
 		q.states = append(q.states, state)
 	}
+	q.written = text
 	q.name, err = service.ParseName(text)
 	return q, err
 }
@@ -116,6 +118,9 @@ func (e *execution) service(arguments ...string) ([]*instance, error) {
 	q, err := e.template.parseQuery(strings.Join(arguments, "|"))
 	if err != nil {
 		return nil, err
+	}
+	if q.written != q.name && e.template.usesName {
+		e.warn("the names of services are stored in lower case, so .Name of %q is %q", q.written, q.name)
 	}
 	s, known := e.services[q.name]
 	if !known {

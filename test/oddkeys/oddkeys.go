@@ -12,7 +12,7 @@ var Parts = []string{
 	"/", "//", ".", "..", "a", "A", "b", "a/b", "aux", "CON.txt", "é", "É", "e\u0301", "\xff", "\x00", "\n", "\r\n", " ", "%", "%41",
 	"%2F", "~", "~$x", "Thumbs.db", ".git",
 	":", "\\", "*", "'", "\"", "“", "no", "1e3", "null", "<<", "=", "#", "\t", "\u00a0", "\uFEFF",
-	"\u2028", "ſ", "S", "$HOME", "-", "[1]", "{}", "\ufffd",
+	"\u2028", "ſ", "S", "$HOME", "-", "[1]", "{}", "#a#", "\ufffd",
 }
 
 func text(random *rand.Rand, parts int) string {

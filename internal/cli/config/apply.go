@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/configfile/apply"
 	"github.com/concord-kv/concord/kv"
 )
@@ -55,12 +56,12 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 		Long: applyHelp, Args: noFileArguments,
 		Example: "  concord apply -f config/ --prefix app/\n  concord apply -f app.yaml --prefix app/ --prune\n" +
 			"  concord apply -f base.yaml -f prod.yaml --prefix app/ --check\n" +
-			"  concord apply -f application.yml --document 1 --document spring.config.activate.on-profile=prod --prefix app/",
+			"  concord apply -f application.yml --document base --document spring.config.activate.on-profile=prod --prefix app/",
 	}
 	flags := cmd.Flags()
 	flags.VarP(&opts.files, "file", "f", "directory or file with the configuration; - means standard input; can be repeated")
 	flags.StringArrayVar(&opts.documents, "document", nil,
-		"use this document of a file with several: a number from 1, or NAME=VALUE for a value in it; can be repeated")
+		"use this document of a file with several: base for all without a profile, NAME=VALUE, or a number from 1; can be repeated")
 	flags.StringVar(&opts.prefix, "prefix", "", "start of all keys, usually with / at the end")
 	flags.StringVar(&opts.name, "name", "", "name of the configuration for --prune (default: the value of --prefix)")
 	flags.StringVar(&opts.format, "format", "",
@@ -102,10 +103,11 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	if o.check && o.dryRun {
 		return clierr.Usagef("--check and --dry-run cannot be combined")
 	}
-	entries, err := o.read(env.Streams)
+	entries, err := o.read(env.Streams, o.prune)
 	if err != nil {
 		return err
 	}
+	warnOfVariables(env.Err, entries)
 	if o.prefix != "" && !strings.HasSuffix(o.prefix, "/") {
 		fmt.Fprintf(env.Err, "note: --prefix does not end with /, so the key of %s is %s\n", entries[0].Key,
 			output.Printable([]byte(o.prefix+entries[0].Key)))
@@ -125,6 +127,24 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		}
 		return commitPlan(ctx, env, s, p)
 	})
+}
+
+// warnOfVariables reports the keys with which 'concord run' would refuse to start.
+func warnOfVariables(w io.Writer, entries []configfile.Entry) {
+	first := map[string]*configfile.Entry{}
+	var conflicts []string
+	for i, e := range entries {
+		name := variableName(e.Key)
+		if other := first[name]; other == nil {
+			first[name] = &entries[i]
+		} else if !bytes.Equal(other.Value, e.Value) {
+			conflicts = append(conflicts, other.Key+" and "+e.Key)
+		}
+	}
+	if len(conflicts) > 0 {
+		fmt.Fprintf(w, "warning: keys with different values are the same environment variable, which 'concord run' refuses: %s; "+
+			"to replace a value, write its name in the same way\n", someOf(conflicts))
+	}
 }
 
 func explainPlan(std cmdutil.Streams, p *apply.Plan) {

@@ -2,9 +2,11 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -24,12 +26,17 @@ files. The names of the files, and the keys in the files, do not contain the pre
 With DIR, each key is a file in this directory, which must be new or empty. Without DIR,
 the command prints one file in the format of --output. If a format cannot store a key or
 its value, the command reports the key and prints no file. The format jsonl is for 'concord
-load': it can contain any number of keys, with their complete names.`
+load': it can contain any number of keys, with their complete names.
+
+Keys have no types, so all values are written as text. With --typed, YAML, JSON and TOML
+contain true, false, numbers and JSON lists with their types, also if the original file had
+them in quotes. In the format properties, the levels of a name are separated by /, not by dots.`
 
 // NewDumpCommand returns the command 'concord dump'.
 func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var prefix string
+	var typed bool
 	var rev flagvalue.NonNegative
 	cmd := &cobra.Command{
 		Use: "dump [DIR]", Short: "Write keys to files that 'concord apply' can read",
@@ -38,13 +45,17 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&prefix, "prefix", "", "write only the keys that start with this prefix")
+	flags.BoolVar(&typed, "typed", false, "write booleans, numbers and lists with their types instead of as text")
 	env.AddStateFlags(flags, &rev)
 	env.Command(cmd, []string{"yaml", "json", "toml", "env", "properties", "jsonl"}, func(ctx context.Context, args []string) error {
-		if err := cmdutil.CheckKey("value of --prefix", prefix); err != nil {
+		if err := cmp.Or(cmdutil.CheckKey("value of --prefix", prefix), cmdutil.CheckNotEmpty("DIR", args)); err != nil {
 			return err
 		}
 		if len(args) == 1 && flags.Changed("output") {
 			return clierr.Usagef("DIR and --output cannot be combined")
+		}
+		if typed && (len(args) == 1 || !configfile.Format(env.Format).HasTypes()) {
+			return clierr.Usagef("--typed requires the format yaml, json or toml, and no DIR")
 		}
 		revision := kv.Revision(rev)
 		return env.WithState(ctx, &revision, func(ctx context.Context, s *cmdutil.State) error {
@@ -53,7 +64,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 			if len(args) == 0 && env.Format == "jsonl" {
 				err = dumpLines(ctx, std, r)
 			} else {
-				err = dumpEntries(ctx, &env.Printer, r, strings.Join(args, ""))
+				err = dumpEntries(ctx, &env.Printer, r, strings.Join(args, ""), typed)
 			}
 			if errors.Is(err, kv.ErrCompacted) && r.Revision != revision {
 				return clierr.WithHint(err, "The dump is incomplete. Run the command again, and write to a file instead of a slow pipe.")
@@ -61,7 +72,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		})
 	})
-	flags.Lookup("output").Usage += ". Ignored with DIR"
+	flags.Lookup("output").Usage += ". Not with DIR"
 	return cmd
 }
 
@@ -91,7 +102,7 @@ func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader
 }
 
 // dumpEntries writes the keys to the directory dir, or to standard output if dir is empty.
-func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.PrefixReader, dir string) error {
+func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.PrefixReader, dir string, typed bool) error {
 	var entries []configfile.Entry
 	temporary := 0
 	for {
@@ -124,15 +135,12 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		fmt.Fprintf(printer.Err, "warning: %d keys have a lease or a TTL, which the files do not contain\n", temporary)
 	}
 	if dir == "" {
-		data, err := configfile.Encode(configfile.Format(printer.Format), entries)
-		if err != nil {
-			return lossError(err)
-		}
-		_, err = printer.Out.Write(data)
-		return err
+		return printFile(printer, entries, typed)
 	}
 	err := keyfiles.WriteDirectory(dir, entries)
 	switch {
+	case errors.Is(err, keyfiles.ErrInUse):
+		return clierr.Usage(err, "Specify another directory.")
 	case errors.Is(err, keyfiles.ErrNotEmpty):
 		return clierr.Usage(err, "Specify a new directory, or delete the files in it.")
 	case err != nil:
@@ -140,6 +148,26 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 	}
 	fmt.Fprintf(printer.Err, "OK, %s in %s, revision %d\n", output.Count(len(entries), "file"), dir, r.Revision)
 	return nil
+}
+
+func printFile(printer *cmdutil.Printer, entries []configfile.Entry, typed bool) error {
+	format := configfile.Format(printer.Format)
+	var untyped []string
+	if typed {
+		entries, untyped = configfile.WithTypes(format, entries)
+	}
+	data, err := configfile.Encode(format, entries)
+	if err != nil {
+		return lossError(err)
+	}
+	if len(untyped) > 0 {
+		fmt.Fprintf(printer.Err, "note: written as text, because a number or list would not keep the exact value: %s\n", someOf(untyped))
+	}
+	if !typed && format.HasTypes() && slices.ContainsFunc(entries, func(e configfile.Entry) bool { return configfile.LooksTyped(e.Value) }) {
+		fmt.Fprintln(printer.Err, "note: all values are written as text; --typed writes booleans, numbers and lists with their types")
+	}
+	_, err = printer.Out.Write(data)
+	return err
 }
 
 // namelessError returns the error for a key that is equal to the prefix.

@@ -43,6 +43,9 @@ func (f *accessFlags) parse() (a atomicfile.Access, err error) {
 		}
 		a.Mode = new(fs.FileMode(mode))
 	}
+	if strings.HasSuffix(f.owner, ":") {
+		return a, clierr.Usagef("invalid value %q for --owner: the group is empty; write USER, USER:GROUP or :GROUP", f.owner)
+	}
 	name, group, _ := strings.Cut(f.owner, ":")
 	if a.UID, err = ownerID(name, user.Lookup, func(u *user.User) string { return u.Uid }); err == nil {
 		a.GID, err = ownerID(group, user.LookupGroup, func(g *user.Group) string { return g.Gid })

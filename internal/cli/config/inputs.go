@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"slices"
 	"strconv"
@@ -47,13 +48,21 @@ func (in *inputs) check() error {
 	return nil
 }
 
-// read returns the merged entries of all inputs. An input without values is an error: it is often the result of
-// a failed command, and --prune would delete its keys.
-func (in *inputs) read(std cmdutil.Streams) ([]configfile.Entry, error) {
+func (in *inputs) selectors() (all []configfile.Selector) {
+	for _, d := range in.documents {
+		all = append(all, configfile.Selector(d))
+	}
+	return all
+}
+
+// read returns the merged entries of all inputs. An input without any content can be the result of a failed command. It is an
+// error if it comes from a pipe, or if --prune would delete its keys.
+func (in *inputs) read(std cmdutil.Streams, prune bool) ([]configfile.Entry, error) {
 	if err := in.check(); err != nil {
 		return nil, err
 	}
 	var all []configfile.Layer
+	var empty []string
 	matched := map[string]bool{}
 	for _, path := range in.files {
 		documents, err := in.readDocuments(std, path)
@@ -71,10 +80,20 @@ func (in *inputs) read(std cmdutil.Streams) ([]configfile.Entry, error) {
 			all = append(all, configfile.Layer{Name: path, Entries: d.Entries, Directory: d.Line == 0})
 			values += len(d.Entries)
 		}
-		if values == 0 {
-			return nil, clierr.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
-				"Check the path. 'concord del --prefix' deletes all keys with a prefix.")
+		if values > 0 {
+			continue
 		}
+		if len(documents) == 0 && len(in.files) > 1 && (prune || isPipe(path)) {
+			return nil, clierr.Usage(fmt.Errorf("%s contains no values; nothing was done", path),
+				"Check the command that writes this input. If the layer is meant to be empty, write a comment into its file.")
+		}
+		empty = append(empty, path)
+	}
+	if len(empty) == len(in.files) {
+		return nil, clierr.Usage(fmt.Errorf("%s contains no values; nothing was done", empty[0]), "Check the path and the content.")
+	}
+	for _, path := range empty {
+		fmt.Fprintf(std.Err, "note: %s contains no values, and changes nothing\n", path)
 	}
 	for _, d := range in.documents {
 		if !matched[d] {
@@ -91,6 +110,11 @@ func (in *inputs) read(std cmdutil.Streams) ([]configfile.Entry, error) {
 	return merged, nil
 }
 
+func isPipe(path string) bool {
+	info, err := os.Stat(path)
+	return path == "-" || err == nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0
+}
+
 // selectDocuments returns the only document of a file, or those that --document selects. It adds the
 // values of --document that select one to matched.
 func (in *inputs) selectDocuments(
@@ -98,7 +122,7 @@ func (in *inputs) selectDocuments(
 ) ([]configfile.Document, error) {
 	var selected []configfile.Document
 	for _, d := range in.documents {
-		found := configfile.Selector(d).Select(all)
+		found := configfile.Selector(d).Select(all, in.selectors()...)
 		matched[d], selected = matched[d] || len(found) > 0, append(selected, found...)
 	}
 	in.warnOfSelection(std, path, all, selected)
@@ -114,16 +138,18 @@ func (in *inputs) selectDocuments(
 	}
 	return nil, clierr.Usage(
 		fmt.Errorf("%s has %d documents, which start in the lines %s, and none is selected", path, len(all), strings.Join(lines, ", ")),
-		"Select documents with --document NUMBER or --document NAME=VALUE, for example --document 1. Nothing was written.")
+		"Nothing was written. --document base selects those without a profile; add others with --document NAME=VALUE or --document NUMBER.")
 }
 
-// warnOfSelection warns of documents that Spring would treat differently: the only document of a file if it is for
-// another profile, and a document with an expression such as "prod | qa".
+// warnOfSelection warns of documents that Spring would treat differently: a used document of another profile, an unused
+// document without a profile, and a document with an expression such as "prod | qa".
 func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selected []configfile.Document) {
 	used := map[int]bool{} // by line
 	for _, d := range selected {
 		used[d.Line] = true
 	}
+	restricted := func(d configfile.Document) bool { return len(d.Conditions(in.selectors())) > 0 }
+	hasProfiles := len(selected) > 0 && slices.ContainsFunc(all, restricted)
 	for _, d := range all {
 		var named []configfile.Entry
 		matches := false
@@ -134,6 +160,11 @@ func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selecte
 		case len(all) == 1 && len(named) > 0 && !matches:
 			fmt.Fprintf(std.Err, "warning: %s: %s: this document is used although it contains %q, because the file has no other\n",
 				path, named[0].Source, named[0].Value)
+		case used[d.Line] && len(named) > 0 && !matches && i < 0:
+			fmt.Fprintf(std.Err, "warning: %s: %s: this document is used although it contains %q, because a number applies to all files\n",
+				path, named[0].Source, named[0].Value)
+		case hasProfiles && !used[d.Line] && !restricted(d):
+			fmt.Fprintf(std.Err, "warning: %s: line %d: this document has no profile, and is not used; --document base selects it\n", path, d.Line)
 		case i >= 0 && !used[d.Line]:
 			fmt.Fprintf(std.Err, "warning: %s: %s: this document is not used: --document does not evaluate %q; to use it, specify its number\n",
 				path, named[i].Source, named[i].Value)
@@ -141,6 +172,7 @@ func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selecte
 	}
 }
 
+// readDocuments returns no document for an input without any content.
 func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.Document, error) {
 	var data []byte
 	format := configfile.Format(in.format)
@@ -154,6 +186,9 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 		}
 	case err != nil:
 		return nil, err
+	case info.IsDir() && format != "" && len(in.files) == 1:
+		return nil, clierr.Usage(fmt.Errorf("--format has no effect on the directory %s, whose files are stored unchanged", path),
+			"Omit --format, or write -f before each file.")
 	case info.IsDir():
 		return readDirectory(std, path)
 	case info.Size() > configfile.MaxBytes:
@@ -171,9 +206,15 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 			return nil, err
 		}
 	}
+	if text, err := configfile.DecodeText(data); err == nil && strings.TrimSpace(text) == "" {
+		return nil, nil
+	}
 	documents, err := configfile.ParseDocuments(format, data)
 	if err != nil {
 		return nil, clierr.Usage(fmt.Errorf("%s: %w", path, err), "Correct the file. Nothing was written.")
+	}
+	if len(documents) == 0 { // only comments
+		documents = []configfile.Document{{Line: 1}}
 	}
 	return documents, nil
 }
@@ -185,6 +226,9 @@ func readDirectory(std cmdutil.Streams, path string) ([]configfile.Document, err
 	}
 	if len(dir.Empty) > 0 {
 		fmt.Fprintf(std.Err, "ignored empty directories: %s\n", strings.Join(dir.Empty, ", "))
+	}
+	if len(dir.Entries) == 0 {
+		return nil, err
 	}
 	warnOfMarks(std, dir.Entries)
 	return []configfile.Document{{File: configfile.File{Entries: dir.Entries}}}, err

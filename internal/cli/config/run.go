@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -64,8 +65,8 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "run PROGRAM [ARG]...", Short: "Run a program with keys as environment variables or files",
 		Long: runHelp, Args: cobra.MinimumNArgs(1),
-		Example: "  concord run --prefix app/ -- ./app --verbose\n  concord run --prefix nginx/ --files conf --signal HUP -- nginx -c " +
-			"conf/nginx.conf",
+		Example: "  concord run --prefix app/ -- ./app --verbose\n  concord run --prefix nginx/ --files /run/web --signal HUP -- " +
+			"nginx -c /run/web/nginx.conf -g 'daemon off;'",
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // flags after PROGRAM belong to the program
@@ -131,12 +132,13 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 			dir: keyfiles.Files{Dir: o.files, Access: access}, noted: map[string]bool{}, profile: env.ProfileVariables(),
 		}
 		defer r.keys.Close()
-		if r.entries, _, err = r.read(ctx); err != nil {
+		if r.entries, r.revision, err = r.read(ctx); err != nil {
 			return err
 		}
 		r.notePrefixes()
 		if o.files != "" {
-			release, err := r.dir.Claim(fmt.Sprintf("%q", o.prefixes.GetSlice()))
+			release, err := r.dir.Claim(fmt.Sprintf("cluster %v, prefixes %q, links %t, mode %q, owner %q",
+				r.cluster, o.prefixes.GetSlice(), o.signal != "", strings.TrimLeft(o.access.mode, "0o"), o.access.owner))
 			if errors.Is(err, keyfiles.ErrNotEmpty) || errors.Is(err, keyfiles.ErrInUse) {
 				return clierr.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
 			} else if err != nil {
@@ -164,6 +166,9 @@ type runner struct {
 
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
+	// revision and cluster are those of the last read.
+	revision kv.Revision
+	cluster  kv.ClusterID
 	// emptyPrefixes had no keys at the last read.
 	emptyPrefixes []string
 	// nameless contains the keys that were equal to a prefix at the last read.
@@ -271,7 +276,7 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 			continue
 		}
 		old := r.entries
-		if r.entries = entries; r.signal == "" {
+		if r.entries, r.revision = entries, revision; r.signal == "" {
 			fmt.Fprintf(r.std.Err, "concord run: restart after a change at revision %d\n", revision)
 			stop(errRestart)
 			return
@@ -332,21 +337,21 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 		}
 		return nil, err
 	}
-	variables := map[string]string{} // from each variable to its key
-	layer := map[string]string{}     // from each variable to the prefix of its key
+	variables := map[string]configfile.Entry{}
 	for _, e := range entries {
 		name, key := r.nameOf(e), output.Printable([]byte(e.Source))
 		switch other, exists := variables[name]; {
 		case !configfile.VariableName.MatchString(name):
 			return nil, clierr.WithHint(fmt.Errorf("key %s: %q is not a valid name of an environment variable", key, name),
 				"Use letters, digits and _, and no digit at the start, or use --files.")
-		case exists && layer[name] == prefixOf(e):
-			return nil, clierr.WithHint(fmt.Errorf("the keys %s and %s are the same environment variable %s", other, key, name),
+		case exists && prefixOf(other) == prefixOf(e) && !bytes.Equal(other.Value, e.Value):
+			return nil, clierr.WithHint(fmt.Errorf("the keys %s and %s are the same environment variable %s, but have different values",
+				output.Printable([]byte(other.Source)), key, name),
 				"Rename a key, or use --files.")
 		case strings.Contains(string(e.Value), "\x00"):
 			return nil, clierr.WithHint(fmt.Errorf("key %s: an environment variable cannot contain a zero byte", key), "Use --files.")
 		}
-		variables[name], layer[name] = key, prefixOf(e)
+		variables[name] = e
 	}
 	var env []string
 	values := r.received(entries)
@@ -377,5 +382,5 @@ func (r *runner) writeFiles() error {
 	if r.signal != "" {
 		write = r.dir.Switch
 	}
-	return write(r.entries)
+	return write(r.entries, r.revision)
 }

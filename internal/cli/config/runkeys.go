@@ -23,6 +23,9 @@ func (e *readError) Unwrap() error { return e.error }
 // is its complete key. A prefix can be empty, but not all of them.
 func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, _ error) {
 	var all []configfile.Layer
+	if r.files != "" {
+		r.dir.BeforeRead()
+	}
 	err := r.keys.Read(ctx, func(s *keymirror.Snapshot) error {
 		r.emptyPrefixes, r.nameless = nil, nil
 		for _, prefix := range r.prefixes {
@@ -47,7 +50,7 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 				r.emptyPrefixes = append(r.emptyPrefixes, prefix)
 			}
 		}
-		revision = s.Revision()
+		revision, r.cluster = s.Revision(), s.ClusterID()
 		return nil
 	})
 	if err == nil {

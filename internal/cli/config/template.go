@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -47,6 +48,7 @@ reload fails.`
 type templateOptions struct {
 	check, reload, datacenter string
 	access                    accessFlags
+	delimiters                render.Delimiters
 	once, dryRun              bool
 	wait, maxWait, runTimeout time.Duration
 }
@@ -65,6 +67,8 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&opts.check, "check", "", "shell command that must accept the new file; {} stands for its path")
 	flags.StringVar(&opts.reload, "reload", "", "shell command to run after FILE was replaced")
 	flags.StringVar(&opts.datacenter, "datacenter", "", "name that means this cluster in the template, as dc1 in \"app/port@dc1\"")
+	flags.StringVar(&opts.delimiters.Left, "left-delimiter", "{{", "text that starts an action of the template")
+	flags.StringVar(&opts.delimiters.Right, "right-delimiter", "}}", "text that ends an action of the template")
 	opts.access.addFlags(flags, "FILE", "those of the existing file, or 0644")
 	flags.BoolVar(&opts.once, "once", false, "render the template once, and exit")
 	flags.BoolVar(&opts.dryRun, "dry-run", false, "print the output once and run --check, but do not change FILE or run --reload")
@@ -84,6 +88,16 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if !opts.dryRun {
+			if err := r.claim(); err != nil {
+				return clierr.Usage(err, "Specify another FILE, or stop the other command.")
+			}
+		}
+		defer func() {
+			if r.release != nil {
+				r.release()
+			}
+		}()
 		return env.WithStore(cmd.Context(), r.run)
 	}
 	return cmd
@@ -94,9 +108,12 @@ type renderer struct {
 	*templateOptions
 	env      *cmdutil.Env
 	template *render.Template
+	text     []byte            // of the template
+	release  func()            // ends the claim of the file; nil without one
 	file     atomicfile.Output // without a path for --dry-run without FILE
-	replaced bool              // by this process, since the last successful reload
-	warned   []string          // the warnings of the last output
+	rendered bool
+	replaced bool     // by this process, since the last successful reload
+	warned   []string // the warnings of the last output
 }
 
 func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*renderer, error) {
@@ -136,7 +153,12 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	if textfile.Decode(data) == "" {
 		return nil, clierr.Usage(fmt.Errorf("the template %s is empty; nothing was done", source), `For an empty file, write {{ "" }}.`)
 	}
-	if r.template, err = render.Parse(source, data); err != nil {
+	r.text = data
+	if r.template, err = render.Parse(source, data, o.delimiters); err != nil {
+		if confd, _ := regexp.Match(`\b(getvs?|gets|getenv|lsdir) +["($]`, data); confd {
+			return nil, clierr.Usage(err, "Replace the functions of confd: getv by key or keyOrDefault, gets and getvs by ls, lsdir by tree, "+
+				"exists by keyExists, getenv by env, and json by parseJSON.")
+		}
 		return nil, clierr.Usage(err, "Correct the template. /usr/share/doc/concord/docs/reference/templates.md lists the functions.")
 	}
 	if r.template.ChangedLineEnds {
@@ -158,7 +180,11 @@ func (r *renderer) render(ctx context.Context, snapshot *keymirror.Snapshot) ([]
 			fmt.Fprintf(r.env.Err, "warning: %s\n", output.ReplaceUnprintable(warning))
 		}
 	}
-	r.warned = r.template.Warnings()
+	if err == nil && snapshot.Revision() == 0 && !r.template.UsesDNS() && !r.rendered {
+		fmt.Fprintf(r.env.Err, "note: the template reads no keys and no services; if its actions do not start with %s, "+
+			"specify --left-delimiter and --right-delimiter\n", r.delimiters.Left)
+	}
+	r.warned, r.rendered = r.template.Warnings(), true
 	return text, err
 }
 

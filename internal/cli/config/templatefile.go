@@ -1,8 +1,8 @@
 package config
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/keyfiles"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -21,14 +22,29 @@ import (
 // of the command finds equal content, and would otherwise leave the program with its old configuration.
 func (r *renderer) reloadMarker() (string, error) {
 	target, _, err := r.file.Target()
-	name := sha256.Sum256([]byte(filepath.Base(target)))
-	return filepath.Join(filepath.Dir(target), fmt.Sprintf(".concord-%x.reload", name[:8])), err
+	return keyfiles.Marker(target, "reload"), err
+}
+
+// claim reserves the file, unless this process has already done so. Commands can share it if they write and reload in the same way.
+func (r *renderer) claim() error {
+	target, _, err := r.file.Target()
+	if err == nil {
+		err = keyfiles.CheckOutside(target)
+	}
+	if err != nil || r.release != nil {
+		return err
+	}
+	source := fmt.Sprintf("%q", []any{r.text, r.delimiters, r.check, r.reload, r.access, r.env.Endpoints, r.env.ProfileVariables()})
+	if r.release, err = keyfiles.ClaimFile(target, source); errors.Is(err, keyfiles.ErrInUse) {
+		return fmt.Errorf("%s is %w: a running 'concord template' writes it with another template or other flags", r.file.Path, err)
+	}
+	return nil // without a marker, the file can still be up to date; otherwise its replacement reports the cause
 }
 
 // install checks and writes the output of the template if it differs from the file.
 func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revision) error {
 	marker, err := r.reloadMarker()
-	if err != nil {
+	if err := cmp.Or(err, r.claim()); err != nil {
 		return err
 	}
 	marked := false

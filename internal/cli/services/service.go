@@ -79,6 +79,9 @@ func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.I
 		if in.Meta == nil {
 			in.Meta = map[string]string{}
 		}
+		if first, exists := in.Meta[key]; exists && first != value {
+			return in, clierr.Usagef("--meta sets %q to two different values; nothing was done", key)
+		}
 		in.Meta[key] = value
 	}
 	if d := time.Duration(o.ttl); d != 0 && d < service.MinTTL {
@@ -111,8 +114,12 @@ func withAddress(ctx context.Context, stderr io.Writer, c *client.Client, in ser
 		}
 		in.Address = sourceAddress(ctx, addrs)
 	}
+	written := in.Service
 	in, err := in.Validate()
 	if err == nil {
+		if written != in.Service {
+			fmt.Fprintf(stderr, "note: the service %s is stored in lower case; lists, keys and .Name in templates contain %s\n", written, in.Service)
+		}
 		warnOfLoopback(stderr, in, all)
 	}
 	return in, err

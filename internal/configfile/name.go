@@ -1,0 +1,79 @@
+package configfile
+
+import (
+	"iter"
+	"strings"
+)
+
+// A role is the way in which a key uses a name. In a/b=1, a is a map and a/b is a value.
+type role uint8
+
+const (
+	asValue role = iota
+	asNull
+	asMap
+	asList    // NAME[0]
+	asElement // NAME[1]: a part of a list, or of a map with numbers as names
+	asPrefix  // log in log.level, which replaces nothing and is not replaced
+	roles
+)
+
+// outlineOf returns the form of a name that [Merge] compares. The slashes of a path such as /api/v1 do not make /api a
+// map, so they are like the dots of log.level.
+func outlineOf(name string) string {
+	if strings.HasPrefix(name, "/") {
+		return strings.ReplaceAll(name, "/", ".")
+	}
+	return name
+}
+
+func (e Entry) withOutline(outline string) Entry {
+	if outline != e.Key {
+		e.outline = outline
+	}
+	return e
+}
+
+// splitName yields the names in a key, without brackets, and the role of each.
+func splitName(key, separators string) iter.Seq2[string, role] {
+	return func(yield func(string, role) bool) {
+		lastBracket := -1
+		if strings.Contains(separators, "[") {
+			lastBracket = strings.LastIndexByte(key, ']')
+		}
+		for start, inBrackets := 0, false; start <= len(key); {
+			if start > 0 && start < lastBracket && key[start] == '[' { // a/[b] is a[b]
+				start++
+			}
+			end := len(key)
+			if i := strings.IndexAny(key[start:], separators); i >= 0 {
+				end = start + i
+			}
+			name, rest := key[start:end], key[end:]
+			if inBrackets || start > 0 && start <= lastBracket && key[start-1] == '[' {
+				name, inBrackets = strings.TrimSuffix(name, "]"), !strings.Contains(name, "]")
+			}
+			if inBrackets { // a[b/c] makes a[b] no map
+				rest = "."
+			}
+			if start = end + 1; !yield(name, roleBefore(rest)) {
+				return
+			}
+		}
+	}
+}
+
+// roleBefore returns the role of a name, given the rest of its key.
+func roleBefore(rest string) role {
+	switch {
+	case rest == "":
+		return asValue
+	case rest[0] == '/':
+		return asMap
+	case strings.HasPrefix(rest, "[0]"):
+		return asList
+	case rest[0] == '[' && !strings.HasPrefix(rest, "[]") && strings.HasPrefix(strings.TrimLeft(rest[1:], "0123456789"), "]"):
+		return asElement
+	}
+	return asPrefix
+}

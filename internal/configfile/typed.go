@@ -1,0 +1,99 @@
+package configfile
+
+import (
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// HasTypes reports whether the format distinguishes booleans, numbers and lists from text.
+func (f Format) HasTypes() bool { return f == YAML || f == JSON || f == TOML }
+
+// LooksTyped reports whether a value is a boolean, a number or a list in the syntax of JSON.
+func LooksTyped(value []byte) bool {
+	return len(value) > 0 && strings.IndexByte("[tf-0123456789", value[0]) >= 0 && json.Valid(value)
+}
+
+// WithTypes returns entries whose booleans, numbers and lists [Encode] writes with their types. A value remains text if its type
+// would change it, as for 1.10, or for [1, 2], which [Parse] reads without the space. untyped contains the keys of those values.
+func WithTypes(format Format, entries []Entry) (typed []Entry, untyped []string) {
+	typed = slices.Clone(entries)
+	for i, e := range entries {
+		if !LooksTyped(e.Value) {
+			continue
+		}
+		if typed[i].typed = typeOf(format, e.Value); typed[i].typed == nil {
+			untyped = append(untyped, e.Key)
+		}
+	}
+	return typed, untyped
+}
+
+func typeOf(format Format, value []byte) *typedValue {
+	n, err := parseJSON(string(value))
+	if err != nil || newBudget("").measure(n, -1, maxDepth-maxLevels) != nil {
+		return nil
+	}
+	v := &typedValue{n}
+	if n.kind == listNode {
+		if _, err := Encode(format, []Entry{{Key: "k", Value: value, typed: v}}); err != nil {
+			return nil
+		}
+	} else if !isExact(string(value)) {
+		return nil
+	}
+	return v
+}
+
+// isExact reports whether a program that reads text as a boolean or as a number of 64 bits loses none of its characters.
+func isExact(text string) bool {
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return strconv.FormatInt(n, 10) == text
+	}
+	f, err := strconv.ParseFloat(text, 64)
+	return text == "true" || text == "false" ||
+		err == nil && strings.Contains(text, ".") && strconv.FormatFloat(f, 'f', -1, 64) == strings.TrimSuffix(text, ".0")
+}
+
+// typedValue keeps the digits of numbers and the order of names in all formats.
+type typedValue struct{ root *node }
+
+func (v *typedValue) MarshalJSON() ([]byte, error) { return v.inline(":") }
+
+// MarshalTOML returns JSON with equals signs, which is an inline value of TOML unless it contains null.
+func (v *typedValue) MarshalTOML() ([]byte, error) { return v.inline("=") }
+
+func (v *typedValue) MarshalYAML() (any, error) { return v.root.toYAML(), nil }
+
+func (v *typedValue) inline(colon string) ([]byte, error) {
+	var b strings.Builder
+	err := v.root.writeJSON(&b, colon)
+	return []byte(b.String()), err
+}
+
+func (n *node) toYAML() *yaml.Node {
+	out := &yaml.Node{Kind: yaml.ScalarNode, Value: n.text}
+	switch {
+	case n.kind == mapNode:
+		out.Kind = yaml.MappingNode
+	case n.kind == listNode:
+		out.Kind = yaml.SequenceNode
+	case n.null:
+		out.Value = "null"
+	case n.typed:
+	case len(n.text) > len("off") && n.text[0] != '_' && envName.MatchString(n.text): // YAML 1.1 has short words for booleans
+		out.Tag = "!!str"
+	default:
+		out.Style = yaml.DoubleQuotedStyle
+	}
+	for i, child := range n.children {
+		if n.kind == mapNode {
+			out.Content = append(out.Content, (&node{text: n.names[i]}).toYAML())
+		}
+		out.Content = append(out.Content, child.toYAML())
+	}
+	return out
+}

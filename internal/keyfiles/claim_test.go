@@ -1,0 +1,100 @@
+package keyfiles
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+func version(n, files int) (entries []configfile.Entry) {
+	for i := range files {
+		entries = append(entries, configfile.Entry{Key: fmt.Sprint("d/", i), Value: []byte(strconv.Itoa(n))})
+	}
+	return entries
+}
+
+var writers = map[string]func(*Files, []configfile.Entry, kv.Revision) error{"Replace": (*Files).Replace, "Switch": (*Files).Switch}
+
+func TestConcurrentWriters(t *testing.T) {
+	for name, write := range writers {
+		dir := filepath.Join(t.TempDir(), "new")
+		for n := 1; n <= 5; n++ {
+			var all sync.WaitGroup
+			for range 4 {
+				all.Go(func() {
+					f := &Files{Dir: dir}
+					release, err := f.Claim("same")
+					if err == nil {
+						err = errors.Join(write(f, version(n, 20), kv.Revision(n)), release())
+					}
+					if err != nil {
+						t.Errorf("%s: %v", name, err)
+					}
+				})
+			}
+			all.Wait()
+			if got := sortedText(visibleFiles(t, dir, "")); got != sortedText(version(n, 20)) {
+				t.Fatalf("%s, version %d: got\n%s", name, n, got)
+			}
+		}
+	}
+}
+
+func TestOrderOfWriters(t *testing.T) {
+	for name, write := range writers {
+		dir := t.TempDir()
+		slow, fast := &Files{Dir: dir}, &Files{Dir: dir}
+		expect := func(f *Files, n, want int) {
+			t.Helper()
+			if err := write(f, version(n, n), kv.Revision(n)); err != nil || sortedText(visibleFiles(t, dir, "")) != sortedText(version(want, want)) {
+				t.Errorf("%s, revision %d: got the error %v, or other files than those of revision %d", name, n, err, want)
+			}
+		}
+		slow.BeforeRead()
+		expect(fast, 10, 10)
+		expect(slow, 9, 10)
+		slow.BeforeRead() // the cluster was restored
+		expect(slow, 2, 2)
+	}
+}
+
+func TestSecondSwitchKeepsPreviousFiles(t *testing.T) {
+	dir := t.TempDir()
+	a, b := &Files{Dir: dir}, &Files{Dir: dir}
+	err := a.Switch(version(1, 2), 1)
+	previous, _ := os.Readlink(filepath.Join(dir, CurrentLink))
+	if err := errors.Join(err, a.Switch(version(2, 2), 2), b.Switch(version(2, 2), 2)); err != nil || !exists(filepath.Join(dir, previous, "d/1")) {
+		t.Errorf("got the error %v, or the previous files are deleted", err)
+	}
+	if err := a.Switch(version(2, 1), 3); err != nil || exists(filepath.Join(dir, "d/1")) {
+		t.Errorf("got the error %v, or the file of a deleted key remains", err)
+	}
+}
+
+func TestClaimFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "file")
+	first, err1 := ClaimFile(path, "a")
+	second, err2 := ClaimFile(path, "a")
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	first()
+	if _, err := ClaimFile(path, "b"); !errors.Is(err, ErrInUse) {
+		t.Errorf("got %v, want ErrInUse", err)
+	}
+	second()
+	if err := errors.Join(create(path), os.Symlink(path, Marker(path, "lock"))); err != nil {
+		t.Fatal(err)
+	}
+	_, err := ClaimFile(path, "a")
+	if data, _ := os.ReadFile(path); err == nil || len(data) > 0 {
+		t.Errorf("a link in the place of the marker: got the error %v and the content %q", err, data)
+	}
+}
