@@ -25,29 +25,29 @@ type Check struct {
 	//
 	// A registration also accepts the short forms "tcp", "grpc" and "/PATH" (HTTP). These forms use the address
 	// and the port of the instance.
-	URL string
+	URL string `json:"url"`
 	// Interval is the time between two executions on one member, at least 100 ms; default 5 s.
-	Interval time.Duration
+	Interval time.Duration `json:"interval,omitempty"`
 	// Timeout is the time limit of one execution of the check, at most 30 s; default 2 s.
-	Timeout time.Duration
+	Timeout time.Duration `json:"timeout,omitempty"`
 	// UpAfter is the number of consecutive successes that mark the instance as up; default 2.
-	UpAfter int
+	UpAfter int `json:"up_after,omitempty"`
 	// DownAfter is the number of consecutive failures that mark the instance as down; default 3.
-	DownAfter int
+	DownAfter int `json:"down_after,omitempty"`
 	// RemoveAfter is the time after which the members deregister an instance that is down; 0 means never.
-	RemoveAfter time.Duration
+	RemoveAfter time.Duration `json:"remove_after,omitempty" input:"zero"`
 	// If SkipVerify is true, the check accepts any TLS certificate of the target.
-	SkipVerify bool
+	SkipVerify bool `json:"skip_verify,omitempty"`
 	// Method is the method of an HTTP check, GET or HEAD; default GET.
-	Method string
+	Method string `json:"method,omitempty"`
 	// Headers contains the headers of an HTTP check, one per line, as in "Host: example.com\nAuthorization: Bearer 123".
 	// In JSON, it is an object. Only callers that may read the keys below [CheckPrefix] can read the headers.
-	Headers string
+	Headers string `json:"headers,omitempty"`
 	// CACert contains the certificates, in the PEM format, of the authorities that a check with TLS trusts. By default,
 	// the check trusts the authorities of the member's machine.
-	CACert string
+	CACert string `json:"ca_cert,omitempty"`
 	// ServerName is the name that a check with TLS sends, and expects in the certificate; default: the host of the URL.
-	ServerName string
+	ServerName string `json:"server_name,omitempty"`
 }
 
 // Limits and defaults of a check.

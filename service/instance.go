@@ -67,9 +67,9 @@ type Instance struct {
 
 	// [Lookup] and [Watch] set the following fields. A registration ignores these fields.
 
-	State State `json:"state,omitempty"`
+	State State `json:"state,omitempty" input:"zero"`
 	// Reason explains a state other than Up.
-	Reason string `json:"reason,omitempty"`
+	Reason string `json:"reason,omitempty" input:"zero"`
 	// Retained is true if the instance has failed, but clients still receive the instance because of a mass failure.
 	Retained bool `json:"retained,omitempty"`
 	// Disabled is true between [Disable] and [Enable]. The state is then Down, and Reason starts with "disabled".

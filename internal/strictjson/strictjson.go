@@ -3,6 +3,7 @@
 package strictjson
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -29,13 +30,16 @@ var (
 
 // Unmarshal is a strict [json.Unmarshal]. An object or array in a [json.RawMessage] only has to be valid JSON, because it is used
 // as written.
+//
+// Unmarshal also rejects "" and 0 in a field with omitempty, because the caller would treat the field as absent. The struct tag
+// input changes this rule: "zero" accepts them, "nonzero" also rejects them behind a pointer, and "nonnull" rejects null.
 func Unmarshal(text []byte, into any) error {
 	if !utf8.Valid(text) {
 		return ErrEncoding
 	}
 	err := json.Unmarshal(text, into)
 	if err == nil {
-		return NewReader(text).check(reflect.TypeOf(into))
+		return NewReader(text).check(field{Type: reflect.TypeOf(into)})
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
 		return fmt.Errorf("the field %s has a JSON value of the wrong type or range: %s", wrong.Field, wrong.Value)
@@ -58,50 +62,77 @@ func Check(text []byte) error {
 	if !utf8.Valid(text) || !json.Valid(text) {
 		return Unmarshal(text, new(json.RawMessage))
 	}
-	return NewReader(text).check(anyType)
+	return NewReader(text).check(field{Type: anyType})
 }
 
-// check reads the next value, which is decoded into the type t.
-func (r *Reader) check(t reflect.Type) error {
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
+// field is the destination of a value.
+type field struct {
+	reflect.Type
+	name             string
+	nonzero, nonnull bool
+}
+
+// check reads the next value, which is decoded into f.
+func (r *Reader) check(f field) error {
+	for f.Kind() == reflect.Pointer {
+		f.Type = f.Elem()
 	}
 	kind := r.Peek()
-	if t == rawType || kind != '{' && kind != '[' {
+	if f.Type == rawType || kind != '{' && kind != '[' {
 		raw, err := r.Raw()
-		if err == nil && kind == '"' {
-			err = checkString(raw)
+		if err != nil {
+			return err
 		}
-		return err
+		return f.checkScalar(raw)
 	}
 	if kind == '[' {
-		return r.Each(func(string) error { return r.check(elementType(t)) })
+		return r.Each(func(string) error { return r.check(f.element()) })
 	}
 	seen := map[string]bool{}
-	return r.Each(func(name string) error {
-		id, valueType := name, elementType(t)
-		if t.Kind() == reflect.Struct {
+	var invalid error // a null; it is reported last, because a repeated name explains more
+	err := r.Each(func(name string) error {
+		id, value := name, f.element()
+		if f.Kind() == reflect.Struct {
 			id = foldName(name)
-			if !reflect.PointerTo(t).Implements(unmarshalerType) { // such a type rejects unknown fields itself
-				valueType = fieldsOf(t)[id]
+			if known, ok := fieldsOf(f.Type)[id]; ok {
+				value = known
+			} else if !reflect.PointerTo(f.Type).Implements(unmarshalerType) { // such a type rejects unknown fields itself
+				return fmt.Errorf("unknown field %.64q", name)
 			}
 		}
-		switch {
-		case valueType == nil:
-			return fmt.Errorf("unknown field %.64q", name)
-		case seen[id]:
+		if seen[id] {
 			return fmt.Errorf("an object contains the name %.64q twice", name)
 		}
 		seen[id] = true
-		return r.check(valueType)
+		if r.Peek() == 'n' {
+			invalid = cmp.Or(invalid, r.check(value))
+			return nil
+		}
+		return r.check(value)
 	})
+	return cmp.Or(err, invalid)
 }
 
-func elementType(t reflect.Type) reflect.Type {
-	if k := t.Kind(); k == reflect.Slice || k == reflect.Array || k == reflect.Map {
-		return t.Elem()
+func (f field) checkScalar(raw []byte) error {
+	switch isNumber := reflect.Int <= f.Kind() && f.Kind() <= reflect.Float64; {
+	case raw[0] == 'n' && f.nonnull:
+		return fmt.Errorf("the field %s contains null; set a value, or omit it", f.name)
+	case raw[0] == 'n':
+	case f.nonzero && (string(raw) == `""` || isNumber && !bytes.ContainsAny(raw, "123456789")): // a duration can be "0s"
+		return fmt.Errorf("the field %s cannot be %.20s; to use the default, omit it", f.name, raw)
+	case raw[0] == '"':
+		return checkString(raw)
 	}
-	return anyType
+	return nil
+}
+
+// element returns the destination of the values in a list or map. In a list of texts, null would become "".
+func (f field) element() field {
+	if k := f.Kind(); k != reflect.Slice && k != reflect.Array && k != reflect.Map {
+		return field{Type: anyType}
+	}
+	t := f.Elem()
+	return field{Type: t, name: f.name, nonnull: t != anyType && t != rawType && t.Kind() != reflect.Pointer}
 }
 
 // foldName returns the same text for all names that encoding/json assigns to the same struct field.
@@ -110,16 +141,18 @@ func foldName(name string) string { return strings.ToLower(strings.ToUpper(name)
 // structFields caches the results of fieldsOf.
 var structFields sync.Map
 
-// fieldsOf returns the types of the JSON fields of a struct by their folded names.
-func fieldsOf(t reflect.Type) map[string]reflect.Type {
+// fieldsOf returns the JSON fields of a struct by their folded names.
+func fieldsOf(t reflect.Type) map[string]field {
 	if cached, ok := structFields.Load(t); ok {
-		return cached.(map[string]reflect.Type)
+		return cached.(map[string]field)
 	}
-	fields := map[string]reflect.Type{}
+	fields := map[string]field{}
 	for _, f := range reflect.VisibleFields(t) {
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if f.IsExported() && name != "-" && (name != "" || !f.Anonymous) {
-			fields[foldName(cmp.Or(name, f.Name))] = f.Type
+			name, input := cmp.Or(name, f.Name), f.Tag.Get("input")
+			ambiguous := strings.Contains(options, "omit") && f.Type.Kind() != reflect.Pointer && f.Type != rawType
+			fields[foldName(name)] = field{f.Type, name, ambiguous && input != "zero" || input == "nonzero", input == "nonnull"}
 		}
 	}
 	structFields.Store(t, fields)

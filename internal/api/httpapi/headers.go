@@ -74,12 +74,20 @@ func (s fencedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.fenced.Txn(ctx, t)
 }
 
-// RejectBody returns an error if a request has options in its body, which the route would ignore.
-func (r *Request) RejectBody(example string) error {
-	if r.ReadJSON(new(struct{})) != nil {
-		return Invalid("the request body is not empty", "write the options as parameters, as in "+example)
+// rejectBody returns an error if a write has options in its body, which the route would ignore.
+func (route *Route) rejectBody(r *Request) error {
+	ignored := route.Method == http.MethodDelete
+	if route.Declaration != nil {
+		ignored = !route.Declaration.HasBody()
 	}
-	return nil
+	if !ignored || route.Lenient || r.isRead() || r.ReadJSON(new(struct{})) == nil {
+		return nil
+	}
+	next := "send no body"
+	if len(route.Params) > 0 {
+		next = "write the options as parameters: ?" + strings.Join(route.Params, "=…&") + "=…"
+	}
+	return Invalid("the request body is not empty", next)
 }
 
 func (r *Request) isRead() bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }

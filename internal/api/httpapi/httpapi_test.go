@@ -51,7 +51,7 @@ func TestErrors(t *testing.T) {
 func TestParams(t *testing.T) {
 	route := &Route{Method: "GET", Path: "/v1/x", Params: []string{"limit", "prefix", "ttl", "keys-only"}, Serve: func(w http.ResponseWriter, r *Request) error {
 		p := &r.Params
-		text := fmt.Sprintf("%d %s %v %t", p.Number("limit"), p.Text("prefix"), p.Duration("ttl"), p.Flag("keys-only"))
+		text := fmt.Sprintf("%d %s %v %t", p.Number("limit"), p.TextOrEmpty("prefix"), p.Duration("ttl"), p.Flag("keys-only"))
 		if err := p.Err(); err != nil {
 			return err
 		}

@@ -72,8 +72,18 @@ func (p *Params) Has(name string) bool { return p.values.Has(name) }
 // All returns all values of a parameter that can be repeated.
 func (p *Params) All(name string) []string { return p.values[name] }
 
-// Text returns the value of a parameter, or "" if the request does not have it.
+// Text returns the value of a parameter, or "" if the request does not have it. An empty value is invalid, because
+// the usual cause is an unset variable.
 func (p *Params) Text(name string) string {
+	text := p.TextOrEmpty(name)
+	if text == "" && p.Has(name) {
+		p.fail(kv.Errorf(kv.InvalidArgument, "the parameter %s is empty; nothing was done", name), "set a value, or omit the parameter")
+	}
+	return text
+}
+
+// TextOrEmpty is like [Params.Text] for a parameter whose empty value has a meaning, such as a prefix or the position of a page.
+func (p *Params) TextOrEmpty(name string) string {
 	all := p.values[name]
 	if len(all) > 1 {
 		p.fail(kv.Errorf(kv.InvalidArgument, "the parameter %s is set %d times; nothing was done", name, len(all)), "set it once")
@@ -87,7 +97,7 @@ func (p *Params) Text(name string) string {
 // Number returns the value of a parameter that is a number, not negative. It returns 0 if the
 // request does not have the parameter.
 func (p *Params) Number(name string) int64 {
-	text := p.Text(name)
+	text := p.TextOrEmpty(name)
 	if !p.Has(name) {
 		return 0
 	}
@@ -99,10 +109,19 @@ func (p *Params) Number(name string) int64 {
 	return n
 }
 
+// Positive is like [Params.Number] for a parameter in which 0 has no meaning.
+func (p *Params) Positive(name string) int64 {
+	n := p.Number(name)
+	if n == 0 && p.Has(name) {
+		p.invalid(name, "0", "write a positive number, or omit the parameter")
+	}
+	return n
+}
+
 // Duration returns the value of a parameter such as ttl=30s. A number without a unit means seconds,
 // as in the command line. Duration returns 0 if the request does not have the parameter.
 func (p *Params) Duration(name string) time.Duration {
-	text := p.Text(name)
+	text := p.TextOrEmpty(name)
 	if !p.Has(name) {
 		return 0
 	}
@@ -117,7 +136,7 @@ func (p *Params) Duration(name string) time.Duration {
 // Flag reports whether a parameter without a value is set, as in ?keys-only. The values true and
 // false are also accepted, in any case.
 func (p *Params) Flag(name string) bool {
-	switch text := p.Text(name); strings.ToLower(text) {
+	switch text := p.TextOrEmpty(name); strings.ToLower(text) {
 	case "", "true":
 		return p.Has(name)
 	case "false":
@@ -129,7 +148,7 @@ func (p *Params) Flag(name string) bool {
 
 // Lease returns the value of a parameter that is a lease ID, or 0 if the request does not have the parameter.
 func (p *Params) Lease(name string) kv.LeaseID {
-	id, err := strconv.ParseInt(p.Text(name), 16, 64)
+	id, err := strconv.ParseInt(p.TextOrEmpty(name), 16, 64)
 	if p.Has(name) && (err != nil || id <= 0) {
 		p.fail(kv.Errorf(kv.InvalidArgument, "the parameter %s is not a lease ID; nothing was done", name),
 			"write a hexadecimal number from 1 to 7fffffffffffffff, as in "+name+"=694d")
@@ -140,7 +159,7 @@ func (p *Params) Lease(name string) kv.LeaseID {
 
 // Require sets the error if a parameter is missing or empty.
 func (p *Params) Require(name, example string) {
-	if p.Text(name) == "" {
+	if p.TextOrEmpty(name) == "" {
 		p.fail(kv.Errorf(kv.InvalidArgument, "the parameter %s is missing; nothing was done", name), "add it, as in "+name+"="+example)
 	}
 }

@@ -214,6 +214,9 @@ func (route *Route) serve(w http.ResponseWriter, r *Request) (err error) {
 			return r.errTooLarge(limit)
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, limit)
+		if err := route.rejectBody(r); err != nil {
+			return err
+		}
 	}
 	return route.Serve(w, r)
 }

@@ -116,13 +116,13 @@ func FromMembers(all []kv.Member) Members {
 
 // NewMember is a member to add.
 type NewMember struct {
-	Name      string   `json:"name,omitempty"`
+	Name      string   `json:"name,omitempty" input:"zero"`
 	PeerAddrs []string `json:"peer_addrs" doc:"HOST:PORT for other members."`
 }
 
 // MemberRef selects a member.
 type MemberRef struct {
-	Member string `json:"member,omitempty" doc:"The name or ID of a member."`
+	Member string `json:"member,omitempty" input:"nonnull" doc:"The name or ID of a member."`
 }
 
 // MemberChange contains the member that a request has changed.
@@ -159,7 +159,7 @@ func ToAutopilot(a *Autopilot) kv.AutopilotStatus {
 type AutopilotChange struct {
 	Enabled         *bool  `json:"enabled,omitempty"`
 	Voters          *int   `json:"voters,omitempty" doc:"An odd number; 0 means 3, or 5 if the cluster was formed with 5 or more members."`
-	DeadAfterMillis *int64 `json:"dead_after_ms,omitempty" doc:"How long a member may be unreachable before it is replaced."`
+	DeadAfterMillis *int64 `json:"dead_after_ms,omitempty" input:"nonzero" doc:"How long a member may be unreachable before it is replaced."`
 }
 
 // Apply copies the fields that c contains to a.

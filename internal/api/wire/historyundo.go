@@ -53,11 +53,11 @@ func FromBlame(b *history.BlameResult) Blame {
 
 // KeySelection is a key, a range or a prefix in a request body.
 type KeySelection struct {
-	Key          *string `json:"key,omitempty" doc:"One key, or the first key of a range."`
+	Key          *string `json:"key,omitempty" input:"nonnull" doc:"One key, or the first key of a range."`
 	KeyBase64    string  `json:"key_base64,omitempty"`
-	End          *string `json:"end,omitempty" doc:"With key: the end of the range, which is not included."`
+	End          *string `json:"end,omitempty" input:"nonnull" doc:"With key: the end of the range, which is not included."`
 	EndBase64    string  `json:"end_base64,omitempty"`
-	Prefix       *string `json:"prefix,omitempty" doc:"All keys that start with this text. It must not be empty."`
+	Prefix       *string `json:"prefix,omitempty" input:"nonnull" doc:"All keys that start with this text. It must not be empty."`
 	PrefixBase64 string  `json:"prefix_base64,omitempty"`
 }
 
@@ -106,12 +106,12 @@ func (s *KeySelection) Range() (key, end []byte, err error) {
 type UndoRequest struct {
 	_ struct{} `doc:"Without revisions, rev and at, the undo reverts the last change with the same user and header Concord-Author." schema:"additionalProperties: false"`
 	KeySelection
-	Revisions []kv.Revision `json:"revisions,omitempty" doc:"The revisions to revert."`
-	Rev       *kv.Revision  `json:"rev,omitempty" doc:"Restore the state of the selected keys at this revision."`
-	At        *string       `json:"at,omitempty" doc:"Restore the state at this time: a duration before now, or a time with its zone."`
+	Revisions []kv.Revision `json:"revisions,omitempty" input:"nonnull" doc:"The revisions to revert."`
+	Rev       *kv.Revision  `json:"rev,omitempty" input:"nonnull" doc:"Restore the state of the selected keys at this revision."`
+	At        *string       `json:"at,omitempty" input:"nonnull" doc:"Restore the state at this time: a duration before now, or a time with its zone."`
 	Force     bool          `json:"force,omitempty" doc:"Also revert keys that have changed again after the revisions."`
 	Partial   bool          `json:"partial,omitempty" doc:"Skip the keys that cannot be reverted, instead of failing."`
-	Base      kv.Revision   `json:"base,omitempty" doc:"Fail if a key to write has changed after this revision."`
+	Base      kv.Revision   `json:"base,omitempty" input:"nonnull" doc:"Fail if a key to write has changed after this revision."`
 	DryRun    bool          `json:"dry_run,omitempty" doc:"Change nothing."`
 	Limit     int           `json:"limit,omitempty" doc:"The maximum length of each list in the response; default 100, at most 10,000."`
 }

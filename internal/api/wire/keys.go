@@ -82,12 +82,12 @@ type Condition struct {
 	_              struct{}        `doc:"The key must have all these properties." schema:"additionalProperties: false"`
 	Key            *string         `json:"key,omitempty"`
 	KeyBase64      string          `json:"key_base64,omitempty"`
-	Exists         *bool           `json:"exists,omitempty"`
+	Exists         *bool           `json:"exists,omitempty" input:"nonnull"`
 	Value          json.RawMessage `json:"value,omitempty" doc:"The value. A string is text; any other JSON value is compared as it is written."`
-	ValueBase64    string          `json:"value_base64,omitempty"`
-	ModRevision    *int64          `json:"mod_revision,omitempty" doc:"0 means that the key does not exist."`
-	CreateRevision *int64          `json:"create_revision,omitempty"`
-	Version        *int64          `json:"version,omitempty"`
+	ValueBase64    *string         `json:"value_base64,omitempty" input:"nonnull"`
+	ModRevision    *int64          `json:"mod_revision,omitempty" input:"nonnull" doc:"0 means that the key does not exist."`
+	CreateRevision *int64          `json:"create_revision,omitempty" input:"nonnull"`
+	Version        *int64          `json:"version,omitempty" input:"nonnull"`
 }
 
 // Operation is one operation of a transaction.
@@ -104,8 +104,8 @@ type Operation struct {
 	DeletePrefix       *string         `json:"delete_prefix,omitempty"`
 	DeletePrefixBase64 string          `json:"delete_prefix_base64,omitempty"`
 	Value              json.RawMessage `json:"value,omitempty" doc:"The value of a put. A string is text; any other JSON value is stored as it is written."`
-	ValueBase64        string          `json:"value_base64,omitempty"`
-	TTL                json.RawMessage `json:"ttl,omitempty" doc:"Delete the key after this time, as in 30s. A number means seconds." schema:"type: [string, number]"`
+	ValueBase64        *string         `json:"value_base64,omitempty"`
+	TTL                json.RawMessage `json:"ttl,omitempty" input:"nonzero" doc:"Delete the key after this time, as in 30s. A number means seconds." schema:"type: [string, number]"`
 	Lease              string          `json:"lease,omitempty" doc:"The hexadecimal ID of a lease."`
 }
 

@@ -40,9 +40,9 @@ remains valid. Without a quorum, a login token remains valid until it expires.`,
 // Login contains a user with a password, or a token.
 type Login struct {
 	_        struct{} `doc:"Either user and password, or token."`
-	User     string   `json:"user,omitempty"`
-	Password string   `json:"password,omitempty"`
-	Token    string   `json:"token,omitempty" doc:"An access token, a login code or a login token."`
+	User     string   `json:"user,omitempty" input:"zero"`
+	Password string   `json:"password,omitempty" input:"zero"`
+	Token    string   `json:"token,omitempty" input:"zero" doc:"An access token, a login code or a login token."`
 }
 
 // LoggedIn names the caller of later requests with the cookie.

@@ -6,7 +6,7 @@ import "github.com/concord-kv/concord/kv"
 type Keys struct {
 	Key          *string `json:"key,omitempty"`
 	KeyBase64    string  `json:"key_base64,omitempty"`
-	End          *string `json:"end,omitempty"`
+	End          *string `json:"end,omitempty" input:"nonzero"`
 	EndBase64    string  `json:"end_base64,omitempty"`
 	Prefix       *string `json:"prefix,omitempty" doc:"An empty prefix means all keys."`
 	PrefixBase64 string  `json:"prefix_base64,omitempty"`

@@ -155,7 +155,7 @@ type ClaimedJob struct {
 // JobFailure describes a failed attempt.
 type JobFailure struct {
 	_      struct{} `schema:"additionalProperties: false"`
-	Reason string   `json:"reason,omitempty" doc:"The error. The queue stores its first 500 bytes."`
+	Reason string   `json:"reason,omitempty" input:"zero" doc:"The error. The queue stores its first 500 bytes."`
 }
 
 // ChangedQueue names the queue that a request has changed.

@@ -127,10 +127,10 @@ func FromTokens(all []kv.AccessToken, h kv.Header) Tokens {
 
 // NewToken is an access token to create.
 type NewToken struct {
-	Name        string       `json:"name,omitempty" doc:"Unique name; may be empty."`
+	Name        string       `json:"name,omitempty" input:"zero" doc:"Unique name; may be empty."`
 	Roles       []string     `json:"roles,omitempty" doc:"Names of roles; also root, concord:cluster, concord:auth, concord:backup and concord:telemetry."`
 	Permissions []Permission `json:"permissions,omitempty" doc:"Additional permissions."`
-	TTLMillis   int64        `json:"ttl_ms,omitempty" doc:"The lifetime; 0 means that it does not expire."`
+	TTLMillis   int64        `json:"ttl_ms,omitempty" input:"zero" doc:"The lifetime; 0 means that it does not expire."`
 	SHA256      string       `json:"sha256,omitempty" doc:"SHA-256 of the secret, 64 hexadecimal digits. A secret consists of \"sk_concord_\", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret."`
 }
 

@@ -53,6 +53,8 @@ func TestParseLineErrors(t *testing.T) {
 		"{\"key\":\"\xe9\",\"value\":\"\"}":     "not in UTF-8",
 		`{"key":"\ud800","value":""}`:           "incomplete character",
 		`{"key":"a","value":"","ttl_ms":-1}`:    "invalid ttl_ms",
+		`{"key":"a","value":"","lease":""}`:     "lease cannot be",
+		`{"key":"a","value":"","ttl_ms":0}`:     "ttl_ms cannot be",
 		`{"key":"a","value":"","lease":"x"}`:    "invalid lease ID",
 
 		`{"key":"a","value":"","ttl_ms":18446744073710}`: "invalid ttl_ms", // 448 µs after an overflow

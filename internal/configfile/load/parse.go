@@ -33,8 +33,8 @@ type line struct {
 	KeyBase64   *string         `json:"key_base64"`
 	Value       json.RawMessage `json:"value"`
 	ValueBase64 *string         `json:"value_base64"`
-	Lease       string          `json:"lease"`
-	TTLMillis   int64           `json:"ttl_ms"`
+	Lease       string          `json:"lease,omitempty"`
+	TTLMillis   int64           `json:"ttl_ms,omitempty"`
 
 	// A store determines these values itself.
 	CreateRevision int64 `json:"create_revision"`

@@ -57,12 +57,12 @@ func reserveFor(r *httpapi.Request) func(int64) error {
 func (a *api) records(r *httpapi.Request, audit bool) (wire.HistoryPage, error) {
 	p := params{Params: &r.Params}
 	q := kv.HistoryQuery{
-		Audit: audit, MinRevision: kv.Revision(p.Number("min-rev")), MaxRevision: kv.Revision(p.Number("max-rev")),
+		Audit: audit, MinRevision: kv.Revision(p.Number("min-rev")), MaxRevision: kv.Revision(p.Positive("max-rev")),
 		Since: p.time("since"), Until: p.time("until"), Author: p.Text("author"), Own: p.Flag("own"),
-		NoValues: p.Flag("no-values"), NoChanges: p.Flag("no-changes"), Limit: p.limit(), Continue: p.Text("continue"),
+		NoValues: p.Flag("no-values"), NoChanges: p.Flag("no-changes"), Limit: p.limit(), Continue: p.TextOrEmpty("continue"),
 		Revisions: p.revisions(), Series: p.series(), Level: p.level(), Reserve: reserveFor(r),
 	}
-	if p.Has("key") || p.Has("end") || p.Text("prefix") != "" {
+	if p.Has("key") || p.Has("end") || p.TextOrEmpty("prefix") != "" {
 		q.Key, q.End = p.keys()
 	}
 	if err := p.Err(); err != nil {
@@ -84,7 +84,7 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 
 // stateRevision returns the revision in one of two parameters, or 0. It also returns the error of p.
 func (a *api) stateRevision(ctx context.Context, p *params, rev, at string) (kv.Revision, error) {
-	number, t := kv.Revision(p.Number(rev)), p.time(at)
+	number, t := kv.Revision(p.Positive(rev)), p.time(at)
 	if p.Has(rev) && p.Has(at) {
 		p.fail("set one of them", "the parameters %q and %q cannot be combined", rev, at)
 	}
@@ -179,7 +179,7 @@ func (p *params) fail(next, format string, args ...any) {
 
 // keys returns the range in the parameters key, end and prefix. An empty prefix selects all keys.
 func (p *params) keys() (key, end []byte) {
-	switch prefix := []byte(p.Text("prefix")); {
+	switch prefix := []byte(p.TextOrEmpty("prefix")); {
 	case p.Has("prefix") && (p.Has("key") || p.Has("end")):
 		p.fail("set one of them", `the parameters "prefix" and "key" cannot be combined`)
 	case len(prefix) > 0:
@@ -193,11 +193,11 @@ func (p *params) keys() (key, end []byte) {
 }
 
 func (p *params) limit() int {
-	return int(min(cmp.Or(p.Number("limit"), kv.DefaultHistoryLimit), kv.MaxHistoryLimit))
+	return int(min(cmp.Or(p.Positive("limit"), kv.DefaultHistoryLimit), kv.MaxHistoryLimit))
 }
 
 func (p *params) start() []byte {
-	key, err := wire.ToNext(p.Text("start"))
+	key, err := wire.ToNext(p.TextOrEmpty("start"))
 	p.err = cmp.Or(p.err, err)
 	return key
 }

@@ -205,7 +205,7 @@ func (a *api) deleteOrClear(w http.ResponseWriter, r *httpapi.Request) error {
 		}
 		return a.delete(w, r)
 	}
-	prefix, listedAt := []byte(r.Params.Text("prefix")), r.Params.Number("listed-at")
+	prefix, listedAt := []byte(r.Params.TextOrEmpty("prefix")), r.Params.Number("listed-at")
 	switch err := r.Params.Err(); {
 	case err != nil:
 		return err

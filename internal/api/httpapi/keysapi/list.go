@@ -45,7 +45,7 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 	l := list{
 		Pager: pager.Pager{Store: r.Store, OneMember: true, Rest: kv.Range{KeysOnly: p.Flag("keys-only"), NoCount: true}},
-		ctx:   r.Context(), store: r.Store, prefix: []byte(p.Text("prefix")), after: []byte(p.Text("start-after")),
+		ctx:   r.Context(), store: r.Store, prefix: []byte(p.TextOrEmpty("prefix")), after: []byte(p.TextOrEmpty("start-after")),
 		delimiter: []byte(p.Text("delimiter")), limit: p.Number("limit"), where: p.Text("where"),
 		keysOnly: p.Flag("keys-only"), sizes: p.Flag("sizes"),
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -88,7 +89,7 @@ func toTxn(t *wire.Transaction) (out kv.Txn, err error) {
 	if len(t.Else) == 0 {
 		for i := range t.If {
 			key, _ := conditionKey(&t.If[i]) // appendCompares has checked it
-			read := &kv.Range{Key: key, KeysOnly: t.If[i].Value == nil && t.If[i].ValueBase64 == ""}
+			read := &kv.Range{Key: key, KeysOnly: t.If[i].Value == nil && t.If[i].ValueBase64 == nil}
 			out.Failure = append(out.Failure, kv.Op{Kind: kv.OpRange, Range: read})
 		}
 	}
@@ -143,7 +144,7 @@ func appendCompares(out []kv.Compare, c *wire.Condition) ([]kv.Compare, error) {
 			out = append(out, kv.Compare{Key: key, Target: n.target, Relation: kv.Equal, Number: *n.want})
 		}
 	}
-	if c.Value != nil || c.ValueBase64 != "" {
+	if c.Value != nil || c.ValueBase64 != nil {
 		value, err := valueOf(c.Value, c.ValueBase64)
 		if err != nil {
 			return nil, err
@@ -174,21 +175,21 @@ func holds(c *wire.Condition, k *kv.KeyValue) bool {
 // valueOf returns the value that a request specifies in the JSON field "value" or "value_base64".
 // If "value" is a JSON string, the result is the content of the string. If it has another JSON
 // type, the result is its JSON encoding.
-func valueOf(text json.RawMessage, encoded string) ([]byte, error) {
-	if len(text) == 0 || text[0] != '"' {
-		if len(text) > 0 && encoded != "" {
-			return wire.BytesOf("value", new(string), encoded) // the error for two values
+func valueOf(text json.RawMessage, encoded *string) ([]byte, error) {
+	switch {
+	case encoded != nil && *encoded != "" && len(text) > 0:
+		return wire.BytesOf("value", new(string), *encoded) // the error for two values
+	case encoded != nil && len(text) == 0:
+		value, err := wire.BytesOf("value", nil, *encoded)
+		if value == nil {
+			value = []byte{}
 		}
-		if len(text) > 0 {
-			return text, nil
-		}
-		return wire.BytesOf("value", nil, encoded)
+		return value, err
+	case len(text) == 0 || text[0] != '"':
+		return text, nil
 	}
-	var s string
-	if err := json.Unmarshal(text, &s); err != nil {
-		return nil, kv.Errorf(kv.InvalidArgument, "invalid value: %w", err)
-	}
-	return wire.BytesOf("value", &s, encoded)
+	s, err := strictjson.NewReader(text).Text()
+	return []byte(s), err
 }
 
 func toOp(o *wire.Operation) (op kv.Op, err error) {
@@ -228,7 +229,7 @@ func toOp(o *wire.Operation) (op kv.Op, err error) {
 			`write one operation per object, as in {"put": "a", "value": "1"}`)
 	}
 	if op.Kind != kv.OpPut {
-		if o.Value != nil || o.ValueBase64 != "" || ttlText(o) != "" || o.Lease != "" {
+		if o.Value != nil || o.ValueBase64 != nil || ttlText(o) != "" || o.Lease != "" {
 			return op, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the fields value, ttl and lease are only for put"), "remove them")
 		}
 		if op.Kind == kv.OpRange {

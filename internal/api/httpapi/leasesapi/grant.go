@@ -1,7 +1,6 @@
 package leasesapi
 
 import (
-	"cmp"
 	"errors"
 	"time"
 
@@ -13,7 +12,7 @@ import (
 func grant(r *httpapi.Request, _ *wire.None) (wire.GrantedLease, error) {
 	r.Params.Require("ttl", "10s")
 	g := kv.Grant{ID: r.Params.Lease("id"), TTL: r.Params.Duration("ttl")}
-	if err := cmp.Or(r.RejectBody("?ttl=10s"), r.Params.Err()); err != nil {
+	if err := r.Params.Err(); err != nil {
 		return wire.GrantedLease{}, err
 	}
 	l, err := r.Store.Grant(r.Context(), g)
@@ -32,7 +31,7 @@ func grant(r *httpapi.Request, _ *wire.None) (wire.GrantedLease, error) {
 
 func renew(r *httpapi.Request, _ *wire.None) (wire.GrantedLease, error) {
 	id, err := parseID(r.Name)
-	if err = cmp.Or(err, r.ReadJSON(new(struct{}))); err != nil {
+	if err != nil {
 		return wire.GrantedLease{}, err
 	}
 	l, err := r.Store.KeepAlive(r.Context(), id)

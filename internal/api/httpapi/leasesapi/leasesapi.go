@@ -38,7 +38,7 @@ func list(r *httpapi.Request, _ *wire.None) (out wire.Leases, err error) {
 		return out, err
 	}
 	page := all.IDs
-	if text := r.Params.Text("start-after"); text != "" {
+	if text := r.Params.TextOrEmpty("start-after"); text != "" {
 		after, err := parseID(text)
 		if err != nil {
 			return out, err

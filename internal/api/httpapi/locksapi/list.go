@@ -12,7 +12,7 @@ import (
 )
 
 func list(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
-	prefix := r.Params.Text("prefix")
+	prefix := r.Params.TextOrEmpty("prefix")
 	if err := r.Params.Err(); err != nil {
 		return wire.Locks{}, err
 	}

@@ -6,7 +6,6 @@
 package locksapi
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -53,7 +52,7 @@ func parseRequest(r *httpapi.Request) (q request, err error) {
 	p.Exclude("lease", "ttl")
 	p.Exclude("value", "slots", "owner")
 	q.value, err = valueOf(p)
-	if err = cmp.Or(err, r.RejectBody("?ttl=30s&wait=1m")); err != nil {
+	if err != nil {
 		return q, err
 	}
 	switch {
@@ -86,7 +85,7 @@ func parseRequest(r *httpapi.Request) (q request, err error) {
 
 // valueOf returns the parameter value or nil, and the first error of any parameter.
 func valueOf(p *httpapi.Params) (*string, error) {
-	switch value := p.Text("value"); {
+	switch value := p.TextOrEmpty("value"); {
 	case p.Err() != nil || !p.Has("value"):
 		return nil, p.Err()
 	case len(value) > wire.MaxLockValue || !utf8.ValidString(value):

@@ -44,7 +44,7 @@ func delayOf(p *httpapi.Params, name string, otherwise time.Duration) time.Durat
 func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _ error) {
 	wait := r.Params.Duration("wait")
 	worker, opts, err := workerOf(r)
-	if err = cmp.Or(r.RejectBody("?lease=694d&wait=5s"), err); err != nil {
+	if err != nil {
 		return out, err
 	}
 	ctx, done, err := r.Wait(wait)

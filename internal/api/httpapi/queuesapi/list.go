@@ -33,7 +33,7 @@ func collecting(s httpapi.Store) httpapi.Store {
 }
 
 func listQueues(r *httpapi.Request, _ *wire.None) (wire.Queues, error) {
-	prefix := r.Params.Text("prefix")
+	prefix := r.Params.TextOrEmpty("prefix")
 	if err := r.Params.Err(); err != nil {
 		return wire.Queues{}, err
 	}
@@ -52,7 +52,7 @@ type page struct {
 var states = []coord.JobState{coord.JobWaiting, coord.JobRunning, coord.JobDelayed, coord.JobDead}
 
 func parsePage(p *httpapi.Params) (page, error) {
-	state, entry, _ := strings.Cut(p.Text("start-after"), ":")
+	state, entry, _ := strings.Cut(p.TextOrEmpty("start-after"), ":")
 	q := page{
 		state: coord.JobState(p.Text("state")), limit: wire.DefaultJobs, dataBytes: math.MaxInt64,
 		afterState: coord.JobState(state), afterEntry: entry,

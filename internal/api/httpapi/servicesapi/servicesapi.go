@@ -80,6 +80,8 @@ func parseQuery(p *httpapi.Params) (q query, err error) {
 	switch {
 	case contentTypes[q.format] == "":
 		return q, httpapi.Invalid(`unknown value of the parameter "format"`, "use json, prometheus, hosts or text")
+	case slices.Contains(q.tags, ""):
+		return q, httpapi.Invalid("the parameter tag is empty", "set a value, or omit the parameter")
 	case len(q.tags) > maxTags:
 		return q, httpapi.Invalid("the request has more than 16 tags", "use fewer tags")
 	}
@@ -239,10 +241,7 @@ func (a *api) disable(r *httpapi.Request, _ *wire.None) (out wire.Maintenance, e
 	if out.Service, out.ID, err = instanceOf(r); err != nil {
 		return out, err
 	}
-	if r.ContentLength > 0 {
-		return out, httpapi.Invalid("the request has a body", "write the reason in the URL, as in ?reason=kernel+update")
-	}
-	out.Disabled, out.Reason = true, r.Params.Text("reason")
+	out.Disabled, out.Reason = true, r.Params.TextOrEmpty("reason")
 	if err := r.Params.Err(); err != nil {
 		return out, err
 	}
