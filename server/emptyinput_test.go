@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -25,7 +26,8 @@ var (
 	emptyFields = strings.Fields(`/v1/txn?value_base64 mod_revision create_revision version remove_after state reason
 user password token name ttl_ms voters history_ms history_bytes data data_base64`)
 	// The handlers receive the difference between these fields and absent ones, and check them.
-	checkedFields = strings.Fields("key end prefix put get get_prefix delete delete_prefix rev at max_age_ms max_bytes")
+	checkedFields = strings.Fields("key end prefix put get get_prefix delete delete_prefix rev at max_age_ms max_bytes headers")
+	wordInError   = map[string]string{"consistency": "read level", "where": "is empty"}
 )
 
 func isListed(list []string, route *httpapi.Route, name string) bool {
@@ -57,12 +59,16 @@ func TestEmptyInput(t *testing.T) {
 	}
 	for _, route := range m.router.APIRoutes() {
 		for name, value := range emptyValues(&route) {
-			expect(route.Method, targetWith(&route, name, value), "{}", 400, name)
+			body := "{}"
+			if route.Path == wire.AddJob.Path && route.Method == wire.AddJob.Method {
+				body = `{"data":""}`
+			}
+			expect(route.Method, targetWith(&route, name, value), body, 400, cmp.Or(wordInError[name], name))
 		}
 		if d := route.Declaration; d != nil && d.HasBody() {
 			eachOptionalField(d.Request, "%s", func(name, body string) {
 				if !isListed(emptyFields, &route, name) && !isListed(checkedFields, &route, name) {
-					expect(route.Method, targetWith(&route, "", ""), body, 400, "the field "+name)
+					expect(route.Method, targetWith(&route, "", ""), body, 400, name+" cannot be")
 				}
 			})
 		} else if route.Method == http.MethodDelete && !route.Lenient || d != nil && route.Method != http.MethodGet && !route.Lenient {
@@ -106,6 +112,8 @@ func targetWith(route *httpapi.Route, name, value string) string {
 	target, _, wildcard := strings.Cut(route.Path, "{")
 	query := url.Values{}
 	switch {
+	case route.Path == wire.DeregisterInstance.Path && route.Method == http.MethodDelete:
+		target += "k/id"
 	case wildcard:
 		target += "k"
 	case name == "listed-at":

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -30,6 +31,7 @@ func addMessageFlags(cmd *cobra.Command) {
 		return
 	}
 	message, run := cmd.Flags().StringP("message", "m", "", "reason for the change, which the history records"), cmd.RunE
+	flagvalue.OnEmpty(cmd.Flags(), flagvalue.Accept, "message")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		author := kv.Author{Message: *message}
 		if err := author.Check(); err != nil {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 )
 
 // selectingFlags are the flags that select keys, files or directories. If a second value replaced
@@ -21,6 +23,7 @@ var selectingFlags = []string{
 
 // rejectRepeatedFlags makes cmd and its subcommands accept only one value for each selecting flag.
 func rejectRepeatedFlags(cmd *cobra.Command) {
+	flagvalue.RecordEmpty(cmd.Flags())
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		_, isList := f.Value.(pflag.SliceValue)
 		if !isList && f.Value.Type() != "bool" && isSelecting(cmd.Name(), f.Name) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/config"
 	"github.com/concord-kv/concord/internal/cli/etcd"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/history"
 	"github.com/concord-kv/concord/internal/cli/keys"
 	"github.com/concord-kv/concord/internal/cli/locks"
@@ -52,7 +54,7 @@ func NewRootCommand(std cmdutil.Streams) *cobra.Command {
 				return err
 			}
 		}
-		return cmdutil.CheckOutputFlag(cmd)
+		return cmp.Or(cmdutil.CheckOutputFlag(cmd), flagvalue.Check(cmd.Flags(), std.Err))
 	}
 	addCommands(root, std)
 	rejectUnknownTopics(root)

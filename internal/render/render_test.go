@@ -96,7 +96,7 @@ func TestLineEnds(t *testing.T) {
 	} {
 		if got, err := renderText(t.Context(), s, c.text); err != nil || got != c.want {
 			t.Errorf("%q: got %q and the error %v, want %q", c.text, got, err, c.want)
-		} else if parsed, _ := Parse("t", []byte(c.text)); parsed.ChangedLineEnds != c.changed {
+		} else if parsed, _ := Parse("t", []byte(c.text), Delimiters{}); parsed.ChangedLineEnds != c.changed {
 			t.Errorf("%q: got ChangedLineEnds %t, want %t", c.text, parsed.ChangedLineEnds, c.changed)
 		}
 	}

@@ -58,6 +58,7 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&opts.name, "name", "", "unique name of the token, for 'concord token revoke'")
 	flags.StringArrayVar(&opts.roles, "role", nil, "role of the token; can be repeated")
 	flags.StringArrayVar(&opts.prefixes, "prefix", nil, "permit access to all keys that start with this prefix, see --allow; can be repeated")
+	flagvalue.OnEmpty(flags, flagvalue.Accept, "prefix")
 	flags.StringArrayVar(&opts.keys, "key", nil, "permit access to this key, see --allow; can be repeated")
 	flags.StringVar(&opts.allow, "allow", "", "access to the keys of --prefix and --key: read, write or all")
 	flags.BoolVar(&opts.login, "login", false, "print a code for 'concord login', which also contains the addresses of the cluster")

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -56,6 +57,7 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 	}
 	cmd.Flags().StringVar(&opts.dataDir, "data-dir", "", "directory to create; it must be empty or not exist")
+	flagvalue.WritesPath(cmd.Flags(), "data-dir")
 	cmd.Flags().StringVar(&opts.name, "name", "n1", "name of the member")
 	cmd.Flags().StringSliceVar(&opts.peers, "peers", nil, "name and peer address of this member, as NAME=HOST:PORT")
 	cmd.Flags().Int64Var(&opts.bump, "bump-revision", 0,

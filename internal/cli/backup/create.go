@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 )
 
@@ -71,6 +72,9 @@ func runBackupCreate(ctx context.Context, env *cmdutil.Env, opts createOptions, 
 	if file == "-" {
 		err := write(env.Out)
 		count.End()
+		return err
+	}
+	if err := flagvalue.CheckPath(file); err != nil {
 		return err
 	}
 	started := time.Now()

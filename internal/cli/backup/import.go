@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/migrate"
 	"github.com/concord-kv/concord/internal/migrate/etcdfile"
@@ -81,6 +82,7 @@ func (o *importOptions) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&o.endpoint, "endpoint", "", "client addresses of the etcd cluster, separated by commas")
 	flags.StringVar(&o.file, "file", "", "etcd snapshot file, instead of --endpoint")
 	flags.StringVar(&o.prefix, "prefix", "", "copy only keys that start with this prefix")
+	flagvalue.OnEmpty(flags, flagvalue.Warn, "prefix")
 	flags.BoolVar(&o.delete, "delete", false, "delete keys that the source does not have; with --prefix, only keys with this prefix")
 	flags.BoolVar(&o.all, "all", false, "permit --delete with an empty --prefix")
 	flags.BoolVar(&o.watch, "watch", false, "after the copy, also copy all further changes until interrupted; requires --endpoint")

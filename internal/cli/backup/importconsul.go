@@ -54,7 +54,7 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().StringVar(&opts.prefix, "prefix", "", "copy only keys that start with this prefix")
 	cmd.Flags().BoolVar(&opts.delete, "delete", false, "delete keys that Consul does not have; with --prefix, only keys with this prefix")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		if err := cmdutil.CheckWritePrefix(cmd.Flags(), opts.prefix); err != nil {
+		if err := cmdutil.CheckKey("value of --prefix", opts.prefix); err != nil {
 			return err
 		}
 		if opts.delete && opts.prefix == "/" { // as in --prefix "$APP/"

@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -45,6 +46,7 @@ func newClusterAutopilotCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().BoolVar(&enabled, "enabled", true, "enable or disable the autopilot")
 	cmd.Flags().IntVar(&voters, "voters", 0, "number of voters, an odd number; 0 means 3, or 5 if at least 5 members formed the cluster")
 	cmd.Flags().Var(duration.Flag(&deadAfter, 0), "dead-after", "time without a response after which a member is replaced")
+	flagvalue.OnZero(cmd.Flags(), flagvalue.Reject, "dead-after")
 	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
 		change := client.AutopilotChange{
 			Enabled: valueIfSet(cmd, "enabled", enabled), Voters: valueIfSet(cmd, "voters", voters),

@@ -9,6 +9,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 )
 
 type clientTLS struct{ ca, cert, key, serverName string }
@@ -36,6 +37,7 @@ func (c *clientTLS) flags() []tlsFlag {
 func (c *clientTLS) addFlags(flags *pflag.FlagSet) {
 	for _, f := range c.flags() {
 		flags.StringVar(f.to, f.name, os.Getenv(f.env), f.usage+" ("+f.env+")")
+		flagvalue.OnEmpty(flags, flagvalue.Warn, f.name) // it overrides the variable
 	}
 }
 

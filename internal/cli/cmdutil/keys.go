@@ -44,10 +44,10 @@ func (f *RangeFlags) Range(args []string) (key, end []byte, err error) {
 	switch {
 	case len(args) == 2 && to != "":
 		return nil, nil, clierr.Usagef("END and --to cannot be combined")
+	case len(args) == 2 && args[1] == "":
+		return nil, nil, CheckNotEmpty("END", args[1:])
 	case len(args) == 2:
 		to = args[1]
-	case f.Flags.Changed("to") && to == "":
-		return nil, nil, clierr.Usagef("invalid value for --to: it is empty; --from-key selects KEY and all keys after it")
 	}
 	if err := CheckKey("value of --to", f.To); err != nil {
 		return nil, nil, err
@@ -80,17 +80,6 @@ var ErrEmptyPrefix = clierr.Usage(
 )
 
 const emptyPrefixHint = "Check that the variable in the command is set. To delete all keys, specify --all."
-
-// CheckWritePrefix rejects an invalid or empty --prefix. An empty value often comes from an unset
-// shell variable. The command would then write keys without the prefix, and could overwrite
-// unrelated keys.
-func CheckWritePrefix(flags *pflag.FlagSet, prefix string) error {
-	if flags.Changed("prefix") && prefix == "" {
-		return clierr.Usage(errors.New("--prefix is empty; nothing was written"),
-			"Check that the variable in the command is set. To write keys without a prefix, omit --prefix.")
-	}
-	return CheckKey("value of --prefix", prefix)
-}
 
 // EmptyPrefixGrant is the warning before a permission for all keys is granted.
 const EmptyPrefixGrant = "warning: an empty --prefix grants access to all keys"

@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/configfile/apply"
@@ -64,6 +65,7 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 		"use this document of a file with several: base for all without a profile, NAME=VALUE, or a number from 1; can be repeated")
 	flags.StringVar(&opts.prefix, "prefix", "", "start of all keys, usually with / at the end")
 	flags.StringVar(&opts.name, "name", "", "name of the configuration for --prune (default: the value of --prefix)")
+	flagvalue.OnEmpty(flags, flagvalue.Accept, "name")
 	flags.StringVar(&opts.format, "format", "",
 		"format of the file: yaml, json, toml, env or properties (default: according to the file name)")
 	flags.BoolVar(&opts.prune, "prune", false, "delete the keys that an earlier apply created and that the files do not contain")
@@ -74,7 +76,7 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 	_ = cmd.MarkFlagFilename("file") // fails only for unknown flags
 	cmdutil.CompleteValues(cmd, "format", formatNames())
 	return env.Command(cmd, []string{"value", "json"}, func(ctx context.Context, _ []string) error {
-		if err := cmdutil.CheckWritePrefix(flags, opts.prefix); err != nil {
+		if err := cmdutil.CheckKey("value of --prefix", opts.prefix); err != nil {
 			return err
 		}
 		if !flags.Changed("name") {

@@ -45,6 +45,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&prefix, "prefix", "", "write only the keys that start with this prefix")
+	flagvalue.OnEmpty(flags, flagvalue.Warn, "prefix")
 	flags.BoolVar(&typed, "typed", false, "write booleans, numbers and lists with their types instead of as text")
 	env.AddStateFlags(flags, &rev)
 	env.Command(cmd, []string{"yaml", "json", "toml", "env", "properties", "jsonl"}, func(ctx context.Context, args []string) error {

@@ -35,8 +35,8 @@ func (in *inputs) check() error {
 		in.format = string(configfile.JSON)
 	}
 	switch {
-	case len(in.files) == 0 || slices.Contains(in.files, ""):
-		return clierr.Usage(errors.New("missing flag --file, or its value is empty"), "Specify a directory or file with -f.")
+	case len(in.files) == 0:
+		return clierr.Usage(errors.New("missing flag --file"), "Specify a directory or file with -f.")
 	case in.format != "" && !slices.Contains(formatNames(), in.format):
 		return clierr.Usagef("invalid value %q for --format: must be %s", in.format, output.OneOf(formatNames()))
 	}

@@ -49,7 +49,7 @@ func NewLoadCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().StringVar(&opts.prefix, "prefix", "", "add this prefix to all keys")
 	cmd.Flags().BoolVar(&opts.ignoreLeases, "ignore-leases", false, "write keys with a lease as permanent keys")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		if err := cmdutil.CheckWritePrefix(cmd.Flags(), opts.prefix); err != nil {
+		if err := cmdutil.CheckKey("value of --prefix", opts.prefix); err != nil {
 			return err
 		}
 		in := env.In

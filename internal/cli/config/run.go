@@ -89,8 +89,6 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 
 func (o *runOptions) check() error {
 	switch {
-	case slices.Contains(o.prefixes, "") && len(o.prefixes) > 1:
-		return clierr.Usage(errors.New("a value of --prefix is empty"), "Check that the variable in the command is set.")
 	case o.prefixes.String() == "":
 		return clierr.Usage(errors.New("missing flag --prefix"), "Specify the start of the keys, for example --prefix app/.")
 	case o.randomDelay < 0 || o.grace <= 0:

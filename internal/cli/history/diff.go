@@ -79,6 +79,7 @@ func NewDiffCommand(std cmdutil.Streams) *cobra.Command {
 	flags.Var(&opts.from.revision, "rev", "revision of the old state")
 	flags.Var(&opts.to.at, "to-at", "time of the new state (default: now)")
 	flags.Var(&opts.to.revision, "to-rev", "revision of the new state")
+	flagvalue.OnZero(flags, flagvalue.Reject, "rev", "to-rev")
 	flags.BoolVar(&opts.check, "check", false, "if there are differences, the exit code is 4")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error { return runDiff(ctx, env, &opts, args) })
 }

@@ -70,6 +70,7 @@ func newRecordList(env *cmdutil.Env, cmd *cobra.Command, limit flagvalue.NonNega
 	l.flags.Var(&l.since, "since", "only changes from this time on: "+cmdutil.TimeFormats)
 	l.flags.Var(&l.until, "until", "only changes up to this time")
 	l.flags.Var(&l.revision, "rev", "only the changes of this revision")
+	flagvalue.OnZero(l.flags, flagvalue.Reject, "rev")
 	l.flags.StringVar(&l.author, "author", "", "only changes by this user, token or stated name")
 	l.flags.Var(&l.limit, "limit", "maximum number of revisions; 0 means no limit")
 	l.flags.BoolVar(&l.all, "all", false, "include heartbeats, lock traffic and the keys below "+kv.ReservedPrefix)

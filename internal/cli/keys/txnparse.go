@@ -185,6 +185,9 @@ func parseOp(line string) (kv.Op, error) {
 		}
 		return kv.Op{}, fmt.Errorf("%s: %w", words[0], err)
 	}
+	if err := flagvalue.Check(flags, io.Discard); err != nil {
+		return kv.Op{}, err
+	}
 	args := flags.Args()
 	if words[0] == "put" {
 		if err := cmdutil.CheckKeys(flags, 0, min(1, len(args))); err != nil {

@@ -53,6 +53,7 @@ func NewElectCommand(std cmdutil.Streams) *cobra.Command {
 	host, _ := os.Hostname() // empty if unknown
 	flags := cmd.Flags()
 	flags.StringVar(&opts.value, "value", host, "value that the leader publishes, for example its address")
+	flagvalue.OnEmpty(flags, flagvalue.Accept, "value")
 	flags.BoolVar(&opts.watch, "watch", false, "print the value of the current leader and of each new leader, until interrupted")
 	flags.Var(&opts.limit, "limit", "with --watch: stop after this number of leaders; 0 means no limit, 1 prints only the current leader")
 	opts.add(flags, "leadership")

@@ -78,6 +78,7 @@ func newQueueWorkCommand(std cmdutil.Streams) *cobra.Command {
 	flags.Var(duration.Flag(&w.delay, time.Second), "retry-delay", "delay of a job after its first failed attempt")
 	flags.Var(duration.Flag(&w.maxDelay, 5*time.Minute), "max-retry-delay", "longest delay of a failed job")
 	flags.Var(&w.maxAttempts, "max-attempts", "number of failed attempts after which a job becomes a dead letter (default: no limit)")
+	flagvalue.OnZero(flags, flagvalue.Reject, "max-attempts")
 	flags.BoolVar(&w.untilEmpty, "until-empty", false, "end when the queue has no waiting, running or delayed job")
 	flags.BoolVar(&w.finishJob, "finish-job", false, "after SIGINT or SIGTERM, finish the current job; a second signal stops it")
 	w.env.AddConnectionFlags(cmd)

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/duration"
@@ -74,10 +75,16 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 	f.StringVar(&opts.clientAddr, "client-addr", "0.0.0.0:2379", "address on which the members listen for clients")
 	f.StringVar(&opts.peerAddr, "peer-addr", "", "address on which the members listen for other members (default :2380)")
 	f.StringVar(&opts.dataDir, "data-dir", "", "data directory of the members (default: see 'concord serve')")
+	flagvalue.WritesPath(f, "data-dir")
 	start := f.Bool("start", false, "start the first member of the cluster")
 	restore := f.String("restore", "", "with --start: backup with the data of the cluster; keys that were put back are used again")
 	f.String("name", "", "with --start: name of this member (default: the host name)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		for _, dir := range args {
+			if err := flagvalue.CheckPath(dir); err != nil {
+				return err
+			}
+		}
 		switch {
 		case *start:
 			err := cmp.Or(cmdutil.CheckFlagsNotEmpty(f, "restore", "name", "cluster", "data-dir"), cmdutil.CheckNotEmpty("DIR", args))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/invitation"
@@ -42,6 +43,7 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 	f.String("client-addr", defaultClientAddr, "address on which the member listens for clients")
 	f.String("peer-addr", settings.DefaultPeerAddr, "address on which the member listens for other members")
 	f.String("data-dir", "", "data directory (default: below /var/lib/concord, or in --dir)")
+	flagvalue.WritesPath(f, "dir", "data-dir")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if err := cmdutil.CheckFlagsNotEmpty(f, "dir", "name", "data-dir"); err != nil {
 			return err

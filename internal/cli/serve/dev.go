@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/server"
@@ -48,6 +49,7 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().IntVar(&opts.nodes, "nodes", 3, "number of members, 1 to 9")
 	cmd.Flags().StringVar(&opts.dataDir, "data-dir", "",
 		"directory for the data, which is not deleted at the end (default: a temporary directory)")
+	flagvalue.WritesPath(cmd.Flags(), "data-dir")
 	cmd.Flags().IntVar(&opts.port, "port", 2379,
 		"client port of the first member; each further member uses the next port plus 100; 0 means any free ports")
 	cmd.Flags().StringVar(&opts.dnsAddr, "dns-addr", "",

@@ -5,8 +5,10 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/settings"
 )
 
@@ -31,11 +33,21 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	s.AddFlags(cmd.Flags())
 	cmd.Flags().StringVar(&config, "config", os.Getenv("CONCORD_CONFIG"), "settings file (CONCORD_CONFIG)")
+	// A member must still start with the command line of an earlier release.
+	flags := cmd.Flags()
+	flags.VisitAll(func(f *pflag.Flag) { flagvalue.OnEmpty(flags, flagvalue.Warn, f.Name) })
+	flagvalue.OnEmpty(flags, flagvalue.Reject, "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient")
+	flagvalue.OnZero(flags, flagvalue.Warn, "bootstrap-expect", "dns-rate", "max-connections", "max-connections-per-address", "max-streams",
+		"max-watches", "metrics-interval", "slow-reader-timeout", "election-timeout", "heartbeat-interval")
+	flagvalue.WritesPath(flags, "data-dir", "backup-to")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := cmdutil.CheckFlagsNotEmpty(cmd.Flags(), "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient"); err != nil {
 			return err
 		}
 		if err := s.Load(cmd.Flags(), config); err != nil {
+			return err
+		}
+		if err := flagvalue.Check(flags, std.Err); err != nil { // for the environment and the file
 			return err
 		}
 		return settings.Serve(cmd.Context(), std, s)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/internal/textfile"
@@ -33,8 +34,9 @@ func (o *checkOptions) add(flags *pflag.FlagSet) {
 	flags.Var(duration.Flag(&c.Timeout, 0), "check-timeout", "time limit of one test (default 2s)")
 	flags.IntVar(&c.UpAfter, "check-up-after", 0, "number of consecutive successful tests after which the instance is up (default 2)")
 	flags.IntVar(&c.DownAfter, "check-down-after", 0, "number of consecutive failed tests after which the instance is down (default 3)")
+	flagvalue.OnZero(flags, flagvalue.Reject, "check-interval", "check-timeout", "check-up-after", "check-down-after")
 	flags.Var(duration.Flag(&c.RemoveAfter, 0), "check-remove-after",
-		"deregister the instance after it has been down for this time (default: never)")
+		"deregister the instance after it has been down for this time; 0 means never")
 	flags.BoolVar(&c.SkipVerify, "check-skip-verify", false, "accept any TLS certificate in the health check")
 	flags.StringVar(&c.Method, "check-method", "", "method of an HTTP check, GET or HEAD (default GET)")
 	flags.StringArrayVar(&o.headers, "check-header", nil,

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -26,6 +27,7 @@ func newServiceDisableCommand(std cmdutil.Streams) *cobra.Command {
 		Args:    cobra.ExactArgs(2),
 	}
 	reason := cmd.Flags().String("reason", "", "text that other operators see in the list of instances")
+	flagvalue.OnEmpty(cmd.Flags(), flagvalue.Accept, "reason")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 			if err := service.Disable(ctx, s, args[0], args[1], *reason); err != nil {

@@ -171,6 +171,9 @@ func newServiceRegisterCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		ttl := time.Duration(opts.ttl)
 		if ttl == 0 && (in.Check == nil || keepAlive) {
+			if cmd.Flags().Changed("ttl") {
+				return clierr.Usagef("invalid value 0 for --ttl: an instance without a TTL needs --check, and cannot use --keep-alive")
+			}
 			ttl = service.DefaultTTL
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {

@@ -77,6 +77,9 @@ func loadSettings(flags *pflag.FlagSet, settings any, path string) error {
 	}
 	eachSetting(settings, func(name, _ string, _ reflect.Value) {
 		value, source := findSetting(name, values, path)
+		if _, inFile := values[name]; inFile && value == "" && !flags.Changed(name) {
+			flagvalue.MarkEmpty(flags, name)
+		}
 		if err != nil || value == "" || flags.Changed(name) {
 			return
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 )
 
 // NewSecretCommand returns the command 'concord secret'.
@@ -25,6 +26,9 @@ func NewSecretCommand(std cmdutil.Streams) *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				_, err := fmt.Fprintln(std.Out, concord.NewSecret())
+				return err
+			}
+			if err := flagvalue.CheckPath(args[0]); err != nil {
 				return err
 			}
 			err := certs.CreateFile(args[0], []byte(concord.NewSecret()+"\n"), 0o600)

@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/duration"
 )
 
@@ -39,6 +40,7 @@ func NewTLSCommand(std cmdutil.Streams) *cobra.Command {
 
 func (o *certificateOptions) addFlags(cmd *cobra.Command, lifetime time.Duration) {
 	cmd.Flags().StringVar(&o.dir, "dir", "tls", "directory of the authority and the certificates")
+	flagvalue.WritesPath(cmd.Flags(), "dir")
 	cmd.Flags().Var(duration.Flag(&o.lifetime, lifetime), "ttl", "validity of the certificate")
 }
 

@@ -1,0 +1,120 @@
+package flagvalue
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/keyfiles"
+)
+
+// Policy is the reaction to a value that a command cannot distinguish from an omitted flag.
+type Policy string
+
+// The policies.
+const (
+	Accept Policy = "accept" // the value has its own meaning, or the command checks it
+	Warn   Policy = "warn"   // the value selects the default, and released programs depend on this
+	Reject Policy = "reject"
+)
+
+// The annotations of a flag.
+const onEmpty, onZero, wasEmpty, writtenPath = "concord-on-empty", "concord-on-zero", "concord-was-empty", "concord-written-path"
+
+// OnEmpty sets the policy of flags for an empty value. The default is [Reject], because the usual cause is an unset variable.
+func OnEmpty(flags *pflag.FlagSet, p Policy, names ...string) {
+	annotate(flags, onEmpty, string(p), names)
+}
+
+// OnZero sets the policy of flags for the number or duration 0. The default is [Accept].
+func OnZero(flags *pflag.FlagSet, p Policy, names ...string) {
+	annotate(flags, onZero, string(p), names)
+}
+
+// MarkEmpty records that a settings file has an empty value for a flag. [Check] then prints a warning.
+func MarkEmpty(flags *pflag.FlagSet, name string) {
+	OnEmpty(flags, Warn, name)
+	annotate(flags, wasEmpty, "true", []string{name})
+}
+
+// WritesPath declares that the command writes to the paths in these flags. See [keyfiles.CheckOutside].
+func WritesPath(flags *pflag.FlagSet, names ...string) { annotate(flags, writtenPath, "true", names) }
+
+func annotate(flags *pflag.FlagSet, key, value string, names []string) {
+	for _, name := range names {
+		if err := flags.SetAnnotation(name, key, []string{value}); err != nil {
+			panic(err)
+		}
+	}
+}
+
+// RecordEmpty makes the list flags record an empty value before the command line is parsed. They would drop it.
+func RecordEmpty(flags *pflag.FlagSet) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if l, ok := f.Value.(list); ok {
+			f.Value = recordingList{l, func() { annotate(flags, wasEmpty, "true", []string{f.Name}) }}
+		}
+	})
+}
+
+type list interface {
+	pflag.Value
+	pflag.SliceValue
+}
+
+type recordingList struct {
+	list
+	record func()
+}
+
+func (l recordingList) Set(text string) error {
+	if text == "" {
+		l.record()
+	}
+	return l.list.Set(text)
+}
+
+// Check applies the policies to the flags that the user has set. A second call repeats no warning.
+func Check(flags *pflag.FlagSet, warnings io.Writer) (err error) {
+	flags.VisitAll(func(f *pflag.Flag) { err = cmp.Or(err, check(f, warnings)) })
+	return err
+}
+
+func check(f *pflag.Flag, warnings io.Writer) error {
+	policy := func(key string) Policy { return Policy(strings.Join(f.Annotations[key], "")) }
+	text := f.Value.String()
+	switch {
+	case f.Annotations[wasEmpty] != nil, f.Changed && text == "" && f.Value.Type() == "string":
+		switch policy(onEmpty) {
+		case Accept:
+		case Warn:
+			fmt.Fprintf(warnings, "warning: the value of --%s is empty, so it is not used; check that its variable is set\n", f.Name)
+			f.Annotations[onEmpty] = []string{string(Accept)}
+		default:
+			return clierr.Usage(fmt.Errorf("empty value for --%s; nothing was done", f.Name),
+				"Check that the variable in the command is set. To use the default, omit the flag.")
+		}
+	case !f.Changed:
+	case f.Annotations[writtenPath] != nil:
+		return CheckPath(text)
+	case text != "0" && text != "0s":
+	case policy(onZero) == Reject:
+		return clierr.Usagef("invalid value 0 for --%s: must be positive; to use the default, omit the flag", f.Name)
+	case policy(onZero) == Warn:
+		fmt.Fprintf(warnings, "warning: the value 0 of --%s selects the default\n", f.Name)
+		delete(f.Annotations, onZero)
+	}
+	return nil
+}
+
+// CheckPath returns a usage error if another command would delete the file or directory at path.
+func CheckPath(path string) error {
+	if err := keyfiles.CheckOutside(path); err != nil {
+		return clierr.Usage(err, "Specify another path.")
+	}
+	return nil
+}
