@@ -280,7 +280,7 @@ func TestLongClientsAreComplete(t *testing.T) {
 			continue
 		}
 		if tested := slices.Contains(long, name); tested != cmdutil.IsLongRunning(cmd) || !tested && !isShort(name, shortCommands) {
-			t.Errorf("add the command %q to shortCommands, or to longClients and to longRunning in package cmdutil", name)
+			t.Errorf("add the command %q to shortCommands, or to longClients with the property cmdutil.LongRunning", name)
 		}
 	}
 	var functions []string

@@ -65,7 +65,7 @@ func commandCases(etcd, consul string) []commandCase {
 	}{
 		{noLogin, []string{"auth status"}},
 		{anyCaller, []string{
-			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "cluster history", "top --once --interval 100ms", "alarm ls",
+			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "cluster retention", "cluster history", "top --once --interval 100ms", "alarm ls",
 			"alarm clear", "login --tls-ca= --profile PROFILE", // without an alarm, the command only reads
 		}},
 		{anyAccessToken, []string{"token ls"}},
@@ -79,7 +79,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{otherKeys, []string{"get out/key", "put out/new x"}},
 		{clusterAdmin, []string{
 			"purge in/nothing", "cluster history --max-age 1d",
-			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster add nowhere", "cluster promote nosuch",
+			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster retention --time=-1s", "cluster add nowhere", "cluster promote nosuch",
 			"cluster remove nosuch", "cluster move-leader nosuch", "cluster leave nosuch", "compact 1",
 		}},
 		{authAdmin, []string{

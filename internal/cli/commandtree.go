@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -43,7 +45,7 @@ func commandTree(cmd *cobra.Command) commandInfo {
 		}
 	})
 	for _, sub := range cmd.Commands() {
-		if sub.IsAvailableCommand() {
+		if sub.Name() != "help" && !strings.HasPrefix(sub.Name(), "__") {
 			info.Commands = append(info.Commands, commandTree(sub))
 		}
 	}

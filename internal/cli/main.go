@@ -10,11 +10,11 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/spf13/cobra"
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/concord-kv/concord/internal/childprocess"
@@ -34,36 +34,38 @@ func Main() int {
 	}
 	args := etcd.CommandArgs(os.Args)
 	std, flush := cmdutil.Streams{In: childprocess.Input(os.Stdin), Out: os.Stdout, Err: os.Stderr}, func() {}
-	command := memberCommand(args)
-	if command != "" {
-		if command != "dev" {
+	root := NewRootCommand(std)
+	cmd, _, _ := root.Find(args) // execute reports an unknown command
+	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
+		if !cmdutil.Has(cmd, cmdutil.Temporary) {
 			daemon.IncreaseTimerSlack() // first, because it may execute the program again
 		}
 		daemon.TuneRuntime()
 		std, flush = daemon.MemberOutput()
+		root = NewRootCommand(std)
 	}
-	ctx, stop := signalContext(command)
+	ctx, stop := signalContext(cmd)
 	discardGRPCLog()
 	var background sync.WaitGroup
-	if command != "" {
+	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
 		background.Go(func() { daemon.ReleaseIdleMemory(ctx) })
 	}
-	code := Run(ctx, args, std)
+	code := execute(ctx, root, args)
 	stop()
 	background.Wait()
 	flush()
 	return code
 }
 
-// signalContext returns a context that ends at a signal. command is the result of memberCommand.
-func signalContext(command string) (ctx context.Context, stop func()) {
-	if command == "" {
+// signalContext returns a context that ends at a signal.
+func signalContext(cmd *cobra.Command) (ctx context.Context, stop func()) {
+	if !cmdutil.Has(cmd, cmdutil.RunsMembers) {
 		return childprocess.NotifyContext(context.Background())
 	}
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	// A closed terminal ends dev in order, so that it deletes its data. For serve and etcd, SIGHUP
 	// requests a reload. nohup ignores the signal.
-	if command == "dev" && !signal.Ignored(syscall.SIGHUP) {
+	if cmdutil.Has(cmd, cmdutil.Temporary) && !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
 		// The shell and the kernel can each send SIGHUP. The second one must not end the deletion of the data.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
@@ -71,19 +73,6 @@ func signalContext(command string) (ctx context.Context, stop func()) {
 	ctx, stop = signal.NotifyContext(context.Background(), signals...)
 	context.AfterFunc(ctx, stop) // a second signal ends the program immediately
 	return ctx, stop
-}
-
-// memberCommand returns the command in args if it runs members (serve, etcd or dev), otherwise "".
-func memberCommand(args []string) string {
-	for _, name := range []string{"serve", "etcd", "dev"} {
-		if !slices.Contains(args, name) {
-			continue
-		}
-		if cmd, _, err := NewRootCommand(cmdutil.Streams{}).Find(args); err == nil && cmd.CommandPath() == "concord "+name {
-			return name
-		}
-	}
-	return ""
 }
 
 // discardGRPCLog disables the log output of gRPC, unless GRPC_GO_LOG_SEVERITY_LEVEL is
@@ -96,11 +85,14 @@ func discardGRPCLog() {
 
 // Run runs the command in args, and returns its exit code.
 func Run(ctx context.Context, args []string, std cmdutil.Streams) int {
-	root := NewRootCommand(std)
-	if cmd, _, err := root.Find(args); err == nil && cmd.CommandPath() == "concord ls" {
+	return execute(ctx, NewRootCommand(std), args)
+}
+
+func execute(ctx context.Context, root *cobra.Command, args []string) int {
+	if cmd, _, err := root.Find(args); err == nil && cmdutil.Has(cmd, cmdutil.TwoLevelFlags) {
 		args = keys.ResolveLevelFlag(args)
 	}
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
-	return clierr.Report(std.Err, cmdutil.NameProfile(cmd, err))
+	return clierr.Report(root.ErrOrStderr(), cmdutil.NameProfile(cmd, err))
 }

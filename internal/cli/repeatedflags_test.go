@@ -13,11 +13,11 @@ import (
 
 // Each flag with one text value must be in one of these lists, as "FLAG" or as "COMMAND --FLAG".
 var (
-	acceptOneValue = strings.Split("key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
+	acceptOneValue = strings.Split("add-prefix,key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
 		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
 		"backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,template --check,template --reload", ",")
 	combineValues = []string{"apply --file", "run --prefix"}
-	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr endpoint endpoints env
+	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr from endpoints env
 		compare-user etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
 		mode message on-lost order output owner peer-addr rate-limit s3-endpoint s3-region secret signal sort tls-min-version tls-server-name token trace-endpoint
 		trace-protocol trace-sample user value
@@ -66,6 +66,6 @@ func checkRepeatedFlag(t *testing.T, cmd *cobra.Command, f *pflag.Flag) {
 			t.Errorf("%s with two values: got %q and the error %v, want the last value", name, f.Value, err)
 		}
 	default:
-		t.Errorf("%s is new: add it to acceptOneValue and selectingFlags if it selects keys or files, otherwise to useLastValue", name)
+		t.Errorf("%s is new: add it to acceptOneValue and cmdutil.SingleValue if it selects keys or files, otherwise to useLastValue", name)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/concord-kv/concord/internal/cli/auth"
 	"github.com/concord-kv/concord/internal/cli/backup"
 	"github.com/concord-kv/concord/internal/cli/benchmark"
-	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cluster"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/config"
@@ -26,6 +25,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/tls"
 )
 
+//go:generate go test -run TestCommandReference . -update
+
 const rootHelp = `Concord is a strongly consistent key-value store for coordination,
 configuration and service discovery. It supports the etcd v3 API.
 
@@ -34,9 +35,7 @@ configuration and service discovery. It supports the etcd v3 API.
   concord serve                   run one member of a cluster
   concord put greeting hello      write a key
   concord get greeting            read a key
-  concord watch --prefix svc/     print changes as they happen
-
-` + clierr.ExitCodesHelp
+  concord watch --prefix svc/     print changes as they happen`
 
 // NewRootCommand returns the command concord with all its subcommands.
 func NewRootCommand(std cmdutil.Streams) *cobra.Command {
@@ -58,9 +57,8 @@ func NewRootCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	addCommands(root, std)
 	rejectUnknownTopics(root)
-	addMessageFlags(root)
+	cmdutil.ApplyProperties(root)
 	checkArgs(root)
-	rejectRepeatedFlags(root)
 	addCompletion(root)
 	return root
 }
@@ -72,10 +70,12 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 		title    string
 		commands constructors
 	}{
-		{"Keys and leases:", constructors{
+		{"Keys:", constructors{
 			keys.NewGetCommand, keys.NewPutCommand, keys.NewDelCommand, keys.NewListCommand, keys.NewDiskUsageCommand,
-			keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand, keys.NewLeaseCommand,
-			locks.NewLockCommand, locks.NewElectCommand, locks.NewQueueCommand,
+			keys.NewTxnCommand, keys.NewFindCommand, keys.NewWatchCommand, keys.NewWaitCommand,
+		}},
+		{"Coordination:", constructors{
+			keys.NewLeaseCommand, locks.NewLockCommand, locks.NewElectCommand, locks.NewQueueCommand,
 		}},
 		{"History and undo:", constructors{
 			history.NewHistoryCommand, history.NewDiffCommand, history.NewBlameCommand, history.NewUndoCommand,
@@ -86,11 +86,14 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 			config.NewTemplateCommand,
 		}},
 		{"Service discovery:", constructors{services.NewServiceCommand, services.NewDNSCommand}},
-		{"Members and clusters:", constructors{
+		{"Start members:", constructors{
 			machine.NewInitCommand, machine.NewJoinCommand,
 			serve.NewServeCommand, tls.NewSecretCommand, tls.NewTLSCommand, serve.NewDevCommand,
-			etcd.NewEtcdCommand, newClusterCommand, cluster.NewTopCommand, cluster.NewLogLevelCommand,
-			cluster.NewAlarmCommand, cluster.NewCompactCommand, cluster.NewDefragCommand, benchmark.NewBenchCommand,
+			etcd.NewEtcdCommand,
+		}},
+		{"Operate a cluster:", constructors{
+			newClusterCommand, cluster.NewTopCommand, cluster.NewLogLevelCommand,
+			cluster.NewAlarmCommand, cluster.NewCompactCommand, benchmark.NewBenchCommand,
 		}},
 		{"Backup and import:", constructors{backup.NewBackupCommand, backup.NewCheckCommand, backup.NewImportCommand}},
 		{"Authentication and permissions:", constructors{
@@ -105,7 +108,8 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 			root.AddCommand(cmd)
 		}
 	}
-	root.AddCommand(newVersionCommand(std), newCommandTreeCommand(std))
+	root.AddCommand(newVersionCommand(std), newCommandTreeCommand(std), cluster.NewDefragCommand(std))
+	root.AddCommand(cmdutil.HelpTopics()...)
 }
 
 func newClusterCommand(std cmdutil.Streams) *cobra.Command {

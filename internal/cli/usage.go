@@ -86,8 +86,8 @@ func flagError(cmd *cobra.Command, err error) error {
 	var invalid *pflag.InvalidValueError
 	var unknown *pflag.NotExistError
 	switch {
-	case errors.As(err, &invalid) && errors.Is(err, errRepeated):
-		err = fmt.Errorf("--%s %w", invalid.GetFlag().Name, errRepeated)
+	case errors.As(err, &invalid) && errors.Is(err, cmdutil.ErrRepeated):
+		err = fmt.Errorf("--%s %w", invalid.GetFlag().Name, cmdutil.ErrRepeated)
 	case errors.As(err, &invalid):
 		err = cmdutil.InvalidValue("--"+invalid.GetFlag().Name, invalid.GetFlag(), invalid.GetValue(), invalid.Unwrap())
 	case errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "":

@@ -2,6 +2,7 @@ package lint
 
 import (
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -206,6 +207,25 @@ func checkPackageNames(t *tree) []finding {
 	for dir, files := range t.packages() {
 		if slices.Contains(emptyNames, path.Base(dir)) || slices.Contains(emptyNames, files[0].syntax.Name.Name) {
 			out = append(out, finding{files[0].path, 1, "the package name does not describe the purpose of the package"})
+		}
+	}
+	return out
+}
+
+var commandConstructor = regexp.MustCompile(`(?m)^func New\w*Command\(`)
+
+// checkCommandImports reports imports of a package with commands. Only package cli assembles them.
+func checkCommandImports(t *tree) (out []finding) {
+	packages := t.packages()
+	hasCommand := func(f *file) bool { return commandConstructor.Match(f.source) }
+	for _, f := range t.files {
+		if f.test || !strings.HasPrefix(f.dir, "internal/cli/") {
+			continue
+		}
+		for _, spec := range f.syntax.Imports {
+			if target, _ := ownImport(spec.Path.Value); inDirectory(target, "internal/cli") && slices.ContainsFunc(packages[target], hasCommand) {
+				out = append(out, t.at(f, spec, "package %s contains commands; move the shared code to a package without commands", target))
+			}
 		}
 	}
 	return out

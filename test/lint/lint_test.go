@@ -44,6 +44,7 @@ func report(t *testing.T, found []finding) {
 func TestImportTable(t *testing.T) {
 	tr := loadRoot(t)
 	report(t, checkImports(tr))
+	report(t, checkCommandImports(tr))
 	report(t, checkStandardOnly(tr))
 	report(t, checkPackageNames(tr))
 }

@@ -215,3 +215,14 @@ func TestMakeTargetRule(t *testing.T) {
 		t.Errorf("findings %v, want one in line 2", found)
 	}
 }
+
+func TestCommandImports(t *testing.T) {
+	for function, want := range map[string]int{"NewLockCommand": 1, "NewCondition": 0} {
+		uses := `; import "` + module + `/internal/cli/locks"`
+		tr := sources(t, "internal/cli/a.go", "package cli"+uses, "internal/cli/keys/a.go", "package keys"+uses,
+			"internal/cli/locks/a.go", "package locks\nfunc "+function+"() {}")
+		if got := checkCommandImports(tr); len(got) != want {
+			t.Errorf("%s: got %v, want %d findings", function, got, want)
+		}
+	}
+}

@@ -24,8 +24,9 @@ func newAuthEnableCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "enable", Short: "Enable authentication: all requests then require a login",
 		Long: "Enable authentication. All requests then require a user, an access token or a client\n" +
 			"certificate. The user root must exist and have the role root.",
-		Example: "  concord user add root\n  concord user grant root root\n  concord auth enable",
-		Args:    cobra.NoArgs,
+		Example:     "  concord user add root\n  concord user grant root root\n  concord auth enable",
+		Args:        cobra.NoArgs,
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
 		return changeAuth(ctx, env, "authentication enabled", func(ctx context.Context, c *client.Client) (kv.Header, error) {
@@ -40,7 +41,8 @@ func newAuthDisableCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "disable", Short: "Disable authentication: every client then has all permissions",
 		Long: "Disable authentication. Every client that can connect then has all permissions. Users,\n" +
 			"roles and access tokens are retained.",
-		Args: cobra.NoArgs,
+		Args:        cobra.NoArgs,
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
 		return changeAuth(ctx, env, "authentication disabled", func(ctx context.Context, c *client.Client) (kv.Header, error) {
@@ -77,5 +79,15 @@ func changeAuth(ctx context.Context, env *cmdutil.Env, done string, change func(
 			return err
 		}
 		return env.PrintValue(map[string]any{"revision": int64(h.Revision)}, done)
+	})
+}
+
+func newListCommand(
+	std cmdutil.Streams, what string, list func(*client.Client, context.Context) ([]string, kv.Header, error),
+) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{Use: "ls", Short: "List the " + what, Args: cobra.NoArgs, Aliases: []string{"list"}}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
+		return env.PrintNames(ctx, what, func(ctx context.Context, c *client.Client) ([]string, kv.Header, error) { return list(c, ctx) })
 	})
 }

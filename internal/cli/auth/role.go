@@ -18,13 +18,17 @@ func NewRoleCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("role", "Manage roles and their permissions",
 		"A role is a set of permissions to read and write keys. A user has the permissions of\n"+
 			"all its roles. The role root has all permissions.",
-		newRoleAddCommand(std), newRoleGetCommand(std), newRoleListCommand(std), newRoleDelCommand(std),
+		newRoleAddCommand(std), newRoleGetCommand(std),
+		newListCommand(std, "roles", (*client.Client).AuthRoles), newRoleDelCommand(std),
 		newRoleGrantCommand(std), newRoleRevokeCommand(std))
 }
 
 func newRoleAddCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
-	cmd := &cobra.Command{Use: "add NAME", Short: "Add a role without permissions", Args: cobra.ExactArgs(1)}
+	cmd := &cobra.Command{
+		Use: "add NAME", Short: "Add a role without permissions", Args: cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if args[0] == "" {
 			return clierr.Usagef("invalid argument NAME: it is empty")
@@ -78,21 +82,12 @@ func printRole(printer *cmdutil.Printer, role kv.AuthRole, h kv.Header) error {
 	return nil
 }
 
-func newRoleListCommand(std cmdutil.Streams) *cobra.Command {
-	env := cmdutil.NewEnv(std)
-	cmd := &cobra.Command{Use: "ls", Short: "List the roles", Args: cobra.NoArgs, Aliases: []string{"list"}}
-	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
-		return env.PrintNames(ctx, "roles", func(ctx context.Context, c *client.Client) ([]string, kv.Header, error) {
-			return c.AuthRoles(ctx)
-		})
-	})
-}
-
 func newRoleDelCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "del NAME", Short: "Delete a role and revoke it from all users",
-		Args: cobra.ExactArgs(1), Aliases: []string{"delete"},
+		Args: cobra.ExactArgs(1), Aliases: []string{"delete", "rm", "remove"},
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return changeAuth(ctx, env, "role "+args[0]+" deleted", func(ctx context.Context, c *client.Client) (kv.Header, error) {
@@ -106,9 +101,10 @@ func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
 	var flags cmdutil.RangeFlags
 	cmd := &cobra.Command{
 		Use: "grant ROLE read|write|readwrite KEY", Short: "Grant a role the permission to read or write keys",
-		Long:    "Grant a role the permission to read or write a key, or several keys.",
-		Example: "  concord role grant web read --prefix config/\n  concord role grant web readwrite sessions/a --to sessions/f",
-		Args:    cobra.RangeArgs(3, 4),
+		Long:        "Grant a role the permission to read or write a key, or several keys.",
+		Example:     "  concord role grant web read --prefix config/\n  concord role grant web readwrite sessions/a --to sessions/f",
+		Args:        cobra.RangeArgs(3, 4),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	flags.AddFlags(cmd)
 	env.AddYesFlag(cmd.Flags())
@@ -143,8 +139,9 @@ func newRoleRevokeCommand(std cmdutil.Streams) *cobra.Command {
 	var flags cmdutil.RangeFlags
 	cmd := &cobra.Command{
 		Use: "revoke ROLE KEY", Short: "Revoke a permission from a role",
-		Long: "Revoke a permission from a role. The keys must be exactly the keys of the permission.",
-		Args: cobra.RangeArgs(2, 3),
+		Long:        "Revoke a permission from a role. The keys must be exactly the keys of the permission.",
+		Args:        cobra.RangeArgs(2, 3),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	flags.AddFlags(cmd)
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {

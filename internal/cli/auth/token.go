@@ -52,7 +52,8 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 			"the administration, but no access to keys.",
 		Example: "  concord token create --name web --prefix app/ --allow read --ttl 720h > web.token\n" +
 			"  concord token create --role concord:backup\n  concord token create --name alice --role root --login",
-		Args: cobra.NoArgs,
+		Args:        cobra.NoArgs,
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&opts.name, "name", "", "unique name of the token, for 'concord token revoke'")
@@ -60,7 +61,7 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringArrayVar(&opts.prefixes, "prefix", nil, "permit access to all keys that start with this prefix, see --allow; can be repeated")
 	flagvalue.OnEmpty(flags, flagvalue.Accept, "prefix")
 	flags.StringArrayVar(&opts.keys, "key", nil, "permit access to this key, see --allow; can be repeated")
-	flags.StringVar(&opts.allow, "allow", "", "access to the keys of --prefix and --key: read, write or all")
+	flags.StringVar(&opts.allow, "allow", "", "access to the keys of --prefix and --key: read, write or readwrite")
 	flags.BoolVar(&opts.login, "login", false, "print a code for 'concord login', which also contains the addresses of the cluster")
 	env.AddYesFlag(flags)
 	flags.Var(&opts.ttl, "ttl", "time until the token expires, for example 30m or 720h; 0 means never")
@@ -76,11 +77,11 @@ func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	hasKeys := len(o.prefixes)+len(o.keys) > 0
 	switch {
 	case o.allow != "" && !known:
-		return r, clierr.Usagef("invalid value %q for --allow: must be read, write or all", o.allow)
+		return r, clierr.Usagef("invalid value %q for --allow: must be read, write or readwrite", o.allow)
 	case o.allow != "" && !hasKeys:
 		return r, clierr.Usagef("--allow requires --prefix or --key")
 	case hasKeys && o.allow == "":
-		return r, clierr.Usagef("--prefix and --key require --allow read, write or all")
+		return r, clierr.Usagef("--prefix and --key require --allow read, write or readwrite")
 	case !utf8.ValidString(o.name): // the JSON encoder would change the name
 		return r, clierr.Usagef("invalid value %q for --name: it is not valid UTF-8", o.name)
 	case !hasKeys && len(o.roles) == 0:
@@ -233,8 +234,9 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 			"is not sent, only its hash. Use - to read the argument from standard input, where other\n" +
 			"users of this machine cannot see it. A login code or a join token is also accepted.\n\n" +
 			"All members then reject requests with the token and end its watches.",
-		Example: "  concord token revoke web\n  concord token revoke - < leaked.token",
-		Args:    cobra.ExactArgs(1),
+		Example:     "  concord token revoke web\n  concord token revoke - < leaked.token",
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		text, err := readArgument(std, args[0])

@@ -17,7 +17,8 @@ func NewUserCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("user", "Manage users, their passwords and roles",
 		"While authentication is enabled, a user logs in with a password or a client\n"+
 			"certificate and has the permissions of all its roles. See 'concord auth enable'.",
-		newUserAddCommand(std), newUserGetCommand(std), newUserListCommand(std), newUserDelCommand(std),
+		newUserAddCommand(std), newUserGetCommand(std),
+		newListCommand(std, "users", (*client.Client).Users), newUserDelCommand(std),
 		newUserPasswdCommand(std), newUserGrantCommand(std), newUserRevokeCommand(std))
 }
 
@@ -26,9 +27,10 @@ func newUserAddCommand(std cmdutil.Streams) *cobra.Command {
 	var noPassword bool
 	cmd := &cobra.Command{
 		Use: "add NAME", Short: "Add a user",
-		Long:    "Add a user. The command prompts for the password, or reads it from standard input.",
-		Example: "  concord user add alice\n  concord user add alice < password-file\n  concord user add backup --no-password",
-		Args:    cobra.ExactArgs(1),
+		Long:        "Add a user. The command prompts for the password, or reads it from standard input.",
+		Example:     "  concord user add alice\n  concord user add alice < password-file\n  concord user add backup --no-password",
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	cmd.Flags().BoolVar(&noPassword, "no-password", false, "add a user that can log in only with a client certificate")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
@@ -59,21 +61,12 @@ func newUserGetCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-func newUserListCommand(std cmdutil.Streams) *cobra.Command {
-	env := cmdutil.NewEnv(std)
-	cmd := &cobra.Command{Use: "ls", Short: "List the users", Args: cobra.NoArgs, Aliases: []string{"list"}}
-	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
-		return env.PrintNames(ctx, "users", func(ctx context.Context, c *client.Client) ([]string, kv.Header, error) {
-			return c.Users(ctx)
-		})
-	})
-}
-
 func newUserDelCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "del NAME", Short: "Delete a user and invalidate its login tokens",
-		Args: cobra.ExactArgs(1), Aliases: []string{"delete"},
+		Args: cobra.ExactArgs(1), Aliases: []string{"delete", "rm", "remove"},
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return changeAuth(ctx, env, "user "+args[0]+" deleted", func(ctx context.Context, c *client.Client) (kv.Header, error) {
@@ -86,8 +79,9 @@ func newUserPasswdCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "passwd NAME", Short: "Change the password of a user",
-		Long: "Change the password of a user. The command prompts for the password, or reads it from\nstandard input.",
-		Args: cobra.ExactArgs(1),
+		Long:        "Change the password of a user. The command prompts for the password, or reads it from\nstandard input.",
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		password, err := env.ReadNewPassword("New password of " + args[0])
@@ -102,7 +96,10 @@ func newUserPasswdCommand(std cmdutil.Streams) *cobra.Command {
 
 func newUserGrantCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
-	cmd := &cobra.Command{Use: "grant USER ROLE", Short: "Grant a role to a user"}
+	cmd := &cobra.Command{
+		Use: "grant USER ROLE", Short: "Grant a role to a user",
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}
 	return userRoleCommand(env, cmd,
 		"role %[2]s granted to user %[1]s", func(c *client.Client, ctx context.Context, user, role string) (kv.Header, error) {
 			if r, _, err := c.AuthRole(ctx, role); err == nil { // without the right to read the role, the caller can still grant it
@@ -116,7 +113,10 @@ func newUserGrantCommand(std cmdutil.Streams) *cobra.Command {
 
 func newUserRevokeCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
-	cmd := &cobra.Command{Use: "revoke USER ROLE", Short: "Revoke a role from a user"}
+	cmd := &cobra.Command{
+		Use: "revoke USER ROLE", Short: "Revoke a role from a user",
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}
 	return userRoleCommand(env, cmd, "role %[2]s revoked from user %[1]s", (*client.Client).RevokeRole)
 }
 

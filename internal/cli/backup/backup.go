@@ -54,7 +54,8 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 			"with the current and the old revisions of the backup.",
 		Example: "  concord backup restore monday.backup --data-dir data\n" +
 			"  concord backup restore backups --at 14:05 --data-dir data\n  concord serve --data-dir data",
-		Args: cobra.ExactArgs(1),
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("cluster-id", "data-dir", "s3-ca", "s3-credentials")),
 	}
 	cmd.Flags().StringVar(&opts.dataDir, "data-dir", "", "directory to create; it must be empty or not exist")
 	flagvalue.WritesPath(cmd.Flags(), "data-dir")

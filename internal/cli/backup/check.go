@@ -22,7 +22,8 @@ func NewCheckCommand(std cmdutil.Streams) *cobra.Command {
 			"If the directory is damaged, the command prints the file, the position and the next step,\n" +
 			"and the exit code is 1. If the member is running, or if a newer version wrote the data,\n" +
 			"the exit code is 4.",
-		Example: "  concord check data",
+		Example:     "  concord check data",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir")),
 	}
 	return cmdutil.DataDirCommand(printer, cmd, func(dir string) error {
 		defer childprocess.ExitOnSignal(nil)()

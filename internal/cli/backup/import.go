@@ -59,8 +59,12 @@ func newImportEtcdCommand(std cmdutil.Streams) *cobra.Command {
 	var opts importOptions
 	cmd := &cobra.Command{
 		Use: "etcd", Short: "Copy keys and leases from etcd or an etcd snapshot", Long: importHelp, Args: cobra.NoArgs,
-		Example: "  concord import etcd --endpoint http://10.0.0.1:2379 --watch\n" +
+		Example: "  concord import etcd --from http://10.0.0.1:2379 --watch\n" +
 			"  concord import etcd --file snapshot.db --prefix /registry/ --delete",
+		Annotations: cmdutil.Properties(
+			cmdutil.Writes, cmdutil.LongRunningWith("watch"), cmdutil.Renamed("endpoint", "from"),
+			cmdutil.SingleValue("etcd-cacert", "etcd-cert", "etcd-key", "file", "prefix"),
+		),
 	}
 	opts.addFlags(cmd.Flags())
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
@@ -79,14 +83,14 @@ func newImportEtcdCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 func (o *importOptions) addFlags(flags *pflag.FlagSet) {
-	flags.StringVar(&o.endpoint, "endpoint", "", "client addresses of the etcd cluster, separated by commas")
-	flags.StringVar(&o.file, "file", "", "etcd snapshot file, instead of --endpoint")
+	flags.StringVar(&o.endpoint, "from", "", "client addresses of the etcd cluster, separated by commas")
+	flags.StringVar(&o.file, "file", "", "etcd snapshot file, instead of --from")
 	flags.StringVar(&o.prefix, "prefix", "", "copy only keys that start with this prefix")
 	flagvalue.OnEmpty(flags, flagvalue.Warn, "prefix")
 	flags.BoolVar(&o.delete, "delete", false, "delete keys that the source does not have; with --prefix, only keys with this prefix")
 	flags.BoolVar(&o.all, "all", false, "permit --delete with an empty --prefix")
-	flags.BoolVar(&o.watch, "watch", false, "after the copy, also copy all further changes until interrupted; requires --endpoint")
-	flags.BoolVar(&o.auth, "auth", false, "also copy users, roles and permissions; requires --endpoint")
+	flags.BoolVar(&o.watch, "watch", false, "after the copy, also copy all further changes until interrupted; requires --from")
+	flags.BoolVar(&o.auth, "auth", false, "also copy users, roles and permissions; requires --from")
 	flags.StringVar(&o.user, "etcd-user", "", "etcd user, as NAME (with the password in ETCDCTL_PASSWORD or from a prompt) or NAME:PASSWORD")
 	flags.StringVar(&o.caFile, "etcd-cacert", "", "CA certificates to verify the etcd server (PEM)")
 	flags.StringVar(&o.certFile, "etcd-cert", "", "client certificate for etcd (PEM)")
@@ -100,9 +104,9 @@ func (o *importOptions) source(
 ) (source migrate.Source, remote *client.Client, closer io.Closer, err error) {
 	switch {
 	case (o.endpoint == "") == (o.file == ""):
-		return nil, nil, nil, clierr.Usagef("missing source: specify either --endpoint or --file, for example --endpoint http://127.0.0.1:2379")
+		return nil, nil, nil, clierr.Usagef("missing source: specify either --from or --file, for example --from http://127.0.0.1:2379")
 	case o.file != "" && (o.watch || o.auth):
-		return nil, nil, nil, clierr.Usagef("--watch and --auth require --endpoint: a snapshot file contains only keys and leases")
+		return nil, nil, nil, clierr.Usagef("--watch and --auth require --from: a snapshot file contains only keys and leases")
 	case o.file != "":
 		f, err := etcdfile.Open(o.file)
 		if path := (*fs.PathError)(nil); errors.As(err, &path) {
@@ -134,7 +138,7 @@ func (o *importOptions) source(
 	if source, err = migrate.FromStore(first, remote); err != nil {
 		err = errors.Join(fmt.Errorf("read etcd at %s: %w", o.endpoint, err), remote.Close())
 		if kv.CodeOf(err) == kv.Unavailable {
-			err = clierr.WithHint(err, "Check that etcd is running, and that --endpoint is its client address.")
+			err = clierr.WithHint(err, "Check that etcd is running, and that --from is its client address.")
 		}
 		return nil, nil, nil, err
 	}
@@ -219,7 +223,7 @@ func checkDifferentClusters(ctx context.Context, source, target *client.Client, 
 		return err
 	}
 	if x.Cluster == y.Cluster {
-		return clierr.Usagef("--endpoint (source) and --endpoints (target) are addresses of the same cluster, %v", x.Cluster)
+		return clierr.Usagef("--from (source) and --endpoints (target) are addresses of the same cluster, %v", x.Cluster)
 	}
 	return nil
 }

@@ -28,6 +28,7 @@ func newBackupListCommand(std cmdutil.Streams) *cobra.Command {
 			"'concord serve --backup-to'. Each time from FROM to TO is a valid value of --at.\n\n" +
 			"The command reads only the names of the objects. 'concord backup verify' reads their content.",
 		Example: "  concord backup ls backups", Args: cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("cluster-id", "s3-ca", "s3-credentials")),
 	}
 	opts.AddStoreFlags(cmd.Flags())
 	printer.AddOutputFlag(cmd, cmdutil.TableFormats...)

@@ -28,6 +28,7 @@ func newBackupVerifyCommand(std cmdutil.Streams) *cobra.Command {
 			"applies the uploaded log entries, and compares the state hashes with those of the cluster.\n" +
 			"It needs as much memory as a member. With --at, it rebuilds only the state at that time.",
 		Example: "  concord backup verify monday.backup\n  concord backup verify backups", Args: cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("cluster-id", "s3-ca", "s3-credentials")),
 	}
 	opts.AddStateFlags(cmd.Flags())
 	printer.AddOutputFlag(cmd, cmdutil.ResultFormats...)

@@ -52,7 +52,8 @@ func NewBenchCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "bench [OPERATION...]", Short: "Measure the throughput and latency of a cluster", Long: help(),
 		Example: "  concord bench\n  concord bench put get --clients 1000\n  concord bench put --rate 5000 --duration 1m\n" +
 			"  concord bench --compare 10.0.0.9:2379",
-		Args: cobra.ArbitraryArgs,
+		Args:        cobra.ArbitraryArgs,
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("compare", "prefix")),
 	}
 	for _, op := range bench.Operations() {
 		cmd.ValidArgs = append(cmd.ValidArgs, op.Name)

@@ -25,7 +25,7 @@ const (
 	ExitDenied      = 6
 )
 
-// ExitCodesHelp is the last section of the help of each command.
+// ExitCodesHelp is the text of the help topic exit-codes.
 const ExitCodesHelp = `Exit codes:
   0  success
   1  other error

@@ -41,7 +41,8 @@ func newClusterAutopilotCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "autopilot", Short: "Show or change how the cluster manages its members", Long: autopilotHelp,
 		Example: "  concord cluster autopilot\n  concord cluster autopilot --voters 5 --dead-after 10m\n" +
 			"  concord cluster autopilot --enabled=false",
-		Args: cobra.NoArgs,
+		Args:        cobra.NoArgs,
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	cmd.Flags().BoolVar(&enabled, "enabled", true, "enable or disable the autopilot")
 	cmd.Flags().IntVar(&voters, "voters", 0, "number of voters, an odd number; 0 means 3, or 5 if at least 5 members formed the cluster")

@@ -45,8 +45,9 @@ func newClusterAddCommand(std cmdutil.Streams) *cobra.Command {
 			"cluster promote' makes it a voter.\n\n" +
 			"This command is not required for a member that is started with --cluster, or with\n" +
 			"--peers and --rejoin.",
-		Example: "  concord cluster add 10.0.0.4:2380 --name n4",
-		Args:    cobra.MinimumNArgs(1),
+		Example:     "  concord cluster add 10.0.0.4:2380 --name n4",
+		Args:        cobra.MinimumNArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	cmd.Flags().StringVar(&name, "name", "", "name of the member, if it is known")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
@@ -64,8 +65,9 @@ func newClusterPromoteCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "promote MEMBER", Short: "Make a learner a voter",
 		Long: "Make a learner a voter. MEMBER is its name or ID. The request is rejected until the\n" +
 			"learner has caught up with the leader.",
-		Example: "  concord cluster promote n4",
-		Args:    cobra.ExactArgs(1),
+		Example:     "  concord cluster promote n4",
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return changeMember(ctx, env, (*client.Client).ClusterPromote, args[0], "%s is a voter")
 	})
@@ -79,8 +81,9 @@ func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
 			"leader transfers the leadership first.\n\n" +
 			"The request is rejected if the remaining members would have no quorum. No flag\n" +
 			"overrides this check. If the quorum is already lost, see 'concord cluster recover'.",
-		Example: "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
-		Args:    cobra.ExactArgs(1),
+		Example:     "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return changeMember(ctx, env, (*client.Client).ClusterRemove, args[0], "%s removed")
 	})
@@ -112,8 +115,9 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 			"rejected if the remaining members would have no quorum.\n\n" +
 			"MEMBER is optional. If it is not the name or ID of the member at --endpoints, the request\n" +
 			"is rejected. With a profile and without --endpoints, MEMBER selects the member.",
-		Example: "  concord cluster leave n3 --endpoints 10.0.0.3:2379",
-		Args:    cobra.MaximumNArgs(1),
+		Example:     "  concord cluster leave n3 --endpoints 10.0.0.3:2379",
+		Args:        cobra.MaximumNArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if p, _ := env.Profile(); p != nil && !env.HasEndpointsFlag() && (len(p.Endpoints) > 1 || len(args) > 0) {
 			return leaveWithProfile(ctx, env, strings.Join(args, ""))

@@ -23,8 +23,9 @@ func NewCompactCommand(std cmdutil.Streams) *cobra.Command {
 			"earlier revisions then fail with \"compacted\". The current keys do not change.\n\n" +
 			"If the history is on, the journal on disk keeps the old values. 'concord purge KEY' removes them.\n\n" +
 			"This command is usually not required, because the leader deletes old revisions automatically.\n" +
-			"'concord cluster reads' shows and changes how long they are retained.",
+			"'concord cluster retention' shows and changes how long they are retained.",
 		Example: "  concord compact 1200", Args: cobra.ExactArgs(1), SuggestFor: []string{"compaction"},
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		rev, err := strconv.ParseInt(args[0], 10, 64)
 		if err != nil || rev < 1 {
@@ -46,7 +47,7 @@ func NewCompactCommand(std cmdutil.Streams) *cobra.Command {
 // NewDefragCommand returns the command 'concord defrag'.
 func NewDefragCommand(std cmdutil.Streams) *cobra.Command {
 	return &cobra.Command{
-		Use: "defrag", Short: "Explain why no defragmentation is required", Args: cobra.NoArgs,
+		Use: "defrag", Hidden: true, Short: "Explain why no defragmentation is required", Args: cobra.NoArgs,
 		Long: "Explain why no defragmentation is required. This command exists for operators who know\n" +
 			"'etcdctl defrag'. It sends no request.",
 		RunE: func(*cobra.Command, []string) error {
@@ -144,6 +145,7 @@ func newAlarmClearCommand(std cmdutil.Streams) *cobra.Command {
 		Long: "Clear the alarms of MEMBER, a name or ID, or of all members. First remove the cause, for\n" +
 			"example delete keys. Otherwise the alarm is raised again.",
 		Example: "  concord alarm clear\n  concord alarm clear n2", SuggestFor: []string{"disarm"},
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if err := cmdutil.CheckNotEmpty("MEMBER", args); err != nil {
 			return err

@@ -16,12 +16,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-const readsHelp = `Show or change how long old revisions stay in memory, and whether the leader can serve
-reads without a quorum.
+const retentionHelp = `Show or change how long old revisions stay in memory.
 
 Old revisions in memory are required to resume watches, and for reads of etcd's clients at
 earlier revisions. Requests before the oldest retained revision fail with "compacted". The
 history on disk has its own settings; see 'concord cluster history'.
+
+Without flags the command prints the settings. The format value prints only the time.`
+
+const readsHelp = `Show or change whether the leader can serve reads without a quorum.
 
 With --leader-reads, the leader responds to reads with --consistency leader without
 contacting the other members. These reads are faster. They are linearizable as long as
@@ -29,26 +32,43 @@ the speeds of the members' clocks differ by less than one eighth. Without
 --leader-reads, such reads are the same as reads with --consistency strong.
 
 Without flags the command prints the settings. The format value prints only how long old
-revisions are retained.`
+revisions are retained; 'concord cluster retention' changes that.`
 
 func newClusterReadsCommand(std cmdutil.Streams) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "reads", Short: "Show or change whether the leader serves reads without a quorum", Long: readsHelp,
+		Example:     "  concord cluster reads\n  concord cluster reads --leader-reads",
+		Args:        cobra.NoArgs,
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}
+	cmd.Flags().Bool("leader-reads", false, "allow the leader to serve reads with --consistency leader without a quorum")
+	readRulesCommand(std, cmd, "history", "history-bytes")
+	cmd.Flag("history").Usage = "the same as 'concord cluster retention --time'"
+	cmd.Flag("history-bytes").Usage = "the same as 'concord cluster retention --size'"
+	return cmd
+}
+
+func newClusterRetentionCommand(std cmdutil.Streams) *cobra.Command {
+	return readRulesCommand(std, &cobra.Command{
+		Use: "retention", Short: "Show or change how long old revisions stay in memory", Long: retentionHelp, Args: cobra.NoArgs,
+		Example:     "  concord cluster retention\n  concord cluster retention --time 1h --size 1GiB",
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}, "time", "size")
+}
+
+// readRulesCommand makes cmd show and change the retention, and the reads from the leader if it has the flag --leader-reads.
+func readRulesCommand(std cmdutil.Streams, cmd *cobra.Command, timeFlag, sizeFlag string) *cobra.Command {
 	env := cmdutil.NewEnv(std)
-	var leader bool
 	var history time.Duration
 	var historyBytes flagvalue.ByteSize
-	cmd := &cobra.Command{
-		Use: "reads", Short: "Show or change the retention of old revisions and the reads from the leader", Long: readsHelp,
-		Example: "  concord cluster reads\n  concord cluster reads --history 1h --history-bytes 1GiB\n  concord cluster reads --leader-reads",
-		Args:    cobra.NoArgs,
-	}
-	cmd.Flags().BoolVar(&leader, "leader-reads", false, "allow the leader to serve reads with --consistency leader without a quorum")
-	cmd.Flags().Var(duration.Flag(&history, 0), "history", "time for which old revisions are retained in memory")
-	cmd.Flags().Var(&historyBytes, "history-bytes",
+	cmd.Flags().Var(duration.Flag(&history, 0), timeFlag, "time for which old revisions are retained in memory")
+	cmd.Flags().Var(&historyBytes, sizeFlag,
 		"maximum size of old revisions, for example 256MiB; if the current keys are larger, their size is the limit")
 	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
+		leader, _ := cmd.Flags().GetBool("leader-reads") // false without the flag
 		change := kv.ReadChange{
-			LeaderReads: valueIfSet(cmd, "leader-reads", leader), History: valueIfSet(cmd, "history", history),
-			HistoryBytes: valueIfSet(cmd, "history-bytes", int64(historyBytes)),
+			LeaderReads: valueIfSet(cmd, "leader-reads", leader), History: valueIfSet(cmd, timeFlag, history),
+			HistoryBytes: valueIfSet(cmd, sizeFlag, int64(historyBytes)),
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			if change != (kv.ReadChange{}) {
@@ -60,12 +80,12 @@ func newClusterReadsCommand(std cmdutil.Streams) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printReads(&env.Printer, r)
+			return printReads(&env.Printer, r, cmd.Flag("leader-reads") != nil)
 		})
 	})
 }
 
-func printReads(printer *cmdutil.Printer, r kv.ReadRules) error {
+func printReads(printer *cmdutil.Printer, r kv.ReadRules, withLeader bool) error {
 	retention := kv.FormatDuration(r.History)
 	if printer.Format != "table" {
 		return printer.PrintValue(wire.FromReadRules(r), retention)
@@ -75,10 +95,13 @@ func printReads(printer *cmdutil.Printer, r kv.ReadRules) error {
 	if r.HistoryBytes == math.MaxInt64 {
 		history = "as configured on the command lines of the members"
 	}
+	if _, err := fmt.Fprintf(printer.Out, "Old revisions are retained %s.\n", history); err != nil || !withLeader {
+		return err
+	}
 	quorum := "require a quorum, as with --consistency strong"
 	if r.LeaderReads {
 		quorum = "are served by the leader without a quorum"
 	}
-	_, err := fmt.Fprintf(printer.Out, "Old revisions are retained %s.\nReads with --consistency leader %s.\n", history, quorum)
+	_, err := fmt.Fprintf(printer.Out, "Reads with --consistency leader %s.\n", quorum)
 	return err
 }

@@ -31,7 +31,8 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			"the log up to the damage become a new cluster in DIR.\n\n" +
 			"If the cluster still has a quorum, do not use this command for a damaged member. Start it\n" +
 			"with 'concord serve --rejoin'.",
-		Example: "  concord cluster recover data\n  concord cluster recover data --yes",
+		Example:     "  concord cluster recover data\n  concord cluster recover data --yes",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir")),
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the recovery")
 	cmd.Flags().BoolVar(&keepRevision, "keep-revision", false,

@@ -52,7 +52,10 @@ values, in one line per interval.`
 func NewTopCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var opts topOptions
-	cmd := &cobra.Command{Use: "top", Short: "Show the load of the members continuously", Args: cobra.NoArgs, Long: topHelp}
+	cmd := &cobra.Command{
+		Use: "top", Short: "Show the load of the members continuously", Args: cobra.NoArgs, Long: topHelp,
+		Annotations: cmdutil.Properties(cmdutil.LongRunning),
+	}
 	cmd.Flags().Var(duration.Flag(&opts.interval, 2*time.Second), "interval", "time between two updates")
 	cmd.Flags().BoolVar(&opts.once, "once", false, "print one table after one interval and exit")
 	cmd.Flags().StringVar(&opts.sort, "sort", "name", "sort by "+output.OneOf(orderNames()))

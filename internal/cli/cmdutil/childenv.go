@@ -5,7 +5,6 @@ import (
 	"context"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -60,9 +59,6 @@ func (env *Env) ConnectionVariables() (variables []string) {
 // such as defrag acts on each of its endpoints.
 const membersVariable = "CONCORD_LOCK_MEMBERS"
 
-// anyMember lists the commands that use membersVariable.
-var anyMember = []string{"del", "get", "ls", "put", "queue add", "queue ls", "queue retry", "txn"}
-
 // learnWait limits the delay of a program's start if a member does not respond.
 const learnWait = 300 * time.Millisecond
 
@@ -80,7 +76,7 @@ func (env *Env) MembersVariable(ctx context.Context, c *client.Client) string {
 // inheritMembers adds the members that the parent process has learned from the same endpoints.
 func (env *Env) inheritMembers(cmd *cobra.Command) {
 	learned, same := strings.CutPrefix(os.Getenv(membersVariable), env.Endpoints+";")
-	if same && learned != "" && slices.Contains(anyMember, commandName(cmd)) {
+	if same && learned != "" && Has(cmd, AnyMember) {
 		env.Endpoints += "," + learned
 	}
 }

@@ -39,6 +39,9 @@ func TestInheritMembers(t *testing.T) {
 	for _, c := range [][3]string{{"put", "a:1", "a:1,b:1,c:1"}, {"put", "d:1", "d:1"}, {"defrag", "a:1", "a:1"}} {
 		t.Setenv("CONCORD_ENDPOINTS", c[1])
 		env, cmd := NewEnv(Streams{}), &cobra.Command{Use: c[0]}
+		if c[0] == "put" {
+			cmd.Annotations = Properties(AnyMember)
+		}
 		env.AddConnectionFlags(cmd)
 		cmd.PreRun(cmd, nil)
 		if env.Endpoints != c[2] {

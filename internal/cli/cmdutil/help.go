@@ -2,6 +2,7 @@ package cmdutil
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -19,10 +20,10 @@ const (
 	BackupFlags    = "Scheduled backups:"
 	LimitFlags     = "Limits:"
 	TelemetryFlags = "Log, metrics and traces:"
-	clientFlags    = "Connection to the cluster:"
+	clientFlags    = "connection" // printed only in the help topic
 )
 
-var flagGroups = []string{commandFlags, ClusterFlags, AccessFlags, ServiceFlags, BackupFlags, LimitFlags, TelemetryFlags, clientFlags}
+var flagGroups = []string{commandFlags, ClusterFlags, AccessFlags, ServiceFlags, BackupFlags, LimitFlags, TelemetryFlags}
 
 const groupKey = "group"
 
@@ -34,7 +35,7 @@ func SetFlagGroup(group string, f *pflag.Flag) {
 }
 
 // UsageFunc returns a function that prints the help of a command, with the flags in groups and with
-// the exit codes. For a command with subcommands, it calls the function in the parameter standard
+// references to the topics. For a command with subcommands, it calls the function in the parameter standard
 // instead.
 func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 	return func(cmd *cobra.Command) error {
@@ -64,7 +65,39 @@ func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 				fmt.Fprintf(out, "\n%s\n%s", group, flags.FlagUsagesWrapped(helpWidth))
 			}
 		}
-		fmt.Fprintf(out, "\n%s", clierr.ExitCodesHelp)
+		fmt.Fprintln(out)
+		if IsConnectionFlag(cmd.Flag("endpoints")) {
+			fmt.Fprintln(out, "'concord help connection' describes --endpoints, --profile, --timeout, TLS and credentials.")
+		}
+		fmt.Fprint(out, ExitCodesReference)
 		return nil
+	}
+}
+
+// ExitCodesReference is the last line of the help of a command.
+const ExitCodesReference = "'concord help exit-codes' lists the exit codes.\n"
+
+// IsConnectionFlag reports whether the help topic connection describes f, which can be nil.
+func IsConnectionFlag(f *pflag.Flag) bool {
+	return f != nil && slices.Contains(f.Annotations[groupKey], clientFlags)
+}
+
+// ShowFlag lists a connection flag in the help of cmd, where it has a special meaning.
+func ShowFlag(cmd *cobra.Command, name string) { SetFlagGroup(commandFlags, cmd.Flag(name)) }
+
+// HelpTopics returns the help that applies to many commands.
+func HelpTopics() []*cobra.Command {
+	var connecting cobra.Command
+	NewEnv(Streams{}).AddConnectionFlags(&connecting)
+	return []*cobra.Command{
+		{
+			Use: "connection", Short: "Flags and variables for the connection to a cluster",
+			Long: "Each command that connects to a cluster has these flags. After 'concord login', it needs none of them.\n\n" +
+				connecting.Flags().FlagUsagesWrapped(helpWidth),
+		},
+		{
+			Use: "exit-codes", Short: "Exit codes of all commands",
+			Long: clierr.ExitCodesHelp + "\nCommands that run a program, such as lock and run, describe further codes in their help.",
+		},
 	}
 }

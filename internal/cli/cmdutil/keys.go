@@ -32,6 +32,7 @@ func (f *RangeFlags) AddFlags(cmd *cobra.Command) {
 	f.Flags.BoolVar(&f.Prefix, "prefix", false, "select all keys that start with KEY")
 	f.Flags.BoolVar(&f.FromKey, "from-key", false, "select KEY and all keys after it")
 	f.Flags.StringVar(&f.To, "to", "", "select all keys from KEY up to this key, which is not included")
+	RejectRepeated(f.Flags, "to")
 }
 
 // Range returns the fields Key and End of the [kv.Range] that the flags and args select. args

@@ -58,6 +58,7 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord apply -f config/ --prefix app/\n  concord apply -f app.yaml --prefix app/ --prune\n" +
 			"  concord apply -f base.yaml -f prod.yaml --prefix app/ --check\n" +
 			"  concord apply -f application.yml --document base --document spring.config.activate.on-profile=prod --prefix app/",
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.SingleValue("prefix", "name")),
 	}
 	flags := cmd.Flags()
 	flags.VarP(&opts.files, "file", "f", "directory or file with the configuration; - means standard input; can be repeated")

@@ -38,7 +38,8 @@ func NewEditCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(&cobra.Command{
 		Use: "edit KEY", Short: "Change the value of a key in an editor",
 		Long: editHelp, Args: cobra.ExactArgs(1),
-		Example: "  concord edit app/settings.json\n  EDITOR=nano concord edit motd",
+		Example:     "  concord edit app/settings.json\n  EDITOR=nano concord edit motd",
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if err := cmdutil.CheckKey("key", args[0]); err != nil {
 			return err

@@ -67,6 +67,7 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 		Long: runHelp, Args: cobra.MinimumNArgs(1),
 		Example: "  concord run --prefix app/ -- ./app --verbose\n  concord run --prefix nginx/ --files /run/web --signal HUP -- " +
 			"nginx -c /run/web/nginx.conf -g 'daemon off;'",
+		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("files")),
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // flags after PROGRAM belong to the program

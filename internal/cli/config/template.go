@@ -62,6 +62,7 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 		Long: templateHelp, Args: cobra.RangeArgs(1, 2),
 		Example: "  concord template nginx.conf.tmpl /etc/nginx/nginx.conf --check 'nginx -t -c {}' --reload 'nginx -s reload'\n" +
 			"  concord template app.conf.tmpl app.conf --once --mode 0640 --owner root:app\n  concord template app.conf.tmpl --dry-run",
+		Annotations: cmdutil.Properties(cmdutil.LongRunningWithout("once", "dry-run"), cmdutil.SingleValue("check", "reload")),
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&opts.check, "check", "", "shell command that must accept the new file; {} stands for its path")

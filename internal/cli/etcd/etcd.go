@@ -44,6 +44,7 @@ func NewEtcdCommand(std cmdutil.Streams) *cobra.Command {
 			"file of etcd " + etcdVersion + ", and with the defaults of etcd. If the file name of this program is\n" +
 			"etcd, it runs this command. 'concord etcd --help' lists the flags.",
 		DisableFlagParsing: true,
+		Annotations:        cmdutil.Properties(cmdutil.RunsMembers),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		values, notes, err := parseEtcd(std, args, os.Environ())
@@ -293,7 +294,7 @@ func printEtcdHelp(out io.Writer) error {
 	for _, f := range slices.Concat(etcdFlags, ownFlags) {
 		fmt.Fprintf(&b, "  --%s '%s'\n    %s\n", f.name, f.def, f.helpText())
 	}
-	b.WriteString("\n" + clierr.ExitCodesHelp)
+	b.WriteString("\n" + cmdutil.ExitCodesReference)
 	_, err := io.WriteString(out, b.String())
 	return err
 }

@@ -30,7 +30,8 @@ func NewAuditCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "audit [KEY]", Short: "List the changes of keys, users, members and settings", Long: auditHelp, Args: cobra.MaximumNArgs(1),
-		Example: "  concord audit --author alice --since 1d\n  concord audit --admin --limit 0 -o jsonl",
+		Example:     "  concord audit --author alice --since 1d\n  concord audit --admin --limit 0 -o jsonl",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("author", "until")),
 	}
 	list := newRecordList(env, cmd, 1000)
 	admin := cmd.Flags().Bool("admin", false, "omit the changes of keys")

@@ -35,8 +35,9 @@ func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "history [KEY]", Short: "List the changes of keys, with time and author", Long: historyHelp, Args: cobra.MaximumNArgs(1),
-		Example:    "  concord history app/port\n  concord history --prefix app/ --since 'yesterday 17:00'\n  concord history --rev 17 -o json",
-		SuggestFor: []string{"log", "versions"},
+		Example:     "  concord history app/port\n  concord history --prefix app/ --since 'yesterday 17:00'\n  concord history --rev 17 -o json",
+		SuggestFor:  []string{"log", "versions"},
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("author", "until")),
 	}
 	list := newRecordList(env, cmd, 20)
 	return env.Command(cmd, []string{"value", "json", "jsonl"}, func(ctx context.Context, args []string) error {

@@ -32,7 +32,8 @@ func NewPurgeCommand(std cmdutil.Streams) *cobra.Command {
 	var keys cmdutil.RangeFlags
 	cmd := &cobra.Command{
 		Use: "purge KEY", Short: "Remove the old values of keys from the history", Long: purgeHelp, Args: cobra.ExactArgs(1),
-		Example: "  concord purge app/password --compact\n  concord purge --prefix secrets/",
+		Example:     "  concord purge app/password --compact\n  concord purge --prefix secrets/",
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	keys.AddFlags(cmd)
 	compact := cmd.Flags().Bool("compact", false, "also delete the old revisions of all keys from memory; watches that lag behind then fail")

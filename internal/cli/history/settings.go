@@ -67,6 +67,7 @@ func NewSettingsCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "history", Short: "Show or change the settings of the history", Long: settingsHelp, Args: cobra.NoArgs,
 		Example: "  concord cluster history\n  concord cluster history --enable --exclude secrets/\n" +
 			"  concord cluster history --max-age 90d --max-bytes 4GiB",
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	flags := cmd.Flags()
 	flags.BoolVar(&opts.enable, "enable", false, "start to record changes")

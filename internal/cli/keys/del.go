@@ -8,8 +8,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/locks"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/cli/withlock"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -17,7 +17,7 @@ type delOptions struct {
 	keys      cmdutil.RangeFlags
 	all, prev bool
 	ifRev     revisionCondition
-	lock      locks.Condition
+	lock      withlock.Condition
 }
 
 // NewDelCommand returns the command 'concord del'.
@@ -36,6 +36,7 @@ func NewDelCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			return cobra.RangeArgs(1, 2)(cmd, args)
 		},
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.AnyMember),
 	}
 	flags := cmd.Flags()
 	opts.keys.AddFlags(cmd)

@@ -19,7 +19,7 @@ import (
 )
 
 const usageHelp = `Display how much memory the keys use on each member. Keys with a common start up to the
-next / are one line. OLD is the memory of old values; 'concord cluster reads --history'
+next / are one line. OLD is the memory of old values; 'concord cluster retention --time'
 limits it. The sizes are approximate, and include the index.
 
 The command reads all keys with this prefix, and their old revisions.`

@@ -51,6 +51,7 @@ func NewGetCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			return cobra.RangeArgs(1, 2)(cmd, args)
 		},
+		Annotations: cmdutil.Properties(cmdutil.AnyMember),
 	}
 	opts.addFlags(env, cmd.Flags())
 	keys.AddFlags(cmd)

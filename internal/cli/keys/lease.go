@@ -86,6 +86,7 @@ func newLeaseKeepAliveCommand(std cmdutil.Streams) *cobra.Command {
 	var once bool
 	cmd := &cobra.Command{
 		Use: "keep-alive ID", Short: "Renew a lease until interrupted", Aliases: []string{"keepalive"},
+		Annotations: cmdutil.Properties(cmdutil.LongRunning),
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "renew the lease once")
 	return leaseCommand(env, cmd, func(ctx context.Context, c *client.Client, id kv.LeaseID) error {
@@ -129,7 +130,10 @@ func keepAlive(ctx context.Context, printer *cmdutil.Printer, c *client.Client, 
 
 func newLeaseRevokeCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
-	cmd := &cobra.Command{Use: "revoke ID", Short: "Revoke a lease and delete its keys"}
+	cmd := &cobra.Command{
+		Use: "revoke ID", Short: "Revoke a lease and delete its keys",
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}
 	return leaseCommand(env, cmd, func(ctx context.Context, c *client.Client, id kv.LeaseID) error {
 		if res, err := c.TimeToLive(ctx, id, true); err == nil && len(res.Keys) > 0 { // without the permission to read, it can still revoke
 			fmt.Fprintf(env.Err, "keys to delete: %d, from %s to %s\n", len(res.Keys), output.Printable(res.Keys[0]),

@@ -29,8 +29,9 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 			"as a directory listing does: keys with a common start up to the next / are one line.\n\n" +
 			"The keys that Concord reserves for its own data are hidden. To list them, specify the\n" +
 			"PREFIX " + kv.ReservedPrefix,
-		Example: "  concord ls\n  concord ls svc/ -o value\n  concord ls --one-level svc/\n  concord ls --count",
-		Args:    cobra.MaximumNArgs(1),
+		Example:     "  concord ls\n  concord ls svc/ -o value\n  concord ls --one-level svc/\n  concord ls --count",
+		Args:        cobra.MaximumNArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.AnyMember, cmdutil.TwoLevelFlags),
 	}
 	opts.addFlags(env, cmd.Flags())
 	cmd.Flags().Bool("prefix", true, "accepted for compatibility with get")

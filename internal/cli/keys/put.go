@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
-	"github.com/concord-kv/concord/internal/cli/locks"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/cli/withlock"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -23,7 +23,7 @@ type putOptions struct {
 	prev     bool
 	ifAbsent bool
 	ifRev    revisionCondition
-	lock     locks.Condition
+	lock     withlock.Condition
 }
 
 // NewPutCommand returns the command 'concord put'.
@@ -36,7 +36,8 @@ func NewPutCommand(std cmdutil.Streams) *cobra.Command {
 			"input. If a condition is not met, nothing is written and the exit code is 4.",
 		Example: "  concord put greeting hello\n  concord put cert < cert.pem\n" +
 			"  concord put lock me --if-absent --ttl 30s\n  concord put config v2 --if-rev 17",
-		Args: cobra.RangeArgs(1, 2),
+		Args:        cobra.RangeArgs(1, 2),
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.AnyMember),
 	}
 	flags := cmd.Flags()
 	flags.Var(&opts.ttl, "ttl", "delete the key after this time, unless it is written again; 0 means never")
@@ -98,7 +99,7 @@ func readValue(std cmdutil.Streams) ([]byte, error) {
 
 // runWrite runs a transaction with one operation and prints the result. It returns
 // ErrConflict if the comparison in t is false.
-func runWrite(ctx context.Context, env *cmdutil.Env, lock *locks.Condition, verb string, t kv.Txn, print func(kv.TxnResult) error) error {
+func runWrite(ctx context.Context, env *cmdutil.Env, lock *withlock.Condition, verb string, t kv.Txn, print func(kv.TxnResult) error) error {
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 		if err := confirmDelete(ctx, env, s, t.Success...); err != nil {
 			return err

@@ -10,8 +10,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/locks"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/cli/withlock"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -51,14 +51,15 @@ func NewTxnCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "txn [FILE]", Short: "Run several operations atomically, with conditions",
 		Long: txnHelp, Args: cobra.MaximumNArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.AnyMember),
 	}
-	var lock locks.Condition
+	var lock withlock.Condition
 	lock.AddFlag(cmd.Flags())
 	env.AddYesFlag(cmd.Flags())
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error { return runTxn(ctx, env, &lock, args) })
 }
 
-func runTxn(ctx context.Context, env *cmdutil.Env, lock *locks.Condition, args []string) error {
+func runTxn(ctx context.Context, env *cmdutil.Env, lock *withlock.Condition, args []string) error {
 	in := env.In
 	if len(args) == 1 && args[0] != "-" {
 		f, closeFile, err := cmdutil.OpenInput(args[0])

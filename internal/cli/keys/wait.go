@@ -29,8 +29,9 @@ func NewWaitCommand(std cmdutil.Streams) *cobra.Command {
 		Long: "Wait until a key exists, and print its value. With --until, wait until the key also matches a\n" +
 			"condition; 'concord find --help' describes the conditions. If the time limit of --timeout passes\n" +
 			"first, the exit code is 4.",
-		Example: "  concord wait db/ready\n  concord wait svc/web --until 'status == \"ok\"' --timeout 30s\n  concord wait deploy/lock --deleted",
-		Args:    cobra.ExactArgs(1),
+		Example:     "  concord wait db/ready\n  concord wait svc/web --until 'status == \"ok\"' --timeout 30s\n  concord wait deploy/lock --deleted",
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("until")),
 	}
 	cmd.Flags().StringVar(&opts.until, "until", "", "wait until the key matches this condition, such as 'weight > 0'")
 	cmd.Flags().BoolVar(&opts.deleted, "deleted", false, "wait until the key does not exist")
@@ -45,6 +46,7 @@ func NewWaitCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return runWait(ctx, env, &opts, []byte(args[0]), limit)
 	})
+	cmdutil.ShowFlag(cmd, "timeout")
 	cmd.Flags().Lookup("timeout").Usage = "time limit of the command; 0 means no limit"
 	cmd.Flags().Lookup("timeout").DefValue = "0"
 	return cmd

@@ -45,7 +45,8 @@ func NewWatchCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord watch --prefix svc/\n  concord watch config --rev 17 -o jsonl\n" +
 			"  concord watch --prefix svc/ --where 'weight > 0' --initial\n" +
 			"  concord watch app/nginx.conf --changed --exec '[ $CONCORD_EVENT = DELETE ] || { cat > nginx.conf && nginx -s reload; }'",
-		Args: cobra.RangeArgs(1, 2),
+		Args:        cobra.RangeArgs(1, 2),
+		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("where")),
 	}
 	flags := cmd.Flags()
 	opts.keys.AddFlags(cmd)
@@ -62,6 +63,7 @@ func NewWatchCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return runWatch(ctx, env, &opts, args)
 	})
+	cmdutil.ShowFlag(cmd, "timeout")
 	flags.Lookup("timeout").Usage = "time limit to connect to a member; 0 means no limit"
 	return cmd
 }

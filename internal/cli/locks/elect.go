@@ -47,8 +47,9 @@ func NewElectCommand(std cmdutil.Streams) *cobra.Command {
 	var opts electOptions
 	cmd := &cobra.Command{
 		Use: "elect NAME [-- PROGRAM [ARG]...]", Short: "Run a program on one machine at a time", Long: electHelp,
-		Example: "  concord elect web -- ./serve\n  concord elect web --value 10.0.0.1:80 -- ./serve\n  concord elect --watch web",
-		Args:    func(cmd *cobra.Command, args []string) error { _, _, err := cmdutil.ProgramArgs(cmd, args); return err },
+		Example:     "  concord elect web -- ./serve\n  concord elect web --value 10.0.0.1:80 -- ./serve\n  concord elect --watch web",
+		Args:        func(cmd *cobra.Command, args []string) error { _, _, err := cmdutil.ProgramArgs(cmd, args); return err },
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.LongRunning),
 	}
 	host, _ := os.Hostname() // empty if unknown
 	flags := cmd.Flags()

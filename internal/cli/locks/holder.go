@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/withlock"
 )
 
 type programOptions struct {
@@ -161,7 +162,8 @@ func (h *holder) command(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
 	cmd.Env = append(os.Environ(), h.env.ConnectionVariables()...)
 	cmd.Env = append(cmd.Env, h.env.MembersVariable(h.lock.Context(), h.client))
-	cmd.Env = append(cmd.Env, lockVariable+"="+h.lock.Key(), fenceVariable+"="+strconv.FormatInt(int64(h.lock.Token()), 10))
+	cmd.Env = append(cmd.Env, withlock.LockVariable+"="+h.lock.Key(),
+		withlock.FenceVariable+"="+strconv.FormatInt(int64(h.lock.Token()), 10))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = h.env.In, h.env.Out, h.env.Err
 	return cmd
 }

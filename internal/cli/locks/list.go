@@ -119,6 +119,7 @@ func newLockBreakCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			return cobra.ExactArgs(1)(cmd, args)
 		},
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	env.AddYesFlag(cmd.Flags())
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {

@@ -67,7 +67,8 @@ func NewLockCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "lock NAME [-- PROGRAM [ARG]...]", Short: "Run a program while holding a lock", Long: lockHelp,
 		Example: "  concord lock deploy -- ./deploy.sh\n  concord lock backup --once-per 24h -- ./backup.sh\n" +
 			"  concord lock download --slots 3 -- curl -O https://example.com/file\n  concord lock ls",
-		Args: func(cmd *cobra.Command, args []string) error { _, _, err := cmdutil.ProgramArgs(cmd, args); return err },
+		Args:        func(cmd *cobra.Command, args []string) error { _, _, err := cmdutil.ProgramArgs(cmd, args); return err },
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.LongRunning),
 	}
 	flags := cmd.Flags()
 	flags.Var(&opts.slots, "slots", "let this number of clients hold the lock at the same time")

@@ -52,9 +52,10 @@ func newQueueAddCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "add NAME [DATA]", Short: "Add a job to a queue",
-		Long:    "Add a job to the queue NAME, and print its ID. If DATA is missing or -, the data of the job is the standard input.",
-		Example: "  concord queue add mails ann@example.com\n  concord queue add thumbnails < photo.jpg",
-		Args:    cobra.RangeArgs(1, 2),
+		Long:        "Add a job to the queue NAME, and print its ID. If DATA is missing or -, the data of the job is the standard input.",
+		Example:     "  concord queue add mails ann@example.com\n  concord queue add thumbnails < photo.jpg",
+		Args:        cobra.RangeArgs(1, 2),
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.AnyMember),
 	}
 	flags, remember := cmd.Flags(), flagvalue.TTL(coord.DefaultRemember)
 	id := flags.String("id", "", "ID of the job; while the queue remembers it, the command adds no second job (default: a random ID)")
@@ -128,6 +129,7 @@ func newQueueListCommand(std cmdutil.Streams) *cobra.Command {
 			"  dead     the last attempt has failed; 'concord queue retry' puts the job back\n\n" +
 			"The table shows the start of the data. JSON contains all data.",
 		Example: "  concord queue ls mails\n  concord queue ls mails --dead -o jsonl", Args: cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.AnyMember),
 	}
 	dead := cmd.Flags().Bool("dead", false, "list only the dead letters")
 	return env.Command(cmd, []string{"table", "json", "jsonl"}, func(ctx context.Context, args []string) error {
@@ -186,6 +188,7 @@ func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
 		Long: "Put dead letters back into the queue NAME, and print their number. Their attempts are counted from the start.\n" +
 			"For the ID of a delayed job, the command ends the delay.",
 		Example: "  concord queue retry mails --all\n  concord queue retry mails 4NZ7RUOGDTTJKQ2XSWMB5AHC3E", Args: cobra.MinimumNArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.AnyMember),
 	}
 	all := cmd.Flags().Bool("all", false, "retry all dead letters")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {

@@ -72,6 +72,7 @@ func newQueueWorkCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "work NAME -- PROGRAM [ARG]...", Short: "Run a program for each job of a queue", Long: queueWorkHelp,
 		Example: "  concord queue work mails --max-attempts 5 -- ./send-mail", Args: cobra.ArbitraryArgs,
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.LongRunning),
 	}
 	flags := cmd.Flags()
 	flags.Var(&w.ttl, "ttl", "time after which another worker receives the job if this machine fails")

@@ -64,6 +64,7 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  sudo concord init --start --cluster prod\n  sudo concord init --start --cluster prod --restore monday.backup\n" +
 			"  concord init --host n1.example.com --host n2.example.com --host n3.example.com\n" +
 			"  concord init /etc/concord --bootstrap-expect 1",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir", "restore")),
 	}
 	f := cmd.Flags()
 	f.StringSliceVar(&opts.hosts, "host", nil, "host name or IP address at which clients connect to a member; "+

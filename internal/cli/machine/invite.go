@@ -32,7 +32,8 @@ func NewInviteCommand(std cmdutil.Streams) *cobra.Command {
 			"to standard error. The command requires the role root.\n\n" +
 			"A machine with the token receives all keys of the cluster. 'concord token ls' shows one\n" +
 			"entry for each remaining use, and 'concord token revoke -' with the token revokes all of them.",
-		Example: "  concord cluster invite\n  concord cluster invite --machines 2 --ttl 10m | ssh n2 sudo concord join -",
+		Example:     "  concord cluster invite\n  concord cluster invite --machines 2 --ttl 10m | ssh n2 sudo concord join -",
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	machines := cmd.Flags().Int("machines", 1, "number of machines that can join with the token")
 	ttl := new(time.Duration)

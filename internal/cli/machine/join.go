@@ -34,7 +34,8 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 			"The command can be repeated, also after the token has expired. It then starts the member,\n" +
 			"and saves new values of --peer-addr, --client-addr and --host. With a new token, a machine\n" +
 			"that is stopped or was removed also receives the current keys and a new root token.",
-		Example: "  sudo concord join " + invitation.JoinPrefix + "…\n  concord join --dir member - < token",
+		Example:     "  sudo concord join " + invitation.JoinPrefix + "…\n  concord join --dir member - < token",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir", "dir")),
 	}
 	f := cmd.Flags()
 	dir := f.String("dir", "", "directory for settings, keys, data and profile; the member then runs in the foreground")

@@ -58,6 +58,7 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			return err
 		},
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("profile")),
 	}
 	addProfileFlag(cmd)
 	return cmd

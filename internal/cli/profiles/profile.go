@@ -143,6 +143,7 @@ func newShowCommand(std cmdutil.Streams) *cobra.Command {
 	printer := cmdutil.NewPrinter(std)
 	cmd := &cobra.Command{
 		Use: "show [NAME]", Short: "Show a profile, without its token", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeName,
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("profile")),
 	}
 	printer.AddOutputFlag(cmd, "table", "json")
 	addProfileFlag(cmd)
@@ -166,7 +167,8 @@ func newShowCommand(std cmdutil.Streams) *cobra.Command {
 
 func newRemoveCommand(std cmdutil.Streams) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm NAME", Aliases: []string{"del"}, Short: "Delete a profile", Args: cobra.ExactArgs(1), ValidArgsFunction: completeName,
+		Use: "rm NAME", Aliases: []string{"del", "delete", "remove"},
+		Short: "Delete a profile", Args: cobra.ExactArgs(1), ValidArgsFunction: completeName,
 		Long: "Delete a profile. Its token remains valid until 'concord token revoke' revokes it.",
 		RunE: func(_ *cobra.Command, args []string) error {
 			p, loadErr := profile.Load(args[0])

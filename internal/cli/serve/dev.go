@@ -44,7 +44,8 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "dev", Short: "Run a temporary cluster on this machine",
 		Long: "Run a cluster in one process until it is interrupted. It listens only on loopback\n" +
 			"addresses. At the end its data is deleted, unless --data-dir is specified.",
-		Args: cobra.NoArgs,
+		Args:        cobra.NoArgs,
+		Annotations: cmdutil.Properties(cmdutil.RunsMembers, cmdutil.Temporary, cmdutil.SingleValue("data-dir")),
 	}
 	cmd.Flags().IntVar(&opts.nodes, "nodes", 3, "number of members, 1 to 9")
 	cmd.Flags().StringVar(&opts.dataDir, "data-dir", "",

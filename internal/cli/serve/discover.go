@@ -30,8 +30,9 @@ func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 			"cluster, and the reason why other processes do not belong to it. Without --cluster, it\n" +
 			"contains only cluster names.\n\n" +
 			"The command does not need a running member. If it discovers nothing, the exit code is 3.",
-		Example: "  concord cluster discover\n  concord cluster discover --cluster demo --secret-file secret",
-		Args:    cobra.NoArgs,
+		Example:     "  concord cluster discover\n  concord cluster discover --cluster demo --secret-file secret",
+		Args:        cobra.NoArgs,
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("secret-file")),
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&c.Name, "cluster", os.Getenv("CONCORD_CLUSTER"), "cluster name (CONCORD_CLUSTER)")

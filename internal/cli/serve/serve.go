@@ -30,6 +30,8 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 			"  concord serve --name n1 --data-dir d1 --client-addr 127.0.0.1:2379 \\\n" +
 			"    --peers n1=127.0.0.1:2380,n2=127.0.0.1:2480,n3=127.0.0.1:2580",
 		Args: cobra.NoArgs,
+		// The Helm chart lets an operator replace any other setting with a second flag.
+		Annotations: cmdutil.Properties(cmdutil.RunsMembers, cmdutil.SingleValue("config", "backup-to")),
 	}
 	s.AddFlags(cmd.Flags())
 	cmd.Flags().StringVar(&config, "config", os.Getenv("CONCORD_CONFIG"), "settings file (CONCORD_CONFIG)")

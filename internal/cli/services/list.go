@@ -172,6 +172,7 @@ func newServiceWatchCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "watch NAME", Short: "Print the changes of the instances of a service", Long: serviceWatchHelp,
 		Example: "  concord service watch web", Args: cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.LongRunning),
 	}
 	cmd.Flags().Var(tagList{&tags, std.Err}, "tag", "print only the instances with this tag; can be repeated")
 	return env.Command(cmd, []string{"value", "jsonl"}, func(ctx context.Context, args []string) error {

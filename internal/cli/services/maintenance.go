@@ -23,8 +23,9 @@ func newServiceDisableCommand(std cmdutil.Streams) *cobra.Command {
 		Long: "Take one instance of the service NAME out of DNS and of the lists for clients. The instance continues to run,\n" +
 			"and 'concord service ls NAME --all' shows it with the reason. It remains disabled after a restart, until\n" +
 			"'concord service enable' is run.",
-		Example: "  concord service disable web 10.0.0.5:8080 --reason 'kernel update'",
-		Args:    cobra.ExactArgs(2),
+		Example:     "  concord service disable web 10.0.0.5:8080 --reason 'kernel update'",
+		Args:        cobra.ExactArgs(2),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	reason := cmd.Flags().String("reason", "", "text that other operators see in the list of instances")
 	flagvalue.OnEmpty(cmd.Flags(), flagvalue.Accept, "reason")
@@ -45,9 +46,10 @@ func newServiceEnableCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "enable NAME ID", Short: "Put a disabled instance back into service",
-		Long:    "End the effect of 'concord service disable'. Clients receive the instance again if it is healthy.",
-		Example: "  concord service enable web 10.0.0.5:8080",
-		Args:    cobra.ExactArgs(2),
+		Long:        "End the effect of 'concord service disable'. Clients receive the instance again if it is healthy.",
+		Example:     "  concord service enable web 10.0.0.5:8080",
+		Args:        cobra.ExactArgs(2),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {

@@ -51,7 +51,8 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "run NAME -- PROGRAM [ARG]...", Short: "Run a program and register it as an instance of a service",
 		Long: serviceRunHelp, Example: "  concord service run web --port 8080 --tag v2 --ttl 10s -- ./web",
-		Args: cobra.ArbitraryArgs,
+		Args:        cobra.ArbitraryArgs,
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.LongRunning),
 	}
 	opts.add(cmd.Flags(), std.Err)
 	cmd.Flags().Var(&opts.ttl, "ttl", "time after which the instance disappears if this machine fails")

@@ -159,7 +159,8 @@ func newServiceRegisterCommand(std cmdutil.Streams) *cobra.Command {
 			"  --check tcp    The members test the instance. The instance remains until it is deregistered.",
 		Example: "  concord service register db --address 10.0.0.7 --port 5432 --check tcp\n" +
 			"  concord service register web --port 8080 --tag v2 --keep-alive",
-		Args: cobra.ExactArgs(1),
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.LongRunningWith("keep-alive")),
 	}
 	opts.add(cmd.Flags(), std.Err)
 	cmd.Flags().Var(&opts.ttl, "ttl", "time after which the instance disappears without a renewal (default 10s, or with --check no TTL)")
@@ -215,9 +216,10 @@ func newServiceDeregisterCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "deregister NAME ID", Short: "Remove an instance of a service",
-		Long:    "Remove one instance of the service NAME, with its health check. 'concord service ls NAME --all' lists the IDs.",
-		Example: "  concord service deregister db 10.0.0.7:5432",
-		Args:    cobra.ExactArgs(2),
+		Long:        "Remove one instance of the service NAME, with its health check. 'concord service ls NAME --all' lists the IDs.",
+		Example:     "  concord service deregister db 10.0.0.7:5432",
+		Args:        cobra.ExactArgs(2),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {

@@ -48,7 +48,8 @@ func newTLSCACommand(std cmdutil.Streams) *cobra.Command {
 	var opts certificateOptions
 	cmd := &cobra.Command{
 		Use: "ca [NAME]", Short: "Create a certificate authority: ca.pem and ca.key", Args: cobra.MaximumNArgs(1),
-		Example: "  concord tls ca --dir tls",
+		Example:     "  concord tls ca --dir tls",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("dir")),
 	}
 	opts.addFlags(cmd, certs.AuthorityLifetime)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
@@ -80,6 +81,7 @@ func newTLSServerCommand(std cmdutil.Streams) *cobra.Command {
 			"members load it automatically.",
 		Example: "  concord tls server n1 --host n1.example.com --host 10.0.0.1\n  concord tls server n1 --renew\n" +
 			"  concord tls server server --renew --dir prod --host n4.example.com   # files of 'concord init prod'",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("dir")),
 	}
 	opts.addFlags(cmd, certs.CertificateLifetime)
 	cmd.Flags().StringSliceVar(&opts.hosts, "host", nil, "host name or IP address of the member; can be repeated")
@@ -102,7 +104,8 @@ func newTLSClientCommand(std cmdutil.Streams) *cobra.Command {
 		Long: "Create NAME.pem and NAME.key for --tls-cert and --tls-key of client commands. Members with\n" +
 			"--tls-client-ca require a client certificate. If the client sends no token, they use NAME\n" +
 			"as the user of its requests.",
-		Example: "  concord tls client alice\n  concord tls client alice --renew",
+		Example:     "  concord tls client alice\n  concord tls client alice --renew",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("dir")),
 	}
 	opts.addFlags(cmd, certs.CertificateLifetime)
 	cmd.Flags().BoolVar(&opts.renew, "renew", false, "renew the existing certificate, with the same key")

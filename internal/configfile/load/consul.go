@@ -38,7 +38,7 @@ func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 	case e.Flags == nil: // in another list, a text such as "true" would be decoded as base64
 		return op, false, errNoExport
 	case e.Namespace != "" && e.Namespace != "default", e.Partition != "" && e.Partition != "default":
-		return op, false, errors.New("the key has a namespace or a partition; remove these fields, and load each with its own --prefix")
+		return op, false, errors.New("the key has a namespace or a partition; remove these fields, and load each with its own --add-prefix")
 	case e.Value == nil:
 		e.Value = new("")
 	}

@@ -1,4 +1,5 @@
-package locks
+// Package withlock makes the writes of a command depend on a lock that its parent process holds.
+package withlock
 
 import (
 	"context"
@@ -12,14 +13,15 @@ import (
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
 )
 
 // The environment variables that a program receives from 'concord lock' and 'concord elect'.
 const (
-	lockVariable  = "CONCORD_LOCK"  // the key of the lock
-	fenceVariable = "CONCORD_FENCE" // the fencing token, which is the create revision of the key
+	LockVariable  = "CONCORD_LOCK"  // the key of the lock
+	FenceVariable = "CONCORD_FENCE" // the fencing token, which is the create revision of the key
 )
 
 // Condition is the value of the flag --with-lock. Commands that write keys have this flag.
@@ -34,6 +36,7 @@ var _ pflag.Value = (*Condition)(nil)
 func (c *Condition) AddFlag(flags *pflag.FlagSet) {
 	flags.Var(c, "with-lock", "write only if the lock NAME is still held; for programs that 'concord lock NAME' or 'concord elect NAME' "+
 		"has started (uses CONCORD_LOCK and CONCORD_FENCE)")
+	cmdutil.RejectRepeated(flags, "with-lock")
 }
 
 func (c *Condition) Set(name string) error {
@@ -54,7 +57,7 @@ func (c *Condition) Store(s kv.Store) (kv.Store, error) {
 	if !c.set {
 		return s, nil
 	}
-	key, fence := os.Getenv(lockVariable), os.Getenv(fenceVariable)
+	key, fence := os.Getenv(LockVariable), os.Getenv(FenceVariable)
 	name, lease := key, ""
 	if i := strings.LastIndexByte(key, '/'); i >= 0 {
 		name, lease = key[:i], key[i+1:]
@@ -64,17 +67,17 @@ func (c *Condition) Store(s kv.Store) (kv.Store, error) {
 	case key == "":
 		return nil, clierr.Usage(
 			fmt.Errorf("this process does not hold the lock %s: %s is not set; nothing was written",
-				output.Printable([]byte(c.name)), lockVariable),
+				output.Printable([]byte(c.name)), LockVariable),
 			"Start the script with 'concord lock "+output.ShellQuote(c.name)+" -- SCRIPT'.",
 		)
 	case name != c.name && name != c.name+"/claims" || lease == "": // the second form is a job of the queue c.name
 		return nil, clierr.Usage(
 			fmt.Errorf("this process does not hold the lock %s; it holds the lock %s; nothing was written",
 				output.Printable([]byte(c.name)), output.Printable([]byte(name))),
-			lockVariable+" contains the key of the lock that was acquired last.",
+			LockVariable+" contains the key of the lock that was acquired last.",
 		)
 	case err != nil || token <= 0:
-		return nil, clierr.Usagef("invalid fencing token %q in %s: must be a positive number; nothing was written", fence, fenceVariable)
+		return nil, clierr.Usagef("invalid fencing token %q in %s: must be a positive number; nothing was written", fence, FenceVariable)
 	}
 	return lockedStore{s, kv.Compare{Key: []byte(key), Target: kv.CompareCreate, Number: token}}, nil
 }

@@ -1,0 +1,112 @@
+package cmdutil
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/kv"
+)
+
+// A Property is a fact that a command declares about itself; see [Properties].
+type Property struct{ key, flags string }
+
+var (
+	// Writes marks a command whose changes the history records. It gets the flag --message.
+	Writes = Property{key: "writes"}
+	// LongRunning marks a command that runs until it is interrupted. Its client also uses the members that are not in
+	// --endpoints, so a command that is meant for one member must not have this property.
+	LongRunning = LongRunningWithout()
+	// AnyMember marks a short command that also uses the members that its parent process has learned.
+	AnyMember = Property{key: "any-member"}
+	// RunsMembers marks a command whose process is tuned for members.
+	RunsMembers = Property{key: "runs-members"}
+	// Temporary marks a command with [RunsMembers] that deletes its data when the terminal is closed.
+	Temporary = Property{key: "temporary"}
+	// TwoLevelFlags marks a command in which --level is a switch, and also the old name of --consistency.
+	TwoLevelFlags = Property{key: "two-level-flags"}
+)
+
+// LongRunningWith is like [LongRunning] if one of the switches is on.
+func LongRunningWith(switches ...string) Property {
+	return Property{"long-running-with", strings.Join(switches, " ")}
+}
+
+// LongRunningWithout is like [LongRunning] if all the switches are off.
+func LongRunningWithout(switches ...string) Property {
+	return Property{"long-running", strings.Join(switches, " ")}
+}
+
+// SingleValue applies [RejectRepeated] to flags.
+func SingleValue(flags ...string) Property { return Property{"single-value", strings.Join(flags, " ")} }
+
+// Renamed keeps the former name of one flag working.
+func Renamed(former, current string) Property { return Property{"renamed", former + " " + current} }
+
+// Properties returns the value for [cobra.Command.Annotations].
+func Properties(all ...Property) map[string]string {
+	annotations := map[string]string{}
+	for _, p := range all {
+		annotations[p.key] = p.flags
+	}
+	return annotations
+}
+
+// Has reports whether cmd, which can be nil, has declared p.
+func Has(cmd *cobra.Command, p Property) bool {
+	if cmd == nil {
+		return false
+	}
+	_, ok := cmd.Annotations[p.key]
+	return ok
+}
+
+// flagsIn returns the flags with which cmd has declared a property of this kind.
+func (p Property) flagsIn(cmd *cobra.Command) []string { return strings.Fields(cmd.Annotations[p.key]) }
+
+// IsLongRunning reports whether cmd, which can be nil, runs until it is interrupted.
+func IsLongRunning(cmd *cobra.Command) bool {
+	isOn := func(flag string) bool { return cmd.Flag(flag).Value.String() == "true" }
+	if Has(cmd, LongRunning) {
+		return !slices.ContainsFunc(LongRunning.flagsIn(cmd), isOn)
+	}
+	return cmd != nil && slices.ContainsFunc(LongRunningWith().flagsIn(cmd), isOn)
+}
+
+// ApplyProperties adapts the flags of cmd and its subcommands to their properties.
+func ApplyProperties(cmd *cobra.Command) {
+	for _, sub := range cmd.Commands() {
+		ApplyProperties(sub)
+	}
+	if Has(cmd, Writes) {
+		addMessageFlag(cmd)
+	}
+	flagvalue.RecordEmpty(cmd.Flags())
+	RejectRepeated(cmd.Flags(), SingleValue().flagsIn(cmd)...)
+	if names := Renamed("", "").flagsIn(cmd); len(names) == 2 {
+		cmd.SetGlobalNormalizationFunc(func(flags *pflag.FlagSet, name string) pflag.NormalizedName {
+			if name == names[0] {
+				name = names[1]
+			}
+			return NormalizeFlagName(flags, name)
+		})
+	}
+}
+
+// addMessageFlag adds --message. The context of cmd then contains the message, and the client sends it with each call.
+func addMessageFlag(cmd *cobra.Command) {
+	message, run := cmd.Flags().StringP("message", "m", "", "reason for the change, which the history records"), cmd.RunE
+	flagvalue.OnEmpty(cmd.Flags(), flagvalue.Accept, "message")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		author := kv.Author{Message: *message}
+		if err := author.Check(); err != nil {
+			return clierr.Usagef("invalid value for --message: %v; nothing was done", err)
+		}
+		cmd.SetContext(kv.WithAuthor(cmd.Context(), author))
+		return run(cmd, args)
+	}
+}
