@@ -90,7 +90,8 @@ func (n *node) flatten(path, outline []byte, out *collector) error {
 	value := n.text
 	switch {
 	case n.kind == mapNode && len(n.children) == 0:
-		if out.emptyMaps++; out.emptyMaps == 1 {
+		out.emptyMaps++
+		if out.emptyMaps == 1 {
 			out.firstEmpty = fmt.Sprintf("line %d: the map %q", n.line, path)
 		}
 		return nil

@@ -86,7 +86,8 @@ func claim(path, text string) (*os.File, error) {
 			_, err = f.WriteAt([]byte(text), 0)
 			err = errors.Join(err, f.Truncate(int64(len(text))))
 		}
-		if lockShared(f); !atomicfile.HasName(f) {
+		lockShared(f)
+		if !atomicfile.HasName(f) {
 			_ = f.Close()
 			continue
 		}

@@ -64,6 +64,7 @@ func (e *execution) readDirectory(dir string) ([]kv.KeyValue, string, error) {
 func (e *execution) value(path string) (value string, exists bool, err error) {
 	path, elsewhere := e.template.cutDatacenter(path)
 	if path == "" || path == "/" {
+		e.warn("the name of a key is empty, so the key counts as missing")
 		return "", false, nil
 	}
 	keys, _, err := e.readPath(path, e.snapshot.Key)

@@ -80,9 +80,6 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 	flags.Var(duration.Flag(&opts.grace, 10*time.Second), "grace", "time from SIGTERM to SIGKILL when the program is restarted")
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := cmdutil.CheckFlagsNotEmpty(flags, "files", "signal", "mode", "owner"); err != nil {
-			return err
-		}
 		return runProgram(cmd.Context(), env, &opts, args)
 	}
 	return cmd

@@ -79,9 +79,6 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.Var(duration.Flag(&opts.runTimeout, 30*time.Second), "command-timeout", "time limit of --check and --reload; 0 means no limit")
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := cmdutil.CheckFlagsNotEmpty(flags, "check", "reload", "datacenter", "mode", "owner"); err != nil {
-			return err
-		}
 		if err := cmdutil.CheckNotEmpty("TEMPLATE or FILE", args); err != nil {
 			return err
 		}
