@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -36,7 +37,7 @@ func TestRepeatedFlags(t *testing.T) {
 			visit(sub)
 		}
 	}
-	visit(NewRootCommand(cmdutil.Streams{}))
+	visit(NewRootCommand(cmdutil.Streams{Err: io.Discard}))
 }
 
 func checkRepeatedFlag(t *testing.T, cmd *cobra.Command, f *pflag.Flag) {

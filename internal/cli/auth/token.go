@@ -62,6 +62,7 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	flagvalue.OnEmpty(flags, flagvalue.Accept, "prefix")
 	flags.StringArrayVar(&opts.keys, "key", nil, "permit access to this key, see --allow; can be repeated")
 	flags.StringVar(&opts.allow, "allow", "", "access to the keys of --prefix and --key: read, write or readwrite")
+	flagvalue.WarnIfReplaced(flags.Lookup("allow"), std.Err)
 	flags.BoolVar(&opts.login, "login", false, "print a code for 'concord login', which also contains the addresses of the cluster")
 	env.AddYesFlag(flags)
 	flags.Var(&opts.ttl, "ttl", "time until the token expires, for example 30m or 720h; 0 means never")

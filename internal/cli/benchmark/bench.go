@@ -78,7 +78,7 @@ func NewBenchCommand(std cmdutil.Streams) *cobra.Command {
 			opts.rounds = compareRounds
 		}
 		operations, err := selectOperations(args)
-		if err := cmp.Or(err, opts.check(), cmdutil.CheckFlagsNotEmpty(f, "compare", "compare-user")); err != nil {
+		if err := cmp.Or(err, opts.check()); err != nil {
 			return err
 		}
 		return run(ctx, env, &opts, operations)

@@ -85,7 +85,7 @@ func ApplyProperties(cmd *cobra.Command) {
 	if Has(cmd, Writes) {
 		addMessageFlag(cmd)
 	}
-	flagvalue.RecordEmpty(cmd.Flags())
+	flagvalue.Prepare(cmd.Flags())
 	RejectRepeated(cmd.Flags(), SingleValue().flagsIn(cmd)...)
 	if names := Renamed("", "").flagsIn(cmd); len(names) == 2 {
 		cmd.SetGlobalNormalizationFunc(func(flags *pflag.FlagSet, name string) pflag.NormalizedName {

@@ -17,7 +17,6 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/configfile/apply"
 	"github.com/concord-kv/concord/kv"
 )
@@ -110,7 +109,6 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	if err != nil {
 		return err
 	}
-	warnOfVariables(env.Err, entries)
 	if o.prefix != "" && !strings.HasSuffix(o.prefix, "/") {
 		fmt.Fprintf(env.Err, "note: --prefix does not end with /, so the key of %s is %s\n", entries[0].Key,
 			output.Printable([]byte(o.prefix+entries[0].Key)))
@@ -122,6 +120,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		}
 		slices.SortFunc(p.Changes, func(a, b apply.Change) int { return cmp.Compare(a.Key, b.Key) })
 		explainPlan(env.Streams, p)
+		warnOfVariables(env.Err, append(entries, similarKeys(ctx, s, o.prefix, entries, p)...))
 		if o.check || o.dryRun || p.Empty() {
 			if err := printChanges(&env.Printer, p, 0); err != nil || !o.check || len(p.Changes) == 0 {
 				return err
@@ -130,24 +129,6 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		}
 		return commitPlan(ctx, env, s, p)
 	})
-}
-
-// warnOfVariables reports the keys with which 'concord run' would refuse to start.
-func warnOfVariables(w io.Writer, entries []configfile.Entry) {
-	first := map[string]*configfile.Entry{}
-	var conflicts []string
-	for i, e := range entries {
-		name := variableName(e.Key)
-		if other := first[name]; other == nil {
-			first[name] = &entries[i]
-		} else if !bytes.Equal(other.Value, e.Value) {
-			conflicts = append(conflicts, other.Key+" and "+e.Key)
-		}
-	}
-	if len(conflicts) > 0 {
-		fmt.Fprintf(w, "warning: keys with different values are the same environment variable, which 'concord run' refuses: %s; "+
-			"to replace a value, write its name in the same way\n", someOf(conflicts))
-	}
 }
 
 func explainPlan(std cmdutil.Streams, p *apply.Plan) {

@@ -84,10 +84,13 @@ const readAhead = 16 << 20
 
 func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader) error {
 	var lines bytes.Buffer
-	for {
+	for first := true; ; first = false {
 		res, err := r.Next(ctx)
 		if err != nil {
 			return err
+		}
+		if first && len(res.KVs) == 0 {
+			fmt.Fprintf(std.Err, "note: no keys start with %q\n", r.Prefix)
 		}
 		for i := range res.KVs {
 			if err := output.PrintJSONLine(&lines, output.ToJSONKeyValue(&res.KVs[i], res.Time, true)); err != nil {

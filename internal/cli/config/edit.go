@@ -126,12 +126,15 @@ func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, 
 	}
 	if decoded := textfile.Decode(data); !strings.HasPrefix(old, "\uFEFF") && (strings.HasPrefix(text, "\uFEFF") || !utf8.Valid(data)) {
 		text = decoded
+		if strings.Contains(old, "\r") { // the line ends are not from the editor
+			text = textfile.DecodeCharacters(data)
+		}
 	}
 	if _, broken := textfile.BrokenUTF16(data); broken || !utf8.ValidString(text) {
 		return "", errors.New("the text is not in UTF-8")
 	}
-	if !strings.HasSuffix(old, "\n") {
-		text = strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r")
+	if line, ended := strings.CutSuffix(text, "\n"); ended && !strings.HasSuffix(old, "\n") {
+		text = strings.TrimSuffix(line, "\r")
 	}
 	return text, nil
 }

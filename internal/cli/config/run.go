@@ -357,19 +357,6 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	return env, nil
 }
 
-// variableName returns a key in upper case, with _ instead of all characters that are neither letters nor digits.
-func variableName(key string) string {
-	return strings.Map(func(r rune) rune {
-		switch {
-		case 'a' <= r && r <= 'z':
-			return r - 'a' + 'A'
-		case 'A' <= r && r <= 'Z', '0' <= r && r <= '9':
-			return r
-		}
-		return '_'
-	}, key)
-}
-
 func (r *runner) writeFiles() error {
 	if r.files == "" {
 		return nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -52,13 +53,42 @@ func annotate(flags *pflag.FlagSet, key, value string, names []string) {
 	}
 }
 
-// RecordEmpty makes the list flags record an empty value before the command line is parsed. They would drop it.
-func RecordEmpty(flags *pflag.FlagSet) {
+// Prepare corrects the types of package pflag before the command line is parsed. Its lists would drop an empty
+// value, and its integers would read 010 as 8.
+func Prepare(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if l, ok := f.Value.(list); ok {
 			f.Value = recordingList{l, func() { annotate(flags, wasEmpty, "true", []string{f.Name}) }}
+			f.DefValue = strings.TrimPrefix(f.DefValue, "[]") // the help omits "[]" only for the types of pflag
+		} else if kind := f.Value.Type(); kind == "int" || kind == "int64" {
+			f.Value = decimal{f.Value}
 		}
 	})
+}
+
+type decimal struct{ pflag.Value }
+
+func (d decimal) Set(text string) error {
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+		text = strconv.FormatInt(n, 10)
+	}
+	return d.Value.Set(text)
+}
+
+// WarnIfReplaced prints a warning if a second value replaces the first. It is for a flag whose values users expect to add up.
+func WarnIfReplaced(f *pflag.Flag, warnings io.Writer) { f.Value = lastValue{f.Value, f, warnings} }
+
+type lastValue struct {
+	pflag.Value
+	flag     *pflag.Flag
+	warnings io.Writer
+}
+
+func (v lastValue) Set(text string) error {
+	if v.flag.Changed && text != v.String() {
+		fmt.Fprintf(v.warnings, "warning: --%s has several values; only the last one is used\n", v.flag.Name)
+	}
+	return v.Value.Set(text)
 }
 
 type list interface {

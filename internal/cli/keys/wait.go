@@ -1,7 +1,6 @@
 package keys
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +36,7 @@ func NewWaitCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.Flags().BoolVar(&opts.deleted, "deleted", false, "wait until the key does not exist")
 	cmd.MarkFlagsMutuallyExclusive("until", "deleted")
 	env.Command(cmd, []string{"value", "json", "jsonl", "raw"}, func(ctx context.Context, args []string) error {
-		if err := cmp.Or(cmdutil.CheckKeys(cmd.Flags(), 0, 1), cmdutil.CheckFlagsNotEmpty(cmd.Flags(), "until")); err != nil {
+		if err := cmdutil.CheckKeys(cmd.Flags(), 0, 1); err != nil {
 			return err
 		}
 		limit := time.Duration(0)

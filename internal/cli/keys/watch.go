@@ -57,10 +57,8 @@ func NewWatchCommand(std cmdutil.Streams) *cobra.Command {
 	flags.BoolVar(&opts.changed, "changed", false, "skip puts that do not change the value")
 	flags.BoolVar(&opts.initial, "initial", false, "start with the current keys")
 	flags.StringVar(&opts.exec, "exec", "", "run this shell command once per change, instead of printing the change")
+	flagvalue.WarnIfReplaced(flags.Lookup("exec"), std.Err)
 	env.Command(cmd, []string{"value", "jsonl"}, func(ctx context.Context, args []string) error {
-		if err := cmdutil.CheckFlagsNotEmpty(flags, "where", "exec"); err != nil {
-			return err
-		}
 		return runWatch(ctx, env, &opts, args)
 	})
 	cmdutil.ShowFlag(cmd, "timeout")

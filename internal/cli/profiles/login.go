@@ -50,9 +50,6 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 	refresh := cmd.Flags().Bool("refresh", false, "update the addresses, the authorities and the cluster ID of an existing profile")
 	cmd.PreRun = nil // the profile may not exist yet
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := cmdutil.CheckFlagsNotEmpty(cmd.Flags(), "profile"); err != nil {
-			return err
-		}
 		name := cmp.Or(cmd.Flags().Lookup("profile").Value.String(), os.Getenv(profile.Variable))
 		yes, _ := cmd.Flags().GetBool("yes") // the flag exists
 		if *refresh {

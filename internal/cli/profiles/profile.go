@@ -53,9 +53,6 @@ func addProfileFlag(cmd *cobra.Command) {
 
 // loadSelected returns the profile in --profile or in names, which is empty or contains the argument NAME.
 func loadSelected(cmd *cobra.Command, names []string) (*profile.Profile, error) {
-	if err := cmdutil.CheckFlagsNotEmpty(cmd.Flags(), "profile"); err != nil {
-		return nil, err
-	}
 	flag := cmd.Flags().Lookup("profile").Value.String()
 	switch {
 	case len(names) == 0:

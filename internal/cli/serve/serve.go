@@ -43,9 +43,6 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 		"max-watches", "metrics-interval", "slow-reader-timeout", "election-timeout", "heartbeat-interval")
 	flagvalue.WritesPath(flags, "data-dir", "backup-to")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := cmdutil.CheckFlagsNotEmpty(cmd.Flags(), "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient"); err != nil {
-			return err
-		}
 		if err := s.Load(cmd.Flags(), config); err != nil {
 			return err
 		}

@@ -98,6 +98,15 @@ func readCheckFile(flag, path string) (string, error) {
 	return text, nil
 }
 
+func warnOfUnusedPath(w io.Writer, c *service.Check) {
+	if c == nil {
+		return
+	}
+	if target, isTCP := strings.CutPrefix(c.URL, "tcp://"); isTCP && strings.Contains(strings.TrimSuffix(target, "/"), "/") {
+		fmt.Fprintln(w, "warning: a TCP check only opens a connection, and does not use the path; to request the path, write http://")
+	}
+}
+
 // warnOfLoopback prints a warning if the check of a valid instance has a loopback address, and the members run on several
 // machines. Each member would then test its own machine.
 func warnOfLoopback(w io.Writer, in service.Instance, members []kv.Member) {

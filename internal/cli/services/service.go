@@ -52,14 +52,13 @@ func (o *instanceOptions) add(flags *pflag.FlagSet, stderr io.Writer) {
 	flags.StringArrayVar(&o.meta, "meta", nil, "metadata for clients, as NAME=VALUE; can be repeated")
 	flags.IntVar(&in.Weight, "weight", 1, "relative share of the requests that the instance should receive")
 	o.check.add(flags)
+	flagvalue.WarnIfReplaced(flags.Lookup("check"), stderr)
+	flagvalue.WarnIfReplaced(flags.Lookup("port"), stderr)
 }
 
 // parse returns the instance that the flags describe. If --address is not set, the address is empty; see
 // [completeInstance].
 func (o *instanceOptions) parse(flags *pflag.FlagSet, name string) (in service.Instance, err error) {
-	if err := cmdutil.CheckFlagsNotEmpty(flags, "address", "id", "check", "check-method", "check-server-name"); err != nil {
-		return in, err
-	}
 	in = o.instance
 	in.Service = name
 	switch {
@@ -120,6 +119,7 @@ func withAddress(ctx context.Context, stderr io.Writer, c *client.Client, in ser
 		if written != in.Service {
 			fmt.Fprintf(stderr, "note: the service %s is stored in lower case; lists, keys and .Name in templates contain %s\n", written, in.Service)
 		}
+		warnOfUnusedPath(stderr, in.Check)
 		warnOfLoopback(stderr, in, all)
 	}
 	return in, err
