@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -137,16 +136,13 @@ func (c *Client) withTimeout(ctx context.Context) (context.Context, context.Canc
 // noEndpointError returns the error of a call that could not connect to any endpoint. cause can be
 // nil.
 func (c *Client) noEndpointError(cause error) error {
-	var why []string
+	var missed []error
 	for _, e := range c.endpoints() {
 		if m := e.notSentReason.Load(); m != nil {
-			why = append(why, *m)
+			missed = append(missed, m)
 		}
 	}
-	return &kv.Error{
-		Code: kv.Unavailable, Message: "no endpoint can be reached; nothing was done: " + strings.Join(why, "; "),
-		Err: errors.Join(errNotSent, cause),
-	}
+	return unreachable(missed, cause)
 }
 
 // errNotSent is wrapped by the errors of requests that the client did not send.

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"sync/atomic"
@@ -101,8 +102,14 @@ func (c clusterCheck) verify(ctx context.Context) error {
 }
 
 func (c clusterCheck) otherCluster(got kv.ClusterID) error {
-	return status.Errorf(codes.Unavailable, "the member belongs to another cluster: its cluster ID is %v, not %v", got, c.want)
+	return statusError{fmt.Errorf("%w: its cluster ID is %v, not %v", ErrOtherCluster, got, c.want)}
 }
+
+// statusError is an error with the gRPC code Unavailable. gRPC returns it unchanged to the caller.
+type statusError struct{ error }
+
+func (e statusError) Unwrap() error              { return e.error }
+func (e statusError) GRPCStatus() *status.Status { return status.New(codes.Unavailable, e.Error()) }
 
 // anonymousKey marks the context of a call that is sent without a token.
 type anonymousKey struct{}
@@ -131,7 +138,7 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 				if status.Code(err) == codes.Unauthenticated {
 					return nil, fromStatus(err)
 				}
-				return nil, errors.New(status.Convert(err).Message())
+				return nil, unavailable(status.Convert(err).Message(), classify(fromStatus(err)))
 			}
 			return conn, nil
 		}

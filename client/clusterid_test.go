@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"errors"
 	"net"
 	"strings"
 	"testing"
@@ -50,7 +51,7 @@ func TestClusterIDOfEachConnection(t *testing.T) {
 			if err == nil {
 				t.Fatalf("%s: another cluster has accepted a write", protocol)
 			}
-			return strings.Contains(err.Error(), "belongs to another cluster")
+			return errors.Is(err, client.ErrOtherCluster) && strings.Contains(err.Error(), "belongs to another cluster")
 		})
 	}
 	if keys := second.Status().Keys; keys != 0 {

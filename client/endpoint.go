@@ -50,7 +50,9 @@ type endpoint struct {
 	// dialError is the error of the last attempt to connect, or nil. notSentReason is
 	// the reason why the last call was not sent, or nil if it was sent.
 	dialError     atomic.Pointer[error]
-	notSentReason atomic.Pointer[string]
+	notSentReason atomic.Pointer[kv.Error]
+	// handshakeError is the result of the last handshake.
+	handshakeError atomic.Pointer[error]
 
 	// mu guards closed, and the replacement of conn.
 	mu     sync.Mutex
@@ -72,6 +74,7 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		return nil, err
 	}
 	e := &endpoint{address: address, session: session, author: authorHeaders(cfg.Author), http: newHTTPEndpoint(address, cfg)}
+	security = recordingTransport{security, &e.handshakeError}
 	check := clusterCheck{endpoint: e, want: cfg.ClusterID}
 	if check.want != 0 {
 		security = checkedTransport{security}
@@ -171,23 +174,26 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, c
 func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
 func (e *endpoint) notSent(err error) error {
-	why := strings.TrimPrefix(err.Error(), "connection lost: ")
+	why, reason := strings.TrimPrefix(err.Error(), connectionLost), classify(err)
+	if handshake := e.handshakeError.Load(); handshake != nil {
+		reason = cmp.Or(classifyHandshake(*handshake), reason)
+	}
 	refused := e.dialError.Load()
 	switch {
 	case refused != nil:
-		why = (*refused).Error()
+		why, reason = (*refused).Error(), classify(*refused)
 		if op := (*net.OpError)(nil); errors.As(*refused, &op) {
 			why = op.Err.Error() // without the address, which is added below
 		}
 	case errors.Is(err, kv.ErrTimeout):
 		if before := e.notSentReason.Load(); before != nil { // a more specific reason from an earlier try
-			return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: " + *before, Err: errNotSent}
+			return before
 		}
-		why = "no connection before the timeout"
+		why, reason = "no connection before the timeout", ErrUnreachable
 	}
-	why = e.address + ": " + why
-	e.notSentReason.Store(&why)
-	return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: " + why, Err: errNotSent}
+	failure := unavailable(nothingDone+e.address+": "+why, errNotSent, reason)
+	e.notSentReason.Store(failure)
+	return failure
 }
 
 func (e *endpoint) connect(ctx context.Context, target string) (conn net.Conn, err error) {

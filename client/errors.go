@@ -18,6 +18,8 @@ const grpcTooLarge = "grpc: received message larger than max"
 // grpcEncoding is the beginning of gRPC's error for a request that it cannot encode.
 const grpcEncoding = "grpc: error while marshaling"
 
+const connectionLost = "connection lost: "
+
 func tooLarge(message string) string {
 	var size, limit int64
 	if _, err := fmt.Sscanf(strings.TrimPrefix(message, grpcTooLarge), " (%d vs. %d)", &size, &limit); err != nil {
@@ -33,6 +35,9 @@ func fromStatus(err error) error {
 	if !ok {
 		return err // a context error
 	}
+	if wire.IsStarting(st) {
+		return unavailable(st.Message(), kv.ErrNoLeader, ErrStarting)
+	}
 	if err := wire.FromStatus(st); err != nil {
 		return err
 	}
@@ -47,7 +52,7 @@ func fromStatus(err error) error {
 	message := strings.TrimPrefix(st.Message(), "etcdserver: ")
 	switch code := wire.CodeOfStatus(st.Code()); code {
 	case kv.Internal, kv.Unavailable, kv.Canceled: // from gRPC, not from a member
-		return &kv.Error{Code: kv.Unavailable, Message: "connection lost: " + message, Err: kv.ErrUnavailable}
+		return unavailable(connectionLost+message, kv.ErrUnavailable, classify(err))
 	default:
 		return &kv.Error{Code: code, Message: message}
 	}

@@ -83,7 +83,7 @@ func sendHistory[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A
 	response, err := sendTo(ctx, c, e, "", query, request)
 	if kv.CodeOf(err) == kv.NotFound && !errors.Is(err, kv.ErrKeyNotFound) { // the route does not exist
 		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord without a history"),
-			"upgrade all members; then run 'concord cluster history --enable'")
+			"upgrade all members, and then enable the history")
 	}
 	return response, err
 }

@@ -40,7 +40,8 @@ func maxHTTPResponse(path string) int64 {
 // health check within [Config.Stall] are last. CallHTTP does not retry a request that
 // changes something and may have reached the server; the error then wraps [kv.ErrUnavailable].
 // Errors of members are those of an embedded store, and [kv.NextStep] returns their next step. If
-// the server is not a Concord member, the error has the code [kv.Unsupported].
+// the server is not a Concord member, the error has the code [kv.Unsupported]. A response above
+// 16 MiB, or 1 GiB for the history, is an error with the code [kv.ResourceExhausted].
 func (c *Client) CallHTTP(ctx context.Context, method, path string, request, answer any) error {
 	var body []byte
 	if method != http.MethodGet && request != nil {
@@ -59,6 +60,8 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 		switch {
 		case err == nil && answer == nil:
 			return nil
+		case err == nil && int64(len(text)) > maxHTTPResponse(path):
+			return responseTooLarge(e.address, method, path)
 		case err == nil:
 			if err := json.Unmarshal(text, answer); err != nil {
 				return notConcord(e.address, http.StatusOK)
@@ -71,7 +74,7 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 		c.moveOn(e)
 		switch lost := errors.Is(err, errNoAnswer); {
 		case lost && sent && method != http.MethodGet:
-			return &kv.Error{Code: kv.Unavailable, Message: err.Error() + "; " + kv.ErrUnavailable.Message, Err: kv.ErrUnavailable}
+			return unavailable(err.Error()+"; "+kv.ErrUnavailable.Message, err)
 		case c.ctx.Err() != nil:
 			return &kv.Error{Code: kv.Canceled, Message: "the client is closed; nothing was done", Err: kv.ErrClosed}
 		case errors.Is(ctx.Err(), context.Canceled):
@@ -126,17 +129,12 @@ func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[*endpoint] {
 
 // noEndpointAnswered combines the errors of a request that failed at all endpoints.
 func noEndpointAnswered(missed []error) error {
-	var why []string
 	for _, err := range missed {
 		if errors.Is(err, kv.ErrNoLeader) { // this member has responded
 			return err
 		}
-		why = append(why, strings.TrimPrefix(err.Error(), "nothing was done: "))
 	}
-	return &kv.Error{
-		Code: kv.Unavailable, Message: "no endpoint can be reached; nothing was done: " + strings.Join(why, "; "),
-		Err: errors.Join(append(missed, errNotSent)...),
-	}
+	return unreachable(missed, nil)
 }
 
 // errNoAnswer is wrapped by the errors of requests that were sent but received no response.
@@ -194,15 +192,15 @@ func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byt
 	resp, err := e.http.client.Do(req)
 	if err == nil {
 		defer resp.Body.Close()
-		text, err = io.ReadAll(io.LimitReader(resp.Body, maxHTTPResponse(path)))
+		text, err = io.ReadAll(io.LimitReader(resp.Body, maxHTTPResponse(path)+1))
 	}
 	switch {
 	case kv.CodeOf(err) == kv.Unauthenticated: // from the check of the cluster ID
 		return nil, false, dialReason(err)
 	case err != nil && connected.Load():
-		return nil, true, &kv.Error{Code: kv.Unavailable, Message: e.address + ": " + dialReason(err).Error(), Err: errNoAnswer}
+		return nil, true, unavailable(e.address+": "+dialReason(err).Error(), errNoAnswer, classify(err))
 	case err != nil:
-		return nil, false, &kv.Error{Code: kv.Unavailable, Message: e.address + ": " + dialReason(err).Error(), Err: errNotSent}
+		return nil, false, unavailable(e.address+": "+dialReason(err).Error(), errNotSent, classify(err))
 	case resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusCreated:
 		return nil, true, decodeHTTPError(e.address, text, resp.StatusCode)
 	}
@@ -239,4 +237,12 @@ func notConcord(address string, status int) error {
 	err := kv.Errorf(kv.Unsupported, "%s responded with %d %s, which is not a response of a Concord member",
 		address, status, http.StatusText(status))
 	return kv.WithNextStep(err, "check --endpoints; etcd and older versions of Concord do not have this function")
+}
+
+func responseTooLarge(address, method, path string) error {
+	err := kv.Errorf(kv.ResourceExhausted, "the response of %s exceeds the client's limit of %d MiB", address, maxHTTPResponse(path)>>20)
+	if method != http.MethodGet { // any other error would mean that nothing has changed
+		err = kv.Errorf(err.Code, "%v; %w", err, kv.ErrUnavailable)
+	}
+	return kv.WithNextStep(err, "request less data at a time")
 }

@@ -21,7 +21,8 @@ func LoadProfile(name string) (cfg Config, err error) {
 		}
 	}
 	if name == "" {
-		return cfg, kv.WithNextStep(kv.Errorf(kv.NotFound, "client: this user has no profile"), "create one with 'concord login'")
+		return cfg, kv.WithNextStep(kv.Errorf(kv.NotFound, "client: this user has no profile"),
+			"set "+profile.Variable+" to the path of a profile, or log in")
 	}
 	p, err := profile.Load(name)
 	if err == nil {

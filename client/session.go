@@ -120,7 +120,7 @@ func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string
 		return nil
 	case err != nil && sent && kv.CodeOf(err) == kv.Unavailable:
 		// The call that needs the login has not been sent.
-		return &kv.Error{Code: kv.Unavailable, Message: "nothing was done: cannot log in at " + e.address + ": " + err.Error(), Err: errNotSent}
+		return unavailable(nothingDone+"cannot log in at "+e.address+": "+err.Error(), errNotSent, classify(err))
 	case err != nil:
 		return err
 	}

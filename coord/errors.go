@@ -46,4 +46,4 @@ func forCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 // errDeleted is returned if the key of a lock does not exist while its lease exists.
-var errDeleted = kv.Errorf(kv.FailedPrecondition, "the key of the lock was deleted, for example by 'concord lock break': %w", ErrLost)
+var errDeleted = kv.Errorf(kv.FailedPrecondition, "the key of the lock was deleted, for example to break the lock: %w", ErrLost)

@@ -186,7 +186,7 @@ func (o *Overview) MayRemove(id MemberID) error {
 	switch {
 	case removed == nil:
 		return WithNextStep(Errorf(NotFound, "no member has the ID %v: %w", id, ErrMemberNotFound),
-			"list the members with 'concord cluster members'")
+			"check the name or ID in the list of members")
 	case removed.Learner:
 		return nil
 	case voters == 0:
@@ -216,6 +216,9 @@ func Retire(ctx context.Context, c Cluster, id MemberID) error {
 		return err
 	}
 	if h := o.Health(); !h.Serving() {
+		if h.Up <= h.Voters/2 { // the advice of the report names a command
+			h.Next = "start the members that do not respond"
+		}
 		return WithNextStep(Errorf(Unavailable, "%s; nothing was done: %w", h.Summary, ErrNoLeader), h.Next)
 	}
 	if o.Leader == id {

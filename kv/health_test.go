@@ -135,7 +135,7 @@ func TestMayRemove(t *testing.T) {
 		{[]string{"n1", "n2"}, 1, "", ""},
 		{[]string{"n1", "n2?"}, 1, "n1 is the only voter", "promote another"},
 		{[]string{"n1", "n2!", "n3?"}, 3, "", ""},
-		{[]string{"n1"}, 5, "no member has the ID 5", "list the members with 'concord cluster members'"},
+		{[]string{"n1"}, 5, "no member has the ID 5", "check the name or ID"},
 	} {
 		t.Run(strings.Join(c.members, " ")+" without "+c.id.String(), func(t *testing.T) {
 			err := overviewOf(c.members...).MayRemove(c.id)

@@ -24,7 +24,7 @@ func (s *Server) joinRoutes() []httpapi.Route {
 		Cluster: s.member.Cluster, Capabilities: s.member.Caps, Logger: s.cfg.Logger,
 		Keys: func() (joinapi.Keys, error) {
 			if s.cfg.JoinKeys == nil {
-				return joinapi.Keys{Refusal: "it was not started with 'concord serve' and tls-authority"}, nil
+				return joinapi.Keys{Refusal: "it was started without the setting tls-authority"}, nil
 			}
 			keys, err := s.cfg.JoinKeys()
 			return joinapi.Keys(keys), err

@@ -33,7 +33,7 @@ func requireSupport(ctx context.Context, s kv.KV, feature string) error {
 		return err
 	}
 	err = kv.Errorf(kv.FailedPrecondition, "not all members support %s; nothing was done: %w", feature, kv.ErrUnsupported)
-	return kv.WithNextStep(err, "upgrade all members; 'concord cluster status' lists their versions")
+	return kv.WithNextStep(err, "upgrade all members")
 }
 
 // isSupported also returns true for a store that knows no members.

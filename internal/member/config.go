@@ -196,8 +196,8 @@ func (c *Config) validateCluster() error {
 		return kv.Errorf(kv.InvalidArgument, "a cluster that discovers its members cannot use manual member management: "+
 			"use a list of peers instead of a cluster name")
 	case g.Secret == "" && g.SecretFile == "":
-		return kv.Errorf(kv.InvalidArgument, "cluster %q has no secret, so any process could join it: "+
-			"create a secret with 'concord secret' and use it on all members", g.Name)
+		return withCause(ErrNoSecret, kv.Errorf(kv.InvalidArgument,
+			"cluster %q has no secret, so any process could join it: use one secret on all members", g.Name))
 	case g.Size < 1 || g.Size > maxSize:
 		return kv.Errorf(kv.InvalidArgument, "invalid cluster size %d: must be 1 to %d, 3 or 5 are recommended", g.Size, maxSize)
 	case strings.ContainsFunc(g.Name, func(r rune) bool { return r <= ' ' || r == '/' || r == 0x7f }) || len(g.Name) > 100:
@@ -218,7 +218,7 @@ func (c *Config) validatePeers() error {
 	}
 	if c.Peers == nil {
 		if c.Rejoin && c.Cluster.Name == "" {
-			return kv.Errorf(kv.InvalidArgument, "a member without peers cannot rejoin a cluster: restore a backup with 'concord backup restore'")
+			return withCause(ErrNoPeers, kv.Errorf(kv.InvalidArgument, "a member without peers cannot rejoin a cluster: restore a backup"))
 		}
 		return nil
 	}

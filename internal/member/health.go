@@ -40,7 +40,7 @@ func (n *Node) Conditions() []kv.Condition {
 func (n *Node) leaderCondition(now time.Time) kv.Condition {
 	c := kv.Condition{
 		Name: "leader",
-		Next: "a majority of the voters must run and be connected; 'concord cluster status' shows the missing members",
+		Next: "a majority of the voters must run and be connected; the status of the cluster shows the missing members",
 	}
 	s := n.replica.Status()
 	if s.Leader != 0 {

@@ -200,7 +200,7 @@ func (n *Node) raiseClusterLevel(ctx context.Context, level uint32) error {
 	}
 	err := kv.Errorf(kv.FailedPrecondition, "history needs feature level %d, but these members run an older program: %s: %w",
 		level, strings.Join(old, ", "), kv.ErrUnsupported)
-	return kv.WithNextStep(err, "upgrade these members or remove them; 'concord cluster status' lists the versions")
+	return kv.WithNextStep(err, "upgrade these members or remove them")
 }
 
 func (h history) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, error) {

@@ -206,7 +206,7 @@ func (n *Node) awaitHandover(ctx context.Context, id kv.MemberID) error {
 		case <-time.After(handoverPoll):
 		case <-timeout:
 			err := kv.Errorf(kv.FailedPrecondition, "the other members have not yet copied the history from member %s; nothing was done", id)
-			return kv.WithNextStep(err, "repeat the request later; 'concord cluster history' shows what a member lacks, and whether its "+
+			return kv.WithNextStep(err, "repeat the request later; the status of the history shows what a member lacks, and whether its "+
 				"disk limits the journal; to give up these records, stop the member before you remove it, or disable the history")
 		}
 	}

@@ -305,13 +305,12 @@ func (n *Node) corruptionError(err error) error {
 }
 
 func (n *Node) dataLossError(err error) error {
-	next := "restore a backup with 'concord backup restore FILE --data-dir NEW-DIRECTORY', " +
-		"or recover what is readable with 'concord cluster recover DIRECTORY'; " +
-		"if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them"
 	if n.cfg.hasPeers() {
-		next = "start this member with --rejoin: it renames its data directory and copies the data from the other members"
+		return kv.Errorf(kv.DataLoss,
+			"%w; start this member with --rejoin: it renames its data directory and copies the data from the other members", err)
 	}
-	return kv.Errorf(kv.DataLoss, "%w; %s", err, next)
+	return withCause(ErrNoPeers, kv.Errorf(kv.DataLoss, "%w; restore a backup; "+
+		"if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them", err))
 }
 
 func (n *Node) runReplica(ctx context.Context) error {

@@ -27,8 +27,7 @@ func (n *Node) initSecurity() (err error) {
 	g, text := &n.cfg.Cluster, n.cfg.Cluster.Secret
 	if g.SecretFile != "" {
 		if text, err = readSecretFile(g.SecretFile); err != nil {
-			return kv.Errorf(kv.InvalidArgument, "cannot read the cluster secret: %w; "+
-				"create a secret with 'concord secret' and use it on all members", err)
+			return withCause(ErrNoSecret, kv.Errorf(kv.InvalidArgument, "cannot read the cluster secret: %w; use one secret on all members", err))
 		}
 	}
 	server, client := n.cfg.PeerTLS.Server, n.cfg.PeerTLS.Client

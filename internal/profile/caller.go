@@ -43,7 +43,7 @@ func (p *Profile) InheritedCaller() (Caller, error) {
 	var c Caller
 	if text := os.Getenv(CallerVariable); text != "" && json.Unmarshal([]byte(text), &c) != nil {
 		return Caller{}, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid value for %s", CallerVariable),
-			"unset the variable; only commands such as 'concord run' set it")
+			"unset the variable; only Concord sets it, for the programs that it starts")
 	}
 	own, _ := os.Stat(p.Path) // SameFile accepts nil
 	other, _ := os.Stat(c.Profile)

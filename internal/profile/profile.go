@@ -132,6 +132,12 @@ func Default() (string, error) {
 	return strings.Join(names, ""), nil
 }
 
+// Errors of [Load].
+var (
+	ErrNotFound = errors.New("cannot find the profile")
+	ErrInvalid  = errors.New("invalid profile")
+)
+
 // Load reads the profile with a name or path, see [PathOf]. It fails if other users can access the file.
 // If the file does not exist, the error wraps [fs.ErrNotExist].
 func Load(name string) (*Profile, error) {
@@ -141,16 +147,16 @@ func Load(name string) (*Profile, error) {
 	}
 	data, err := readFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "cannot find the profile %s: %w", name, err),
-			"'concord profile ls' lists the profiles, and 'concord login' creates one; also check "+Variable)
+		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%w", fmt.Errorf("%w %s: %w", ErrNotFound, name, err)),
+			"check the name, and the variable "+Variable)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the profile %s: %w", name, err)
 	}
 	p := &Profile{Name: name, Path: path}
 	if err := p.decode(data); err != nil {
-		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid profile %s: %w", path, err),
-			"correct the file, or delete it and run 'concord login'")
+		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%w", fmt.Errorf("%w %s: %w", ErrInvalid, path, err)),
+			"correct the file, or delete it")
 	}
 	return p, nil
 }

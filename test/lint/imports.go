@@ -96,7 +96,7 @@ var mayImport = map[string]string{
 		"history internal/pasttime internal/spelling internal/textfile internal/strictjson",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
-	"client": "kv internal/profile internal/api/extension internal/api/wire internal/filter " +
+	"client": "kv internal/certs internal/profile internal/api/extension internal/api/wire internal/filter " +
 		"internal/keymirror internal/pager internal/retry",
 
 	// The server.
@@ -115,7 +115,7 @@ var mayImport = map[string]string{
 	"internal/certs": "internal/storage/vfs internal/textfile internal/atomicfile",
 	"internal/cli": "internal/duration . kv client coord history service server internal/filter internal/pasttime " +
 		"internal/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
-		"internal/cluster/discovery internal/invitation internal/profile internal/setup " +
+		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/setup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/keymirror internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
 		"internal/render internal/spelling internal/telemetry/tracing internal/textfile internal/atomicfile internal/keyfiles",

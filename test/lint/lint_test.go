@@ -57,6 +57,12 @@ func TestLinks(t *testing.T)   { report(t, checkLinks(loadRoot(t))) }
 func TestTargets(t *testing.T) { report(t, checkMakeTargets(loadRoot(t))) }
 func TestTests(t *testing.T)   { report(t, checkTests(loadRoot(t))) }
 
+func TestErrors(t *testing.T) {
+	tr := loadRoot(t)
+	report(t, checkErrorTexts(tr))
+	report(t, checkCommandAdvice(tr))
+}
+
 func TestDocs(t *testing.T) {
 	tr := loadRoot(t)
 	tr.implementations = findImplementations(compiledPackages(t, tr))

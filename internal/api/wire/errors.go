@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"cmp"
 	"errors"
 	"strings"
 
@@ -21,9 +20,9 @@ type errorRow struct {
 	sendMessage bool
 	// http is the HTTP status; 0 means that of the error's code.
 	http int
-	// advice is the next step for all users. httpAdvice and commandAdvice replace it for callers of the HTTP API
-	// and for the command line.
-	advice, httpAdvice, commandAdvice string
+	// advice is the next step for all users. httpAdvice replaces it for callers of the HTTP API. Both name no command,
+	// because the server can be part of another program.
+	advice, httpAdvice string
 	// oldMessage is the message with which servers of commit 97e1580 report the error.
 	oldMessage string
 }
@@ -76,14 +75,14 @@ func knownCode(err error) kv.Code {
 	return kv.Internal
 }
 
-// CommandAdvice returns the next step for a user of the command line, and the error variable of package kv
-// to which it applies. It returns "" and nil if the table has no advice for err.
-func CommandAdvice(err error) (advice string, cause error) {
-	row := findRow(func(r *errorRow) bool { return cmp.Or(r.commandAdvice, r.advice) != "" && errors.Is(err, r.err) })
+// Advice returns the next step that suits all users, and the error variable to which it applies. It returns
+// "" and nil if the table has no such advice for err.
+func Advice(err error) (advice string, cause error) {
+	row := findRow(func(r *errorRow) bool { return r.advice != "" && errors.Is(err, r.err) })
 	if row == nil {
 		return "", nil
 	}
-	return cmp.Or(row.commandAdvice, row.advice), row.err
+	return row.advice, row.err
 }
 
 // Reasons returns the reasons of all errors.

@@ -88,6 +88,9 @@ func StartingStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), reasonStarting, map[string]string{"message": message})
 }
 
+// IsStarting reports whether st is a result of [StartingStatus].
+func IsStarting(st *status.Status) bool { return detailOf(st).GetReason() == reasonStarting }
+
 func withDetail(st *status.Status, reason string, metadata map[string]string) error {
 	detailed, err := st.WithDetails(&errdetails.ErrorInfo{Domain: errorDomain, Reason: reason, Metadata: metadata})
 	if err != nil { // the metadata is not valid UTF-8

@@ -102,7 +102,7 @@ func TestHTTPStatusAndAdvice(t *testing.T) {
 		{ErrConditionFailed, http.StatusPreconditionFailed, "CONDITION_FAILED", ""},
 		{kv.WithNextStep(kv.ErrRequestTooLarge, "own"), http.StatusRequestEntityTooLarge, "REQUEST_TOO_LARGE", "own"},
 		{kv.ErrKeyTooLarge, http.StatusBadRequest, "KEY_TOO_LARGE", "use a shorter key"},
-		{kv.ErrRoleNotFound, http.StatusNotFound, "ROLE_NOT_FOUND", "'concord role ls' lists the roles"},
+		{kv.ErrRoleNotFound, http.StatusNotFound, "ROLE_NOT_FOUND", "check the name in the list of roles"},
 		{kv.ErrLeaseExists, http.StatusConflict, "LEASE_EXISTS", ""},
 	} {
 		if e, status := ErrorOf(fmt.Errorf("put: %w", c.err)); status != c.status || e.Reason != c.reason || e.Next != c.next {

@@ -37,12 +37,12 @@ var errorTable = []errorRow{
 	{err: kv.ErrUnavailable, reason: "OUTCOME_UNKNOWN", grpc: etcd(rpctypes.ErrGRPCTimeoutDueToConnectionLost)},
 	{
 		err: kv.ErrNoLeader, reason: "NO_LEADER", grpc: etcd(rpctypes.ErrGRPCNoLeader),
-		advice: "'concord cluster status' shows the members that do not respond; start them again",
+		advice: "start the members that do not respond",
 	},
 	{err: kv.ErrClosed, reason: "CLOSED", grpc: etcd(rpctypes.ErrGRPCStopped)},
 	{
 		err: kv.ErrNotMoved, reason: "NOT_MOVED", grpc: like(rpctypes.ErrGRPCTimeout),
-		advice: "'concord cluster status' shows the health of the members",
+		advice: "check the health of the members",
 	},
 
 	// Limits and damaged data.
@@ -75,14 +75,12 @@ var errorTable = []errorRow{
 	},
 	{
 		err: kv.ErrKeyTooLarge, reason: "KEY_TOO_LARGE", grpc: like(rpctypes.ErrGRPCRequestTooLarge),
-		httpAdvice:    "use a shorter key",
-		commandAdvice: "use a shorter key, or start the members with a larger --max-key-bytes",
+		httpAdvice: "use a shorter key",
 	},
 	{
 		err: kv.ErrRequestTooLarge, reason: "REQUEST_TOO_LARGE",
 		grpc: etcd(rpctypes.ErrGRPCRequestTooLarge), http: http.StatusRequestEntityTooLarge,
-		httpAdvice:    "send less data in one request; the setting max-request-bytes of the members limits values and transactions",
-		commandAdvice: "split the request, or start the members with a larger --max-request-bytes",
+		httpAdvice: "send less data in one request; the setting max-request-bytes of the members limits values and transactions",
 	},
 	{
 		err: kv.ErrTooManyOps, reason: "TOO_MANY_OPS", grpc: etcd(rpctypes.ErrGRPCTooManyOps),
@@ -109,46 +107,42 @@ var errorTable = []errorRow{
 	},
 	{
 		err: kv.ErrCompacted, reason: "COMPACTED", grpc: etcd(rpctypes.ErrGRPCCompacted),
-		httpAdvice:    "read the current state, and continue from the revision in the response",
-		commandAdvice: "use a later revision. 'concord cluster reads' prints how long old revisions are retained",
+		httpAdvice: "read the current state, and continue from the revision in the response",
 	},
 	{
 		err: kv.ErrFutureRevision, reason: "FUTURE_REVISION", grpc: etcd(rpctypes.ErrGRPCFutureRev),
-		httpAdvice:    "use a revision from a response of this cluster",
-		commandAdvice: "the output of 'concord get KEY -o json' contains the latest revision",
+		httpAdvice: "use a revision from a response of this cluster",
 	},
 	{
 		err: kv.ErrLeaseNotFound, reason: "LEASE_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCLeaseNotFound),
-		httpAdvice:    "create a lease with POST /v1/leases, or set the parameter ttl",
-		commandAdvice: "the lease has expired or was revoked. 'concord lease ls' lists the existing leases",
+		httpAdvice: "create a lease with POST /v1/leases, or set the parameter ttl",
 	},
 	{
 		err: kv.ErrLeaseExists, reason: "LEASE_EXISTS", grpc: etcd(rpctypes.ErrGRPCLeaseExist),
-		commandAdvice: "omit --id, or use another ID",
 	},
 
 	// Members.
 	{
 		err: kv.ErrMemberNotFound, reason: "MEMBER_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCMemberNotFound, rpctypes.ErrGRPCBadLeaderTransferee),
-		advice: "'concord cluster members' lists the members",
+		advice: "check the name or ID in the list of members",
 	},
 	{
 		err: kv.ErrMemberExists, reason: "MEMBER_EXISTS", grpc: etcd(rpctypes.ErrGRPCMemberExist, rpctypes.ErrGRPCPeerURLExist),
-		advice: "'concord cluster members' lists the addresses of all members",
+		advice: "check the addresses in the list of members",
 	},
 	{err: kv.ErrNotLeader, reason: "NOT_LEADER", grpc: etcd(rpctypes.ErrGRPCNotLeader)},
 	{
 		err: kv.ErrNotLearner, reason: "NOT_LEARNER", grpc: etcd(rpctypes.ErrGRPCMemberNotLearner),
-		advice: "'concord cluster members' shows which members are learners",
+		advice: "check in the list of members which ones are learners",
 	},
 	{
 		err: kv.ErrLearnerNotReady, reason: "LEARNER_NOT_READY", grpc: etcd(rpctypes.ErrGRPCLearnerNotReady),
-		advice: "retry when 'concord cluster status' shows no lag for this member",
+		advice: "retry when this member has no lag",
 	},
 	{
 		err: kv.ErrUnhealthyCluster, reason: "UNHEALTHY_CLUSTER",
 		grpc:       etcd(rpctypes.ErrGRPCUnhealthy, rpctypes.ErrGRPCMemberNotEnoughStarted),
-		advice:     "'concord cluster status' shows the health of the members; if another change is in progress, retry later",
+		advice:     "check the health of the members; if another change is in progress, retry later",
 		oldMessage: "the change would endanger the majority; nothing was done",
 	},
 	{err: kv.ErrUnsupported, reason: "UNSUPPORTED", grpc: etcd(rpctypes.ErrGRPCNotCapable)},
@@ -165,54 +159,50 @@ var errorTable = []errorRow{
 	{
 		err: kv.ErrInvalidAuthToken, reason: "INVALID_AUTH_TOKEN", grpc: etcd(rpctypes.ErrGRPCInvalidAuthToken),
 		httpAdvice: "log in again, or use another access token: this one is unknown, revoked or expired",
-		commandAdvice: "the token is unknown, revoked or expired. 'concord token ls' lists the access tokens, " +
-			"'concord token create' creates one",
 	},
 	{err: kv.ErrAuthOldRevision, reason: "AUTH_OLD_REVISION", grpc: etcd(rpctypes.ErrGRPCAuthOldRevision)},
 	{err: kv.ErrNoPasswordUser, reason: "NO_PASSWORD_USER", grpc: like(rpctypes.ErrGRPCAuthFailed), sendMessage: true},
 	{
 		err: kv.ErrAuthFailed, reason: "AUTH_FAILED", grpc: etcd(rpctypes.ErrGRPCAuthFailed),
-		advice: "check the user name and the password. 'concord user passwd NAME' changes a password",
+		advice: "check the user name and the password",
 	},
 	{err: kv.ErrAuthNotEnabled, reason: "AUTH_NOT_ENABLED", grpc: etcd(rpctypes.ErrGRPCAuthNotEnabled)},
 	{
 		err: kv.ErrRootUserNotFound, reason: "ROOT_USER_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCRootUserNotExist),
-		advice: "run 'concord user add root' and 'concord user grant root root'",
+		advice: "add the user root, and grant it the role root",
 	},
 	{
 		err: kv.ErrRootRoleNotGranted, reason: "ROOT_ROLE_NOT_GRANTED", grpc: etcd(rpctypes.ErrGRPCRootRoleNotExist),
-		advice: "run 'concord user grant root root'",
+		advice: "grant the role root to the user root",
 	},
 	{
 		err: kv.ErrUserExists, reason: "USER_EXISTS", grpc: etcd(rpctypes.ErrGRPCUserAlreadyExist),
-		advice: "'concord user passwd NAME' changes the password, 'concord user grant NAME ROLE' grants a role",
+		advice: "choose another name, or change the existing user",
 	},
 	{
 		err: kv.ErrUserNotFound, reason: "USER_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCUserNotFound),
-		advice: "'concord user ls' lists the users",
+		advice: "check the name in the list of users",
 	},
 	{err: kv.ErrRoleEmpty, reason: "ROLE_EMPTY", grpc: etcd(rpctypes.ErrGRPCRoleEmpty)},
 	{
 		err: kv.ErrRoleExists, reason: "ROLE_EXISTS", grpc: etcd(rpctypes.ErrGRPCRoleAlreadyExist),
-		advice: "'concord role grant NAME' grants permissions to the role",
+		advice: "choose another name, or change the existing role",
 	},
 	{
 		err: kv.ErrRoleNotFound, reason: "ROLE_NOT_FOUND", grpc: etcd(rpctypes.ErrGRPCRoleNotFound),
-		advice: "'concord role ls' lists the roles",
+		advice: "check the name in the list of roles",
 	},
 	{
 		err: kv.ErrRoleNotGranted, reason: "ROLE_NOT_GRANTED", grpc: etcd(rpctypes.ErrGRPCRoleNotGranted),
-		advice: "'concord user get NAME' lists the roles of a user",
+		advice: "check the roles of the user",
 	},
 	{err: kv.ErrPermissionNotGiven, reason: "PERMISSION_NOT_GIVEN", grpc: etcd(rpctypes.ErrGRPCPermissionNotGiven)},
 	{
 		err: kv.ErrPermissionNotGranted, reason: "PERMISSION_NOT_GRANTED", grpc: etcd(rpctypes.ErrGRPCPermissionNotGranted),
-		advice: "'concord role get NAME' lists the permissions of a role",
+		advice: "check the permissions of the role",
 	},
 	{
 		err: kv.ErrInvalidAuthManagement, reason: "INVALID_AUTH_MANAGEMENT", grpc: etcd(rpctypes.ErrGRPCInvalidAuthMgmt),
-		commandAdvice: "while authentication is enabled, the user root and its role root cannot be removed. " +
-			"Run 'concord auth disable' first. A permission requires a key",
 	},
 
 	// Errors without a counterpart in etcd. Their gRPC status consists of their own code and message.
@@ -225,21 +215,21 @@ var errorTable = []errorRow{
 	{err: kv.ErrAuthSetUp, reason: "AUTH_SET_UP"},
 	{
 		err: kv.ErrTokenExists, reason: "TOKEN_EXISTS",
-		advice: "choose another name; 'concord token ls' lists the existing ones",
+		advice: "choose another name",
 	},
 	{
 		err: kv.ErrTokenNotFound, reason: "TOKEN_NOT_FOUND",
-		advice: "'concord token ls' lists the access tokens",
+		advice: "check the name or ID in the list of access tokens",
 	},
 	{err: kv.ErrTooManyTokens, reason: "TOO_MANY_TOKENS"},
 	{err: kv.ErrLastRoot, reason: "LAST_ROOT"},
 	{
 		err: kv.ErrHistoryDisabled, reason: "HISTORY_DISABLED",
-		advice: "'concord cluster history --enable' starts to record changes; earlier changes cannot be shown",
+		advice: "enable the history to record changes; earlier changes cannot be shown",
 	},
 	{
 		err: kv.ErrHistoryGap, reason: "HISTORY_GAP",
-		advice: "use a later time or revision, or a backup; 'concord cluster history' shows what the history contains",
+		advice: "use a later time or revision, or a backup",
 	},
 	{err: history.ErrConflict, reason: "UNDO_CONFLICT"},
 	{err: coord.ErrHeld, reason: "LOCK_HELD"},

@@ -150,10 +150,10 @@ func errorText(err error) string {
 			text = rest
 		}
 	}
-	if _, cause := wire.CommandAdvice(err); cause != nil {
+	if _, cause := wire.Advice(err); cause != nil {
 		trim(cause)
 	}
-	for _, h := range hints {
+	if h := findHint(err); h.is != nil && h.is != fs.ErrPermission && h.code == 0 { // the hint replaces the cause
 		trim(h.is)
 	}
 	if errors.Is(err, context.Canceled) { // only a signal cancels the context of a command

@@ -10,6 +10,11 @@ import (
 	"syscall"
 	"testing"
 
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,21 +37,27 @@ func TestExitCodes(t *testing.T) {
 		{&net.OpError{Op: "listen", Err: syscall.EACCES}, ExitDenied, "below 1024"},
 		{&fs.PathError{Op: "open", Path: "x", Err: syscall.EACCES}, ExitDenied, "owner of the file"},
 		{&fs.PathError{Op: "open", Path: "x", Err: syscall.ENOTDIR}, ExitError, "Specify a directory"},
-		{fmt.Errorf("x; do this: %w", fs.ErrNotExist), ExitError, ""},
+		{kv.WithNextStep(fs.ErrNotExist, "do this"), ExitError, "Do this."},
+		{failure(client.ErrUnreachable, client.ErrNoTLS), ExitUnavailable, "does not use TLS"},
+		{ProfileError("a b", failure(client.ErrUnreachable, client.ErrNoTLS)), ExitUnavailable, "--profile 'a b' --endpoints"},
+		{ProfileError("p", failure(client.ErrUnreachable, client.ErrStarting)), ExitUnavailable, "is not ready"},
+		{ProfileError("p", failure(client.ErrUnreachable, client.ErrOtherCluster)), ExitUnavailable, "restored from a backup"},
+		{ProfileError("p", kv.ErrInvalidAuthToken), ExitDenied, "with a new code"},
+		{kv.Errorf(kv.InvalidArgument, "%w", secret.ErrTooShort), ExitUsage, "'concord secret'"},
+		{&fs.PathError{Op: "open", Path: "wright/x", Err: syscall.EACCES}, ExitDenied, "owner of the file"},
+		{&fs.PathError{Op: "open", Path: "a; b", Err: syscall.ENOENT}, ExitError, "Check the path"},
 		{kv.ErrUserNotFound, ExitNotFound, "concord user ls"},
-		{kv.Errorf(kv.Unavailable, "x: error reading server preface: y"), ExitUnavailable, "not a client port"},
-		{kv.Errorf(kv.Unavailable, "x: error reading server preface: remote error: tls: certificate required"), ExitUnavailable, "--tls-cert"},
-		{kv.Errorf(kv.Unavailable, "x: authentication handshake failed: tls: x509: certificate signed by unknown authority"), ExitUnavailable, "--tls-ca"},
-		{kv.Errorf(kv.Unavailable, "x: authentication handshake failed: tls: x509: certificate is valid for a, not b"), ExitUnavailable, "--tls-server-name"},
-		{kv.Errorf(kv.Unavailable, "x: error reading server preface: read tcp: use of closed network connection"),
-			ExitUnavailable, "does not respond"},
-		{kv.Errorf(kv.Unavailable, "x: authentication handshake failed: context deadline exceeded"), ExitUnavailable, "does not respond"},
+		{failure(client.ErrOtherProtocol), ExitUnavailable, "not a client port"},
+		{failure(client.ErrClientCertRequired), ExitUnavailable, "--tls-cert"},
+		{failure(client.ErrServerCertUntrusted), ExitUnavailable, "--tls-ca"},
+		{failure(client.ErrServerCertName), ExitUnavailable, "--tls-server-name"},
+		{failure(client.ErrNoHandshake), ExitUnavailable, "does not respond"},
 		{kv.ErrAuthFailed, ExitDenied, "password"},
 		{kv.ErrNotLeader, ExitConflict, ""},
 		{kv.ErrNoLeader, ExitUnavailable, "concord cluster status"},
 		{kv.ErrTimeout, ExitUnavailable, "concord cluster status"},
-		{kv.Errorf(kv.Unavailable, `no endpoint can be reached: malformed HTTP response "\x00\x00\x06\x04"`), ExitUnavailable, "accepts only gRPC"},
-		{kv.Errorf(kv.Unavailable, `no endpoint can be reached: malformed HTTP response "\x15\x03\x01"`), ExitUnavailable, "requires TLS"},
+		{failure(client.ErrOnlyHTTP2), ExitUnavailable, "accepts only gRPC"},
+		{failure(client.ErrTLSRequired), ExitUnavailable, "requires TLS"},
 		{kv.ErrOverloaded, ExitUnavailable, ""},
 		{context.DeadlineExceeded, ExitUnavailable, "concord dev"},
 		{context.Canceled, ExitError, ""},
@@ -90,5 +101,24 @@ func TestInterruptedCommand(t *testing.T) {
 	Report(&out, fmt.Errorf("wait: %w", context.Canceled))
 	if out.String() != "concord: wait: interrupted by a signal\n" {
 		t.Errorf("got %q", out.String())
+	}
+}
+
+func failure(reasons ...error) error {
+	return &kv.Error{Code: kv.Unavailable, Message: "x", Err: errors.Join(reasons...)}
+}
+
+func TestCommandsAreAddedToErrorsOfMembers(t *testing.T) {
+	oldMembers := kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "x: %w", kv.ErrUnsupported), "upgrade all members")
+	for want, err := range map[string]error{
+		"'concord role ls'": kv.ErrRoleNotFound, "'concord cluster members'": kv.ErrMemberNotFound,
+		"'concord cluster history --enable'": kv.ErrHistoryDisabled, "'concord cluster status' lists the versions": oldMembers,
+	} {
+		body, _ := wire.ErrorOf(err)
+		for way, got := range map[string]error{"local": err, "HTTP": body.Err(), "gRPC": wire.FromStatus(status.Convert(wire.ToStatus(err)))} {
+			if next, hint := kv.NextStep(got), HintFor(got); strings.Contains(next, "concord") || !strings.Contains(hint, want) {
+				t.Errorf("%v, %s: next step %q and hint %q, want %s only in the hint", err, way, next, hint, want)
+			}
+		}
 	}
 }

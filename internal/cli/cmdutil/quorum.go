@@ -2,12 +2,13 @@ package cmdutil
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -37,7 +38,7 @@ func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	switch err := <-results; {
 	case kv.CodeOf(err) != kv.Unavailable:
 		return nil
-	case clierr.IsOtherCluster(err):
+	case errors.Is(err, client.ErrOtherCluster):
 		return err
 	}
 	return kv.ErrNoLeader
@@ -56,7 +57,7 @@ func ReportOutages(ctx context.Context, w io.Writer, s kv.KV, key []byte) (stop 
 			case err == nil || ctx.Err() != nil:
 				reportedOutage, reportedOther = false, false
 			case reportedOther:
-			case clierr.IsOtherCluster(err):
+			case errors.Is(err, client.ErrOtherCluster):
 				reportedOther = true
 				fmt.Fprintf(w, "waiting: changes can be missing: %v\n  If the cluster was restored from a backup, "+
 					"run 'concord login --refresh', and then restart this command.\n", err)

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,7 +62,7 @@ func (s restoredCluster) Range(context.Context, kv.Range) (res kv.RangeResult, _
 	if time.Since(s.stopped) < 10*time.Second {
 		return res, kv.ErrUnavailable
 	}
-	return res, kv.Errorf(kv.Unavailable, "the member belongs to another cluster: its cluster ID is 2, not 1")
+	return res, kv.Errorf(kv.Unavailable, "%w: its cluster ID is 2, not 1", client.ErrOtherCluster)
 }
 
 func TestReportOutagesNamesAnotherCluster(t *testing.T) {

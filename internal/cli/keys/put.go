@@ -99,7 +99,9 @@ func readValue(std cmdutil.Streams) ([]byte, error) {
 
 // runWrite runs a transaction with one operation and prints the result. It returns
 // ErrConflict if the comparison in t is false.
-func runWrite(ctx context.Context, env *cmdutil.Env, lock *withlock.Condition, verb string, t kv.Txn, print func(kv.TxnResult) error) error {
+func runWrite(
+	ctx context.Context, env *cmdutil.Env, lock *withlock.Condition, verb string, t kv.Txn, print func(kv.TxnResult) error,
+) error {
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 		if err := confirmDelete(ctx, env, s, t.Success...); err != nil {
 			return err

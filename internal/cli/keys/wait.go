@@ -28,7 +28,8 @@ func NewWaitCommand(std cmdutil.Streams) *cobra.Command {
 		Long: "Wait until a key exists, and print its value. With --until, wait until the key also matches a\n" +
 			"condition; 'concord find --help' describes the conditions. If the time limit of --timeout passes\n" +
 			"first, the exit code is 4.",
-		Example:     "  concord wait db/ready\n  concord wait svc/web --until 'status == \"ok\"' --timeout 30s\n  concord wait deploy/lock --deleted",
+		Example: "  concord wait db/ready\n  concord wait svc/web --until 'status == \"ok\"' --timeout 30s\n" +
+			"  concord wait deploy/lock --deleted",
 		Args:        cobra.ExactArgs(1),
 		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("until")),
 	}

@@ -134,13 +134,12 @@ func connection(env *cmdutil.Env) (p *profile.Profile, cfg client.Config, err er
 }
 
 func loginError(err error, withCode bool) error {
-	switch text := err.Error(); {
+	switch {
 	case !withCode:
 		return err
-	case strings.Contains(text, "the clock of this machine"):
+	case errors.Is(err, client.ErrServerCertExpired):
 		return clierr.WithHint(err, "Compare the output of 'date -u' on this machine and on a member.")
-	case errors.Is(err, kv.ErrInvalidAuthToken), strings.Contains(text, "belongs to another cluster"),
-		strings.Contains(text, certs.ErrOtherAuthority.Error()):
+	case errors.Is(err, kv.ErrInvalidAuthToken), errors.Is(err, client.ErrOtherCluster), errors.Is(err, client.ErrServerCertUntrusted):
 		return clierr.WithHint(err, "The code was revoked, has expired, or belongs to another cluster. "+
 			"Create a new one with 'concord token create --login'.")
 	case kv.CodeOf(err) == kv.Unavailable:

@@ -35,7 +35,7 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 	}
 	// The old cluster is preferred, because a restored copy can have one of its addresses.
 	advertised, err := update(ctx, cfg, p)
-	if err != nil && clierr.IsOtherCluster(err) {
+	if err != nil && errors.Is(err, client.ErrOtherCluster) {
 		cfg.ClusterID = 0
 		if advertised, err = update(ctx, cfg, p); errors.Is(err, kv.ErrInvalidAuthToken) {
 			err = clierr.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),

@@ -25,7 +25,7 @@ import (
 const MinLength = 16
 
 // ErrTooShort is returned for a secret shorter than [MinLength].
-var ErrTooShort = errors.New("the cluster secret must have at least 16 bytes; 'concord secret' generates a good one")
+var ErrTooShort = errors.New("the cluster secret must have at least 16 bytes")
 
 // New returns a new secret with 130 random bits. It consists of 26 characters that need
 // no quoting in files, flags and URLs.

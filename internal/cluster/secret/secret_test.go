@@ -28,7 +28,7 @@ func derive(t *testing.T, cluster, secret string) *Keys {
 
 func TestShortSecretIsRejected(t *testing.T) {
 	for _, s := range []string{"", strings.Repeat("x", MinLength-1), "\n" + strings.Repeat("x", MinLength-1) + " \r\n"} {
-		if _, err := Derive("c", s); !errors.Is(err, ErrTooShort) || !strings.Contains(err.Error(), "concord secret") {
+		if _, err := Derive("c", s); !errors.Is(err, ErrTooShort) || !strings.Contains(err.Error(), "16 bytes") {
 			t.Errorf("%q: %v", s, err)
 		}
 	}

@@ -47,7 +47,7 @@ func (m *Machine) CheckProposable(command []byte) error {
 	}
 	return kv.Errorf(kv.FailedPrecondition,
 		"not all members support this command (%s, kind %d): it needs cluster level %d, but the cluster has level %d; nothing was done; "+
-			"upgrade all members to the same version ('concord cluster status' lists the versions): %w",
+			"upgrade all members to the same version: %w",
 		KindName(command), command[0], needs, level, kv.ErrUnsupported)
 }
 

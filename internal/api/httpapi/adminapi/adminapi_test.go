@@ -137,7 +137,7 @@ func TestChanges(t *testing.T) {
 		{"add", `{"peer_addrs":[":1"]}`, 400, "", "must be HOST:PORT"},
 		{"promote", `{"member":"n3"}`, 200, "promote a3", `"learner":false`},
 		{"promote", `{"member":"A3"}`, 200, "promote a3", `"id":"a3"`},
-		{"promote", `{"member":"nx"}`, 404, "", `"message":"member not found: nx","next":"'concord cluster members'`},
+		{"promote", `{"member":"nx"}`, 404, "", `"message":"member not found: nx","next":"check the name or ID`},
 		{"promote", `{"member":"twin"}`, 409, "", `"next":"use one of the IDs a4, a5"`},
 		{"promote", `{}`, 400, "", "missing member"},
 		{"promote", ``, 400, "", "missing member"},

@@ -1,0 +1,139 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+
+	"google.golang.org/grpc/credentials"
+
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// ConnectFailure is the reason why an endpoint could not serve a call. Test for it with [errors.Is]: the error of
+// a call can wrap one reason for each endpoint. Later versions can add reasons.
+type ConnectFailure string
+
+// The reasons for the failure of a connection.
+const (
+	ErrUnreachable  ConnectFailure = "no connection"
+	ErrNoHandshake  ConnectFailure = "the server accepts connections, but does not complete the handshake"
+	ErrNoResponse   ConnectFailure = "the server has not responded in time"
+	ErrStarting     ConnectFailure = "the member is starting"
+	ErrOtherCluster ConnectFailure = "the member belongs to another cluster" // see [Config.ClusterID]
+
+	ErrOtherProtocol ConnectFailure = "the server uses another protocol"
+	ErrOnlyHTTP2     ConnectFailure = "the server does not accept HTTP/1.1"
+	ErrTLSRequired   ConnectFailure = "the server requires TLS"
+	ErrNoTLS         ConnectFailure = "the server does not use TLS"
+
+	ErrServerCertUntrusted ConnectFailure = "the certificate of the server has an unknown authority"
+	ErrServerCertExpired   ConnectFailure = "the certificate of the server has expired or is not valid yet"
+	ErrServerCertName      ConnectFailure = "the certificate of the server is for another name"
+
+	ErrClientCertRequired  ConnectFailure = "the server requires a client certificate"
+	ErrClientCertUntrusted ConnectFailure = "the server does not know the authority of the client certificate"
+	ErrClientCertExpired   ConnectFailure = "the client certificate has expired"
+	ErrClientCertRejected  ConnectFailure = "the server rejects the client certificate"
+)
+
+// Error describes the reason.
+func (f ConnectFailure) Error() string { return string(f) }
+
+// libraryFailures lists the failures that gRPC and the standard library report only as text. The first match applies.
+var libraryFailures = []struct {
+	text   string
+	reason ConnectFailure
+}{
+	{"tls: certificate required", ErrClientCertRequired},
+	{"tls: unknown certificate authority", ErrClientCertUntrusted},
+	{"tls: expired certificate", ErrClientCertExpired},
+	{"tls: bad certificate", ErrClientCertRejected},
+	{`malformed HTTP response "\x15`, ErrTLSRequired},
+	{`malformed HTTP response "\x00`, ErrOnlyHTTP2},
+	{": EOF", ErrOtherProtocol},
+	{"use of closed network connection", ErrNoHandshake},
+	{"handshake failed: context deadline exceeded", ErrNoHandshake},
+	{"server preface", ErrOtherProtocol},
+	{"handshake failed", ErrOtherProtocol},
+	{"frame too large", ErrOtherProtocol},
+	{"malformed HTTP", ErrOtherProtocol},
+}
+
+// classify returns the [ConnectFailure] for an error of a connection, or nil if the error does not show one.
+func classify(err error) error {
+	if reason, ok := errors.AsType[ConnectFailure](err); ok {
+		return reason
+	}
+	if reason := classifyHandshake(err); reason != nil {
+		return reason
+	}
+	switch op, ok := errors.AsType[*net.OpError](err); {
+	case ok && op.Op == "dial":
+		return ErrUnreachable
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, errTimeout):
+		return ErrNoResponse
+	}
+	for _, f := range libraryFailures {
+		if strings.Contains(err.Error(), f.text) {
+			return f.reason
+		}
+	}
+	return nil
+}
+
+// classifyHandshake is like classify for the reasons why this side ends a TLS handshake. err can be nil.
+func classifyHandshake(err error) error {
+	switch invalid, ok := errors.AsType[x509.CertificateInvalidError](err); {
+	case errors.As(err, new(x509.UnknownAuthorityError)), errors.Is(err, certs.ErrOtherAuthority):
+		return ErrServerCertUntrusted
+	case ok && invalid.Reason == x509.Expired:
+		return ErrServerCertExpired
+	case errors.As(err, new(x509.HostnameError)):
+		return ErrServerCertName
+	case errors.As(err, new(tls.RecordHeaderError)), errors.Is(err, http.ErrSchemeMismatch):
+		return ErrNoTLS
+	}
+	return nil
+}
+
+// unavailable returns an error that wraps the causes that are not nil.
+func unavailable(message string, causes ...error) *kv.Error {
+	return &kv.Error{Code: kv.Unavailable, Message: message, Err: errors.Join(causes...)}
+}
+
+// unreachable returns the error of a call that failed at all endpoints. cause can be nil.
+func unreachable(missed []error, cause error) error {
+	var why []string
+	causes := []error{errNotSent, cause}
+	for _, err := range missed {
+		why = append(why, strings.TrimPrefix(err.Error(), nothingDone))
+		causes = append(causes, err)
+		if !errors.As(err, new(ConnectFailure)) {
+			causes = append(causes, ErrUnreachable)
+		}
+	}
+	return unavailable("no endpoint can be reached; "+nothingDone+strings.Join(why, "; "), causes...)
+}
+
+const nothingDone = "nothing was done: "
+
+// recordingTransport stores the result of each handshake, because gRPC passes on only the text of an error.
+type recordingTransport struct {
+	credentials.TransportCredentials
+	result *atomic.Pointer[error]
+}
+
+func (t recordingTransport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
+	t.result.Store(&err)
+	return conn, info, err
+}
+
+func (t recordingTransport) Clone() credentials.TransportCredentials { return t }

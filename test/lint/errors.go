@@ -1,0 +1,101 @@
+package lint
+
+import (
+	"go/ast"
+	"go/token"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// libraryErrors lists the files that test the message of another module's error, because that error has no type.
+var libraryErrors = []string{
+	"client/errors.go", "client/failure.go", // gRPC, net/http and crypto/tls
+	"internal/configfile/yamlsyntax.go", // the YAML parser
+	"internal/registry/probe/probe.go",  // net/http
+	"internal/server/conn/split.go",     // crypto/tls
+	"service/check.go",                  // encoding/json
+}
+
+// shortensErrors is the file that removes a repetition from a message before it is printed.
+const shortensErrors = "internal/cli/clierr/errors.go"
+
+var searchFunction = regexp.MustCompile(`^(Contains|Has(Prefix|Suffix)|(Last)?Index|Cut|EqualFold|MatchString|FindString)`)
+
+// checkErrorTexts reports product code that searches the message of an error, or compares it with a constant text.
+func checkErrorTexts(t *tree) (out []finding) {
+	for _, f := range t.files {
+		product := !f.test && !inDirectory(f.dir, "test") && !inDirectory(f.dir, "kv/kvtest")
+		if !product || f.path == shortensErrors || slices.Contains(libraryErrors, f.path) {
+			continue
+		}
+		for _, decl := range f.syntax.Decls {
+			texts := errorTexts{}
+			for n := range ast.Preorder(decl) {
+				if texts.visit(n) {
+					out = append(out, t.at(f, n, "decide by the type of an error, not by its text; for errors of other modules, see libraryErrors"))
+				}
+			}
+		}
+	}
+	return out
+}
+
+// errorTexts contains the variables of a function that hold the message of an error.
+type errorTexts map[string]bool
+
+// visit records assignments, and reports whether n decides by a message.
+func (texts errorTexts) visit(n ast.Node) bool {
+	switch n := n.(type) {
+	case *ast.AssignStmt:
+		for i, value := range n.Rhs {
+			if name, ok := n.Lhs[i].(*ast.Ident); ok {
+				texts[name.Name] = texts.isMessage(value)
+			}
+		}
+	case *ast.CallExpr:
+		function, ok := n.Fun.(*ast.SelectorExpr)
+		return ok && searchFunction.MatchString(function.Sel.Name) && slices.ContainsFunc(n.Args, texts.isMessage)
+	case *ast.BinaryExpr:
+		literal, ok := n.Y.(*ast.BasicLit)
+		return ok && literal.Value != `""` && (n.Op == token.EQL || n.Op == token.NEQ) && texts.isMessage(n.X)
+	case *ast.SwitchStmt:
+		return texts.isMessage(n.Tag)
+	}
+	return false
+}
+
+func (texts errorTexts) isMessage(e ast.Expr) bool {
+	switch e := e.(type) {
+	case *ast.Ident:
+		return texts[e.Name]
+	case *ast.CallExpr:
+		method, ok := e.Fun.(*ast.SelectorExpr)
+		return ok && len(e.Args) == 0 && (method.Sel.Name == "Error" || method.Sel.Name == "Message")
+	}
+	return false
+}
+
+// embedded lists the directories whose errors reach programs that may not have the command concord.
+var embedded = strings.Fields(`. kv client config coord history service server internal/api/wire internal/cluster internal/journal
+	internal/member internal/profile internal/registry internal/replica internal/state internal/storage`)
+
+// statusReports lists the functions that write the status report for operators, which is not an error.
+var statusReports = []string{"kv.Health", "kv.notes"}
+
+// checkCommandAdvice reports texts in embedded packages that name a command.
+func checkCommandAdvice(t *tree) (out []finding) {
+	for _, f := range t.files {
+		if f.test || !slices.ContainsFunc(embedded, func(dir string) bool { return inDirectory(f.dir, dir) }) {
+			continue
+		}
+		ast.Inspect(f.syntax, func(n ast.Node) bool {
+			if literal, ok := n.(*ast.BasicLit); ok && strings.Contains(literal.Value, "'concord ") {
+				out = append(out, t.at(f, n, "a library must not advise a command; add a hint in internal/cli/clierr"))
+			}
+			function, ok := n.(*ast.FuncDecl)
+			return !ok || !slices.Contains(statusReports, f.dir+"."+function.Name.Name)
+		})
+	}
+	return out
+}
