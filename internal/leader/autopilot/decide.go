@@ -210,7 +210,7 @@ func (c *cluster) removeExtraVoters(*Decision) *Action {
 func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	for _, m := range c.voters {
 		if c.outOfContact(m) && !c.isDead(m) && !c.isRejoining(m) {
-			d.explain("%s; after %s, a learner can replace it", formatSilence([]*Member{m}), formatDuration(c.DeadAfter))
+			d.explain("%s; after %s, a learner can replace it", formatSilence([]*Member{m}), kv.FormatDuration(c.DeadAfter))
 		}
 	}
 	var dead []*Member
@@ -333,20 +333,7 @@ func labels(members []*Member, singular, plural string) string {
 // contains only the SilentFor value of the last member in the slice. This must be the shortest
 // value, so the caller must sort the members by SilentFor in descending order.
 func formatSilence(members []*Member) string {
-	return labels(members, "has", "have") + " not responded for " + formatDuration(members[len(members)-1].SilentFor)
-}
-
-// formatDuration formats d, rounded down to whole seconds. It omits "0s" and "0m" at the end: "1h"
-// instead of "1h0m0s".
-func formatDuration(d time.Duration) string {
-	text := d.Truncate(time.Second).String()
-	if strings.HasSuffix(text, "m0s") {
-		text = strings.TrimSuffix(text, "0s")
-	}
-	if strings.HasSuffix(text, "h0m") {
-		text = strings.TrimSuffix(text, "0m")
-	}
-	return text
+	return labels(members, "has", "have") + " not responded for " + kv.FormatDuration(members[len(members)-1].SilentFor.Truncate(time.Second))
 }
 
 func formatLag(m *Member) string {
