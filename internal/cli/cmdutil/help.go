@@ -31,7 +31,10 @@ const helpWidth = 100
 
 // SetFlagGroup selects the title under which the help prints f.
 func SetFlagGroup(group string, f *pflag.Flag) {
-	f.Annotations = map[string][]string{groupKey: {group}}
+	if f.Annotations == nil {
+		f.Annotations = map[string][]string{}
+	}
+	f.Annotations[groupKey] = []string{group}
 }
 
 // UsageFunc returns a function that prints the help of a command, with the flags in groups and with

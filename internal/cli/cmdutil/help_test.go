@@ -1,0 +1,20 @@
+package cmdutil
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+)
+
+func TestFlagGroupKeepsThePolicyForEmptyValues(t *testing.T) {
+	var cmd cobra.Command
+	var warning strings.Builder
+	NewEnv(Streams{}).AddConnectionFlags(&cmd)
+	if err := errors.Join(cmd.Flags().Set("tls-ca", ""), flagvalue.Check(cmd.Flags(), &warning)); err != nil || warning.Len() == 0 {
+		t.Errorf("got the error %v and the warning %q, want only a warning", err, warning.String())
+	}
+}
