@@ -33,8 +33,8 @@ const MaxJobID = 200
 
 // An entry cannot contain further dashes or a slash. Workers of version 0.2.0 report and retain the escaped ID.
 var (
-	escapeID   = strings.NewReplacer("%", "%25", "-", "%2D", "/", "%2F")
-	unescapeID = strings.NewReplacer("%25", "%", "%2D", "-", "%2F", "/")
+	escapeID   = strings.NewReplacer("~", "~7E", "-", "~2D", "/", "~2F")
+	unescapeID = strings.NewReplacer("~7E", "~", "~2D", "-", "~2F", "/")
 )
 
 func checkJobID(id string) error {

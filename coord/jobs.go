@@ -396,7 +396,7 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 		Failure: []kv.Op{{Kind: kv.OpRange, Range: &kv.Range{Key: j.key(), KeysOnly: true}}},
 	}
 	repeated := false
-	err := j.lock.retry(ctx, func() error {
+	attempt := func() error {
 		res, err := j.queue.store.Txn(ctx, t)
 		switch {
 		case err != nil:
@@ -408,7 +408,11 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 			return j.checkEnded(ctx)
 		}
 		return ErrLost
-	})
+	}
+	if j.workerKey != nil { // the client of a Proxy repeats its request, and needs the outcome of each attempt
+		return attempt()
+	}
+	err := j.lock.retry(ctx, attempt)
 	if err == nil {
 		j.lock.deleted = true
 	}

@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"bytes"
 	"io"
 	"net"
 	"net/http"
@@ -48,7 +49,9 @@ func (b *browser) expect(request, header, body string, status int, want string) 
 		b.t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != status || !strings.Contains(string(text), want) {
+	text, err := io.ReadAll(resp.Body)
+	resp.Body = io.NopCloser(bytes.NewReader(text))
+	if err != nil || resp.StatusCode != status || !strings.Contains(string(text), want) {
 		b.t.Errorf("%s with %q: got %d %.500s (%v), want %d and %s", request, header, resp.StatusCode, text, err, status, want)
 	}
 	return resp

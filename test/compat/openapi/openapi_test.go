@@ -6,12 +6,14 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
 	"strings"
 	"testing"
 
+	yaml "github.com/pb33f/go-yaml"
 	"github.com/pb33f/libopenapi"
 	validator "github.com/pb33f/libopenapi-validator"
 	"github.com/pb33f/libopenapi-validator/errors"
@@ -79,6 +81,27 @@ var requests = []request{
 	{"GET /v1/leases", "", "", 200, ""},
 	{"GET /v1/cluster/samples", "", "", 200, ""},
 	{"GET /v1/keys?delimiter=/&sizes=true", "", "", 200, "KeyList"},
+	{"PUT /v1/keys/c", "Content-Type: application/vnd.concord.value+json", `{"value":"a"}`, 201, ""},
+	{"DELETE /v1/keys/c", "Concord-Request-ID: 0123456789abcdef:1", "", 200, ""},
+	{"POST /v1/leases?ttl=1h&id=a", "", "", 200, ""},
+	{"POST /v1/leases?ttl=1h&id=b", "", "", 200, ""},
+	{"POST /v1/leases?ttl=1h&id=c", "", "", 200, ""},
+	{"PUT /v1/leases/a", "", "", 200, ""},
+	{"POST /v1/locks/deploy?lease=a&value=v", "", "", 200, ""},
+	{"PUT /v1/locks/deploy?lease=a", "", "", 200, ""},
+	{"GET /v1/leases/a", "", "", 200, ""},
+	{"POST /v1/queue-claims/q?lease=b", "", "", 200, ""},
+	{"POST /v1/queues/q?id=first", jsonBody, `{"data":"a"}`, 200, ""},
+	{"POST /v1/queues/q", jsonBody, `{"data_base64":"/w=="}`, 200, ""},
+	{"POST /v1/queue-claims/q?lease=b", "", "", 200, ""},
+	{"PUT /v1/queue-claims/q?lease=b", "", "", 200, ""},
+	{"PATCH /v1/queue-claims/q?lease=b&max-attempts=1", jsonBody, `{"reason":"broken"}`, 200, ""},
+	{"POST /v1/queue-claims/q?lease=c", "", "", 200, ""},
+	{"GET /v1/queues", "", "", 200, ""},
+	{"GET /v1/queues/q", "", "", 200, ""},
+	{"DELETE /v1/queue-claims/q?lease=c", "", "", 200, ""},
+	{"DELETE /v1/queue-claims/q?lease=c", "", "", 409, "Error"},
+	{"POST /v1/failed-jobs/q?entry=x", "", "", 409, "Error"},
 	{"GET /v1/locks", "", "", 200, ""},
 	{"GET /v1/locks/deploy", "", "", 200, ""},
 	{"PUT /v1/services/web?ttl=1h", jsonBody, `{"address":"10.0.0.5","port":80,"tags":["v2"],"meta":{"zone":"a"}}`, 200, ""},
@@ -133,9 +156,46 @@ func text(all []*errors.ValidationError) string {
 	return strings.Join(out, "\n")
 }
 
+type object = map[string]any
+
+// withVariants returns the description with the forms in x-variants, which the validator would ignore.
+func withVariants(t *testing.T) []byte {
+	t.Helper()
+	var document object
+	if err := yaml.Unmarshal(api.OpenAPI, &document); err != nil {
+		t.Fatal(err)
+	}
+	mergeVariants(document)
+	for _, name := range []string{"AcceptJSON", "ValueType"} { // they select the JSON form
+		document["components"].(object)["parameters"].(object)[name].(object)["required"] = false
+	}
+	text, err := yaml.Marshal(document)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+func mergeVariants(o object) {
+	variants, _ := o["x-variants"].(object)
+	delete(o, "x-variants")
+	for mediaType, variant := range variants {
+		content := o["content"].(object)
+		if usual, ok := content[mediaType].(object); ok {
+			variant = object{"schema": object{"anyOf": []any{usual["schema"], variant.(object)["schema"]}}}
+		}
+		content[mediaType] = variant
+	}
+	for _, value := range o {
+		if child, ok := value.(object); ok {
+			mergeVariants(child)
+		}
+	}
+}
+
 // TestDescription validates the description itself, and a request and response of each kind.
 func TestDescription(t *testing.T) {
-	document, err := libopenapi.NewDocument(api.OpenAPI)
+	document, err := libopenapi.NewDocument(withVariants(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/kv"
 )
 
 // The default delays of a failed job are those of 'concord queue work'.
@@ -108,7 +109,7 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		if err = end(j, r.Context()); !errors.Is(err, coord.ErrLost) { // end makes several attempts, and returns the last error
+		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) { // the job can be delayed in its place instead
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}
 	}
