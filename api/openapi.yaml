@@ -325,6 +325,7 @@ paths:
       operationId: postTxn
       parameters:
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
         - {$ref: '#/components/parameters/Fence'}
   /v1/revision:
@@ -400,6 +401,7 @@ paths:
         - {name: slots, in: query, schema: {type: integer, minimum: 1}, description: Let this number of clients hold the lock at the same time.}
         - {name: owner, in: query, schema: {type: string, maxLength: 256}, description: 'Text that describes the client in lists; default: the header User-Agent.'}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
@@ -419,6 +421,7 @@ paths:
         - {name: lease, in: query, required: true, schema: {type: string}, description: The lease in the response to POST.}
         - {name: value, in: query, schema: {type: string, maxLength: 4096}, description: Publish this text as the leader of an election. The lock must be exclusive.}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
@@ -436,6 +439,7 @@ paths:
         - {name: lease, in: query, required: true, schema: {type: string}, description: The lease in the response to POST.}
         - {name: keep-lease, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Delete only the key of the lock.}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
@@ -482,6 +486,7 @@ paths:
         - {name: id, in: query, schema: {type: string}, description: 'The ID of the job: text of at most 200 bytes. While the queue remembers it, no second job is added.'}
         - {name: remember, in: query, schema: {type: string}, example: 1h, description: How long the queue remembers the parameter id; default 24h.}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
         - {$ref: '#/components/parameters/Fence'}
       requestBody:
@@ -542,6 +547,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
         - {name: lease, in: query, required: true, schema: {type: string}, description: A lease from POST /v1/leases that the worker uses for this job only.}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
@@ -565,6 +571,7 @@ paths:
         - {name: max-retry-delay, in: query, schema: {type: string}, description: The longest delay; default 5m.}
         - {name: interrupted, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: 'The worker stops: the job has no delay, and the attempt does not count.'}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
       requestBody:
         content:
@@ -588,6 +595,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
         - {name: entry, in: query, required: true, schema: {type: string}, description: The field entry in the list of jobs.}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
@@ -603,6 +611,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
         - {name: entry, in: query, required: true, schema: {type: string}, description: The field entry in the list of jobs.}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
@@ -699,6 +708,7 @@ paths:
         - {name: instance, in: path, required: true, schema: {type: string}, description: 'The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/.'}
         - {name: lease, in: query, schema: {type: string}, description: Do nothing if the instance is missing or has another lease. The field deregistered is then false.}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
       responses:
         "200":
@@ -1184,6 +1194,7 @@ paths:
         - {$ref: "#/components/parameters/IfNoneMatch"}
         - {$ref: "#/components/parameters/ValueType"}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
         - {$ref: '#/components/parameters/Fence'}
       requestBody: {$ref: "#/components/requestBodies/Value"}
@@ -1207,6 +1218,7 @@ paths:
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
         - {$ref: '#/components/parameters/Fence'}
       requestBody: {$ref: "#/components/requestBodies/MergePatch"}
@@ -1223,6 +1235,7 @@ paths:
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
         - {$ref: '#/components/parameters/Fence'}
       responses:
@@ -1276,6 +1289,7 @@ paths:
         - {$ref: "#/components/parameters/IfNoneMatch"}
         - {$ref: "#/components/parameters/ValueType"}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
         - {$ref: '#/components/parameters/Fence'}
       requestBody: {$ref: "#/components/requestBodies/Value"}
@@ -1295,6 +1309,7 @@ paths:
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
         - {$ref: '#/components/parameters/Fence'}
       requestBody: {$ref: "#/components/requestBodies/MergePatch"}
@@ -1315,6 +1330,7 @@ paths:
         - {$ref: "#/components/parameters/IfMatch"}
         - {$ref: "#/components/parameters/IfNoneMatch"}
         - {$ref: '#/components/parameters/RequestID'}
+        - {$ref: '#/components/parameters/RequestIDInQuery'}
         - {$ref: '#/components/parameters/IdempotencyKey'}
         - {$ref: '#/components/parameters/Fence'}
       responses:
@@ -1383,6 +1399,11 @@ components:
         CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
         repeated request receives the first result on any member, and is not executed again.
         The results of the 64 highest numbers are retained for five minutes.
+    RequestIDInQuery:
+      name: request-id
+      in: query
+      schema: {type: string}
+      description: Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter.
     IdempotencyKey:
       name: Idempotency-Key
       in: header

@@ -105,6 +105,8 @@ func TestWriteHeaders(t *testing.T) {
 		b.expect("PUT /v1/keys/b", "Idempotency-Key: x", "1", 201, `{"revision":3}`)
 	}
 	b.expect("PUT /v1/keys/a", requestID(100), "2", 200, "")
+	b.expect("PUT /v1/keys/a?request-id=0123456789abcdef:100", "", "2", 200, `{"revision":4}`)
+	b.expect("PUT /v1/keys/a?request-id=", "", "3", 400, "invalid request ID")
 	b.expect("DELETE /v1/keys/a", requestID(100), "", 422, `"REQUEST_ID_REUSED","outcome":"none"`)
 	b.expect("DELETE /v1/keys/a", requestID(1), "", 409, `"REQUEST_TOO_OLD","outcome":"unknown"`)
 	for _, header := range []string{

@@ -52,6 +52,11 @@ components:
         CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
         repeated request receives the first result on any member, and is not executed again.
         The results of the 64 highest numbers are retained for five minutes.
+    RequestIDInQuery:
+      name: request-id
+      in: query
+      schema: {type: string}
+      description: Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter.
     IdempotencyKey:
       name: Idempotency-Key
       in: header

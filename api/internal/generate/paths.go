@@ -117,10 +117,10 @@ func completeOperations(paths *yaml.Node, routes []httpapi.Route) {
 		if r.Public {
 			set(op, "security", sequence[any]())
 		}
-		if r.RequestID && r.Method != http.MethodGet {
-			addParameters(op, "RequestID", "IdempotencyKey")
+		if r.RequestID {
+			addParameters(op, "RequestID", "RequestIDInQuery", "IdempotencyKey")
 		}
-		if r.Fence && r.Method != http.MethodGet {
+		if r.Fence {
 			addParameters(op, "Fence")
 		}
 	}

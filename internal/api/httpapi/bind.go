@@ -42,6 +42,9 @@ func BindWriter[Q, A any](e *wire.Endpoint[Q, A], handle func(http.ResponseWrite
 	for _, p := range e.Params {
 		route.Params = append(route.Params, p.Name)
 	}
+	if e.RequestID {
+		route.Params = append(route.Params, wire.RequestIDParam)
+	}
 	hasBody := route.Declaration.HasBody()
 	route.Serve = func(w http.ResponseWriter, r *Request) error {
 		body := new(Q)

@@ -37,14 +37,15 @@ func (route *Route) checkHeaders(w http.ResponseWriter, r *Request) error {
 // applyWriteHeaders adds the request ID and the fence of a request to its store.
 func (route *Route) applyWriteHeaders(r *Request) error {
 	ids, fences := len(r.Header[wire.RequestIDHeader])+len(r.Header[wire.IdempotencyHeader]), r.Header[wire.FenceHeader]
+	ids += len(r.Params.All(wire.RequestIDParam))
 	switch {
 	case r.isRead():
 		return nil
 	case ids > 1 || len(fences) > 1:
-		return Invalid("the request has several request IDs or fences", "send each header once, and not both kinds of request ID")
+		return Invalid("the request has several request IDs or fences", "send at most one request ID and one fence")
 	case ids > 0 && !route.RequestID:
 		return Invalid(route.Method+" "+route.Path+" does not support request IDs",
-			"remove the header Concord-Request-ID or Idempotency-Key; requests with a lease ID can be repeated without it")
+			"remove Concord-Request-ID, Idempotency-Key and request-id; requests with a lease ID can be repeated without it")
 	case len(fences) > 0 && !route.Fence:
 		return Invalid(route.Method+" "+route.Path+" does not support fences", "remove the header "+wire.FenceHeader)
 	case ids > 0:

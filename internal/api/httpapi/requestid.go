@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -18,7 +19,7 @@ var requestIDPattern = regexp.MustCompile(`^([A-Za-z0-9_-]{16,64}):([1-9][0-9]{0
 // maxIdempotencyKey is the maximum length of the header Idempotency-Key in bytes.
 const maxIdempotencyKey = 255
 
-// admitRequestID converts the request ID in the headers to that of the store. An idempotency key is a client with one request.
+// admitRequestID converts the request ID of the client to that of the store. An idempotency key is a client with one request.
 func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
@@ -31,9 +32,9 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 		id = kv.RequestID{Client: wire.HTTPClientID(user, r.Method+" "+r.URL.RequestURI()+" "+keys[0]), Seq: 1}
 		return id, r.Member.idempotencyKeys.admit(user, id.Client, keysPerUser)
 	}
-	parts := requestIDPattern.FindStringSubmatch(r.Header.Get(wire.RequestIDHeader))
+	parts := requestIDPattern.FindStringSubmatch(cmp.Or(r.Header.Get(wire.RequestIDHeader), r.Params.Text(wire.RequestIDParam)))
 	if parts == nil {
-		return id, Invalid("invalid header Concord-Request-ID",
+		return id, Invalid("invalid request ID",
 			"write CLIENT:NUMBER; CLIENT is 16 to 64 random letters, digits, - or _, and NUMBER counts its requests from 1")
 	}
 	id.Client = wire.HTTPClientID(user, parts[1])

@@ -17,6 +17,9 @@ const (
 	FenceHeader       = "Concord-Fence"
 )
 
+// RequestIDParam can replace [RequestIDHeader]. A member of version 0.2.0 ignores the header, but rejects the parameter.
+const RequestIDParam = "request-id"
+
 // httpClientMark starts the client IDs of HTTP requests. The gRPC API rejects these IDs, because its callers choose all
 // bytes, and could otherwise read the results of other users.
 const httpClientMark = "\xffhttp"

@@ -54,7 +54,10 @@ func Routes(cfg Config) []httpapi.Route {
 		},
 		{Method: http.MethodDelete, Serve: a.delete},
 	} {
-		r.Path, r.Conditional, r.RequestID, r.Fence = singlePath, true, true, true
+		r.Path, r.Conditional = singlePath, true
+		if r.Method != http.MethodGet {
+			r.RequestID, r.Fence, r.Params = true, true, append(r.Params, wire.RequestIDParam)
+		}
 		all = append(all, r)
 		r.Path, r.Params = allPath, append([]string{"key"}, r.Params...)
 		switch r.Method {
