@@ -26,8 +26,8 @@ const timeout = 3 * time.Minute
 type testCluster struct {
 	members []*member
 	client  *client.Client
-	proxy   *proxy   // between the members; nil if no fault needs it
-	release []func() // release the reserved addresses
+	proxy   *cluster.Proxy // between the members; nil if no fault needs it
+	release []func()       // release the reserved addresses
 }
 
 // member is a process and its disk.
@@ -105,11 +105,11 @@ func (c *testCluster) peerList(o options) (string, error) {
 	}
 	if slices.ContainsFunc(o.kinds, isCut) {
 		var err error
-		if c.proxy, err = newProxy(addrs); err != nil {
+		if c.proxy, err = cluster.NewProxy(addrs); err != nil {
 			return "", err
 		}
 		for i := range addrs {
-			addrs[i] = c.proxy.addr(i)
+			addrs[i] = c.proxy.Addr(i)
 		}
 	}
 	for i, m := range c.members {
@@ -128,7 +128,7 @@ func (c *testCluster) setMemberIDs(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("request the member ID of %s: %w", m.Name, err)
 		}
-		c.proxy.setID(uint64(s.Member), i)
+		c.proxy.SetID(uint64(s.Member), i)
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (c *testCluster) inject(m *member, kind string) error {
 	case kind == pauseLeader:
 		return m.Cmd.Process.Signal(syscall.SIGSTOP)
 	case isCut(kind):
-		c.proxy.cut(slices.Index(c.members, m), kind != cutOut, kind != cutIn)
+		c.proxy.Cut(slices.Index(c.members, m), kind != cutOut, kind != cutIn)
 		return nil
 	case kind == powerCut:
 		// Stop the process before the file system is shut down. Otherwise, ext4 could lose data and
@@ -159,7 +159,7 @@ func (c *testCluster) heal(m *member, kind string) error {
 	case kind == pauseLeader:
 		return m.Cmd.Process.Signal(syscall.SIGCONT)
 	case isCut(kind):
-		c.proxy.heal()
+		c.proxy.Heal()
 		return nil
 	case kind == powerCut:
 		if err := restorePower(m.disk); err != nil {
@@ -187,7 +187,7 @@ func (c *testCluster) stop() {
 	}
 	c.members, c.release = nil, nil
 	if c.proxy != nil {
-		c.proxy.close()
+		c.proxy.Close()
 	}
 }
 

@@ -1,6 +1,4 @@
-//go:build unix
-
-package main
+package cluster
 
 import (
 	"encoding/binary"
@@ -19,7 +17,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // proxyTest is a connection from member 0 to member 1 through a proxy.
 type proxyTest struct {
 	*testing.T
-	proxy    *proxy
+	proxy    *Proxy
 	from, to net.Conn
 }
 
@@ -29,11 +27,11 @@ func newProxyTest(t *testing.T) proxyTest {
 		t.Fatal(err)
 	}
 	defer target.Close()
-	p, err := newProxy([]string{"127.0.0.1:1", target.Addr().String()})
+	p, err := NewProxy([]string{"127.0.0.1:1", target.Addr().String()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(p.close)
+	t.Cleanup(p.Close)
 	test := proxyTest{T: t, proxy: p}
 	test.from = test.dial(1, 77)
 	if test.to, err = target.Accept(); err != nil {
@@ -41,7 +39,7 @@ func newProxyTest(t *testing.T) proxyTest {
 	}
 	t.Cleanup(func() { test.to.Close() })
 	test.receive(test.to, string(hello(77)))
-	p.setID(77, 0) // after the start of the connection
+	p.SetID(77, 0) // after the start of the connection
 	return test
 }
 
@@ -53,7 +51,7 @@ func hello(id uint64) []byte {
 // dial connects to a member through the proxy, and sends the first message.
 func (t proxyTest) dial(member int, id uint64) net.Conn {
 	t.Helper()
-	c, err := net.Dial("tcp", t.proxy.addr(member))
+	c, err := net.Dial("tcp", t.proxy.Addr(member))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,12 +99,12 @@ func TestCutBothDirections(t *testing.T) {
 	test.send(test.to, "welcome")
 	test.receive(test.from, "welcome")
 	for _, member := range []int{0, 1} {
-		test.proxy.cut(member, true, true)
+		test.proxy.Cut(member, true, true)
 		test.send(test.from, "ping")
 		test.send(test.to, "pong")
 		test.receiveNothing(test.to)
 		test.receiveNothing(test.from)
-		test.proxy.heal()
+		test.proxy.Heal()
 		test.receive(test.to, "ping")
 		test.receive(test.from, "pong")
 	}
@@ -114,12 +112,12 @@ func TestCutBothDirections(t *testing.T) {
 
 func TestCutOneDirection(t *testing.T) {
 	test := newProxyTest(t)
-	test.proxy.cut(0, true, false) // member 0 sends, but does not receive
+	test.proxy.Cut(0, true, false) // member 0 sends, but does not receive
 	test.send(test.from, "ping")
 	test.receive(test.to, "ping")
 	test.send(test.to, "pong")
 	test.receiveNothing(test.from)
-	test.proxy.cut(0, false, true) // member 0 receives, but does not send
+	test.proxy.Cut(0, false, true) // member 0 receives, but does not send
 	test.receive(test.from, "pong")
 	test.send(test.from, "ping")
 	test.receiveNothing(test.to)
@@ -129,13 +127,13 @@ func TestCutOneDirection(t *testing.T) {
 
 func TestCutHoldsEndOfConnection(t *testing.T) {
 	test := newProxyTest(t)
-	test.proxy.cut(0, true, true)
+	test.proxy.Cut(0, true, true)
 	if err := test.from.Close(); err != nil {
 		t.Fatal(err)
 	}
 	test.send(test.to, "pong")
 	test.receiveNothing(test.to)
-	test.proxy.heal()
+	test.proxy.Heal()
 	test.receiveEnd(test.to)
 }
 
@@ -143,11 +141,11 @@ func TestCutHoldsEndOfConnection(t *testing.T) {
 // does not listen, so the connection ends.
 func TestCutHoldsNewConnections(t *testing.T) {
 	test := newProxyTest(t)
-	test.proxy.cut(1, true, true)
-	test.proxy.setID(88, 1)
+	test.proxy.Cut(1, true, true)
+	test.proxy.SetID(88, 1)
 	c := test.dial(0, 88)
 	test.receiveNothing(c)
-	test.proxy.heal()
+	test.proxy.Heal()
 	test.receiveEnd(c)
 }
 

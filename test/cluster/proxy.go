@@ -1,6 +1,4 @@
-//go:build unix
-
-package main
+package cluster
 
 import (
 	"bytes"
@@ -11,12 +9,12 @@ import (
 	"sync"
 )
 
-// proxy forwards the connections between members, so that a test can cut them. It listens on
+// Proxy forwards the connections between members, so that a test can cut them. It listens on
 // one address per member, which replaces the member's own address in --peers.
 //
 // During a cut, the proxy holds back all data and does not close connections. For the members, this
 // is a network that loses packets, which TCP sends again after the cut.
-type proxy struct {
+type Proxy struct {
 	entries []*entry
 
 	mu            sync.Mutex // guards all following fields
@@ -39,13 +37,13 @@ type entry struct {
 
 const noMember = -1
 
-// newProxy creates an entry for each address.
-func newProxy(targets []string) (_ *proxy, err error) {
-	p := &proxy{members: map[uint64]int{}, isolated: noMember, conns: map[net.Conn]bool{}}
+// NewProxy creates an entry for each address.
+func NewProxy(targets []string) (_ *Proxy, err error) {
+	p := &Proxy{members: map[uint64]int{}, isolated: noMember, conns: map[net.Conn]bool{}}
 	p.changed.L = &p.mu
 	defer func() {
 		if err != nil {
-			p.close()
+			p.Close()
 		}
 	}()
 	for i, target := range targets {
@@ -60,28 +58,28 @@ func newProxy(targets []string) (_ *proxy, err error) {
 	return p, nil
 }
 
-// addr returns the address at which the proxy accepts connections to a member.
-func (p *proxy) addr(member int) string { return p.entries[member].listener.Addr().String() }
+// Addr returns the address at which the proxy accepts connections to a member.
+func (p *Proxy) Addr(member int) string { return p.entries[member].listener.Addr().String() }
 
-// setID registers a member ID, which the proxy needs to identify connections from this member.
-func (p *proxy) setID(id uint64, member int) {
+// SetID registers a member ID, which the proxy needs to identify connections from this member.
+func (p *Proxy) SetID(id uint64, member int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.members[id] = member
 }
 
-// cut isolates a member from all other members. If the argument "in" is true, the proxy holds back
+// Cut isolates a member from all other members. If the argument "in" is true, the proxy holds back
 // the data that is sent to the member. If "out" is true, it holds back the data that the member
 // sends.
-func (p *proxy) cut(member int, in, out bool) {
+func (p *Proxy) Cut(member int, in, out bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.isolated, p.cutIn, p.cutOut = member, in, out
 	p.changed.Broadcast()
 }
 
-// heal ends the cut and forwards the data that was held back.
-func (p *proxy) heal() { p.cut(noMember, false, false) }
+// Heal ends the cut and forwards the data that was held back.
+func (p *Proxy) Heal() { p.Cut(noMember, false, false) }
 
 // route identifies the two members of a connection.
 type route struct {
@@ -92,7 +90,7 @@ type route struct {
 // isCut reports whether the proxy currently blocks one direction of a connection. If the argument
 // back is false, this is the direction from the member that opened the connection. Otherwise, it is
 // the direction to this member.
-func (p *proxy) isCut(r route, back bool) bool {
+func (p *Proxy) isCut(r route, back bool) bool {
 	if p.isolated == noMember {
 		return false
 	}
@@ -108,7 +106,7 @@ func (p *proxy) isCut(r route, back bool) bool {
 }
 
 // wait waits until the route is not cut. It returns false if the proxy is closed.
-func (p *proxy) wait(r route, back bool) bool {
+func (p *Proxy) wait(r route, back bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.isCut(r, back) && !p.closed {
@@ -119,7 +117,7 @@ func (p *proxy) wait(r route, back bool) bool {
 
 // add registers a connection, so that it is closed together with the proxy. It returns false if the
 // proxy is already closed.
-func (p *proxy) add(c net.Conn) bool {
+func (p *Proxy) add(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -131,7 +129,7 @@ func (p *proxy) add(c net.Conn) bool {
 }
 
 // closeConns closes connections and removes them from p.conns.
-func (p *proxy) closeConns(conns ...net.Conn) {
+func (p *Proxy) closeConns(conns ...net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range conns {
@@ -140,9 +138,9 @@ func (p *proxy) closeConns(conns ...net.Conn) {
 	}
 }
 
-// close closes all connections, discards the data that a cut holds back, and waits until all
+// Close closes all connections, discards the data that a cut holds back, and waits until all
 // goroutines have ended.
-func (p *proxy) close() {
+func (p *Proxy) Close() {
 	p.mu.Lock()
 	p.closed = true
 	for c := range p.conns {
@@ -156,7 +154,7 @@ func (p *proxy) close() {
 	p.group.Wait()
 }
 
-func (p *proxy) accept(e *entry) {
+func (p *Proxy) accept(e *entry) {
 	for {
 		c, err := e.listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -175,7 +173,7 @@ const (
 	helloMemberPos = 16
 )
 
-func (p *proxy) forward(e *entry, from net.Conn) {
+func (p *Proxy) forward(e *entry, from net.Conn) {
 	hello := make([]byte, helloSize)
 	if _, err := io.ReadFull(from, hello); err != nil {
 		p.closeConns(from)
