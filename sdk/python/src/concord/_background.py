@@ -1,0 +1,98 @@
+"""The thread whose event loop serves all blocking clients of a process."""
+
+import asyncio
+import os
+import selectors
+import sys
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from ._resource import Resource
+
+T = TypeVar("T")
+
+_lock = threading.Lock()
+_loop: asyncio.AbstractEventLoop | None = None
+_tasks: set[asyncio.Task[Any]] = set()
+
+
+class _DaemonExecutor(ThreadPoolExecutor):
+    """Resolves host names also after the end of the main thread, when the standard executor rejects all work."""
+
+    def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+        threading.Thread(target=_settle, args=(future, lambda: function(*args, **kwargs)), daemon=True).start()
+        return future
+
+
+def _settle(future: Future[T], function: Callable[[], T]) -> None:
+    try:
+        future.set_result(function())
+    except BaseException as error:
+        future.set_exception(error)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop:
+    global _loop
+    if _loop:  # without the lock, because a signal handler can call the client
+        return _loop
+    with _lock:
+        if _loop is None:
+            # A forked child shares an epoll instance with its parent, and its finalizers would change that instance.
+            loop = asyncio.SelectorEventLoop(selectors.PollSelector()) if sys.platform == "linux" else asyncio.new_event_loop()
+            loop.set_default_executor(_DaemonExecutor())
+            threading.Thread(target=loop.run_forever, name="concord", daemon=True).start()
+            _loop = loop
+        return _loop
+
+
+def _forget_loop() -> None:
+    global _lock, _loop
+    _lock, _loop = threading.Lock(), None
+
+
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=_forget_loop)
+
+
+def _spawn(awaitable: Awaitable[T]) -> asyncio.Task[T]:
+    task = asyncio.ensure_future(awaitable)
+    _tasks.add(task)
+    task.add_done_callback(_tasks.discard)
+    return task
+
+
+def run(awaitable: Awaitable[T]) -> T:
+    """Wait for the result. An exception of a signal handler, such as KeyboardInterrupt, cancels the operation."""
+    loop = _running_loop()
+    result: Future[T] = Future()
+    task: asyncio.Task[T] | None = None
+
+    def start() -> None:
+        nonlocal task
+        task = _spawn(awaitable)
+        task.add_done_callback(lambda task: _settle(result, task.result))
+
+    def abandon() -> None:
+        if task and not task.cancel() and not task.cancelled() and not task.exception() and isinstance(opened := task.result(), Resource):
+            _spawn(opened.close())  # otherwise, a lock without an owner would be renewed forever
+
+    try:
+        loop.call_soon_threadsafe(start)
+        return result.result()
+    except BaseException:
+        loop.call_soon_threadsafe(abandon)
+        raise
+
+
+def iterate(iterator: AsyncIterator[T]) -> Iterator[T]:
+    async def step() -> T:
+        return await anext(iterator)
+
+    with suppress(StopAsyncIteration):
+        while True:
+            yield run(step())

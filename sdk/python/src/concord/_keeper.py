@@ -1,0 +1,150 @@
+"""Renews one lease, and computes until when this process can rely on it.
+
+Each lock, job and registration has a new lease, which is revoked at its end. A delayed copy of a request
+therefore cannot affect a later owner.
+"""
+
+import asyncio
+import math
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Self
+
+from ._errors import ConcordError, LockHeldError, LostError, UnavailableError
+from ._resource import Resource
+from ._transport import PATIENCE, Transport, log, now
+from ._wire import Request, duration
+
+_TRUSTED_SHARE = 0.8
+"""The rest of the TTL is the time in which the owner stops its work."""
+_POLL_SECONDS = 2.0
+
+
+class Keeper(Resource):
+    def __init__(self, transport: Transport, what: str, ttl: float) -> None:
+        self.transport = transport
+        self.what = what
+        self.id = f"{secrets.randbelow(2**63 - 1) + 1:x}"
+        self.renewal = Request("PUT", f"/v1/leases/{self.id}")
+        self.cleanup = [Request("DELETE", f"/v1/leases/{self.id}")]
+        self.ended = asyncio.Event()
+        self.on_loss: Callable[[], None] | None = None
+        self.released = False
+        self._ttl = ttl
+        self._renewed_at = 0.0
+        self._cause = ""
+        self._closing: asyncio.Task[None] | None = None
+
+    async def start(self) -> Self:
+        self.transport.check_open()
+        grant = Request("POST", "/v1/leases", {"id": self.id, "ttl": duration(self._ttl)})
+        granted, self._renewed_at = await self.transport.send(grant, patience=self._patience)
+        self.transport.check_open()
+        self._ttl = granted["ttl_ms"] / 1000
+        self._task = asyncio.create_task(self._renew())
+        self.transport.resources.add(self)
+        return self
+
+    @property
+    def remaining(self) -> float:
+        """The seconds until the deadline. It reads the clock, so it is also correct while the event loop is blocked."""
+        return 0.0 if self.ended.is_set() else max(0.0, self._renewed_at + _TRUSTED_SHARE * self._ttl - now())
+
+    def lost_error(self) -> LostError:
+        return LostError(f"{self.what} is lost: {self._cause or 'it was not renewed in time'}", reason="LOCK_LOST")
+
+    async def release(self) -> None:
+        """Like close, but at the request of the owner, for whom this is no loss."""
+        self.on_loss = None
+        if self.remaining:
+            self.released = True
+            self._end("it was released")
+        await self.close()
+
+    async def close(self) -> None:
+        self._end("the client was closed" if self.remaining else "")
+        self._task.cancel()
+        self._closing = self._closing or asyncio.create_task(self._clean_up())
+        await asyncio.shield(self._closing)
+
+    @property
+    def _patience(self) -> float:
+        return min(PATIENCE, max(self._ttl / 10, 0.2))
+
+    def _end(self, cause: str) -> None:
+        if not self.ended.is_set():
+            self._cause = cause
+            self.ended.set()
+            if self.on_loss:
+                self.on_loss()
+
+    async def _renew(self) -> None:
+        cause = ""
+        try:
+            while True:
+                await asyncio.sleep(self._renewed_at + self._ttl / 4 - now())
+                async with asyncio.timeout(self.remaining):
+                    _, sent = await self.transport.send(self.renewal, timeout=self.remaining, patience=self._patience)
+                if not self.remaining:  # a late response must not revive the lease
+                    return
+                self._renewed_at = sent
+        except (TimeoutError, UnavailableError):
+            pass
+        except ConcordError as error:
+            cause = str(error)
+        finally:
+            self._end(cause)
+
+    async def _clean_up(self) -> None:
+        try:
+            for request in self.cleanup:
+                with suppress(LostError):
+                    await self.transport.send(request, timeout=min(self._ttl, self.transport.timeout), patience=self._patience)
+        except ConcordError as error:
+            log.info("cannot release %s, which expires instead: %s", self.what, error)
+        finally:
+            self.transport.resources.discard(self)
+
+
+def with_lease(request: Request, keeper: Keeper) -> Request:
+    return replace(request, query={**request.query, "lease": keeper.id})
+
+
+async def acquire(
+    transport: Transport, what: str, request: Request, *, ttl: float, wait: float | None, undo: Request | None = None
+) -> tuple[Keeper, Any] | None:
+    """Wait for a lock or a job. Return its lease and the response, or None after ``wait`` seconds."""
+    deadline = math.inf if wait is None else now() + wait
+    while True:
+        try:
+            keeper = await Keeper(transport, what, ttl).start()
+            if undo:
+                keeper.cleanup.insert(0, with_lease(undo, keeper))
+            body = None
+            try:
+                body = await _poll(keeper, with_lease(request, keeper), deadline)
+            finally:
+                if not body:
+                    await keeper.close()
+            keeper.renewal = with_lease(Request("PUT", request.path), keeper)
+            return (keeper, body) if body else None
+        except (LostError, UnavailableError) as error:
+            transport.check_open()
+            if now() >= deadline or not transport.last_success:  # without any response, the settings are probably wrong
+                raise
+            log.warning("the wait for %s continues after an error: %s", what, error)
+            await asyncio.sleep(0.1)
+
+
+async def _poll(keeper: Keeper, request: Request, deadline: float) -> Any:
+    """Use short waits, which reveal a paused member. The lease keeps the place among the waiting clients."""
+    while True:
+        body = None
+        with suppress(LockHeldError):
+            body, _ = await keeper.transport.send(replace(request, wait=min(_POLL_SECONDS, max(0, deadline - now()))))
+        if not keeper.remaining:
+            raise keeper.lost_error()
+        if body or now() >= deadline:
+            return body

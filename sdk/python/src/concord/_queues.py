@@ -1,0 +1,115 @@
+"""Queues of jobs."""
+
+import json
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from ._errors import ClosedError
+from ._keeper import Keeper, acquire, with_lease
+from ._keys import Fence, write_headers
+from ._locks import AsyncLock
+from ._transport import Transport, log
+from ._wire import Request, Value, decode_field, duration, encode_field, route
+
+
+class JobContent:
+    id: str
+    """The ID, which is the same in each delivery."""
+    data: bytes
+    attempt: int
+    """The number of this delivery, from 1."""
+
+    @property
+    def text(self) -> str:
+        """The data, decoded as UTF-8."""
+        return self.data.decode()
+
+    def json(self) -> Any:
+        """Return the data, decoded as JSON."""
+        return json.loads(self.data)
+
+
+class AsyncJob(AsyncLock, JobContent):
+    """A job that this process has claimed.
+
+    ``async with`` calls ``done`` at the end of its block, or ``fail`` after an exception. After a cancellation it calls
+    ``release``, which returns the job without counting the attempt.
+    """
+
+    def __init__(self, keeper: Keeper, body: Any, retries: Mapping[str, Any]) -> None:
+        super().__init__(keeper, body)
+        self.id, self.data, self.attempt = body["id"], decode_field(body, "data"), body["attempt"]
+        self._retries = retries
+
+    async def done(self) -> None:
+        """Delete the job. Raise LostError if another worker may have received it."""
+        await self._report(Request("DELETE", self._keeper.renewal.path, once=True))
+
+    async def fail(self, reason: str = "") -> None:
+        """Return the job for a later attempt. After its last attempt, it becomes a dead letter."""
+        body = {"reason": reason[:1000].encode(errors="replace").decode()} if reason else {}
+        await self._report(Request("PATCH", self._keeper.renewal.path, self._retries, body, once=True))
+
+    async def _report(self, request: Request) -> None:
+        keeper = self._keeper
+        keeper.on_loss = None  # the request ends the lease, which a concurrent renewal can observe
+        try:
+            await keeper.transport.send(with_lease(request, keeper))
+            keeper.released, keeper.cleanup = True, []
+        finally:
+            await keeper.release()
+
+    async def _finish(self, error: BaseException | None) -> None:
+        if self._keeper.released:
+            return
+        if error is None:
+            await self.done()
+        elif isinstance(error, Exception) and self.held:
+            await self.fail(f"{type(error).__name__}: {error}")
+        else:
+            await self.release()
+
+
+class AsyncQueue:
+    """A queue, shared with 'concord queue'. Each job runs at least once, and has one worker at a time."""
+
+    def __init__(self, transport: Callable[[], Transport], name: str, ttl: float, retries: Mapping[str, Any]) -> None:
+        self.name = name
+        self._transport = transport
+        self._ttl = ttl
+        self._retries = retries
+
+    async def add(self, data: Value, *, id: str | None = None, remember: float | None = None, fence: Fence | None = None) -> str | None:
+        """Add a job, and return its ID.
+
+        Return None if a job with this ``id`` was added before. The queue stores IDs for ``remember`` seconds, by default one day.
+        """
+        query = {"id": id, "remember": duration(remember)}
+        request = Request("POST", route("queues", self.name), query, encode_field("data", data), write_headers(fence), once=True)
+        body = await self._transport().call(request)
+        return str(body["id"]) if body["added"] else None
+
+    async def claim(self, *, wait: float | None = None) -> AsyncJob | None:
+        """Wait for a job. Return None if ``wait`` seconds pass first."""
+        path = route("queue-claims", self.name)
+        request = Request("POST", path, {"max-attempts": self._retries["max-attempts"]})
+        undo = Request("PATCH", path, {"interrupted": True}, once=True)
+        claimed = await acquire(self._transport(), f"the job in {self.name!r}", request, ttl=self._ttl, wait=wait, undo=undo)
+        return AsyncJob(claimed[0], claimed[1]["job"], self._retries) if claimed else None
+
+    async def work(self, handler: Callable[[AsyncJob], Awaitable[object]]) -> None:
+        """Run one job after another, until the task is cancelled or the client is closed. An exception is logged, and fails the job."""
+        with suppress(ClosedError):
+            while job := await self.claim():
+                with logged_failure(self.name, job):
+                    async with job:
+                        await handler(job)
+
+
+@contextmanager
+def logged_failure(queue: str, job: JobContent) -> Iterator[None]:
+    try:
+        yield
+    except Exception:
+        log.exception("attempt %d of job %r in %r failed", job.attempt, job.id, queue)

@@ -1,0 +1,77 @@
+"""The registration and lookup of services."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Self
+
+from ._errors import ConcordError
+from ._keeper import Keeper, with_lease
+from ._resource import Resource
+from ._transport import Transport, log
+from ._wire import Request, route
+
+
+@dataclass(frozen=True)
+class Instance:
+    """An instance of a service."""
+
+    id: str
+    address: str
+    port: int
+    tags: list[str]
+    meta: dict[str, str]
+    weight: int
+
+
+class AsyncRegistration(Resource):
+    """Keeps an instance registered, and registers it again after an outage."""
+
+    id: str
+
+    def __init__(self, transport: Transport, service: str, instance: dict[str, Any], ttl: float) -> None:
+        self._transport = transport
+        self._service = service
+        self._request = Request("PUT", route("services", service), body=instance)
+        self._ttl = ttl
+
+    async def close(self) -> None:
+        """Deregister the instance. If no member is available, it disappears after the TTL."""
+        self._transport.resources.discard(self)
+        self._task.cancel()
+        await self._keeper.close()
+        await asyncio.wait([self._task])
+
+    async def _start(self) -> Self:
+        await self._register()
+        self._task = asyncio.create_task(self._run())
+        self._transport.resources.add(self)
+        return self
+
+    async def _register(self) -> None:
+        keeper = await Keeper(self._transport, f"the registration in {self._service!r}", self._ttl).start()
+        request = with_lease(self._request, keeper)
+        try:
+            body, _ = await self._transport.send(request)
+        except BaseException:
+            await keeper.close()
+            raise
+        self.id, self._keeper, keeper.renewal = body["id"], keeper, request
+        keeper.cleanup.append(with_lease(Request("DELETE", route("services", f"{self._service}/{self.id}")), keeper))
+
+    async def _run(self) -> None:
+        while await self._keeper.ended.wait() and not self._transport.closing:
+            self._transport.resources.discard(self._keeper)  # revoking the old lease would remove the instance for a moment
+            try:
+                await self._register()
+            except ConcordError as error:
+                log.warning("cannot register %r in %r again: %s", self.id, self._service, error)
+                await asyncio.sleep(self._ttl / 4)
+
+
+def tag_list(tags: Sequence[str]) -> list[str]:
+    return [tags] if isinstance(tags, str) else list(tags)
+
+
+async def decode_instances(body: Any) -> list[Instance]:
+    return [Instance(i["id"], i["address"], i["port"], i.get("tags", []), i.get("meta", {}), i.get("weight", 1)) for i in body["instances"]]

@@ -1,0 +1,110 @@
+"""Server-sent events that continue at another member."""
+
+import asyncio
+import json
+from collections import deque
+from dataclasses import replace
+from typing import Any
+
+from ._connection import Connection
+from ._errors import AccessError, ClosedError, ConcordError, from_json, is_temporary, unavailable
+from ._settings import Endpoint
+from ._transport import Transport
+from ._wire import Request
+
+_HEARTBEAT, _SILENCE_SECONDS = "1s", 3.0
+
+
+class _Reader:
+    """Reads the events of one connection. A cancelled read loses no data."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self._rest = bytearray()
+        self._lines: deque[bytearray] = deque()
+        self._fields: dict[str, str] = {}
+        self._parts: list[Any] = []
+
+    async def read(self) -> tuple[str | None, Any]:
+        """Return the ID and the data of the next event. The parts of a large state are joined."""
+        while True:
+            fields = await self._read_fields()
+            data = json.loads(fields["data"]) if "data" in fields else None
+            if fields.get("event") == "failed":
+                raise from_json(data)
+            if data and data.get("more"):
+                self._parts.append(data)
+            elif data and self._parts:
+                parts, self._parts = [*self._parts, data], []
+                return fields["id"], {**parts[0], "events": [event for part in parts for event in part["events"]]}
+            elif data or "id" in fields:
+                return fields.get("id"), data
+
+    async def _read_fields(self) -> dict[str, str]:
+        while line := await self._read_line():
+            name, _, value = line.partition(":")
+            self._fields[name] = self._fields.get(name, "") + value.removeprefix(" ")
+        fields, self._fields = self._fields, {}
+        return fields
+
+    async def _read_line(self) -> str:
+        while not self._lines:
+            part = await self.connection.read(_SILENCE_SECONDS)
+            if not part:
+                raise unavailable("the member has ended the stream")
+            self._rest += part
+            if b"\n" in part:
+                self._lines.extend(self._rest.split(b"\n"))
+                self._rest = self._lines.pop()
+        return self._lines.popleft().decode()
+
+
+class Stream:
+    def __init__(self, transport: Transport, request: Request, position: str | None = None) -> None:
+        self.position = position
+        self._transport = transport
+        self._request = request
+        self._reader: _Reader | None = None
+        self._closed = False
+
+    async def read(self) -> Any:
+        """Return the data of the next event, or None if it has only a position. The stream remains usable after an error."""
+        position, data = await self._read_event()
+        self.position = position or self.position
+        return data
+
+    def close(self) -> None:
+        self._closed = True
+        if self._reader:
+            self._reader.connection.close()
+
+    def _check_open(self) -> None:
+        self._transport.check_open()
+        if self._closed:
+            raise ClosedError("the stream is closed")
+
+    async def _read_event(self) -> tuple[str | None, Any]:
+        self._check_open()
+        if reader := self._reader:
+            try:
+                return await reader.read()
+            except ConcordError as error:
+                reader.connection.close()
+                self._reader = None
+                self._check_open()
+                if is_temporary(error):
+                    self._transport.move_on(reader.connection.endpoint, error)
+                elif not (isinstance(error, AccessError) or error.reason == "COMPACTED"):  # a login or a reset can help
+                    raise
+            await asyncio.sleep(0.05)
+        return await self._transport.retry(self._open, timeout=self._transport.timeout)
+
+    async def _open(self, endpoint: Endpoint, patience: float) -> tuple[str | None, Any]:
+        self._check_open()
+        request = replace(self._request, query={**self._request.query, "heartbeat": _HEARTBEAT, "after": self.position})
+        async with self._transport.exchange(endpoint, request, patience) as (connection, _):
+            reader = _Reader(connection)
+            first = await reader.read()
+            self._check_open()
+        self._reader = reader
+        return first

@@ -1,0 +1,236 @@
+"""Sends requests to the members: failover, retries, request IDs and logins."""
+
+import asyncio
+import itertools
+import json
+import logging
+import random
+import secrets
+import sys
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from typing import Any, TypeVar
+from weakref import WeakSet
+
+import h11
+
+from ._connection import Connection
+from ._errors import AccessError, ClosedError, ConcordError, SettingsError, from_json, is_temporary, unavailable
+from ._resource import Resource
+from ._settings import Endpoint, Settings
+from ._wire import Request
+
+T = TypeVar("T")
+log = logging.getLogger("concord")
+
+PATIENCE = 2.0
+"""The seconds without data after which a member counts as paused. The time grows if all members are that slow."""
+_MAX_CALLS = 32
+_TLS_RELOAD_SECONDS = 5
+
+
+def now() -> float:
+    """Read a monotonic clock. On Linux, it also runs while the machine is suspended."""
+    if sys.platform == "linux":
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.monotonic()
+
+
+def _request_ids() -> Iterator[str]:
+    client = secrets.token_hex(16)
+    return (f"{client}:{sequence}" for sequence in itertools.count(1))
+
+
+class Transport:
+    """The state of a client in one event loop."""
+
+    def __init__(self, settings: Settings, timeout: float) -> None:
+        self.timeout = timeout
+        self.last_success = 0.0
+        self.resources: set[Resource] = set()
+        self.closing = False
+        self._closed = False
+        self._settings = settings
+        self._endpoints = settings.members()  # the first one is in use
+        self._tls = settings.read_tls() if any(endpoint.tls for endpoint in self._endpoints) else None
+        self._tls_read_at = now()
+        self._token = settings.read_token()
+        self._needs_login = bool(settings.user)
+        self._login_lock = asyncio.Lock()
+        self._connections: WeakSet[Connection] = WeakSet()
+        self._idle: list[Connection] = []
+        # Members retain only the latest results of each client ID, so each sequence has one open request at most.
+        self._sequences: list[Iterator[str]] = []
+        self._calls = asyncio.Semaphore(_MAX_CALLS)
+
+    def check_open(self) -> None:
+        if self.closing:
+            raise ClosedError("the client is closed")
+
+    async def close(self) -> None:
+        self.closing = True
+        try:
+            await asyncio.gather(*(resource.close() for resource in self.resources))
+        finally:
+            self._closed = True
+            for connection in self._connections:
+                connection.close()
+        await asyncio.sleep(0)  # the loop closes the sockets
+
+    async def call(self, request: Request) -> Any:
+        """Return the JSON response. The wait behind other calls counts towards the timeout only while these calls fail."""
+        started = now()
+        async with self._calls:
+            body, _ = await self.send(request, timeout=max(started, self.last_success) + self.timeout - now())
+            return body
+
+    async def send(self, request: Request, *, timeout: float | None = None, patience: float = PATIENCE) -> tuple[Any, float]:
+        """Return the JSON response, and the start time of the successful attempt. The request does not wait behind others."""
+
+        async def attempt(endpoint: Endpoint, patience: float) -> tuple[Any, float]:
+            sent = now()
+            async with self.exchange(endpoint, request, patience + request.delay) as (connection, response):
+                body = await self._read_json(connection, response, patience)
+            return body, sent
+
+        ids = None
+        if request.once:
+            ids = self._sequences.pop() if self._sequences else _request_ids()
+            # An old member would ignore the header for request IDs, but it rejects the parameter.
+            request = replace(request, query={**request.query, "request-id": next(ids)})
+        try:
+            limit = (self.timeout if timeout is None else timeout) + request.delay
+            return await self.retry(attempt, timeout=limit, patience=patience, writes=request.method != "GET")
+        finally:
+            if ids:
+                self._sequences.append(ids)
+
+    async def retry(
+        self, attempt: Callable[[Endpoint, float], Awaitable[T]], *, timeout: float, patience: float = PATIENCE, writes: bool = False
+    ) -> T:
+        """Call ``attempt`` for one member after another, until it succeeds, fails permanently or times out."""
+        started, unknown, rejections, tries = now(), False, 0, 0
+        failures: dict[Endpoint, ConcordError] = {}
+        while (left := started + timeout - now()) > 0 and not self._closed:
+            endpoint, token = self._endpoints[0], self._token
+            limit = min(left, max(min(patience, timeout / min(3, len(self._endpoints))), (now() - started) / 2))
+            try:
+                token = await self._log_in(endpoint, limit)
+                result = await attempt(endpoint, limit)
+            except ConcordError as error:
+                unknown |= writes and error.outcome_unknown
+                if isinstance(error, AccessError) and (rejections := rejections + 1) <= 3 and self._replace_token(token, error):
+                    continue
+                if not is_temporary(error):
+                    # These checks precede the lookup of the request ID, so they prove nothing about earlier attempts.
+                    error.outcome_unknown |= unknown and (isinstance(error, AccessError) or error.code == "resource_exhausted")
+                    raise
+                failures[endpoint] = error
+                self.move_on(endpoint, error)
+            else:
+                self.last_success = now()
+                return result
+            if (tries := tries + 1) % len(self._endpoints) == 0:
+                await asyncio.sleep(min(0.02 * tries, patience / 2, started + timeout - now()) * random.uniform(0.5, 1))
+        if self._closed:
+            raise ClosedError("the client is closed", outcome_unknown=unknown)
+        outcome = "; the write may or may not have happened" if unknown else ""
+        causes = "".join(f"; {endpoint}: {error}" for endpoint, error in failures.items())
+        timed_out = unavailable(f"no member has completed the request in time{outcome}{causes}", outcome_unknown=unknown)
+        timed_out.reason = next((error.reason for error in failures.values() if error.reason != "OTHER"), "OTHER")
+        raise timed_out
+
+    def move_on(self, failed: Endpoint, error: ConcordError) -> None:
+        """Select the next member, unless another call has done so."""
+        log.debug("request to %s failed: %s", failed, error)
+        if self._endpoints[0] == failed:
+            self._endpoints.append(self._endpoints.pop(0))
+            while self._idle:
+                self._idle.pop().close()
+
+    @asynccontextmanager
+    async def exchange(self, endpoint: Endpoint, request: Request, patience: float) -> AsyncIterator[tuple[Connection, h11.Response]]:
+        """Send a request once, and provide a successful response whose body is unread. An exception closes the connection."""
+        target, content = request.target(), request.content
+        headers = {"Accept": "application/json", "User-Agent": "concord-python", **request.headers}
+        if content:
+            headers["Content-Type"] = "application/octet-stream" if isinstance(request.body, bytes) else "application/json"
+        if self._token:
+            headers["Authorization"] = f"Bearer {self._token}"
+        connection = await self._connect(endpoint, patience - request.delay)
+        try:
+            response = await connection.request(request.method, target, headers, content, patience)
+            if response.status_code < 300:
+                yield connection, response
+                return
+            body = await self._read_json(connection, response, patience)
+        except BaseException:
+            connection.close()
+            raise
+        raise from_json(body)
+
+    async def _read_json(self, connection: Connection, response: h11.Response, patience: float) -> Any:
+        data, status = await connection.read_all(patience), response.status_code
+        try:
+            body = json.loads(data)
+        except ValueError:
+            body = None
+        if not isinstance(body, dict) or (status >= 300 and not {"code", "message"} <= body.keys()):
+            message = f"unexpected response with the status {status}: {data[:200].decode(errors='replace').strip()!r}"
+            raise ConcordError(message) if 300 <= status < 500 and status != 429 else unavailable(message, outcome_unknown=True)
+        if len(self._idle) < 2 * _MAX_CALLS and connection.recycle():
+            self._idle.append(connection)
+        else:
+            connection.close()
+        return body
+
+    async def _connect(self, endpoint: Endpoint, patience: float) -> Connection:
+        while self._idle:
+            connection = self._idle.pop()
+            if connection.endpoint == endpoint and not connection.closed:
+                return connection
+            connection.close()
+        if (self._settings.tls_ca or self._settings.tls_cert) and now() - self._tls_read_at > _TLS_RELOAD_SECONDS:
+            with suppress(SettingsError):  # another program is replacing the files
+                self._tls, self._tls_read_at = self._settings.read_tls(), now()
+        connection = await Connection.open(endpoint, self._tls if endpoint.tls else None, self._settings.tls_server_name, patience)
+        if self._closed:
+            connection.close()
+            raise unavailable("the client is closed")
+        self._connections.add(connection)
+        return connection
+
+    async def _log_in(self, endpoint: Endpoint, patience: float) -> str:
+        """Return the token, after a login if one is due."""
+        async with self._login_lock:
+            if not self._needs_login:
+                return self._token
+            if endpoint != self._endpoints[0]:
+                raise unavailable("the login of another call has failed")
+            credentials = {"user": self._settings.user, "password": self._settings.password}
+            request = Request("POST", "/v1/login", body=credentials, headers={"Concord-Cookie": "true"})
+            try:
+                async with self.exchange(endpoint, request, max(patience, PATIENCE)) as (connection, response):
+                    await self._read_json(connection, response, patience)
+                cookies = (value.decode() for name, value in response.headers if name == b"set-cookie" and value.startswith(b"concord"))
+                self._token = next(cookies, "").partition(";")[0].partition("=")[2]
+            except ConcordError as error:
+                if error.reason != "AUTH_NOT_ENABLED":
+                    error.outcome_unknown = False  # the request of the caller was not sent
+                    raise
+            self._needs_login = False
+            return self._token
+
+    def _replace_token(self, rejected: str, error: AccessError) -> bool:
+        """Report whether the next attempt has another token."""
+        if not self._settings.user:
+            with suppress(SettingsError):
+                self._token = self._settings.read_token()
+            return self._token != rejected
+        if error.reason == "AUTH_FAILED" or (error.code == "permission_denied" and rejected):
+            return False
+        if self._token == rejected:
+            self._token, self._needs_login = "", True
+        return True

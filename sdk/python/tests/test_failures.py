@@ -1,0 +1,77 @@
+import multiprocessing
+import warnings
+from contextlib import suppress
+
+from support import ADDRESS, LONG, Case, some, until
+
+import concord
+
+
+class Failures(Case):
+    def test_write_with_lost_response_runs_once(self) -> None:
+        relay, client = self.relayed(ADDRESS)
+        relay.loses_responses = True
+        revision = client.put(self.name, bytes(3 << 20), if_revision=0)
+        self.assertEqual(some(client.get(self.name)).create_revision, revision)
+
+    def test_job_with_lost_response_is_done(self) -> None:
+        relay, client = self.relayed(ADDRESS)
+        queue = client.queue(self.name)
+        queue.add("")
+        with some(queue.claim()):
+            relay.loses_responses = True
+        self.assertIsNone(queue.claim(wait=0))
+
+    def test_outcome(self) -> None:
+        relay, client = self.relayed(timeout=2)
+        relay.loses_responses = True
+        for unknown in (True, False):  # the second call gets no connection
+            with self.assertRaises(concord.UnavailableError) as raised:
+                client.put(self.name, "1")
+            self.assertEqual(raised.exception.outcome_unknown, unknown)
+
+    def test_watch_leaves_a_paused_member(self) -> None:
+        relay, client = self.relayed(ADDRESS)
+        watch = client.watch(self.name)
+        written, seen = [self.client.put(self.name, "")], [next(watch).revision]
+        relay.silent = True
+        written += [self.client.put(self.name, "") for _ in range(3)]
+
+        def poll() -> bool:
+            with suppress(TimeoutError):
+                seen.append(watch.next(0.1).revision)
+            return seen[-1] == written[-1]
+
+        until(poll)
+        self.assertEqual(seen, written)
+
+    def test_disconnected_client(self) -> None:
+        relay, client = self.relayed()
+        instances = self.client.follow_instances(self.name)
+        client.register(self.name, "127.0.0.1", 80, ttl=3)
+        until(lambda: instances.value)
+        with self.assertRaises(concord.LostError), client.lock(self.name, ttl=3) as lock:
+            relay.silent = True
+            with self.client.lock(self.name):
+                self.assertFalse(lock.held)
+            self.assertTrue(lock.wait_lost(LONG))
+            until(lambda: not instances.value)
+            relay.silent = False
+        until(lambda: instances.value)
+
+    def test_fork(self) -> None:
+        def child() -> None:
+            self.assertFalse(lock.held)
+            self.client.put(key, "child")
+            until(lambda: config.value == {"": "child"})
+            lock.close()
+            self.client.close()
+
+        key = f"{self.name}-key"
+        self.client.put(key, "before")
+        with self.client.lock(self.name) as lock, self.client.config(key) as config, warnings.catch_warnings(action="ignore"):
+            process = multiprocessing.get_context("fork").Process(target=child, daemon=True)
+            process.start()
+            process.join(LONG)
+            self.client.put(key, "after", fence=lock)
+        self.assertEqual((process.exitcode, some(self.client.get(key)).version), (0, 3))
