@@ -1,0 +1,220 @@
+import { hostname } from 'node:os';
+import { ConcordError, ConditionFailedError, LockHeldError } from './errors.js';
+import { acquire, Keeper, type LeaseOptions, type WaitOptions } from './keeper.js';
+import { encodeTransaction, Entry, writeHeaders } from './keys.js';
+import type { DeleteOptions, PutOptions, Transaction, TxnResult, WriteOptions } from './keys.js';
+import { configState, decoder, Live, type ConfigValues } from './live.js';
+import { decodeLeader, Leadership, Lease, Lock, type Leader, type LockOptions } from './locks.js';
+import { Queue, type QueueOptions } from './queues.js';
+import { decodeInstances, Registration, type Instance, type LookupOptions, type NewInstance } from './services.js';
+import { resolve, type ConnectionOptions } from './settings.js';
+import { sleep, type Abortable } from './signals.js';
+import { Stream } from './stream.js';
+import { Transport } from './transport.js';
+import { Watch, type WatchOptions } from './watch.js';
+import { duration, rejectUnknown, route, toBuffer, type Bytes, type Query, type Request, type Schemas } from './wire.js';
+
+const pageKeys = 500;
+
+export interface ClientOptions extends ConnectionOptions {
+  /** The time for which a request is repeated while no member completes it. The default is 15 seconds. */
+  timeoutMs?: number;
+  /** Receives the errors after which background work continues, such as a failed job. The default prints them to standard error. */
+  onError?: (error: Error) => void;
+}
+
+/**
+ * A client of a cluster. Without options, it finds the cluster as the command line does: in CONCORD_PROFILE, in
+ * CONCORD_ENDPOINTS and the related variables, in the user's only profile, or at 127.0.0.1:2379. It connects at the first call.
+ */
+export class Client implements AsyncDisposable {
+  readonly #transport: Transport;
+
+  constructor({ timeoutMs = 15_000, onError = printError, ...options }: ClientOptions = {}) {
+    if (typeof timeoutMs !== 'number' || !(timeoutMs > 0)) throw new RangeError('timeoutMs must be a positive number');
+    this.#transport = new Transport(resolve(options), timeoutMs, onError);
+  }
+
+  /** Releases all locks, jobs and leases, deregisters all instances, and ends all watches. */
+  close(): Promise<void> {
+    return this.#transport.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** Returns a key, or undefined if it does not exist. The read is linearizable. */
+  async get(key: Bytes, options: Abortable = {}): Promise<Entry | undefined> {
+    const body = await this.#read<Schemas['SingleKey']>('/v1/keys', { key: toBuffer(key) }, options).catch(ignoreMissing);
+    return body && new Entry(body);
+  }
+
+  /** Yields the keys that start with `prefix`, in order. They are read in pages, all at the same revision. */
+  async *scan(prefix: Bytes, options: Abortable = {}): AsyncGenerator<Entry, undefined> {
+    let page = await this.#read<Schemas['KeyList']>('/v1/keys', { prefix: toBuffer(prefix), limit: pageKeys }, options);
+    for (;;) {
+      for (const key of page.keys) yield new Entry(key as Schemas['Key']); // without a delimiter, each item is a key
+      if (!page.next_page) return;
+      page = await this.#read(`/v1/keys${page.next_page}`, {}, options);
+    }
+  }
+
+  /** Writes a key, and returns the new revision. */
+  async put(key: Bytes, value: Bytes, { ttlMs, lease, ...options }: PutOptions = {}): Promise<number> {
+    const query = { key: toBuffer(key), ttl: duration(ttlMs), lease };
+    return (await this.#write<Schemas['Revision']>({ method: 'PUT', path: '/v1/keys', query, body: toBuffer(value) }, options)).revision;
+  }
+
+  /** Deletes a key, and reports whether it existed. */
+  async delete(key: Bytes, options: DeleteOptions = {}): Promise<boolean> {
+    return Boolean(await this.#delete({ key: toBuffer(key) }, options).catch(ignoreMissing));
+  }
+
+  /** Deletes the keys that start with `prefix`, which must not be empty. Returns their number. */
+  async deletePrefix(prefix: Bytes, options: WriteOptions = {}): Promise<number> {
+    return this.#delete({ prefix: toBuffer(prefix) }, options);
+  }
+
+  /**
+   * Replaces a value with the result of `change`, and returns that result. The key keeps its lease and its TTL.
+   * If another client writes the key in the meantime, `change` is called again with the new entry.
+   */
+  async update<V extends Bytes>(key: Bytes, change: (old: Entry | undefined) => V | Promise<V>, options: WriteOptions = {}): Promise<V> {
+    for (let pauseMs = 4; ; pauseMs = Math.min(2 * pauseMs, 250)) {
+      const old = await this.get(key, { signal: options.signal });
+      const value = await change(old);
+      try {
+        await this.put(key, value, { lease: old?.lease, ttlMs: old?.ttlMs, ...options, ifRevision: old?.modRevision ?? 0 });
+        return value;
+      } catch (error) {
+        if (!(error instanceof ConditionFailedError)) throw error;
+      }
+      await sleep(Math.random() * pauseMs, options.signal);
+    }
+  }
+
+  /** Executes `then` if all conditions are true, or else `else`. All operations happen at one revision. */
+  async txn(transaction: Transaction, options: WriteOptions = {}): Promise<TxnResult> {
+    const request: Request = { method: 'POST', path: '/v1/txn', body: encodeTransaction(transaction) };
+    const body = await this.#write<Schemas['TxnResult']>(request, options).catch((error: unknown): Schemas['TxnResult'] => {
+      if (!(error instanceof ConditionFailedError)) throw error;
+      return { succeeded: false, revision: 0, results: [] };
+    });
+    return { ...body, results: body.results.map(({ keys = [], deleted = 0 }) => ({ entries: keys.map((k) => new Entry(k)), deleted })) };
+  }
+
+  /** Starts a watch of a key or a prefix. It delivers each later change once and in order, also if members fail. */
+  async watch({ key, prefix, initial, after, ...options }: WatchOptions): Promise<Watch> {
+    if (key === undefined && prefix === undefined) throw new TypeError('watch needs the option key or prefix');
+    return Watch.start(this.#stream('/v1/watch', { key, prefix, initial }, options, after?.toString()));
+  }
+
+  /**
+   * Follows the keys that start with `prefix`. `parse` receives the values of one revision. If it throws for the first state,
+   * this call rejects. Later, the last valid value remains in use.
+   */
+  config(prefix: string, parse?: undefined, options?: Abortable): Promise<Live<ConfigValues>>;
+  config<T>(prefix: string, parse: (values: ConfigValues) => T | Promise<T>, options?: Abortable): Promise<Live<T>>;
+  async config(prefix: string, parse: (values: ConfigValues) => unknown = identity, options: Abortable = {}): Promise<Live<unknown>> {
+    const stream = this.#stream<Schemas['Changes']>('/v1/watch', { prefix: toBuffer(prefix), initial: true }, options);
+    return Live.start(`the configuration ${JSON.stringify(prefix)}`, stream, decoder(configState(prefix), parse));
+  }
+
+  /** Creates a lease, and renews it until it is released. */
+  async lease(options: LeaseOptions = {}): Promise<Lease> {
+    return new Lease(await Keeper.start(this.#transport, 'the lease', options));
+  }
+
+  /**
+   * Acquires the lock that `concord lock NAME` uses. Clients receive it in the order of their calls. It is not reentrant.
+   * Rejects with `LockHeldError` after `waitMs`. The signal ends only the wait.
+   */
+  async lock(name: string, { shared, slots, ...options }: LockOptions = {}): Promise<Lock> {
+    return new Lock(...(await this.#acquire(name, { shared, slots, owner: `node on ${hostname()}, pid ${process.pid}` }, options)));
+  }
+
+  /** Runs `action` with a lock, and returns its result. Rejects with `LostError` if the lock was lost before the end of `action`. */
+  async withLock<T>(name: string, action: (lock: Lock) => T | Promise<T>, options: LockOptions = {}): Promise<T> {
+    const lock = await this.lock(name, options);
+    try {
+      return await action(lock);
+    } finally {
+      await lock[Symbol.asyncDispose]();
+    }
+  }
+
+  /** Waits until this process is the leader of an election, and publishes `value`. Rejects with `LockHeldError` after `waitMs`. */
+  async elect(name: string, value = '', options: WaitOptions = {}): Promise<Leadership> {
+    return new Leadership(...(await this.#acquire(name, { value: toBuffer(value) }, options)));
+  }
+
+  /** Returns the leader of an election, or undefined. */
+  async leader(name: string, options: Abortable = {}): Promise<Leader | undefined> {
+    return decodeLeader(await this.#read(route('locks', name), {}, options));
+  }
+
+  /** Follows the result of `leader`. */
+  async followLeader(name: string, options: Abortable = {}): Promise<Live<Leader | undefined>> {
+    const stream = this.#stream<Schemas['Locks']>(route('locks', name), { watch: true }, options);
+    return Live.start(`the election ${JSON.stringify(name)}`, stream, decoder(decodeLeader, identity));
+  }
+
+  /** Returns a queue. The call sends no request. */
+  queue(name: string, options: QueueOptions = {}): Queue {
+    return new Queue(this.#transport, name, options);
+  }
+
+  /** Registers an instance until the result is closed. */
+  register(service: string, instance: NewInstance, options: LeaseOptions = {}): Promise<Registration> {
+    return Registration.start(this.#transport, service, instance, options);
+  }
+
+  /** Returns the healthy instances of a service. */
+  async instances(service: string, { tags, ...options }: LookupOptions = {}): Promise<Instance[]> {
+    return decodeInstances(await this.#read(route('services', service), { tag: tags }, options));
+  }
+
+  /** Follows the result of `instances`. */
+  async followInstances(service: string, { tags, ...options }: LookupOptions = {}): Promise<Live<Instance[]>> {
+    const stream = this.#stream<Schemas['Service']>(route('services', service), { tag: tags, watch: true }, options);
+    return Live.start(`the service ${JSON.stringify(service)}`, stream, decoder(decodeInstances, identity));
+  }
+
+  #read<T>(path: string, query: Query, { signal, ...rest }: Abortable): Promise<T> {
+    rejectUnknown(rest);
+    return this.#transport.call({ method: 'GET', path, query }, signal);
+  }
+
+  #write<T>(request: Request, { signal, ...conditions }: DeleteOptions): Promise<T> {
+    return this.#transport.call({ ...request, headers: writeHeaders(conditions), once: true }, signal);
+  }
+
+  async #delete(query: Query, options: DeleteOptions): Promise<number> {
+    return (await this.#write<{ deleted: number }>({ method: 'DELETE', path: '/v1/keys', query }, options)).deleted;
+  }
+
+  #stream<Data>(path: string, query: Query, { signal, ...rest }: Abortable, position?: string): Stream<Data> {
+    rejectUnknown(rest);
+    return new Stream(this.#transport, { method: 'GET', path, query }, signal, position);
+  }
+
+  async #acquire(name: string, query: Query, options: WaitOptions): Promise<[Keeper, Schemas['Lock']]> {
+    const what = `the lock ${JSON.stringify(name)}`;
+    const acquired = await acquire<Schemas['Lock']>(this.#transport, what, { method: 'POST', path: route('locks', name), query }, options);
+    if (!acquired) throw new LockHeldError(`another client holds ${what}`, { code: 'failed_precondition', reason: 'LOCK_HELD' });
+    return acquired;
+  }
+}
+
+function ignoreMissing(error: unknown): undefined {
+  if (!(error instanceof ConcordError && error.code === 'not_found')) throw error;
+}
+
+function identity<T>(value: T): T {
+  return value;
+}
+
+function printError(error: Error): void {
+  console.warn(`concord: ${error.message}`);
+}

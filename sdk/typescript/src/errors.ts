@@ -1,0 +1,82 @@
+import type { Schemas } from './wire.js';
+
+interface Details {
+  code?: string;
+  reason?: string;
+  outcomeUnknown?: boolean;
+  cause?: unknown;
+}
+
+/** The base class of the errors that a cluster or its connection causes. */
+export class ConcordError extends Error {
+  /** The class of the error in the HTTP API, such as `invalid_argument`. */
+  readonly code: string;
+  /** A constant that identifies the error, such as `LEASE_NOT_FOUND`. */
+  readonly reason: string;
+  /** Whether the write may have happened, or may still happen. If false, nothing was changed. */
+  outcomeUnknown: boolean;
+
+  constructor(message: string, details: Details = {}) {
+    super(message, details);
+    this.name = new.target.name;
+    this.code = details.code ?? '';
+    this.reason = details.reason ?? 'OTHER';
+    this.outcomeUnknown = details.outcomeUnknown ?? false;
+  }
+}
+
+/** The profile, the variables or the options do not describe a valid connection. */
+export class SettingsError extends ConcordError {}
+/** No member has completed the request before the timeout. See `outcomeUnknown`. */
+export class UnavailableError extends ConcordError {}
+/** The credentials are missing or invalid, or lack a permission. */
+export class AccessError extends ConcordError {}
+/** The key does not have the expected revision. Nothing was changed. */
+export class ConditionFailedError extends ConcordError {}
+/** Another client still held the lock at the end of the wait. */
+export class LockHeldError extends ConcordError {}
+/** This process no longer owns a lock, a job or a lease. */
+export class LostError extends ConcordError {}
+/** A watch cannot continue: its next changes were compacted, or the cluster was replaced. */
+export class PositionLostError extends ConcordError {}
+/** The client is closed. */
+export class ClosedError extends ConcordError {}
+
+const classes: Partial<Record<string, typeof ConcordError>> = {
+  CONDITION_FAILED: ConditionFailedError,
+  LOCK_HELD: LockHeldError,
+  LOCK_LOST: LostError,
+  LEASE_NOT_FOUND: LostError,
+  PERMISSION_DENIED: AccessError,
+  USER_EMPTY: AccessError,
+  AUTH_FAILED: AccessError,
+  permission_denied: AccessError,
+  unauthenticated: AccessError,
+  unavailable: UnavailableError,
+  canceled: UnavailableError,
+};
+
+/** Converts the body of an error response. */
+export function fromJSON({ code, reason, message, next, outcome }: Schemas['Error']): ConcordError {
+  if (!outcome) return unavailable(`the member is older than Concord 0.3.0 (${message})`);
+  const Class = classes[reason] ?? classes[code] ?? ConcordError;
+  return new Class(next ? `${message}; ${next}` : message, { code, reason, outcomeUnknown: outcome === 'unknown' });
+}
+
+export function unavailable(message: string, details: Details = {}): UnavailableError {
+  return new UnavailableError(message, { ...details, code: 'unavailable' });
+}
+
+/** Reports whether the same request can succeed later, or at another member. */
+export function isTemporary(error: unknown): boolean {
+  if (!(error instanceof ConcordError) || hasReason(error, 'REQUEST_TOO_OLD', 'NO_SPACE')) return false;
+  return ['unavailable', 'canceled', 'resource_exhausted', 'data_loss'].includes(error.code) || error.reason === 'AUTH_OLD_REVISION';
+}
+
+export function hasReason(error: unknown, ...reasons: Schemas['Error']['reason'][]): boolean {
+  return error instanceof ConcordError && reasons.some((reason) => reason === error.reason);
+}
+
+export function toError(thrown: unknown): Error {
+  return thrown instanceof Error ? thrown : new Error(String(thrown));
+}

@@ -1,0 +1,159 @@
+// Renews one lease, and computes until when this process can rely on it.
+//
+// Each lock, job and registration has a new lease, which is revoked at its end. A delayed copy of a request
+// therefore cannot affect a later owner.
+
+import { randomBytes } from 'node:crypto';
+import { LockHeldError, LostError, toError, UnavailableError } from './errors.js';
+import { maxDelayMs, Scope, sleep, type Abortable } from './signals.js';
+import { defaultPatienceMs, type Transport } from './transport.js';
+import { duration, rejectUnknown, withQuery, type Request, type Schemas } from './wire.js';
+
+/** The rest of the TTL is the time in which the owner stops its work. */
+const trustedShare = 0.8;
+const pollMs = 2000;
+const expired = 'it was not renewed in time';
+
+export interface LeaseOptions extends Abortable {
+  /** The time after which the cluster notices that this process has crashed. The default is 10 seconds, the minimum 1 second. */
+  ttlMs?: number | undefined;
+}
+
+export interface WaitOptions extends LeaseOptions {
+  /** The longest wait. The default is to wait without a limit, also during an outage. */
+  waitMs?: number | undefined;
+}
+
+export class Keeper {
+  readonly id = ((randomBytes(8).readBigUInt64BE() >> 1n) | 1n).toString(16);
+  renewal: Request = { method: 'PUT', path: `/v1/leases/${this.id}` };
+  cleanup: Request[] = [{ method: 'DELETE', path: `/v1/leases/${this.id}` }];
+  /** The owner has ended the lease before its loss. */
+  released = false;
+
+  readonly #ended = new Scope();
+  #ttlMs: number;
+  #renewedAt = 0;
+  #closing: Promise<void> | undefined;
+
+  private constructor(readonly transport: Transport, readonly what: string, ttlMs: number) {
+    this.#ttlMs = ttlMs;
+  }
+
+  static async start(transport: Transport, what: string, { ttlMs = 10_000, signal, ...rest }: LeaseOptions): Promise<Keeper> {
+    rejectUnknown(rest);
+    if (!(ttlMs >= 1000 && ttlMs <= maxDelayMs)) throw new RangeError('ttlMs must be between 1 second and 24 days');
+    transport.closing.signal.throwIfAborted();
+    const keeper = new Keeper(transport, what, ttlMs);
+    const grant: Request = { method: 'POST', path: '/v1/leases', query: { id: keeper.id, ttl: duration(ttlMs) } };
+    const { body, sentAt } = await transport.send<Schemas['GrantedLease']>(grant, { signal, patienceMs: keeper.#patienceMs });
+    transport.closing.signal.throwIfAborted();
+    [keeper.#ttlMs, keeper.#renewedAt] = [body.ttl_ms, sentAt];
+    transport.resources.add(keeper);
+    void keeper.#renew();
+    return keeper;
+  }
+
+  /** The getter reads the clock, so the signal is also correct while the event loop is blocked. */
+  get signal(): AbortSignal {
+    if (this.#remainingMs <= 0) this.#end(expired);
+    return this.#ended.signal;
+  }
+
+  withLease(request: Request): Request {
+    return withQuery(request, { lease: this.id });
+  }
+
+  /** Like `close`, but at the request of the owner, for whom this is no loss. */
+  release(): Promise<void> {
+    this.released ||= !this.signal.aborted;
+    this.#end('it was released');
+    return this.close();
+  }
+
+  close(): Promise<void> {
+    this.#end('the client was closed');
+    return (this.#closing ??= this.#cleanUp());
+  }
+
+  get #remainingMs(): number {
+    return this.#renewedAt + trustedShare * this.#ttlMs - performance.now();
+  }
+
+  get #patienceMs(): number {
+    return Math.min(defaultPatienceMs, Math.max(this.#ttlMs / 10, 200));
+  }
+
+  #end(cause: string): void {
+    this.#ended.abort(new LostError(`${this.what} is lost: ${cause}`, { reason: 'LOCK_LOST' }));
+  }
+
+  async #renew(): Promise<void> {
+    while (!this.signal.aborted) {
+      const deadline = setTimeout(() => this.#end(expired), this.#remainingMs);
+      try {
+        await sleep(this.#renewedAt + this.#ttlMs / 4 - performance.now(), this.signal);
+        const limits = { signal: this.signal, timeoutMs: Infinity, patienceMs: this.#patienceMs };
+        const { sentAt } = await this.transport.send(this.renewal, limits);
+        if (!this.signal.aborted) this.#renewedAt = sentAt;
+      } catch (error) {
+        this.#end(toError(error).message);
+      }
+      clearTimeout(deadline);
+    }
+  }
+
+  async #cleanUp(): Promise<void> {
+    const limits = { timeoutMs: Math.min(this.#ttlMs, this.transport.timeoutMs), patienceMs: this.#patienceMs };
+    for (const request of this.cleanup) {
+      try {
+        await this.transport.send(request, limits);
+      } catch (error) {
+        if (error instanceof UnavailableError) break; // the lease expires instead
+      }
+    }
+    this.transport.resources.delete(this);
+  }
+}
+
+/** Waits for a lock or a job. Returns its lease and the response, or undefined after `waitMs`. */
+export async function acquire<T extends object>(
+  transport: Transport, what: string, request: Request, { waitMs = Infinity, ...options }: WaitOptions, undo?: Request,
+): Promise<[Keeper, T] | undefined> {
+  if (typeof waitMs !== 'number' || Number.isNaN(waitMs)) throw new TypeError('waitMs must be a number');
+  const deadline = performance.now() + waitMs;
+  for (;;) {
+    let keeper: Keeper | undefined;
+    try {
+      keeper = await Keeper.start(transport, what, options);
+      if (undo) keeper.cleanup.unshift(keeper.withLease(undo));
+      const body = await poll<T>(keeper, keeper.withLease(request), deadline, options.signal);
+      keeper.renewal = keeper.withLease({ method: 'PUT', path: request.path });
+      if (body) return [keeper, body];
+      await keeper.close();
+      return undefined;
+    } catch (error) {
+      void keeper?.close();
+      options.signal?.throwIfAborted();
+      transport.closing.signal.throwIfAborted();
+      const temporary = error instanceof LostError || error instanceof UnavailableError;
+      // Without any response, the settings are probably wrong.
+      if (!temporary || performance.now() >= deadline || !transport.lastSuccess) throw error;
+      transport.warn(`the wait for ${what} continues after an error`, error);
+      await sleep(100, options.signal);
+    }
+  }
+}
+
+/** Uses short waits, which reveal a paused member. The lease keeps the place among the waiting clients. */
+async function poll<T extends object>(keeper: Keeper, request: Request, deadline: number, signal?: AbortSignal): Promise<T | undefined> {
+  do {
+    const waitMs = Math.min(pollMs, Math.max(0, deadline - performance.now()));
+    const response = await keeper.transport.send<T>({ ...request, waitMs }, { signal }).catch((error: unknown) => {
+      if (!(error instanceof LockHeldError)) throw error;
+    });
+    keeper.signal.throwIfAborted();
+    if (response && Object.keys(response.body).length > 0) return response.body;
+  } while (performance.now() < deadline);
+  return undefined;
+}

@@ -1,0 +1,123 @@
+// Values that follow the cluster: configuration, the leader of an election, and the instances of a service.
+
+import { isDeepStrictEqual } from 'node:util';
+import { ClosedError, toError } from './errors.js';
+import { Entry } from './keys.js';
+import { sleep } from './signals.js';
+import type { Stream } from './stream.js';
+import { decodeText, type Schemas } from './wire.js';
+
+/** The values of the keys with a prefix, by their names without the prefix. */
+export type ConfigValues = Record<string, string | undefined>;
+
+/** Converts an event to the new value. It returns undefined if nothing has changed. */
+type Decoder<Data, T> = (data: Data) => Promise<{ value: T } | undefined>;
+
+/**
+ * A value that is updated in the background. Iteration yields the current value, and then the latest value after each change.
+ * A slow reader skips values.
+ */
+export class Live<T> implements AsyncIterable<T>, Disposable {
+  readonly #scope: AbortController;
+  readonly #readers: (() => void)[] = [];
+  #current: { value: T };
+  #invalid: Error | undefined;
+  #disconnected: Error | undefined;
+
+  private constructor(scope: AbortController, first: { value: T }) {
+    this.#scope = scope;
+    this.#current = first;
+  }
+
+  /** @internal */
+  static async start<Data, T>(what: string, stream: Stream<Data>, decode: Decoder<Data, T>): Promise<Live<T>> {
+    try {
+      for (;;) {
+        const data = await stream.read();
+        const first = data && (await decode(data));
+        if (!first) continue;
+        const live = new Live(stream.scope, first);
+        void live.#follow(what, stream, decode);
+        return live;
+      }
+    } catch (error) {
+      stream.scope.abort();
+      throw error;
+    }
+  }
+
+  /** The latest valid value. Reading it sends no request. */
+  get value(): T {
+    return this.#current.value;
+  }
+
+  /** The reason why `value` is outdated: the newest state is invalid, no member provides it, or the updates were stopped. */
+  get error(): Error | undefined {
+    return this.#disconnected ?? this.#invalid;
+  }
+
+  /** Stops the updates, and ends all iterations. */
+  close(): void {
+    this.#scope.abort(new ClosedError('the updates were stopped'));
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<T, undefined> {
+    const { signal } = this.#scope;
+    for (let seen; !signal.aborted; ) {
+      if (seen === this.#current) await new Promise<void>((resolve) => this.#readers.push(resolve));
+      else yield (seen = this.#current).value;
+    }
+    if (!(signal.reason instanceof ClosedError)) signal.throwIfAborted();
+  }
+
+  async #follow<Data>(what: string, stream: Stream<Data>, decode: Decoder<Data, T>): Promise<void> {
+    const { signal } = this.#scope;
+    while (!signal.aborted) {
+      let data: Data | undefined;
+      try {
+        data = await stream.read();
+        this.#disconnected = undefined;
+      } catch (error) {
+        if (!this.#disconnected && !signal.aborted) stream.transport.warn(`cannot follow ${what}; the last value remains in use`, error);
+        this.#disconnected = toError(error);
+        await sleep(1000, signal);
+      }
+      try {
+        const next = data && (await decode(data));
+        if (next) [this.#current, this.#invalid] = [next, undefined];
+      } catch (error) {
+        this.#invalid = toError(error);
+        stream.transport.warn(`${what} is invalid; the last valid value remains in use`, error);
+      }
+      for (const wake of this.#readers.splice(0)) wake();
+    }
+  }
+}
+
+/** Returns a decoder that converts each new state. It compares states, because the results of `convert` can have private fields. */
+export function decoder<Data, State, T>(stateOf: (data: Data) => State, convert: (state: State) => T | Promise<T>): Decoder<Data, T> {
+  let last: [State] | undefined;
+  return async (data) => {
+    const state = stateOf(data);
+    if (isDeepStrictEqual([state], last)) return undefined;
+    last = [state];
+    return { value: await convert(state) };
+  };
+}
+
+export function configState(prefix: string): (data: Schemas['Changes']) => ConfigValues {
+  const values = new Map<string, string>();
+  return ({ reset, events }) => {
+    if (reset) values.clear();
+    for (const event of events) {
+      const { key, value } = new Entry(event);
+      if (event.type === 'delete') values.delete(key.slice(prefix.length));
+      else values.set(key.slice(prefix.length), decodeText(value));
+    }
+    return Object.fromEntries(values);
+  };
+}

@@ -1,0 +1,79 @@
+import { setMaxListeners } from 'node:events';
+import { setTimeout } from 'node:timers/promises';
+
+export interface Abortable {
+  /** Ends the call, which then rejects with the reason of the signal. An aborted write may still happen. */
+  signal?: AbortSignal | undefined;
+}
+
+/** Node.js runs a timer with a longer delay immediately. */
+export const maxDelayMs = 2 ** 31 - 1;
+
+/**
+ * A controller that also aborts with one of its parents, and then removes its listeners from them. In Node.js 20,
+ * `AbortSignal.any` instead uses memory for as long as a parent exists.
+ */
+export class Scope extends AbortController {
+  readonly #parents: (AbortSignal | undefined)[];
+  readonly #follow = () => this.abort(this.#parents.find((parent) => parent?.aborted)?.reason);
+
+  constructor(...parents: (AbortSignal | undefined)[]) {
+    super();
+    this.#parents = parents;
+    for (const signal of [this.signal, ...parents]) if (signal) setMaxListeners(0, signal);
+    for (const parent of parents) parent?.addEventListener('abort', this.#follow);
+    if (parents.some((parent) => parent?.aborted)) this.#follow();
+  }
+
+  override abort(reason?: unknown): void {
+    this.detach();
+    super.abort(reason);
+  }
+
+  detach(): void {
+    for (const parent of this.#parents) parent?.removeEventListener('abort', this.#follow);
+  }
+}
+
+/** Resolves after a time, or as soon as the signal aborts. */
+export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  await setTimeout(Math.min(Math.max(ms, 0), maxDelayMs), undefined, { signal }).catch(() => undefined);
+}
+
+/** Waits for a promise that other callers share, or rejects when the signal aborts. */
+export async function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+  const scope = new Scope(signal);
+  await Promise.race([promise, aborted(scope.signal)]).finally(() => scope.detach());
+  signal.throwIfAborted();
+  return promise;
+}
+
+export async function aborted(signal: AbortSignal): Promise<void> {
+  if (!signal.aborted) await new Promise((resolve) => signal.addEventListener('abort', resolve, { once: true }));
+}
+
+/** Limits the number of concurrent calls. */
+export class Semaphore {
+  readonly #waiting = new Set<() => void>();
+  #free: number;
+
+  constructor(size: number) {
+    this.#free = size;
+  }
+
+  async run<T>(action: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+    const turn = this.#free-- > 0 ? Promise.resolve() : new Promise<void>((resolve) => this.#waiting.add(resolve));
+    try {
+      await (signal ? unlessAborted(turn, signal) : turn);
+      return await action();
+    } finally {
+      void turn.then(() => this.#release());
+    }
+  }
+
+  #release(): void {
+    this.#free++;
+    const [next] = this.#waiting;
+    if (next && this.#waiting.delete(next)) next();
+  }
+}

@@ -1,0 +1,94 @@
+// Server-sent events that continue at another member.
+
+import { AccessError, fromJSON, hasReason, isTemporary, unavailable } from './errors.js';
+import type { Response } from './http.js';
+import { Scope, sleep } from './signals.js';
+import type { Transport } from './transport.js';
+import { withQuery, type Request, type Schemas } from './wire.js';
+
+const heartbeat = '1s';
+const silenceMs = 3000;
+
+interface Event {
+  id: string | undefined;
+  data: unknown;
+}
+
+export class Stream<Data> {
+  /** Aborting it closes the stream. */
+  readonly scope: Scope;
+  readonly #request: Request;
+  #source: { endpoint: URL; events: AsyncGenerator<Event, never> } | undefined;
+
+  constructor(readonly transport: Transport, request: Request, signal?: AbortSignal, public position?: string) {
+    this.#request = request;
+    this.scope = new Scope(signal, transport.closing.signal);
+  }
+
+  /** Returns the data of the next event, or undefined if it has only a position. The stream remains usable after an error. */
+  async read(): Promise<Data | undefined> {
+    const { id, data } = await this.#readEvent();
+    this.position = id ?? this.position;
+    return data as Data | undefined;
+  }
+
+  async #readEvent(): Promise<Event> {
+    const { signal } = this.scope;
+    signal.throwIfAborted();
+    if (this.#source) {
+      const { endpoint, events } = this.#source;
+      try {
+        return (await events.next()).value;
+      } catch (error) {
+        this.#source = undefined;
+        signal.throwIfAborted();
+        if (isTemporary(error)) this.transport.moveOn(endpoint);
+        else if (!(error instanceof AccessError || hasReason(error, 'COMPACTED'))) throw error; // a login or a reset can help
+      }
+      await sleep(50, signal);
+    }
+    const request = withQuery(this.#request, { heartbeat, after: this.position });
+    return this.transport.retry({ signal }, async (attempt) => {
+      const events = readEvents(await this.transport.connections.open(request, attempt));
+      const first = await events.next();
+      this.#source = { endpoint: attempt.endpoint, events };
+      return first.value;
+    });
+  }
+}
+
+/** Yields the events of one connection. The parts of a large state are joined. */
+async function* readEvents(response: Response): AsyncGenerator<Event, never> {
+  const parts: Schemas['Changes'][] = [];
+  for await (const fields of readFields(response)) {
+    const id = fields.get('id');
+    const data: unknown = JSON.parse(fields.get('data') ?? 'null') ?? undefined;
+    if (fields.get('event') === 'failed') throw fromJSON(data as Schemas['Error']);
+    const part = data as Schemas['Changes'] | undefined;
+    if (part?.more) parts.push(part);
+    else if (part && parts[0]) yield { id, data: { ...parts[0], events: [...parts.splice(0), part].flatMap(({ events }) => events) } };
+    else if (data ?? id) yield { id, data };
+  }
+  throw unavailable('the member has ended the stream');
+}
+
+async function* readFields(response: Response): AsyncGenerator<Map<string, string>> {
+  let fields = new Map<string, string>();
+  let rest = '';
+  try {
+    for (let text; (text = await response.read(silenceMs)) !== undefined; ) {
+      const lines = text.split('\n');
+      lines[0] = rest + lines[0];
+      rest = lines.pop() ?? '';
+      for (const line of lines) {
+        const [, name, value] = /^(\w+): ?(.*)/s.exec(line) ?? [];
+        if (name) fields.set(name, (fields.get(name) ?? '') + value);
+        if (line !== '') continue;
+        yield fields;
+        fields = new Map();
+      }
+    }
+  } finally {
+    response.close();
+  }
+}

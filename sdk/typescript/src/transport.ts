@@ -1,0 +1,171 @@
+// Sends requests to the members: failover, retries, request IDs and logins.
+
+import { randomUUID } from 'node:crypto';
+import { AccessError, ClosedError, ConcordError, hasReason, isTemporary, toError, unavailable } from './errors.js';
+import { Connections, type Attempt } from './http.js';
+import { members, readToken, type Settings } from './settings.js';
+import { Scope, Semaphore, sleep, unlessAborted, type Abortable } from './signals.js';
+import { delayMs, withQuery, type Request } from './wire.js';
+
+/** The time without data after which a member counts as paused. It grows if all members are that slow. */
+export const defaultPatienceMs = 2000;
+const maxCalls = 32;
+
+interface Limits extends Abortable {
+  timeoutMs?: number;
+  patienceMs?: number;
+}
+
+export class Transport {
+  readonly connections: Connections;
+  readonly resources = new Set<{ close(): Promise<void> }>();
+  /** Aborts at the start of `close`. Requests that release resources are still possible then. */
+  readonly closing = new Scope();
+  lastSuccess = 0;
+
+  readonly #closed = new Scope();
+  readonly #settings: Settings;
+  readonly #endpoints: URL[]; // the first one is in use
+  readonly #calls = new Semaphore(maxCalls);
+  // Members retain only the latest results of each client ID, so each sequence has one open request at most.
+  readonly #sequences: { client: string; last: number }[] = [];
+  #token: string;
+  #login: Promise<void> | undefined;
+
+  constructor(settings: Settings, readonly timeoutMs: number, readonly onError: (error: Error) => void) {
+    this.#settings = settings;
+    this.#endpoints = members(settings);
+    this.#token = readToken(settings);
+    this.connections = new Connections(settings);
+  }
+
+  async close(): Promise<void> {
+    this.closing.abort(new ClosedError('the client is closed'));
+    await Promise.all([...this.resources].map((resource) => resource.close()));
+    this.#closed.abort(this.closing.signal.reason);
+    this.connections.closeIdle();
+  }
+
+  /** Reports an error after which background work continues. */
+  warn(message: string, cause: unknown): void {
+    queueMicrotask(() => this.onError(new Error(`${message}: ${toError(cause).message}`, { cause })));
+  }
+
+  /** Returns the JSON response. The wait behind other calls counts towards the timeout only while these calls fail. */
+  async call<T>(request: Request, signal?: AbortSignal): Promise<T> {
+    const started = performance.now();
+    return this.#calls.run(async () => {
+      this.closing.signal.throwIfAborted();
+      const timeoutMs = Math.max(started, this.lastSuccess) + this.timeoutMs - performance.now();
+      return (await this.send<T>(request, { signal, timeoutMs })).body;
+    }, signal);
+  }
+
+  /** Returns the JSON response, and the start time of the successful attempt. The request does not wait behind others. */
+  async send<T>(request: Request, limits: Limits = {}): Promise<{ body: T; sentAt: number }> {
+    const sequence = request.once && (this.#sequences.pop() ?? { client: randomUUID(), last: 0 });
+    // An old member would ignore the header for request IDs, but it rejects the parameter.
+    if (sequence) request = withQuery(request, { 'request-id': `${sequence.client}:${++sequence.last}` });
+    const scope = new Scope(limits.signal, this.#closed.signal);
+    const timeoutMs = (limits.timeoutMs ?? this.timeoutMs) + delayMs(request);
+    try {
+      return await this.retry({ ...limits, timeoutMs, signal: scope.signal, writes: request.method !== 'GET' }, async (attempt) => {
+        const sentAt = performance.now();
+        const response = await this.connections.open(request, attempt);
+        return { body: await response.json<T>(attempt.patienceMs), sentAt };
+      });
+    } finally {
+      scope.detach();
+      if (sequence) this.#sequences.push(sequence);
+    }
+  }
+
+  /** Calls `run` for one member after another, until it succeeds, fails permanently or times out. */
+  async retry<T>(limits: Limits & { signal: AbortSignal; writes?: boolean }, run: (attempt: Attempt) => Promise<T>): Promise<T> {
+    const { signal, timeoutMs = this.timeoutMs, patienceMs = defaultPatienceMs, writes = false } = limits;
+    const started = performance.now();
+    const elapsed = () => performance.now() - started;
+    const leastMs = Math.min(patienceMs, timeoutMs / Math.min(3, this.#endpoints.length));
+    const failures = new Map<URL, ConcordError>();
+    let [outcomeUnknown, rejections, tries] = [false, 0, 0];
+    while (elapsed() < timeoutMs && !signal.aborted) {
+      const endpoint = this.#endpoints[0]!;
+      const attempt = { endpoint, signal, token: '', patienceMs: Math.min(timeoutMs - elapsed(), Math.max(leastMs, elapsed() / 2)) };
+      try {
+        if (this.#settings.user) await unlessAborted((this.#login ??= this.#logIn(attempt)), signal);
+        attempt.token = this.#token;
+        const result = await run(attempt);
+        this.lastSuccess = performance.now();
+        return result;
+      } catch (error) {
+        if (!(error instanceof ConcordError)) throw error;
+        outcomeUnknown ||= writes && error.outcomeUnknown;
+        if (signal.aborted) break;
+        if (error instanceof AccessError && ++rejections <= 3 && this.#replaceToken(attempt.token, error)) continue;
+        if (!isTemporary(error)) {
+          // These checks precede the lookup of the request ID, so they prove nothing about earlier attempts.
+          error.outcomeUnknown ||= outcomeUnknown && (error instanceof AccessError || error.code === 'resource_exhausted');
+          throw error;
+        }
+        failures.set(endpoint, error);
+        this.moveOn(endpoint);
+      }
+      if (++tries % this.#endpoints.length === 0) {
+        await sleep(Math.min(20 * tries, patienceMs / 2, timeoutMs - elapsed()) * (0.5 + Math.random() / 2), signal);
+      }
+    }
+    throw signal.aborted ? abortReason(signal, outcomeUnknown) : timeoutError(failures, outcomeUnknown);
+  }
+
+  /** Selects the next member, unless another call has done so. */
+  moveOn(failed: URL): void {
+    if (this.#endpoints[0] !== failed) return;
+    this.#endpoints.push(...this.#endpoints.splice(0, 1));
+    this.connections.closeIdle();
+  }
+
+  async #logIn({ endpoint, patienceMs }: Attempt): Promise<void> {
+    const { user, password } = this.#settings;
+    const request: Request = { method: 'POST', path: '/v1/login', body: { user, password }, headers: { 'Concord-Cookie': 'true' } };
+    patienceMs = Math.max(patienceMs, defaultPatienceMs);
+    try {
+      const response = await this.connections.open(request, { endpoint, patienceMs, token: '', signal: this.#closed.signal });
+      await response.json(patienceMs);
+      this.#token = /^concord[^=]*=([^;]*)/m.exec(response.cookies.join('\n'))?.[1] ?? '';
+    } catch (error) {
+      if (hasReason(error, 'AUTH_NOT_ENABLED')) return;
+      if (error instanceof ConcordError) error.outcomeUnknown = false; // the request of the caller was not sent
+      this.#login = undefined;
+      throw error;
+    }
+  }
+
+  /** Reports whether the next attempt has another token. */
+  #replaceToken(rejected: string, error: AccessError): boolean {
+    if (this.#settings.user) {
+      if (error.reason === 'AUTH_FAILED' || (error.code === 'permission_denied' && rejected)) return false;
+      if (this.#token === rejected) [this.#token, this.#login] = ['', undefined];
+      return true;
+    }
+    try {
+      this.#token = readToken(this.#settings);
+    } catch (cause) {
+      this.warn('the client keeps its old token', cause);
+    }
+    return this.#token !== rejected;
+  }
+}
+
+/** The signals of a client and of a lock have a ConcordError as their reason, which must not claim that nothing was changed. */
+function abortReason(signal: AbortSignal, outcomeUnknown: boolean): unknown {
+  const reason: unknown = signal.reason;
+  if (!outcomeUnknown || !(reason instanceof ConcordError)) return reason;
+  return new (reason.constructor as typeof ConcordError)(reason.message, { ...reason, outcomeUnknown });
+}
+
+function timeoutError(failures: Map<URL, ConcordError>, outcomeUnknown: boolean): ConcordError {
+  const outcome = outcomeUnknown ? '; the write may or may not have happened' : '';
+  const causes = [...failures].map(([endpoint, error]) => `; ${endpoint.host}: ${error.message}`).join('');
+  const reason = [...failures.values()].find((error) => error.reason !== 'OTHER')?.reason;
+  return unavailable(`no member has completed the request in time${outcome}${causes}`, { outcomeUnknown, reason });
+}

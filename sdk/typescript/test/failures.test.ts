@@ -1,0 +1,51 @@
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { address, open, relayed, until } from './support.js';
+
+const direct = open();
+after(() => direct.close());
+
+test('a write with a lost response runs once', async (t) => {
+  const { relay, client } = await relayed(t, [address]);
+  relay.losesResponses = true;
+  assert.equal(await client.put(t.name, '1', { ifRevision: 0 }), (await direct.get(t.name))?.createRevision);
+});
+
+test('a job with a lost response is done', async (t) => {
+  const { relay, client } = await relayed(t, [address]);
+  const queue = client.queue(t.name);
+  await queue.add('');
+  const job = await queue.claim();
+  relay.losesResponses = true;
+  await job?.done();
+  assert.equal(await queue.claim({ waitMs: 0 }), undefined);
+});
+
+test('outcome', async (t) => {
+  const { relay, client } = await relayed(t, [], { timeoutMs: 2000 });
+  relay.losesResponses = true;
+  await assert.rejects(client.put(t.name, '1'), { name: 'UnavailableError', outcomeUnknown: true });
+  await assert.rejects(client.put(t.name, '1'), { name: 'UnavailableError', outcomeUnknown: false }); // it gets no connection
+});
+
+test('a watch leaves a paused member', async (t) => {
+  const { relay, client } = await relayed(t, [address]);
+  const watch = await client.watch({ key: t.name });
+  for (let i = 0; i < 3; i++) {
+    assert.equal(await direct.put(t.name, ''), (await watch.next()).value?.revision);
+    relay.silent = true;
+  }
+});
+
+test('disconnected', async (t) => {
+  const { relay, client } = await relayed(t, []);
+  const instances = await direct.followInstances(t.name);
+  await client.register(t.name, { address: '127.0.0.1', port: 80 }, { ttlMs: 3000 });
+  await until(() => instances.value.length === 1);
+  const { signal } = await client.lock(t.name, { ttlMs: 3000 });
+  relay.silent = true;
+  await direct.withLock(t.name, () => assert(signal.aborted));
+  await until(() => instances.value.length === 0);
+  relay.silent = false;
+  await until(() => instances.value.length === 1);
+});

@@ -1,0 +1,64 @@
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
+import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { AccessError, Client, SettingsError } from '../src/index.js';
+import { address, command, keys, open } from './support.js';
+
+const rootToken = readFileSync(`${keys}/root.token`, 'utf8');
+
+function tokenFile(token: string, encoding: BufferEncoding = 'utf8'): string {
+  const path = `${keys}/${randomUUID()}`;
+  writeFileSync(path, `\ufeff# comment\r\n\r\n${token}\r\n`, { encoding, mode: 0o600 });
+  return path;
+}
+
+function withVariables(variables: Record<string, string>): Client {
+  Object.assign(process.env, variables);
+  try {
+    return new Client();
+  } finally {
+    for (const name in variables) delete process.env[name];
+  }
+}
+
+test('variables', async ({ name }) => {
+  const variables = { CONCORD_ENDPOINTS: address, CONCORD_CLIENT_TLS_CA: `${keys}/ca.pem` };
+  for (const encoding of ['utf8', 'utf16le'] as const) {
+    assert.equal(await withVariables({ ...variables, CONCORD_TOKEN_FILE: tokenFile(rootToken, encoding) }).get(name), undefined);
+  }
+  await assert.rejects(withVariables(variables).get(name), AccessError); // the profile has a token, but is not used
+  assert.throws(() => withVariables({ ...variables, CONCORD_PROFILE: 'test' }), /both/);
+});
+
+test('invalid settings', () => {
+  for (const endpoints of ['', 'localhost', 'localhost:0', 'ftp://localhost:1', 'localhost:1/v1', 'localhost:1,']) {
+    assert.throws(() => new Client({ endpoints }), SettingsError);
+  }
+  assert.throws(() => open({ profile: 'missing' }), SettingsError);
+  const file = tokenFile('x');
+  chmodSync(file, 0o644);
+  assert.throws(() => open({ tokenFile: file }), /chmod/);
+});
+
+test('wrong server name', async ({ name }) => {
+  await assert.rejects(open({ tlsServerName: 'other.invalid', timeoutMs: 2000 }).lock(name), /other\.invalid/);
+});
+
+test('token file of the parent', async ({ name }) => {
+  const file = tokenFile(await command('token', 'create', '--prefix', 'other/', '--allow', 'read'));
+  const caller = { profile: `${process.env.CONCORD_PROFILE_DIR}/test.json`, login: { token_file: file } };
+  await using client = withVariables({ CONCORD_PROFILE_CALLER: JSON.stringify(caller) });
+  await assert.rejects(client.get(name), AccessError);
+  writeFileSync(file, rootToken);
+  assert.equal(await client.get(name), undefined);
+});
+
+test('the login expires', async ({ name }) => {
+  await using client = open({ user: 'root', password: 'secret' });
+  const watch = await client.watch({ key: name });
+  await sleep(3100);
+  assert.equal(await client.put(name, ''), (await watch.next()).value?.revision);
+  await assert.rejects(open({ user: 'root:wrong' }).get(name), AccessError);
+});
