@@ -1,10 +1,10 @@
 // Command packages creates the files of a release in a directory: programs, deb and rpm packages, images,
-// a software bill of materials and checksums. Two runs for the same commit create identical files if
-// the version of Go is the same.
+// the libraries for Python and TypeScript, a software bill of materials and checksums. Two runs for the same commit
+// create identical files if the version of Go is the same.
 //
 // Usage, in the root of the repository:
 //
-//	packages [-out dist] [-platforms linux/amd64,linux/arm64,...]
+//	packages [-out dist] [-platforms linux/amd64,linux/arm64,...] [-only-libraries]
 package main
 
 import (
@@ -24,16 +24,24 @@ const allPlatforms = "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64,windows/
 func main() {
 	out := flag.String("out", "dist", "directory for the files; it is created")
 	platforms := flag.String("platforms", allPlatforms, "systems and processors, separated by commas")
+	onlyLibraries := flag.Bool("only-libraries", false, "create only the wheel and the npm archive")
 	flag.Parse()
-	if err := run(*out, strings.Split(*platforms, ",")); err != nil {
+	if err := run(*out, strings.Split(*platforms, ","), *onlyLibraries); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
 }
 
-func run(out string, platforms []string) error {
+func run(out string, platforms []string, onlyLibraries bool) error {
 	if err := prepare(out); err != nil {
 		return err
+	}
+	files, err := libraries(out)
+	if err != nil {
+		return err
+	}
+	if onlyLibraries {
+		return writeSums(out, files)
 	}
 	scratch, err := os.MkdirTemp("", "packages-")
 	if err != nil {
@@ -54,7 +62,6 @@ func run(out string, platforms []string) error {
 	if err := r.writeDocuments(scratch); err != nil {
 		return err
 	}
-	var files []string
 	for _, platform := range platforms {
 		name := "concord-" + strings.ReplaceAll(platform, "/", "-")
 		if strings.HasPrefix(platform, "windows/") {
