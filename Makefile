@@ -128,6 +128,13 @@ consul: ## copy keys from a real Consul (installs it from conda-forge, which nee
 locks: ## kill, suspend and disconnect processes that use locks for LOCKS_TIME (2m), with seed SEED (1); no two may hold a lock at the same time
 	go -C test/programs run ./locks -duration $(LOCKS_TIME) -seed $(SEED)
 
+.PHONY: sdk clients
+sdk: ## check, test and install the libraries for Python and TypeScript, and run the short form of 'make clients' (needs Node.js 20)
+	.ci/sdk
+
+clients: ## run Go, Python, TypeScript and shell clients together during FAULTS (30) faults of members, with seed SEED (1)
+	FAULTS=$(or $(FAULTS),30) SEED=$(SEED) .ci/sdk scenario
+
 formations: ## form FORMATIONS (20) clusters of processes in network namespaces, lose a disk and change all addresses, with seed SEED (1); needs root and iproute2
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED)
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED) -processes 3 -expect 1
@@ -344,7 +351,7 @@ kubernetes: ## check the Helm chart, and run it in a simulation of Kubernetes wi
 	go -C test/kubernetes test -tags netns -count=1 -v -parallel 8 -timeout 60m -long -seed $(SEED)
 
 .PHONY: packages packages-test
-packages: ## create programs, deb and rpm packages, images and checksums in ./dist, for PLATFORMS (all)
+packages: ## create programs, deb and rpm packages, images, libraries and checksums in ./dist, for PLATFORMS (all); needs Node.js 20
 	go -C tools build -o "$(CURDIR)/bin/packages" ./packages
 	bin/packages $(if $(PLATFORMS),-platforms $(PLATFORMS))
 

@@ -8,7 +8,6 @@ require (
 	github.com/concord-kv/concord v0.0.0-00010101000000-000000000000
 	github.com/miekg/dns v1.1.73
 	go.etcd.io/etcd/api/v3 v3.7.3
-	go.uber.org/goleak v1.3.0
 	go.yaml.in/yaml/v3 v3.0.5
 	golang.org/x/net v0.61.0
 	golang.org/x/sync v0.24.0
