@@ -107,7 +107,7 @@ export class Transport {
           error.outcomeUnknown ||= outcomeUnknown && (error instanceof AccessError || error.code === 'resource_exhausted');
           throw error;
         }
-        failures.set(endpoint, error);
+        if (attempt.patienceMs >= leastMs || !failures.has(endpoint)) failures.set(endpoint, error); // a short attempt hides the cause
         this.moveOn(endpoint);
       }
       if (++tries % this.#endpoints.length === 0) {

@@ -127,7 +127,8 @@ class Transport:
                     # These checks precede the lookup of the request ID, so they prove nothing about earlier attempts.
                     error.outcome_unknown |= unknown and (isinstance(error, AccessError) or error.code == "resource_exhausted")
                     raise
-                failures[endpoint] = error
+                if limit < left or endpoint not in failures:  # a shortened attempt must not hide the cause
+                    failures[endpoint] = error
                 self.move_on(endpoint, error)
             else:
                 self.last_success = now()
