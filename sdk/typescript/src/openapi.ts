@@ -2710,10 +2710,11 @@ export interface components {
         /**
          * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
          *     repeated request receives the first result on any member, and is not executed again.
-         *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-         *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+         *     The results of the 64 highest numbers are retained for five minutes.
          */
         RequestID: string;
+        /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+        RequestIDInQuery: string;
         /**
          * @description Like Concord-Request-ID, with a random text for each request. It applies to one method
          *     and URL. A member accepts 1,000 keys of a user in five minutes.
@@ -3222,13 +3223,15 @@ export interface operations {
     };
     postTxn: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
+            };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -3379,13 +3382,14 @@ export interface operations {
                 lease: string;
                 /** @description Publish this text as the leader of an election. The lock must be exclusive. */
                 value?: string;
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -3438,13 +3442,14 @@ export interface operations {
                 slots?: number;
                 /** @description Text that describes the client in lists; default: the header User-Agent. */
                 owner?: string;
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -3481,13 +3486,14 @@ export interface operations {
                 lease: string;
                 /** @description Delete only the key of the lock. */
                 "keep-lease"?: "" | "true" | "false";
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -3586,13 +3592,14 @@ export interface operations {
                  * @example 1h
                  */
                 remember?: string;
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -3719,13 +3726,14 @@ export interface operations {
             query: {
                 /** @description A lease from POST /v1/leases that the worker uses for this job only. */
                 lease: string;
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -3777,13 +3785,14 @@ export interface operations {
                 "max-retry-delay"?: string;
                 /** @description The worker stops: the job has no delay, and the attempt does not count. */
                 interrupted?: "" | "true" | "false";
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -3831,13 +3840,14 @@ export interface operations {
             query: {
                 /** @description The field entry in the list of jobs. */
                 entry: string;
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -3872,13 +3882,14 @@ export interface operations {
             query: {
                 /** @description The field entry in the list of jobs. */
                 entry: string;
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -4030,13 +4041,14 @@ export interface operations {
             query?: {
                 /** @description Do nothing if the instance is missing or has another lease. The field deregistered is then false. */
                 lease?: string;
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -4895,6 +4907,8 @@ export interface operations {
                 ttl?: components["parameters"]["ttl"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header: {
                 /** @description Continue only if the key has one of these ETags, or * if it exists. */
@@ -4906,8 +4920,7 @@ export interface operations {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -4935,7 +4948,10 @@ export interface operations {
     };
     deleteKeysByKey: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
+            };
             header?: {
                 /** @description Continue only if the key has one of these ETags, or * if it exists. */
                 "If-Match"?: components["parameters"]["IfMatch"];
@@ -4944,8 +4960,7 @@ export interface operations {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -4977,6 +4992,8 @@ export interface operations {
                 ttl?: components["parameters"]["ttl"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /** @description Continue only if the key has one of these ETags, or * if it exists. */
@@ -4986,8 +5003,7 @@ export interface operations {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -5081,6 +5097,8 @@ export interface operations {
                 ttl?: components["parameters"]["ttl"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header: {
                 /** @description Continue only if the key has one of these ETags, or * if it exists. */
@@ -5092,8 +5110,7 @@ export interface operations {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -5125,6 +5142,8 @@ export interface operations {
                 prefix?: string;
                 /** @description With prefix: the revision of a list. If one of the keys was created after it, nothing is deleted, and the status is 412. This needs the permission to read. */
                 "listed-at"?: number;
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /** @description Continue only if the key has one of these ETags, or * if it exists. */
@@ -5134,8 +5153,7 @@ export interface operations {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
@@ -5166,6 +5184,8 @@ export interface operations {
                 ttl?: components["parameters"]["ttl"];
                 /** @description Attach the key to the lease with this hexadecimal ID. */
                 lease?: components["parameters"]["lease"];
+                /** @description Like Concord-Request-ID. A member of version 0.2.0 ignores the header, but rejects this parameter. */
+                "request-id"?: components["parameters"]["RequestIDInQuery"];
             };
             header?: {
                 /** @description Continue only if the key has one of these ETags, or * if it exists. */
@@ -5175,8 +5195,7 @@ export interface operations {
                 /**
                  * @description CLIENT:NUMBER. A process chooses CLIENT at random, and numbers its requests from 1. A
                  *     repeated request receives the first result on any member, and is not executed again.
-                 *     The results of the 64 highest numbers are retained for five minutes. The query parameter
-                 *     request-id has the same effect. Members before 0.3.0 reject it, but ignore the header.
+                 *     The results of the 64 highest numbers are retained for five minutes.
                  */
                 "Concord-Request-ID"?: components["parameters"]["RequestID"];
                 /**
