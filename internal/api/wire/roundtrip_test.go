@@ -56,7 +56,7 @@ func errorVariables(t *testing.T) map[string]*kv.Error {
 			}
 		}
 	}
-	if want := len(table) - 5; len(found) != want { // without the errors of the packages wire, coord and history
+	if want := len(table) - 8; len(found) != want { // without the errors of the packages wire, coord and history
 		t.Fatalf("found %d variables, want %d", len(found), want)
 	}
 	return found
