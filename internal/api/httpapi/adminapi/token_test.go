@@ -166,7 +166,7 @@ func TestRevokeToken(t *testing.T) {
 		otherID.String():                  {200, &otherID, `"name":""`},
 		strings.ToUpper(otherID.String()): {200, &otherID, ""},
 		fmt.Sprintf("%x", webID[:]):       {200, &webID, ""},
-		"nosuch":                          {404, nil, "concord token ls"},
+		"nosuch":                          {404, nil, "list of access tokens"},
 		webSecret:                         {400, nil, "cannot be used as its name"},
 		kv.TokenPrefix:                    {400, nil, "cannot be used as its name"},
 		fmt.Sprintf("%x", webID[:]) + "0": {404, nil, ""},
