@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/profile"
@@ -46,6 +47,7 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 		},
 	}
 	env.AddConnectionFlags(cmd)
+	flagvalue.OnEmpty(cmd.Flags(), flagvalue.Warn, "token") // for a cluster without authentication
 	env.AddYesFlag(cmd.Flags())
 	refresh := cmd.Flags().Bool("refresh", false, "update the addresses, the authorities and the cluster ID of an existing profile")
 	cmd.PreRun = nil // the profile may not exist yet
