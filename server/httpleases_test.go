@@ -88,6 +88,26 @@ func TestLockWithLeaseOnSeveralMembers(t *testing.T) {
 	m[1].expect("GET /v1/locks/late", "", "", 200, `{"locks":[]}`)
 }
 
+func TestLockWaitSurvivesOutage(t *testing.T) {
+	t.Parallel()
+	c, m := startHTTP(t, 3)
+	held := resultOf[wire.Lock](m[1], "POST /v1/locks/l?ttl=1h", "")
+	var waiter sync.WaitGroup
+	defer waiter.Wait()
+	waiter.Go(func() { m[0].expect("POST /v1/locks/l?ttl=2s&wait=1m", "", "", 200, `"ttl_ms":2000`) })
+	awaitClients := func(n int) {
+		poll.Until(t, fmt.Sprint(n, " clients"), func() bool {
+			all, _ := coord.List(t.Context(), c.Node(1), "l") // empty during an election
+			return len(all) == n
+		})
+	}
+	awaitClients(2)
+	c.Partition([]int{0}, []int{1, 2})
+	awaitClients(1)
+	m[1].expect("DELETE /v1/locks/l?lease="+held.Lease, "", "", 200, "")
+	c.Heal()
+}
+
 func TestConcurrentAttemptsHaveOneHolder(t *testing.T) {
 	c, m := startHTTP(t, 1)
 	m[0].grant(16, "")

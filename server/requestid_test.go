@@ -106,7 +106,7 @@ func TestWriteHeaders(t *testing.T) {
 	}
 	b.expect("PUT /v1/keys/a", requestID(100), "2", 200, "")
 	b.expect("PUT /v1/keys/a?request-id=0123456789abcdef:100", "", "2", 200, `{"revision":4}`)
-	b.expect("PUT /v1/keys/a?request-id=", "", "3", 400, "invalid request ID")
+	b.expect("PUT /v1/keys/a?request-id=", "", "3", 400, "nothing was done")
 	b.expect("DELETE /v1/keys/a", requestID(100), "", 422, `"REQUEST_ID_REUSED","outcome":"none"`)
 	b.expect("DELETE /v1/keys/a", requestID(1), "", 409, `"REQUEST_TOO_OLD","outcome":"unknown"`)
 	for _, header := range []string{
@@ -143,5 +143,21 @@ func TestStoredResultsBelongToTheirUser(t *testing.T) {
 	}
 	if res, err := c.Txn(t.Context(), put); kv.CodeOf(err) != kv.InvalidArgument {
 		t.Errorf("gRPC with the ID of an HTTP client: got %+v and %v, want an invalid argument", res, err)
+	}
+}
+
+func TestAccessTokensShareNoResults(t *testing.T) {
+	node, b, _ := startWithUsers(t)
+	for i, name := range []string{"", "", "same", "same"} {
+		token, key := kv.NewSecretToken(), fmt.Sprint("key", i)
+		id, _ := kv.ParseSecretToken(token)
+		if _, _, err := node.CreateToken(t.Context(), kv.NewAccessToken{ID: id, Name: name, Roles: []string{"root"}}); err != nil {
+			t.Fatal(err)
+		}
+		header := "Authorization: " + token
+		b.expect("POST /v1/txn", header+"\n"+requestID(1), `{"then":[{"put":"`+key+`","value":"1"},{"get":"`+key+`"}]}`, 200, key)
+		if name != "" {
+			b.expect("DELETE /v1/auth/tokens/"+name, header, "", 200, "")
+		}
 	}
 }

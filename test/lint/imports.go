@@ -87,12 +87,13 @@ var mayImport = map[string]string{
 	"api/internal/generate":  "kv internal/api/httpapi internal/api/wire internal/member",
 	"internal/api/extension": "",
 	"internal/api/grpcwrap":  "",
-	"internal/api/gate":      "internal/duration kv",
+	"internal/api/gate":      "internal/duration internal/retry kv",
 	"internal/api/wire":      "kv coord history service",
 	"internal/api/dnsapi":    "internal/retry",
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/grpcwrap internal/api/wire " +
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
-	"internal/api/httpapi": "internal/duration kv coord service internal/api/httpapi internal/api/wire internal/filter internal/pager internal/retry " +
+	"internal/api/httpapi": "internal/duration kv coord service internal/api/httpapi internal/api/wire internal/filter " +
+		"internal/lockkey internal/registry/layout internal/pager internal/retry " +
 		"history internal/pasttime internal/spelling internal/textfile internal/strictjson",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",

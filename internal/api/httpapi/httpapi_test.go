@@ -38,7 +38,11 @@ func TestErrors(t *testing.T) {
 		if err := json.Unmarshal(w.Body.Bytes(), &e); err != nil || w.Code != status {
 			t.Errorf("%v: %d %s %v", code, w.Code, w.Body, err)
 		}
-		if want := (wire.Error{Code: wire.CodeName(code), Reason: "OTHER", Message: "so <&>", Next: "then"}); e != want {
+		outcome := wire.OutcomeNone
+		if code == kv.Internal || code == kv.Canceled {
+			outcome = wire.OutcomeUnknown
+		}
+		if want := (wire.Error{Code: wire.CodeName(code), Reason: "OTHER", Message: "so <&>", Next: "then", Outcome: outcome}); e != want {
 			t.Errorf("got %+v, want %+v", e, want)
 		}
 		if (w.Header().Get("WWW-Authenticate") != "") != (status == http.StatusUnauthorized) {

@@ -57,7 +57,8 @@ func (r *recentClients) expire(now time.Time) {
 	for e := r.order.Front(); e != nil && now.Sub(e.Value.(*recentClient).last) >= clientLifetime; e = r.order.Front() {
 		c := r.order.Remove(e).(*recentClient)
 		delete(r.byID, c.id)
-		if r.perUser[c.user]--; r.perUser[c.user] == 0 {
+		r.perUser[c.user]--
+		if r.perUser[c.user] == 0 {
 			delete(r.perUser, c.user)
 		}
 	}

@@ -24,6 +24,9 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
 		user = c.User
+		if strings.HasPrefix(user, "token:") { // a later access token can have the same name and other permissions
+			user += " " + strconv.FormatUint(c.Token, 16)
+		}
 	}
 	if keys := r.Header[wire.IdempotencyHeader]; len(keys) > 0 {
 		if strings.Trim(keys[0], `"`) == "" || len(keys[0]) > maxIdempotencyKey {

@@ -32,7 +32,7 @@ func TestInterval(t *testing.T) {
 			t.Fatalf("got %q (%v), want %q", &e, err, want)
 		}
 	}
-	if s.lastID != "6" {
+	if s.lastID != m.position("6") {
 		t.Errorf("got the ID %s, want 6", s.lastID)
 	}
 	var long []kv.Op

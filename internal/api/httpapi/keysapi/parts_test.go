@@ -29,7 +29,7 @@ func TestLongValues(t *testing.T) {
 	defer initial.Close()
 	initial.expect(t, "put text="+text+"2")
 	changes.expect(t, "put text="+text, "put text="+text+"2 ("+text+")")
-	if initial.lastID != "4" || changes.lastID != "4" {
+	if initial.lastID != m.position("4") || changes.lastID != m.position("4") {
 		t.Errorf("the last IDs are %q and %q, want 4", initial.lastID, changes.lastID)
 	}
 	resp := m.send("GET /v1/keys/text", "Accept: application/json", "")

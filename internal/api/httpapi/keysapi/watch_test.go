@@ -50,6 +50,10 @@ func (e *event) String() string {
 	return strings.Join(out, " ")
 }
 
+func (m *member) position(revision string) string {
+	return revision + "@" + m.node.Status().Cluster.String()
+}
+
 func (m *member) watch(query, lastID string) *eventStream {
 	m.t.Helper()
 	resp := m.send("GET /v1/watch"+query, "Last-Event-ID: "+lastID, "")
@@ -113,7 +117,7 @@ func TestWatch(t *testing.T) {
 		{"PUT /v1/keys/b0", "", "\n", 201, `{"revision":7}` + "\n", ""},
 	})
 	ranges.expect(t, `put a/1={"size":2} (v)`, `put a/1={"size":2} ({"size":2})`, "delete a/2 (v) put b=2 (v)", `delete a/1 ({"size":2})`, "put b0=\n")
-	if ranges.lastID != "7" {
+	if ranges.lastID != m.position("7") {
 		t.Errorf("the last ID is %q, want 7", ranges.lastID)
 	}
 	filtered.expect(t, `enter put a/1={"size":2}`, "leave delete a/1")

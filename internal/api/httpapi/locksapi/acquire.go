@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"time"
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
@@ -100,6 +101,12 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 	// Close revokes the lease unless s.retain is set. If this fails, the lease expires.
 	defer func() { _ = lease.Close(ctx) }()
 	l, err := s.acquire(ctx, r.Name, q.value, append(q.options, coord.WithLeaseOf(lease)))
+	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
+		_ = lease.Close(ctx)
+		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
+			lease = l.Lease() // no other lock shares it, because ctx has a caller
+		}
+	}
 	if err != nil {
 		if errors.Is(context.Cause(ctx), coord.ErrHeld) {
 			err = coord.ErrHeld

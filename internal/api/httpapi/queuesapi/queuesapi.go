@@ -67,7 +67,8 @@ func changeFailed(
 	change func(*coord.Queue, context.Context, coord.JobInfo) error,
 ) func(*httpapi.Request, *wire.None) (wire.ChangedQueue, error) {
 	return func(r *httpapi.Request, _ *wire.None) (wire.ChangedQueue, error) {
-		if r.Params.Require("entry", "ENTRY, from GET /v1/queues/NAME"); r.Params.Err() != nil {
+		r.Params.Require("entry", "ENTRY, from GET /v1/queues/NAME")
+		if r.Params.Err() != nil {
 			return wire.ChangedQueue{}, r.Params.Err()
 		}
 		q := coord.NewQueue(r.Store, r.Name, options()...)
