@@ -96,7 +96,7 @@ func emptyValues(route *httpapi.Route) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for i, name := range route.Params {
 			var schema string
-			if route.Declaration != nil {
+			if route.Declaration != nil && name != wire.RequestIDParam {
 				schema = route.Declaration.Params[i].Schema
 			}
 			if schema != wire.Flag && !isListed(emptyParams, route, name) && !yield(name, "") ||

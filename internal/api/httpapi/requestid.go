@@ -37,7 +37,7 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	}
 	parts := requestIDPattern.FindStringSubmatch(cmp.Or(r.Header.Get(wire.RequestIDHeader), r.Params.Text(wire.RequestIDParam)))
 	if parts == nil {
-		return id, Invalid("invalid request ID",
+		return id, Invalid("invalid header Concord-Request-ID or parameter request-id",
 			"write CLIENT:NUMBER; CLIENT is 16 to 64 random letters, digits, - or _, and NUMBER counts its requests from 1")
 	}
 	id.Client = wire.HTTPClientID(user, parts[1])
