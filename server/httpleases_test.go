@@ -73,8 +73,8 @@ func TestLockWithLeaseOnSeveralMembers(t *testing.T) {
 	for _, b := range m {
 		b.expect("DELETE /v1/locks/l%20ü?lease=1", requestID(1), "", 200, `"released":true`)
 	}
-	for _, method := range []string{"PUT", "PATCH", "DELETE"} {
-		m[2].expect(method+" /v1/keys/k", fence, "2", 409, "LOCK_LOST")
+	for method, body := range map[string]string{"PUT": "2", "PATCH": "2", "DELETE": ""} {
+		m[2].expect(method+" /v1/keys/k", fence, body, 409, "LOCK_LOST")
 	}
 	m[0].expect("POST /v1/locks/l%20ü?lease=1&wait=1m", "", "", 409, "LOCK_LOST")
 	m[2].expect("POST /v1/locks/l%20ü?lease=2&wait=1m", "", "", 200, "")
