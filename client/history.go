@@ -17,7 +17,8 @@ import (
 
 var _ kv.History = (*Client)(nil)
 
-// Records implements [kv.History]. The URL of the request limits q.Revisions to about 1,000 revisions.
+// Records implements [kv.History]. The URL of the request limits q.Revisions to about 1,000 revisions. A member of
+// version 0.2.0 hides nothing with q.HideRoutine, and rejects q.OnlyDeletions.
 func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
 	revisions := make([]string, len(q.Revisions))
 	for i, rev := range q.Revisions {
@@ -33,7 +34,17 @@ func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage
 	if q.Audit {
 		endpoint = &wire.GetAudit
 	}
+	if q.OnlyDeletions {
+		query.Set("only-deletions", "true")
+	}
+	if q.HideRoutine {
+		query.Set("hide-routine", "true")
+	}
 	page, err := sendHistory(ctx, c, endpoint, query, wire.None{})
+	if q.HideRoutine && kv.CodeOf(err) == kv.InvalidArgument { // an older member rejects the parameter
+		q.HideRoutine = false
+		return c.Records(ctx, q)
+	}
 	return wire.ToHistoryPage(&page), err
 }
 

@@ -19,12 +19,14 @@ type History interface {
 	RangeAt(ctx context.Context, r PastRange) (PastRangeResult, error)
 	// RevisionAtTime returns the revision that was current at t: the newest one whose time is not after t. If
 	// records of [SeriesBusy] are missing, the result can be an earlier revision, which differs only by such
-	// changes. It returns [ErrHistoryDisabled], and [ErrHistoryGap] if t is before the start of the history or in
+	// changes; a read at this revision then reports the gap.
+	// It returns [ErrHistoryDisabled], and [ErrHistoryGap] if t is before the start of the history or in
 	// another gap. The caller needs the right [AnyUser]. The read is linearizable.
 	RevisionAtTime(ctx context.Context, t time.Time) (Revision, error)
 
 	// HistoryStatus returns the settings, and the state of the journal of this member. The caller needs the right
-	// [AnyUser]. The read is linearizable.
+	// [AnyUser]. The read is linearizable. Without [ManageCluster], it omits the excluded prefixes in which the caller
+	// has no permission.
 	HistoryStatus(ctx context.Context) (HistoryStatus, error)
 	// ChangeHistory applies the non-nil fields of c. The caller needs the right [ManageCluster].
 	//
@@ -34,7 +36,7 @@ type History interface {
 	ChangeHistory(ctx context.Context, c HistoryChange) error
 	// Purge removes the values of the keys in a range (see [Range]) from all existing records of all members.
 	// Keys, times and authors remain, and the current keys do not change. The caller needs the right
-	// [ManageCluster]. It returns [ErrHistoryDisabled], and [ErrKeyNotFound] if no record of this member has matched.
+	// [ManageCluster]. It returns [ErrHistoryDisabled], and [ErrKeyNotFound] if no member has a matching record.
 	Purge(ctx context.Context, key, end []byte) (PurgeResult, error)
 }
 

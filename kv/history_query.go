@@ -2,6 +2,7 @@ package kv
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -13,9 +14,10 @@ type Series uint8
 const (
 	// SeriesMain contains the revisions that are not in SeriesBusy. It has half of the journal.
 	SeriesMain Series = 1 << iota
-	// SeriesBusy contains heartbeats and lock traffic. These are the revisions in which each change concerns a key
+	// SeriesBusy contains the revisions in which each change concerns a key
 	// below [ReservedPrefix], concerns a key that has a lease or TTL both before and after the change (if it
-	// exists), or is a put with a version above 1,000. It has 7/16 of the journal.
+	// exists), or is a put with a version above 1,000. It has 7/16 of the journal. It also contains edits of people,
+	// so use [HistoryQuery.HideRoutine] to omit lock traffic.
 	SeriesBusy
 	// SeriesAdmin contains the changes of users, roles, tokens, members and settings. It has 1/16 of the journal.
 	SeriesAdmin
@@ -52,7 +54,7 @@ type HistoryQuery struct {
 	// selected keys, and is omitted if there are none. A query for one key uses an index; others read the journal.
 	Key, End []byte
 	// Audit makes the query independent of the permissions for keys, and needs the right [ManageAuth] instead.
-	// It implies NoValues. Only an audit with an empty Key returns records of [SeriesAdmin].
+	// It implies NoValues. Records of [SeriesAdmin] need an empty Key, and either Audit, or Own with this series in Series.
 	Audit bool
 	// Series selects the series; 0 means all.
 	Series Series
@@ -71,8 +73,14 @@ type HistoryQuery struct {
 	Author string
 	// Own selects the records with the same user and the same stated name as the context of the query (see
 	// [WithCaller] and [WithAuthor]). If both are empty, the address must be the same. With NoChanges, it also selects
-	// records of keys that the caller may not read.
+	// records of keys that the caller may not read, without their messages. It omits the records of an earlier user or
+	// token with the same name.
 	Own bool
+	// HideRoutine omits the changes of keys with a [KeyClass], and puts that only renew a TTL or lease with the same value. It
+	// retains changes with a message, disabled instances, and registrations without a lease. See [HistoryPage.Hidden].
+	HideRoutine bool
+	// OnlyDeletions selects the changes that have deleted a key.
+	OnlyDeletions bool
 
 	// NoValues omits the values. NoChanges omits [HistoryRecord.Changes] completely.
 	NoValues, NoChanges bool
@@ -97,6 +105,10 @@ type HistoryPage struct {
 	// Continue is empty on the last page. A member limits the work for one page, so a page can have few or no
 	// records although more follow. The last page can be empty.
 	Continue string
+	// Hidden is the number of changes of keys that [HistoryQuery.HideRoutine] has omitted on this page.
+	Hidden int
+	// Restricted is true if the query has no Key, and the caller may not read all keys.
+	Restricted bool
 }
 
 // HistoryRecord describes one revision or one administrative change.
@@ -130,9 +142,24 @@ type KeyChange struct {
 	Prev, New *KeyValue
 	// PrevSize and NewSize are the lengths of the values in bytes, also with NoValues. They are 0 if Omitted is not 0.
 	PrevSize, NewSize int
-	// Omitted is [ValueExcluded] or [ValuePurged] if the journal does not contain the values, and otherwise 0.
+	// Omitted is the reason why the journal does not contain the values, or 0.
 	Omitted Omission
+	// TTL is the time for which New was valid, or 0 if it has no TTL.
+	TTL time.Duration
+	// Expired is true if the key was deleted because its TTL or its lease had run out.
+	Expired bool
 }
+
+// KeyClass names the feature of Concord that owns a key. It is empty for the keys of users.
+type KeyClass string
+
+// The classes. Later versions can add values.
+const (
+	ClassLock     KeyClass = "lock"     // a holder or waiter of a lock or election
+	ClassQueue    KeyClass = "queue"    // a job, its claim, or a dead letter
+	ClassService  KeyClass = "service"  // an instance, its check or its state
+	ClassInternal KeyClass = "internal" // any other key below [ReservedPrefix]
+)
 
 // Omission is the reason why the journal cannot provide a value.
 type Omission uint8
@@ -145,11 +172,13 @@ const (
 	ValuePurged
 	// ValueInGap: the key was changed, or may have been changed, in a [HistoryGap].
 	ValueInGap
+	// ValueTooLarge: the values of the revision exceeded the share of its [Series].
+	ValueTooLarge
 )
 
-// String returns excluded, purged or gap, and "" for 0.
+// String returns excluded, purged, gap or too_large, and "" for 0.
 func (o Omission) String() string {
-	return [...]string{"", "excluded", "purged", "gap"}[min(o, ValueInGap)]
+	return [...]string{"", "excluded", "purged", "gap", "too_large"}[min(o, ValueTooLarge)]
 }
 
 // AdminChange is a successful change of users, roles, tokens, members or settings. It never contains a
@@ -177,6 +206,9 @@ type HistoryGap struct {
 	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
 	Since, Until time.Time
 	Reason       GapReason
+	// Holder is the name of another member that has requested records of this gap, and HolderAddr its client address.
+	// They are empty if no such member has responded.
+	Holder, HolderAddr string
 }
 
 // String describes the gap for people, with times in UTC.
@@ -188,7 +220,7 @@ func (g HistoryGap) String() string {
 		text = fmt.Sprintf("any changes after revision %d", g.To)
 	}
 	if g.Series == SeriesBusy {
-		text = "heartbeats and locks in " + text
+		text = "changes of temporary, reserved or often written keys in " + text
 	} else if g.Series == SeriesAdmin {
 		text = "administrative changes at " + text
 	}
@@ -198,6 +230,9 @@ func (g HistoryGap) String() string {
 	}
 	if !g.Until.IsZero() {
 		text += " until " + g.Until.UTC().Format(layout)
+	}
+	if g.Holder != "" {
+		return text + ": missing on this member, but ask member " + strings.TrimSuffix(g.Holder+" at "+g.HolderAddr, " at ")
 	}
 	switch g.Reason {
 	case GapDisabled:

@@ -203,7 +203,7 @@ func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g
 	j.mu.Unlock()
 	purges, complete := h.PurgesAfter(purged)
 	s, err := j.loadSegment(name, id, series)
-	if s == nil || !complete || id != h.ID {
+	if err != nil || s.empty() || !complete || id != h.ID {
 		return 0, err
 	}
 	parts, err := j.rewrite(s, g.prev.Seq, g.last.Seq, purges)

@@ -84,7 +84,8 @@ type snapshot struct {
 	segments [machine.SeriesCount][]*segment
 	gaps     []gap
 	// purges contains the purges that the files may not include yet.
-	purges []machine.Purge
+	purges   []machine.Purge
+	disables []machine.Disable
 }
 
 // snapshot writes the waiting records and returns the content of the journal.
@@ -95,7 +96,7 @@ func (j *Journal) snapshot() (*snapshot, error) {
 	if j.closed {
 		return nil, kv.ErrClosed
 	}
-	s := &snapshot{j: j, FeedPosition: j.position}
+	s := &snapshot{j: j, FeedPosition: j.position, disables: j.disables}
 	if !s.History.Enabled {
 		return nil, kv.ErrHistoryDisabled
 	}
@@ -142,7 +143,7 @@ func (s *snapshot) publicGaps(keep func(*kv.HistoryGap) bool) (gaps []kv.History
 // omission returns the reason why the values of a change are not available, or 0.
 func omission(purges []machine.Purge, rev kv.Revision, c *change) kv.Omission {
 	for i := range purges {
-		if p := &purges[i]; c.omitted == 0 && rev <= p.Revision && kv.InRange(c.key, p.Key, p.End) {
+		if p := &purges[i]; c.omitted != kv.ValueExcluded && rev <= p.Revision && kv.InRange(c.key, p.Key, p.End) {
 			return kv.ValuePurged
 		}
 	}

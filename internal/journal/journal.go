@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/state/mvcc"
@@ -43,6 +44,10 @@ type Journal struct {
 	failed bool
 	// tidy is true if the directory contains no files of other histories.
 	tidy bool
+	// disables is the content of the file disablesName. Its elements are not modified.
+	disables []machine.Disable
+	// reportReset is the cluster time at which lastReport was cleared.
+	reportReset kv.Time
 
 	lastNumber     atomic.Uint64 // of the segment files
 	copied, errors atomic.Uint64
@@ -72,7 +77,10 @@ func (j *Journal) report(message string, err error) {
 	j.warn(message, "dir", j.dir, "error", err)
 }
 
-// warn logs a message, unless it equals the previous one.
+// repeatWarning is the interval at which [Journal.Expire] permits the same warning again.
+const repeatWarning = time.Minute
+
+// warn logs a message, unless it repeats the previous one within [repeatWarning].
 func (j *Journal) warn(message string, args ...any) {
 	if last := j.lastReport.Swap(&message); last == nil || *last != message {
 		j.log.Warn(message, args...)
@@ -113,10 +121,16 @@ func (j *Journal) drain() {
 			break
 		}
 	}
+	for _, d := range j.feed.TakeDisables() {
+		j.addDisable(d)
+	}
 	j.publishStats()
 }
 
 func (j *Journal) follow(p machine.FeedPosition) {
+	if j.position.History == nil {
+		j.loadDisables()
+	}
 	if j.position.History == nil || j.position.History.ID != p.History.ID {
 		j.load(p.History.ID)
 	}
@@ -136,7 +150,15 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, hurry bool) {
 			return
 		}
 	}
-	share := j.share(e.Series)
+	// If only the disk of this member is too small, the record remains a gap, because other members have its values.
+	if tooLarge := j.appendRecord(batch, e, hurry, 0); tooLarge && j.limit() == h.MaxBytes {
+		j.appendRecord(batch, e, hurry, kv.ValueTooLarge)
+	}
+}
+
+// appendRecord writes a record to the active segment. If omit is not 0, it writes no values.
+func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, hurry bool, omit kv.Omission) (tooLarge bool) {
+	s, h, share := &j.series[e.Series], j.position.History, j.share(e.Series)
 	if s.active != nil && (s.active.last() != e.Prev || s.active.full(segmentSize(share))) {
 		j.seal(e.Series)
 	}
@@ -144,7 +166,7 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, hurry bool) {
 		var err error
 		if s.active, err = j.newBuilder(h.ID, e.Series, e.Prev); err != nil {
 			j.fail(err)
-			return
+			return false
 		}
 	}
 	b := s.active
@@ -158,7 +180,7 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, hurry bool) {
 				begun = true
 				b.begin(e, c.Total)
 			}
-			omitted := kv.Omission(0)
+			omitted := omit
 			if h.Excludes(c.Key) {
 				omitted = kv.ValueExcluded
 			}
@@ -168,6 +190,7 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, hurry bool) {
 	if b.err != nil {
 		j.seal(e.Series)
 	}
+	return errors.Is(b.err, errRecordTooLarge)
 }
 
 func (j *Journal) fail(err error) {

@@ -302,7 +302,7 @@ func TestLargeRevisionHasPages(t *testing.T) {
 
 func TestRevisionAboveTheLimitKeepsOlderRecords(t *testing.T) {
 	c, r := newCluster(t, 1), rand.New(rand.NewPCG(1, 1))
-	c.change(kv.HistoryChange{MaxBytes: new(int64(1 << 20))})
+	c.members[0].SetSpace(Space{Limit: 1 << 20, Budget: Unlimited.Budget})
 	c.txn(put("before", "1"))
 	var ops []kv.Op
 	for i := range 30 {
@@ -343,7 +343,7 @@ func TestDisableDeletesTheFiles(t *testing.T) {
 	c.change(kv.HistoryChange{Enabled: new(false)})
 	c.txn(put("a", "2"))
 	m.Expire(0)
-	if _, err := m.Records(t.Context(), &kv.HistoryQuery{}, &Viewer{}); !errors.Is(err, kv.ErrHistoryDisabled) || len(m.files(t)) > 0 {
+	if _, err := m.Records(t.Context(), &kv.HistoryQuery{}, &Viewer{}); !errors.Is(err, kv.ErrHistoryDisabled) || len(m.files(t)) != 1 || m.files(t)[m.path(disablesName)] == nil {
 		t.Errorf("error %v and %d files", err, len(m.files(t)))
 	}
 	c.change(kv.HistoryChange{Enabled: new(true)})

@@ -69,19 +69,26 @@ func (j *Journal) loadProgress(id uint64) progress {
 
 func (j *Journal) saveProgress() error {
 	text, err := json.Marshal(j.progress)
-	if err := errors.Join(err, j.fs.MkdirAll(j.dir)); err != nil {
+	if err != nil {
 		return err
 	}
-	temp := j.path(stateName + tempSuffix)
+	return j.saveFile(stateName, fmt.Appendf(text, "\n%08x\n", checksum(j.progress.ID, text)))
+}
+
+func (j *Journal) saveFile(name string, data []byte) error {
+	if err := j.fs.MkdirAll(j.dir); err != nil {
+		return err
+	}
+	temp := j.path(name + tempSuffix)
 	f, err := j.fs.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteAt(fmt.Appendf(text, "\n%08x\n", checksum(j.progress.ID, text)), 0)
+	_, err = f.WriteAt(data, 0)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return errors.Join(j.fs.Rename(temp, j.path(stateName)), j.fs.SyncDir(j.dir))
+	return errors.Join(j.fs.Rename(temp, j.path(name)), j.fs.SyncDir(j.dir))
 }
 
 // load replaces the segments in memory by those of the history id.
@@ -105,7 +112,7 @@ func (j *Journal) load(id uint64) {
 		switch s, err := j.loadSegment(name, id, series); {
 		case err != nil:
 			j.report("cannot read a file of the journal", err)
-		case s == nil:
+		case s.empty():
 			j.remove(name)
 		default:
 			found[series] = append(found[series], s)
@@ -149,7 +156,7 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 	}
 }
 
-// loadSegment reads the description of a file. It returns nil if the file has no valid block.
+// loadSegment reads the description of a file.
 func (j *Journal) loadSegment(name string, id uint64, series machine.Series) (*segment, error) {
 	s := &segment{id: id, series: series, name: name}
 	r, err := j.openReader(s)
@@ -166,7 +173,7 @@ func (j *Journal) loadSegment(name string, id uint64, series machine.Series) (*s
 		r.table = s.headers
 	}
 	if err != nil || len(r.table) == 0 {
-		return nil, err
+		return s, err
 	}
 	s.summarize(r.table)
 	return s, nil

@@ -8,21 +8,11 @@ import (
 	"math"
 	"net/netip"
 	"slices"
-	"strings"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
-
-// Viewer describes the caller of a query.
-type Viewer struct {
-	// Author identifies the caller, for [kv.HistoryQuery.Own].
-	Author kv.Author
-	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
-	MayRead func(key []byte) bool
-	// Addresses is true if the caller may read the addresses of authors.
-	Addresses bool
-}
 
 // pageBlocks is the number of blocks after which a page ends. Reading them takes about half a second.
 const pageBlocks = 2048
@@ -68,6 +58,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
+	// nameFreed is the result of [snapshot.predecessor] for a query of own records.
+	nameFreed machine.Mark
 
 	page    kv.HistoryPage
 	changes int
@@ -97,11 +89,17 @@ func (j *Journal) Records(ctx context.Context, q *kv.HistoryQuery, v *Viewer) (k
 		f.maxWall = q.Until.UnixMilli()
 	}
 	series := cmp.Or(q.Series, kv.SeriesMain|kv.SeriesBusy|kv.SeriesAdmin)
-	if !q.Audit || len(q.Key) > 0 {
+	if ownAdmin := q.Own && q.Series&kv.SeriesAdmin != 0; !q.Audit && !ownAdmin || len(q.Key) > 0 || q.OnlyDeletions {
 		series &^= kv.SeriesAdmin
 	}
 	return read(j, func(s *snapshot) (kv.HistoryPage, error) {
 		x := &query{HistoryQuery: q, snapshot: s, viewer: v, filter: f, series: series, memory: reservation{reserve: q.Reserve}}
+		if q.Own && v.Author.User != "" {
+			if x.nameFreed, err = s.predecessor(ctx, v); err != nil {
+				return kv.HistoryPage{}, err
+			}
+		}
+		x.page.Restricted = v.MayRead != nil
 		end, err := x.collect(ctx, start)
 		if err != nil {
 			return kv.HistoryPage{}, err
@@ -154,7 +152,7 @@ func (q *query) collect(ctx context.Context, start cursor) (end cursor, err erro
 	for {
 		s, blocks := newest(scanners)
 		if s == nil {
-			return cursor{}, nil
+			return q.addDisables(start), nil
 		}
 		at := cursorOf(s.record)
 		if order := at.compare(start); order <= 0 && q.filter.hasRecord(&s.record.Mark) {
@@ -194,26 +192,36 @@ func (q *query) pageFull() bool {
 // position of the next change.
 func (q *query) add(s *scanner, from int) (next int, err error) {
 	r := s.record
-	if (q.Author != "" || q.Own) && !q.decodeAuthor(r.Author) {
+	if (q.Author != "" || q.Own) && !q.decodeAuthor(r.Author) || q.Own && q.beforeCaller(r) {
 		return 0, nil
 	}
 	out := kv.HistoryRecord{Series: r.Series.Public(), Revision: r.Mark.Revision, Time: wallTime(r.Mark.Wall), Total: r.total}
 	matches := r.Series == machine.Admin
+	readable := matches
 	if matches {
 		out.Admin = machine.DecodeAdmin(r.Admin)
 	} else {
 		err = s.changes(from, func(b *block, _, position int, c *change) error {
-			if q.viewer.MayRead != nil && !(q.Own && q.NoChanges) && !q.viewer.MayRead(c.key) {
+			mayRead := q.viewer.MayRead == nil || q.viewer.MayRead(c.key)
+			if !mayRead && !(q.Own && q.NoChanges) || q.OnlyDeletions && c.now.Version != 0 {
 				return nil
 			}
-			if matches = true; q.NoChanges {
-				return errStop
+			q.decodeAuthor(r.Author)
+			if hidden, err := q.hide(s, b, c); hidden || err != nil {
+				return err
+			}
+			matches, readable = true, readable || mayRead
+			if q.NoChanges {
+				if readable && !q.HideRoutine {
+					return errStop
+				}
+				return nil
 			}
 			if len(out.Changes) > 0 && q.pageFull() {
 				next, out.Partial = position, true
 				return errStop
 			}
-			change, err := q.copyChange(s.reader, b, r.Mark.Revision, c)
+			change, err := q.copyChange(s.reader, b, &r.Mark, c)
 			out.Changes = append(out.Changes, change)
 			return err
 		})
@@ -225,13 +233,41 @@ func (q *query) add(s *scanner, from int) (next int, err error) {
 	if out.Author = q.author; !q.viewer.Addresses {
 		out.Author.Address = netip.Addr{}
 	}
+	if !readable {
+		out.Author.Message = ""
+	}
 	q.page.Records = append(q.page.Records, out)
 	return next, q.memory.add(len(r.Author) + len(r.Admin))
 }
 
-func (q *query) copyChange(r *reader, b *block, rev kv.Revision, c *change) (kv.KeyChange, error) {
+// hide reports whether [kv.HistoryQuery.HideRoutine] omits a change of the current record of s, and counts it.
+func (q *query) hide(s *scanner, b *block, c *change) (bool, error) {
+	if !q.HideRoutine || q.author.Message != "" {
+		return false, nil
+	}
+	prev, now := &c.prev, &c.now
+	routine := keyclass.Routine(prev.existing(), now.existing())
+	renewed := prev.Lease == now.Lease && (now.Lease != 0 || prev.Expires != 0 && now.Expires >= prev.Expires)
+	if !routine && renewed && prev.size == now.size && omission(q.purges, s.record.Mark.Revision, c) == 0 {
+		if err := s.reader.loadValues(b); err != nil {
+			return false, err
+		}
+		routine = bytes.Equal(b.value(prev), b.value(now))
+	}
+	if routine {
+		q.page.Hidden++
+	}
+	return routine, nil
+}
+
+func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv.KeyChange, error) {
 	q.changes++
-	out := kv.KeyChange{Key: bytes.Clone(c.key), Omitted: omission(q.purges, rev, c)}
+	out := kv.KeyChange{Key: bytes.Clone(c.key), Omitted: omission(q.purges, at.Revision, c)}
+	if c.now.Expires != 0 {
+		out.TTL = c.now.Expires.Sub(at.Time)
+	}
+	out.Expired = c.now.Version == 0 &&
+		(c.prev.Expires != 0 && c.prev.Expires <= at.Time || c.prev.Lease != 0 && q.author.Interface == kv.InterfaceCluster)
 	if out.Omitted == 0 {
 		out.PrevSize, out.NewSize = c.prev.size, c.now.size
 	}
@@ -265,25 +301,13 @@ func (q *query) copyChange(r *reader, b *block, rev kv.Revision, c *change) (kv.
 func (q *query) decodeAuthor(raw []byte) bool {
 	if q.rawAuthor == nil || !bytes.Equal(raw, q.rawAuthor) {
 		q.rawAuthor, q.author = append(q.rawAuthor[:0], raw...), machine.DecodeAuthor(raw)
-		q.authorMatches = (q.Author == "" || q.viewer.names(q.Author, &q.author)) && (!q.Own || q.viewer.is(&q.author))
+		q.authorMatches = q.selects(&q.author)
 	}
 	return q.authorMatches
 }
 
-// names reports whether name selects the author a; see [kv.HistoryQuery.Author].
-func (v *Viewer) names(name string, a *kv.Author) bool {
-	if addr, err := netip.ParseAddr(name); err == nil && v.Addresses && addr.Unmap().WithZone("") == a.Address {
-		return true
-	}
-	return a.User == name || a.User == kv.TokenUser(kv.TokenID{}, name) || a.Name == name || strings.HasPrefix(a.Name, name+"@") ||
-		a.Interface == name && (name == kv.InterfaceCluster || name == kv.InterfaceEmbedded)
-}
-
-// is reports whether a is the caller; see [kv.HistoryQuery.Own].
-func (v *Viewer) is(a *kv.Author) bool {
-	own := &v.Author
-	return a.User == own.User && a.Name == own.Name && a.Interface != kv.InterfaceCluster &&
-		(a.User != "" || a.Name != "" || a.Address == own.Address.Unmap().WithZone(""))
+func (q *query) selects(a *kv.Author) bool {
+	return (q.Author == "" || q.viewer.names(q.Author, a)) && (!q.Own || q.viewer.is(a))
 }
 
 // reservation counts the memory of a result.

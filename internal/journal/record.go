@@ -2,6 +2,7 @@ package journal
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -17,11 +18,13 @@ import (
 //
 // The values are in the other part of the block, in the same order.
 const (
-	changeOmitted = 3 // a kv.Omission
+	changeOmitted = 3 // an index of storedOmissions
 	changePrev    = 1 << 2
 	changeNew     = 1 << 3
 	changeMarker  = 1 << 7
 )
+
+var storedOmissions = [...]kv.Omission{0, kv.ValueExcluded, kv.ValuePurged, kv.ValueTooLarge}
 
 // record is a record, or the part of it that one block contains.
 type record struct {
@@ -46,6 +49,14 @@ type version struct {
 	at, size int
 }
 
+// existing returns nil if the key did not exist.
+func (v *version) existing() *kv.KeyValue {
+	if v.Version == 0 {
+		return nil
+	}
+	return &v.KeyValue
+}
+
 func appendHead(dst []byte, e *machine.Event, author []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(e.Mark.Revision-e.Prev.Revision))
 	dst = binary.AppendVarint(dst, e.Mark.Wall-e.Prev.Wall)
@@ -59,7 +70,7 @@ func appendBytes(dst, b []byte) []byte {
 
 func appendChange(dst []byte, rev kv.Revision, key []byte, prev, now *kv.KeyValue, omitted kv.Omission) []byte {
 	at := len(dst)
-	dst = appendBytes(append(dst, changeMarker|byte(omitted)), key)
+	dst = appendBytes(append(dst, changeMarker|byte(slices.Index(storedOmissions[:], omitted))), key)
 	for i, k := range [...]*kv.KeyValue{prev, now} {
 		if k.Version == 0 {
 			continue
@@ -170,7 +181,7 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 func (b *block) decodeChanges(d *decoder, rev kv.Revision) []change {
 	start := len(b.changes)
 	for bits := d.byte(); bits != 0; bits = d.byte() {
-		b.changes = append(b.changes, change{key: d.bytes(), omitted: kv.Omission(bits & changeOmitted)})
+		b.changes = append(b.changes, change{key: d.bytes(), omitted: storedOmissions[bits&changeOmitted]})
 		c := &b.changes[len(b.changes)-1]
 		if bits&changePrev != 0 {
 			d.version(&c.prev, c.key, rev)

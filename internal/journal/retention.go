@@ -24,6 +24,10 @@ func (j *Journal) Expire(now kv.Time) (again bool) {
 		return false
 	}
 	defer j.publishStats()
+	if now.Sub(j.reportReset) >= repeatWarning {
+		j.reportReset = now
+		j.lastReport.Store(nil)
+	}
 	if !j.tidy && j.rewriting.TryLock() {
 		if err := j.removeUnused(); err != nil {
 			j.report("cannot remove old files of the journal", err)

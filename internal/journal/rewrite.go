@@ -161,7 +161,7 @@ func (j *Journal) repairLocked(damage *damageError) error {
 	j.report("a file of the journal is damaged; keeping its readable records", damage)
 	var parts []*segment
 	s, err := j.loadSegment(old.name, old.id, old.series)
-	if s != nil {
+	if err == nil && !s.empty() {
 		parts, err = j.rewrite(s, old.prev.Seq, old.last.Seq, nil)
 	}
 	if err != nil && !isDamage(err) {
@@ -306,7 +306,7 @@ func (s *snapshot) hasValues(ctx context.Context, g *segment, purges []machine.P
 		for err = scan.next(); err == nil && scan.record != nil && !found; {
 			if f.hasRecord(&scan.record.Mark) {
 				err = scan.changes(0, func(_ *block, _, _ int, c *change) error {
-					found = found || c.omitted == 0
+					found = found || c.omitted == 0 || c.omitted == kv.ValueTooLarge
 					return nil
 				})
 			}

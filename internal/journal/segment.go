@@ -46,6 +46,9 @@ type segment struct {
 
 func (s *segment) sealed() bool { return s.footer > 0 }
 
+// empty reports whether the file has no valid block.
+func (s *segment) empty() bool { return s.top == 0 }
+
 // summarize sets the extent of s from the headers of its blocks.
 func (s *segment) summarize(headers []header) {
 	s.extent = headers[0].extent

@@ -46,13 +46,39 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision,
 		if found == 0 {
 			return 0, kv.Errorf(kv.OutOfRange, "%w: it starts at %s, with revision %d", kv.ErrHistoryGap, timeText(h.Started), h.Start)
 		}
-		for _, g := range s.gaps {
-			if g.series == machine.Main && g.records() > 1 && g.prev.Revision <= found && found < g.last.Revision {
-				return 0, kv.Errorf(kv.OutOfRange, "%w: %v", kv.ErrHistoryGap, g.public())
+		return found, s.checkNext(ctx, found)
+	})
+}
+
+// GapError reports that a time is in a gap. It wraps [kv.ErrHistoryGap].
+type GapError struct {
+	Gap kv.HistoryGap
+	// Before is the newest revision that is known not to be after this time.
+	Before kv.Revision
+}
+
+func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGap, e.Gap) }
+func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
+
+// checkNext returns a [GapError] if the time of the revision after rev is unknown. It accepts a gap of the series Busy that is
+// compacted, because a read from the journal reports the keys that have changed in it.
+func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision) error {
+	for _, g := range s.gaps {
+		if g.series == machine.Admin || g.records() == 1 || rev < g.prev.Revision || rev >= g.last.Revision {
+			continue
+		}
+		if g.series == machine.Busy {
+			f := newFilter(nil, nil)
+			f.minRevision, f.maxRevision = rev+1, rev+1
+			if next, err := s.newest(ctx, machine.Main, f); err != nil {
+				return err
+			} else if next.Seq != 0 || g.last.Revision <= s.j.feed.CompactRevision() {
+				continue
 			}
 		}
-		return found, nil
-	})
+		return &GapError{g.public(), rev}
+	}
+	return nil
 }
 
 func timeText(wall int64) string { return wallTime(wall).Format("2006-01-02 15:04:05 MST") }

@@ -226,7 +226,7 @@ func TestHistoryIsOffUntilEnabled(t *testing.T) {
 		t.Fatal(err)
 	}
 	(&testCluster{t: t}).waitFor(func() error {
-		if files, _ := os.ReadDir(filepath.Join(dir, "history")); len(files) > 0 {
+		if files, _ := os.ReadDir(filepath.Join(dir, "history")); len(files) != 1 || files[0].Name() != "disabled.json" {
 			return fmt.Errorf("%d files remain after history was disabled", len(files))
 		}
 		return nil
@@ -376,7 +376,7 @@ func TestRemovalKeepsLastCopyOfHistory(t *testing.T) {
 	for _, n := range c.nodes {
 		var err error
 		poll.Until(t, "a result before the deadline", func() bool {
-			short, cancel := context.WithTimeout(ctx, handoverCallTimeout) // a member that responds later counts as stopped
+			short, cancel := context.WithTimeout(ctx, time.Second) // a member that responds later counts as stopped
 			defer cancel()
 			err = n.RemoveMember(short, c.nodes[0].id)
 			return !errors.Is(err, context.DeadlineExceeded)

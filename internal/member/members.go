@@ -75,7 +75,7 @@ func (n *Node) PromoteMember(ctx context.Context, id kv.MemberID) error {
 func (n *Node) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	change := machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: id}}
 	if n.authorize(ctx, kv.ManageCluster) == nil { // a denial is reported below
-		if err := n.awaitHandover(ctx, id); err != nil {
+		if err := n.journal.AwaitHandover(ctx, id); err != nil {
 			return err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
 	"github.com/concord-kv/concord/internal/member/peertls"
@@ -39,7 +40,7 @@ type Node struct {
 	snapshots *snapshot.Store
 	machine   *machine.Machine
 	timeline  *timeline
-	journal   *memberJournal
+	journal   *journaling.Service
 	replica   *replica.Replica
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name

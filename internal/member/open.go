@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/leader/autopilot"
+	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/replica"
@@ -114,7 +115,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}
 	loops := append(n.leaderTasks(), n.runReplica, n.sampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
-		n.publishMember, n.followSettings, n.writeJournal, n.maintainJournal,
+		n.publishMember, n.followSettings, n.journal.Write, n.journal.Maintain,
 		n.watchAlarms, n.reportStatus, n.watches.Run)
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
@@ -123,7 +124,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		}
 		n.addPeers(members)
 		peers.serve(n)
-		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.fillJournal)
+		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill)
 	}
 	n.start(loops...)
 	if n.transport != nil && !cfg.ServeConflict {
@@ -246,7 +247,8 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.cfg.Hooks.WrapMachine != nil {
 		m = n.cfg.Hooks.WrapMachine(m)
 	}
-	n.timeline = newTimeline(n.openJournal(m), n.machine, func() uint64 { return n.replica.Term() })
+	n.journal = journaling.New(journalHost(n), n.machine)
+	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() })
 	cfg := replica.Config{
 		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{n.wal, n}, Snapshots: snapshotStore{n.snapshots},
 		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()),
@@ -264,7 +266,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.corruptionError(fmt.Errorf("cannot restore the state from disk: %w", err))
 	}
-	n.journal.restored.Store(true)
+	n.onClose("journal", n.journal.Close)
 	n.events.OnTiming(n.replica.SetTiming)
 	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
 		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+

@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -112,7 +113,9 @@ var peerMethods = []struct {
 		report := n.autopilot.Report()
 		return autopilotResponse{&report}, nil
 	})},
-	{"journal", handler((*Node).serveJournal)},
+	{"journal", handler(func(n *Node, ctx context.Context, r journaling.Request) (journaling.Response, error) {
+		return n.journal.Serve(ctx, r)
+	})},
 	{"memory", handler((*Node).setPeerMemory)},
 	{"hashes", handler(func(n *Node, _ context.Context, r hashesRequest) (hashesResponse, error) {
 		return hashesResponse{n.stateHashes(r.Indexes)}, nil

@@ -124,7 +124,7 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 		}
 		used, data := n.diskUse(), n.machine.MemoryBytes()
 		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
-		_, journalTooLarge := n.limitJournal()
+		_, journalTooLarge := n.journal.Limit()
 		if (journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse()) && mayTry {
 			began := time.Now()
 			err := n.replica.FreeDiskSpace(ctx)
@@ -137,11 +137,8 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 				continue // the log needs a moment to notice the free space
 			}
 		}
-		if !journalTooLarge || ctx.Err() != nil {
-			continue
-		}
-		if size, tooLarge := n.limitJournal(); tooLarge {
-			n.journal.Shrink(size, kv.SeriesMain|kv.SeriesAdmin)
+		if journalTooLarge && ctx.Err() == nil {
+			n.journal.FreeDisk()
 		}
 	}
 }
@@ -156,7 +153,7 @@ func (n *Node) watchMemory(ctx context.Context) error {
 			n.memoryChanged(full)
 		}
 		if full {
-			n.journal.feed.Shed(maxRetainedForJournal)
+			n.journal.FreeMemory()
 		}
 		if history := n.machine.Status().HistoryBytes; n.memory.MaxHistory(history, history) < history {
 			select {

@@ -37,7 +37,7 @@ var mayImport = map[string]string{
 	"internal/state":         "kv",
 	"internal/state/machine": "kv internal/state",
 	"internal/replica":       "internal/wakeup internal/cluster/transport internal/storage",
-	"internal/journal":       "kv internal/state internal/storage/vfs",
+	"internal/journal":       "kv internal/keyclass internal/state internal/storage/vfs",
 	"internal/backup":        "kv internal/journal internal/replica internal/state/machine internal/storage internal/atomicfile",
 
 	// Scheduled backups. Only the program links them.
@@ -70,8 +70,11 @@ var mayImport = map[string]string{
 	"coord":              "kv internal/lockkey internal/pager internal/retry",
 
 	// History and undo.
+	"internal/member/journaling": "kv internal/wakeup internal/journal internal/member/stats internal/replica " +
+		"internal/state/machine internal/storage/vfs",
 	"internal/applyrecord": "kv",
-	"history":              "kv internal/applyrecord internal/pager internal/retry",
+	"history":              "kv internal/applyrecord internal/keyclass internal/pager internal/retry",
+	"internal/keyclass":    "kv internal/lockkey internal/registry/layout",
 
 	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
@@ -88,7 +91,7 @@ var mayImport = map[string]string{
 	"internal/api/extension": "",
 	"internal/api/grpcwrap":  "",
 	"internal/api/gate":      "internal/duration internal/retry kv",
-	"internal/api/wire":      "kv coord history service",
+	"internal/api/wire":      "kv coord history service internal/keyclass",
 	"internal/api/dnsapi":    "internal/retry",
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/grpcwrap internal/api/wire " +
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
@@ -119,7 +122,7 @@ var mayImport = map[string]string{
 		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/setup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/keymirror internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
-		"internal/render internal/spelling internal/telemetry/tracing internal/textfile internal/atomicfile internal/keyfiles",
+		"internal/keyclass internal/render internal/spelling internal/telemetry/tracing internal/textfile internal/atomicfile internal/keyfiles",
 	"cmd/concord": "internal/cli",
 	"concordtest": ". kv internal/storage/vfs internal/testhooks",
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -103,10 +104,13 @@ func (a *Author) toAuthor() kv.Author {
 // KeyChange is the change of one key.
 type KeyChange struct {
 	KeyName
-	Change  string      `json:"change" schema:"enum: [create, update, delete]"`
-	Old     *KeyVersion `json:"old,omitempty"`
-	New     *KeyVersion `json:"new,omitempty"`
-	Omitted string      `json:"omitted,omitempty" doc:"The reason why the history has no values." schema:"enum: [excluded, purged]"`
+	Change    string      `json:"change" schema:"enum: [create, update, delete]"`
+	Old       *KeyVersion `json:"old,omitempty"`
+	New       *KeyVersion `json:"new,omitempty"`
+	Omitted   string      `json:"omitted,omitempty" doc:"The reason why the history has no values." schema:"enum: [excluded, purged, too_large]"`
+	Class     kv.KeyClass `json:"class,omitempty" doc:"lock, queue, service or internal; missing for the keys of users."`
+	TTLMillis int64       `json:"ttl_ms,omitempty" doc:"In a record: the TTL with which the key was written."`
+	Expired   bool        `json:"expired,omitempty" doc:"In a record: the key was deleted because its TTL or lease had run out."`
 }
 
 // ChangeName returns create, update or delete.
@@ -122,7 +126,10 @@ func ChangeName(before, after *kv.KeyValue) string {
 
 func fromKeyChange(c *kv.KeyChange, values bool) KeyChange {
 	values = values && c.Omitted == 0
-	out := KeyChange{keyName(c.Key), ChangeName(c.Prev, c.New), fromVersion(c.Prev, values), fromVersion(c.New, values), c.Omitted.String()}
+	out := KeyChange{
+		KeyName: keyName(c.Key), Change: ChangeName(c.Prev, c.New), Old: fromVersion(c.Prev, values), New: fromVersion(c.New, values),
+		Omitted: c.Omitted.String(), Class: keyclass.OfChange(c.Prev, c.New), TTLMillis: c.TTL.Milliseconds(), Expired: c.Expired,
+	}
 	if c.Prev != nil {
 		out.Old.Size = c.PrevSize
 	}
@@ -135,6 +142,7 @@ func fromKeyChange(c *kv.KeyChange, values bool) KeyChange {
 func (c *KeyChange) toKeyChange() kv.KeyChange {
 	key := c.bytes()
 	out := kv.KeyChange{Key: key, Prev: c.Old.toKeyValue(key), New: c.New.toKeyValue(key), Omitted: toOmission(c.Omitted)}
+	out.TTL, out.Expired = duration(c.TTLMillis), c.Expired
 	if c.Old != nil {
 		out.PrevSize = c.Old.Size
 	}
@@ -149,7 +157,7 @@ func toOmission(name string) kv.Omission {
 	if name == "" {
 		return 0
 	}
-	return cmp.Or(named(name, kv.ValueExcluded, kv.ValuePurged), kv.ValueInGap)
+	return cmp.Or(named(name, kv.ValueExcluded, kv.ValuePurged, kv.ValueTooLarge), kv.ValueInGap)
 }
 
 // AdminChange is [kv.AdminChange] in JSON.
@@ -189,14 +197,16 @@ func (r *HistoryRecord) toRecord() kv.HistoryRecord {
 
 // HistoryGap is [kv.HistoryGap] in JSON.
 type HistoryGap struct {
-	_      struct{}    `doc:"Revisions for which the member lacks records."`
-	From   kv.Revision `json:"from"`
-	To     kv.Revision `json:"to"`
-	Since  time.Time   `json:"since,omitzero"`
-	Until  time.Time   `json:"until,omitzero"`
-	Series string      `json:"series,omitempty" doc:"The only series that is affected; default: all."`
-	Reason string      `json:"reason" schema:"enum: [disabled, expired, missing, lost]"`
-	Text   string      `json:"text" doc:"A description for people."`
+	_          struct{}    `doc:"Revisions for which the member lacks records."`
+	From       kv.Revision `json:"from"`
+	To         kv.Revision `json:"to"`
+	Since      time.Time   `json:"since,omitzero"`
+	Until      time.Time   `json:"until,omitzero"`
+	Series     string      `json:"series,omitempty" doc:"The only series that is affected; default: all."`
+	Reason     string      `json:"reason" schema:"enum: [disabled, expired, missing, lost]"`
+	Text       string      `json:"text" doc:"A description for people."`
+	Holder     string      `json:"holder,omitempty" doc:"Another member that has records of this gap."`
+	HolderAddr string      `json:"holder_addr,omitempty" doc:"The client address of that member."`
 }
 
 // FromGaps converts gaps.
@@ -204,6 +214,7 @@ func FromGaps(all []kv.HistoryGap) []HistoryGap {
 	return convertAll(all, func(g *kv.HistoryGap) HistoryGap {
 		return HistoryGap{
 			From: g.From, To: g.To, Since: g.Since, Until: g.Until, Series: SeriesNames(g.Series), Reason: g.Reason.String(), Text: g.String(),
+			Holder: g.Holder, HolderAddr: g.HolderAddr,
 		}
 	})
 }
@@ -211,28 +222,30 @@ func FromGaps(all []kv.HistoryGap) []HistoryGap {
 func (g *HistoryGap) toGap() kv.HistoryGap {
 	return kv.HistoryGap{
 		From: g.From, To: g.To, Since: g.Since, Until: g.Until, Series: named(g.Series, allSeries...),
-		Reason: cmp.Or(named(g.Reason, kv.GapDisabled, kv.GapExpired, kv.GapLost), kv.GapMissing),
+		Reason: cmp.Or(named(g.Reason, kv.GapDisabled, kv.GapExpired, kv.GapLost), kv.GapMissing), Holder: g.Holder, HolderAddr: g.HolderAddr,
 	}
 }
 
 // HistoryPage is [kv.HistoryPage] in JSON.
 type HistoryPage struct {
-	Records  []HistoryRecord `json:"records"`
-	Gaps     []HistoryGap    `json:"gaps"`
-	Continue string          `json:"continue,omitempty" doc:"Missing on the last page."`
-	Revision kv.Revision     `json:"revision" doc:"The latest revision."`
+	Records    []HistoryRecord `json:"records"`
+	Gaps       []HistoryGap    `json:"gaps"`
+	Continue   string          `json:"continue,omitempty" doc:"Missing on the last page."`
+	Revision   kv.Revision     `json:"revision" doc:"The latest revision."`
+	Hidden     int             `json:"hidden,omitempty" doc:"The number of changes of keys that hide-routine has omitted on this page."`
+	Restricted bool            `json:"restricted,omitempty" doc:"The caller may not read all keys, so the list can omit changes."`
 }
 
 // FromHistoryPage converts a page. values is false if the query has excluded values.
 func FromHistoryPage(p *kv.HistoryPage, values bool) HistoryPage {
 	records := convertAll(p.Records, func(r *kv.HistoryRecord) HistoryRecord { return FromRecord(r, values) })
-	return HistoryPage{records, FromGaps(p.Gaps), p.Continue, p.Revision}
+	return HistoryPage{records, FromGaps(p.Gaps), p.Continue, p.Revision, p.Hidden, p.Restricted}
 }
 
 // ToHistoryPage is the inverse of [FromHistoryPage].
 func ToHistoryPage(p *HistoryPage) kv.HistoryPage {
 	return kv.HistoryPage{
-		Header: kv.Header{Revision: p.Revision}, Continue: p.Continue,
+		Header: kv.Header{Revision: p.Revision}, Continue: p.Continue, Hidden: p.Hidden, Restricted: p.Restricted,
 		Records: convertAll(p.Records, (*HistoryRecord).toRecord), Gaps: convertAll(p.Gaps, (*HistoryGap).toGap),
 	}
 }
@@ -246,7 +259,7 @@ type PastKey struct {
 // OmittedKey is a key that a result or an undo omits.
 type OmittedKey struct {
 	KeyName
-	Reason string `json:"reason" doc:"excluded, purged or gap. For an undo also changed, lease_ended, ttl_ended or temporary."`
+	Reason string `json:"reason" doc:"excluded, purged, too_large or gap. For an undo also changed, unverified, lease_ended, ttl_ended, temporary or coordination."`
 }
 
 func fromUnknown(k *kv.UnknownKey) OmittedKey { return OmittedKey{keyName(k.Key), k.Reason.String()} }

@@ -11,10 +11,10 @@ type HistoryStatus struct {
 	Enabled      bool         `json:"enabled"`
 	MaxAgeMillis int64        `json:"max_age_ms" doc:"The time for which records are retained."`
 	MaxBytes     int64        `json:"max_bytes" doc:"The maximum size of the journal on each member."`
-	Exclude      []KeyName    `json:"exclude" doc:"The prefixes of the keys whose values are never recorded."`
+	Exclude      []KeyName    `json:"exclude" doc:"The prefixes of the keys whose values are never recorded, as far as they concern the caller."`
 	Start        kv.Revision  `json:"start" doc:"The revision at which the history was enabled."`
 	Started      time.Time    `json:"started,omitzero"`
-	Oldest       time.Time    `json:"oldest,omitzero" doc:"The time of the oldest change on this member, without heartbeats and locks."`
+	Oldest       time.Time    `json:"oldest,omitzero" doc:"The time of the oldest change on this member, in the series main."`
 	Gaps         []HistoryGap `json:"gaps"`
 	Journal      Journal      `json:"journal"`
 	Revision     kv.Revision  `json:"revision"`

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"github.com/concord-kv/concord/history"
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -16,7 +17,10 @@ type Difference struct {
 }
 
 func fromChange(c *history.Change) KeyChange {
-	return KeyChange{KeyName: keyName(c.Key), Change: ChangeName(c.Old, c.New), Old: fromVersion(c.Old, true), New: fromVersion(c.New, true)}
+	return KeyChange{
+		KeyName: keyName(c.Key), Change: ChangeName(c.Old, c.New), Old: fromVersion(c.Old, true), New: fromVersion(c.New, true),
+		Class: keyclass.OfChange(c.Old, c.New),
+	}
 }
 
 // FromDifference converts a difference.

@@ -29,3 +29,11 @@ func (s *Subject) Permissions() (roles []string, permissions []kv.Permission, er
 	}
 	return slices.Clone(s.user.roles), permissions, nil
 }
+
+// TokenCreated returns the time at which the access token of the caller was created, or 0 without a token.
+func (s *Subject) TokenCreated() kv.Time {
+	if s.accessToken == nil {
+		return 0
+	}
+	return s.accessToken.export().Created
+}

@@ -246,6 +246,9 @@ func (m *Machine) runHistory(d *decoder) any {
 	if next.HistorySettings = settings; settings.Enabled != old.Enabled {
 		next = m.newHistory(settings)
 	}
+	if old.Enabled && !next.Enabled {
+		m.announceDisable()
+	}
 	m.setHistory(next)
 	m.applied.hash.bytes(next.append(nil))
 	if before, after := describeHistory(old), describeHistory(next); !old.Enabled {

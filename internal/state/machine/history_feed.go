@@ -60,6 +60,7 @@ type Feed struct {
 	batches  []*Batch
 	position FeedPosition
 	backlog  Backlog
+	disables []Disable
 }
 
 // Backlog describes the events that wait in a [Feed].
@@ -193,3 +194,31 @@ func (f *Feed) Take() (*Batch, FeedPosition) {
 	}
 	return b, b.After
 }
+
+// Disable describes a command that has deleted the history. It is no part of the replicated state. The journal stores it as JSON.
+type Disable struct {
+	Index    kv.Index    `json:"index"`
+	Revision kv.Revision `json:"revision"`
+	Wall     int64       `json:"wall"`
+	Author   kv.Author   `json:"author"`
+}
+
+func (m *Machine) announceDisable() {
+	if f, r := m.feed, &m.recorder; f != nil {
+		author := DecodeAuthor(append(appendBytes(nil, r.user), r.trailer...))
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.disables = append(f.disables, Disable{m.applied.index, m.store.Revision(), r.wall, author})
+	}
+}
+
+// TakeDisables returns the commands that have deleted the history since the last call.
+func (f *Feed) TakeDisables() (all []Disable) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	all, f.disables = f.disables, nil
+	return all
+}
+
+// CompactRevision returns the oldest revision that the state machine has in memory.
+func (f *Feed) CompactRevision() kv.Revision { return f.m.CompactRevision() }

@@ -61,6 +61,7 @@ func (a *api) records(r *httpapi.Request, audit bool) (wire.HistoryPage, error) 
 		Since: p.time("since"), Until: p.time("until"), Author: p.Text("author"), Own: p.Flag("own"),
 		NoValues: p.Flag("no-values"), NoChanges: p.Flag("no-changes"), Limit: p.limit(), Continue: p.TextOrEmpty("continue"),
 		Revisions: p.revisions(), Series: p.series(), Level: p.level(), Reserve: reserveFor(r),
+		HideRoutine: p.Flag("hide-routine"), OnlyDeletions: p.Flag("only-deletions"),
 	}
 	if p.Has("key") || p.Has("end") || p.TextOrEmpty("prefix") != "" {
 		q.Key, q.End = p.keys()

@@ -1,6 +1,8 @@
-package member
+package journaling
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestJournalBudget(t *testing.T) {
 	const mib = 1 << 20

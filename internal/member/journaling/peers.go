@@ -1,4 +1,4 @@
-package member
+package journaling
 
 import (
 	"context"
@@ -14,8 +14,8 @@ import (
 )
 
 type (
-	// journalRequest contains one of four requests about the journal of the receiver.
-	journalRequest struct {
+	// Request contains one request about the journal of the receiver.
+	Request struct {
 		Journal journalCall `json:"journal"`
 	}
 	journalCall struct {
@@ -27,51 +27,67 @@ type (
 		PurgedOf uint64 `json:"purged_of,string,omitempty"`
 		// MissingOf requests the records of this history that the receiver has yet to copy.
 		MissingOf uint64 `json:"missing_of,string,omitempty"`
+		// GapsOf requests all gaps of this history. Members of version 0.2.0 reject it, and Search.
+		GapsOf uint64  `json:"gaps_of,string,omitempty"`
+		Search *search `json:"search,omitempty"`
 	}
-	journalResponse struct {
+	// Response is the response to a [Request].
+	Response struct {
 		Member  kv.MemberID           `json:"member,string"`
 		Listing journal.Listing       `json:"listing,omitzero"`
 		Data    []byte                `json:"data,omitempty"`
 		Purged  uint64                `json:"purged,omitempty"`
 		Missing []journal.ListRequest `json:"missing,omitempty"`
+		Gaps    []kv.HistoryGap       `json:"gaps,omitempty"`
+		Found   bool                  `json:"found,omitempty"`
 	}
 )
 
-func (n *Node) serveJournal(ctx context.Context, r journalRequest) (response journalResponse, err error) {
-	response.Member = n.id
+// callTimeout limits a call for a part of a file.
+const callTimeout = 5 * time.Second
+
+// Serve responds to the request of another member.
+func (s *Service) Serve(ctx context.Context, r Request) (response Response, err error) {
+	response.Member = s.host.ID
 	switch call := r.Journal; {
 	case call.PurgedOf != 0:
-		response.Purged = n.journal.Purged(call.PurgedOf)
-	case n.service.quarantined.Load():
+		response.Purged = s.journal.Purged(call.PurgedOf)
+	case s.host.Quarantined():
 		err = kv.ErrQuarantined
 	case call.MissingOf != 0:
-		response.Missing, err = n.journal.Missing(call.MissingOf)
+		response.Missing, err = s.journal.Missing(call.MissingOf)
+	case call.GapsOf != 0 && call.GapsOf == s.machine.History().ID:
+		var status kv.HistoryStatus
+		status, err = s.journal.Status()
+		response.Gaps = status.Gaps
+	case call.Search != nil:
+		response.Found, _, err = s.find(ctx, call.Search)
 	case call.List != nil:
-		response.Listing, err = n.journal.List(ctx, *call.List)
+		response.Listing, err = s.journal.List(ctx, *call.List)
 	default:
-		response.Data, err = n.journal.ReadFile(ctx, call.File, call.Offset)
+		response.Data, err = s.journal.ReadFile(ctx, call.File, call.Offset)
 	}
 	return response, err
 }
 
 // peerJournal implements [journal.Peer] for another member.
 type peerJournal struct {
-	n     *Node
+	s     *Service
 	id    kv.MemberID
 	addrs []string
 }
 
-func (p *peerJournal) call(ctx context.Context, call journalCall) (r journalResponse, err error) {
+func (p *peerJournal) call(ctx context.Context, call journalCall) (r Response, err error) {
 	for len(p.addrs) > 0 {
-		short, cancel := context.WithTimeout(ctx, peerCallTimeout)
-		err = p.n.callPeer(short, p.addrs[0], journalRequest{call}, &r)
+		short, cancel := context.WithTimeout(ctx, callTimeout)
+		err = p.s.host.CallAddr(short, p.addrs[0], Request{call}, &r)
 		cancel()
 		if err == nil && r.Member == p.id || errors.As(err, new(*kv.Error)) {
 			return r, err
 		}
 		p.addrs = p.addrs[1:] // outdated or unreachable
 	}
-	return journalResponse{}, errors.Join(errNoAddr, err)
+	return Response{}, errors.Join(errors.New("no address of the member responds"), err)
 }
 
 func (p *peerJournal) List(ctx context.Context, r journal.ListRequest) (journal.Listing, error) {
@@ -85,13 +101,13 @@ func (p *peerJournal) ReadFile(ctx context.Context, name string, offset int64) (
 }
 
 // peerJournals returns the journals of the other members that have started, the leader's last.
-func (n *Node) peerJournals() (peers []journal.Peer) {
-	leader := kv.MemberID(n.replica.Status().Leader)
-	for _, m := range n.machine.Members() {
-		if m.ID == n.id || m.Name == "" {
+func (s *Service) peerJournals() (peers []journal.Peer) {
+	leader := s.host.Leader()
+	for _, m := range s.machine.Members() {
+		if m.ID == s.host.ID || m.Name == "" {
 			continue
 		}
-		p := &peerJournal{n, m.ID, slices.Compact(n.peerAddrs(m))}
+		p := &peerJournal{s, m.ID, slices.Compact(s.host.PeerAddrs(m))}
 		if m.ID == leader {
 			peers = append(peers, p)
 		} else {
@@ -104,25 +120,25 @@ func (n *Node) peerJournals() (peers []journal.Peer) {
 // maxFillPause is the longest pause between two attempts to copy records that no member has provided.
 const maxFillPause = time.Minute
 
-// fillJournal copies missing records from the other members.
-func (n *Node) fillJournal(ctx context.Context) error {
+// Fill copies missing records from the other members.
+func (s *Service) Fill(ctx context.Context) error {
 	var next time.Time
 	var pause time.Duration
 	var missing int64
 	for {
-		changed := n.machine.ConfigChanged()
-		if now := n.journal.Stats().Missing; now != missing {
+		changed := s.machine.ConfigChanged()
+		if now := s.journal.Stats().Missing; now != missing {
 			missing, pause, next = now, 0, time.Time{}
 		}
-		if missing > 0 && n.replayed() && !time.Now().Before(next) {
-			for peers := n.peerJournals(); n.journal.Fill(ctx, peers); {
-				n.journal.Expire(n.machine.Status().Time)
+		if missing > 0 && s.replayed() && !time.Now().Before(next) {
+			for peers := s.peerJournals(); s.journal.Fill(ctx, peers); {
+				s.journal.Expire(s.machine.Status().Time)
 			}
 			pause = min(2*pause+time.Second, maxFillPause)
-			missing, next = n.journal.Stats().Missing, time.Now().Add(pause)
+			missing, next = s.journal.Stats().Missing, time.Now().Add(pause)
 		}
 		var tick <-chan time.Time
-		if n.machine.History().Enabled {
+		if s.machine.History().Enabled {
 			tick = wakeup.After(time.Second)
 		}
 		select {
@@ -141,19 +157,19 @@ const (
 )
 
 // awaitPurge waits until all members have executed the purges of h, and returns those that have not.
-func (n *Node) awaitPurge(ctx context.Context, h *machine.History) []kv.Member {
+func (s *Service) awaitPurge(ctx context.Context, h *machine.History) []kv.Member {
 	wait := purgeWait
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)/2) // the caller must still receive the result
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	members := slices.DeleteFunc(n.machine.Members(), func(m kv.Member) bool { return m.Name == "" })
+	members := slices.DeleteFunc(s.machine.Members(), func(m kv.Member) bool { return m.Name == "" })
 	done := make([]bool, len(members))
 	var group sync.WaitGroup
 	for i, m := range members {
 		group.Go(func() {
-			for done[i] = n.purgedBy(ctx, m, h.ID) >= h.PurgeCount; !done[i]; done[i] = n.purgedBy(ctx, m, h.ID) >= h.PurgeCount {
+			for done[i] = s.purgedBy(ctx, m, h.ID) >= h.PurgeCount; !done[i]; done[i] = s.purgedBy(ctx, m, h.ID) >= h.PurgeCount {
 				select {
 				case <-ctx.Done():
 					return
@@ -173,11 +189,11 @@ func (n *Node) awaitPurge(ctx context.Context, h *machine.History) []kv.Member {
 }
 
 // purgedBy returns the number of purges that the member m has executed, or 0 if it does not respond.
-func (n *Node) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
-	if m.ID == n.id {
-		return n.journal.Purged(id)
+func (s *Service) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
+	if m.ID == s.host.ID {
+		return s.journal.Purged(id)
 	}
-	r, err := callMember(ctx, n, m, journalRequest{journalCall{PurgedOf: id}}, func(r *journalResponse) kv.MemberID { return r.Member })
+	r, err := s.host.CallMember(ctx, m, Request{journalCall{PurgedOf: id}})
 	if err != nil {
 		return 0
 	}
@@ -193,15 +209,15 @@ const (
 	handoverCallTimeout = time.Second
 )
 
-// awaitHandover returns an error if the removal of the member id would delete the last copy of a part of the history.
+// AwaitHandover returns an error if the removal of the member id would delete the last copy of a part of the history.
 // A new member gets its vote before it has copied the journal.
-func (n *Node) awaitHandover(ctx context.Context, id kv.MemberID) error {
+func (s *Service) AwaitHandover(ctx context.Context, id kv.MemberID) error {
 	wait := handoverWait
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)/2) // the caller must still receive the result
 	}
 	timeout := time.After(wait)
-	for n.hasLastCopy(ctx, id) {
+	for s.hasLastCopy(ctx, id) {
 		select {
 		case <-time.After(handoverPoll):
 		case <-timeout:
@@ -214,15 +230,15 @@ func (n *Node) awaitHandover(ctx context.Context, id kv.MemberID) error {
 }
 
 // hasLastCopy reports whether the member id has records that all other members lack. It ignores members that do not respond.
-func (n *Node) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
-	h, members := n.machine.History(), n.machine.Members()
+func (s *Service) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
+	h, members := s.machine.History(), s.machine.Members()
 	i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == id })
 	if !h.Enabled || i < 0 {
 		return false
 	}
 	var lacking []journal.ListRequest
-	if id != n.id { // the usual case needs no call
-		if own, err := n.journal.Missing(h.ID); err == nil && len(own) == 0 {
+	if id != s.host.ID { // the usual case needs no call
+		if own, err := s.journal.Missing(h.ID); err == nil && len(own) == 0 {
 			return false
 		}
 	}
@@ -230,7 +246,7 @@ func (n *Node) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
 		if m.ID == id || m.Name == "" {
 			continue
 		}
-		r, err := n.askJournal(ctx, m, journalCall{MissingOf: h.ID})
+		r, err := s.askJournal(ctx, m, journalCall{MissingOf: h.ID})
 		if err != nil {
 			continue
 		}
@@ -242,7 +258,7 @@ func (n *Node) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
 		}
 	}
 	for _, records := range lacking {
-		if r, err := n.askJournal(ctx, members[i], journalCall{List: &records}); err != nil || len(r.Listing.Files) > 0 {
+		if r, err := s.askJournal(ctx, members[i], journalCall{List: &records}); err != nil || len(r.Listing.Files) > 0 {
 			return err == nil
 		}
 	}
@@ -250,11 +266,11 @@ func (n *Node) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
 }
 
 // askJournal sends a call to the journal of the member m, which can be this member.
-func (n *Node) askJournal(ctx context.Context, m kv.Member, call journalCall) (journalResponse, error) {
-	if m.ID == n.id {
-		return n.serveJournal(ctx, journalRequest{call})
+func (s *Service) askJournal(ctx context.Context, m kv.Member, call journalCall) (Response, error) {
+	if m.ID == s.host.ID {
+		return s.Serve(ctx, Request{call})
 	}
 	ctx, cancel := context.WithTimeout(ctx, handoverCallTimeout)
 	defer cancel()
-	return (&peerJournal{n, m.ID, slices.Compact(n.peerAddrs(m))}).call(ctx, call)
+	return (&peerJournal{s, m.ID, slices.Compact(s.host.PeerAddrs(m))}).call(ctx, call)
 }

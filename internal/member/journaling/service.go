@@ -1,0 +1,247 @@
+// Package journaling runs the journal of a member: it writes, limits and copies records, and checks the permissions of queries.
+package journaling
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"math"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/journal"
+	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/wakeup"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Host contains the parts of a member that a [Service] uses.
+type Host struct {
+	ID     kv.MemberID
+	Dir    string // the data directory
+	Files  vfs.FS
+	Limits kv.Limits
+	Log    *slog.Logger
+	WAL    interface {
+		LastIndex() uint64
+		DiskFull() bool
+	}
+	// Done is closed when the member has ended.
+	Done <-chan struct{}
+
+	// Barrier waits until the state is recent enough for a read.
+	Barrier func(context.Context, kv.ReadLevel) error
+	Propose func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
+	// Leader returns 0 if no leader is known.
+	Leader                func() kv.MemberID
+	CaughtUp, Quarantined func() bool
+
+	Caller    func(context.Context) *kv.Caller
+	Authorize func(context.Context, kv.Right) error
+	// Failed reports the error of a query to the observers.
+	Failed func(context.Context, error)
+
+	PeerAddrs func(kv.Member) []string
+	// CallAddr sends a request to one address. CallMember tries all addresses at once, and waits for one second.
+	CallAddr   func(ctx context.Context, addr string, request, response any) error
+	CallMember func(context.Context, kv.Member, Request) (*Response, error)
+}
+
+// Service runs the journal of a member, and implements [kv.History]. It is safe for concurrent use.
+type Service struct {
+	host    Host
+	machine *machine.Machine
+	journal *journal.Journal
+	feed    *machine.Feed
+	// replayEnd is the last index of the log when the member started.
+	replayEnd uint64
+	// queries contains a value for each running query.
+	queries chan struct{}
+	// silent maps the ID of a member to the time at which it last failed to report its gaps.
+	silent sync.Map
+}
+
+// New returns the service for m, which must not have applied an entry or a snapshot yet.
+func New(host Host, m *machine.Machine) *Service {
+	feed := m.OpenFeed()
+	return &Service{
+		host: host, machine: m, journal: journal.New(host.Files, filepath.Join(host.Dir, journal.DirName), feed, host.Log),
+		feed: feed, replayEnd: host.WAL.LastIndex(), queries: make(chan struct{}, maxHistoryQueries),
+	}
+}
+
+// Close makes the records durable. The state machine must have been restored, and must still be open.
+func (s *Service) Close() error {
+	s.journal.Close()
+	return nil
+}
+
+// Stats returns the statistics of the journal.
+func (s *Service) Stats() kv.JournalStats { return s.journal.Stats() }
+
+// Wrap returns m with the calls that the journal needs.
+func (s *Service) Wrap(m replica.Machine) replica.Machine { return journaledMachine{m, s} }
+
+type journaledMachine struct {
+	replica.Machine
+	s *Service
+}
+
+// Apply waits for the journal during the replay of the log, which is faster than any client.
+func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results []any) {
+	m.Machine.Apply(at, commands, results)
+	if at.Index <= m.s.replayEnd {
+		if batches, _ := m.s.feed.Waiting(); batches > 1 {
+			m.s.journal.Drain()
+		}
+	}
+}
+
+// Snapshot syncs the journal before the snapshot is complete, because a restart no longer replays the earlier entries.
+func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func()) {
+	writeState, release := m.Machine.Snapshot()
+	return func(w io.Writer) error {
+		err := writeState(w)
+		m.s.journal.Sync()
+		return err
+	}, release
+}
+
+const (
+	// journalDelay is how long the writer collects records.
+	journalDelay = 20 * time.Millisecond
+	// journalFlush is the time after which an incomplete block is written.
+	journalFlush = 5 * time.Second
+	// journalVerify is the interval at which the checksums of one segment are compared.
+	journalVerify = time.Minute
+)
+
+// Write passes the events of the state machine to the journal.
+func (s *Service) Write(ctx context.Context) error {
+	var flush <-chan time.Time
+	delay := time.NewTimer(0)
+	defer delay.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-flush:
+			s.journal.Flush()
+			flush = nil
+		case <-s.feed.Ready():
+			delay.Reset(journalDelay)
+			continue
+		case <-delay.C:
+			s.journal.Drain()
+			if flush == nil {
+				flush = time.After(journalFlush)
+			}
+		}
+		if batches, _ := s.feed.Waiting(); batches > 0 {
+			delay.Reset(0)
+		}
+	}
+}
+
+// replayed reports whether the state is at least as new as before the start of the member.
+func (s *Service) replayed() bool {
+	return s.host.CaughtUp() || uint64(s.machine.Status().Applied) >= s.replayEnd
+}
+
+// Maintain removes old and purged records, and verifies the files.
+func (s *Service) Maintain(ctx context.Context) error {
+	var entryTime kv.Time
+	var entrySeen, verified time.Time
+	for {
+		changed := s.machine.ConfigChanged()
+		again := true
+		if s.replayed() {
+			// The state has the cluster time of the last entry, which can be old in an idle cluster.
+			if t := s.machine.Status().Time; t != entryTime || entrySeen.IsZero() || s.host.Leader() == 0 {
+				entryTime, entrySeen = t, time.Now()
+			}
+			s.journal.Purge(ctx)
+			again = s.journal.Expire(entryTime.Add(time.Since(entrySeen)))
+			if time.Since(verified) >= journalVerify {
+				s.journal.Verify()
+				verified = time.Now()
+			}
+		}
+		var tick <-chan time.Time
+		if again || s.machine.History().Enabled {
+			tick = wakeup.After(time.Second)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-tick:
+		}
+	}
+}
+
+const (
+	// logReserve is the free space that the journal leaves for new files of the Raft log.
+	logReserve = 128 << 20
+	// fullDiskStep is the size by which the journal shrinks while the log cannot allocate space.
+	fullDiskStep = 32 << 20
+	// smallJournal is the size that the journal may have until the log cannot allocate space. Its removal would
+	// lose the latest changes, and free too little for a snapshot.
+	smallJournal = 1 << 20
+)
+
+// journalSpace returns the limits that the disk sets for the journal. The journal uses at most a tenth of the
+// file system, and leaves space for the next snapshot and for the log.
+func (s *Service) journalSpace() journal.Space {
+	m := s.machine.Status()
+	d := journalDisk{
+		journal: s.journal.Stats().Bytes, snapshot: min(m.MemoryBytes, m.LiveBytes+m.HistoryBytes+32*m.Keys), logFull: s.host.WAL.DiskFull(),
+	}
+	d.size, d.free = stats.DiskSpace(s.host.Dir)
+	return d.space()
+}
+
+// journalDisk contains the bytes of a file system, of the journal and of the next snapshot. size is 0 if it is unknown.
+type journalDisk struct {
+	size, free, journal, snapshot int64
+	logFull                       bool
+}
+
+func (d journalDisk) space() journal.Space {
+	space := journal.Unlimited
+	if d.size > 0 {
+		space = journal.Space{Limit: d.size / 10, Budget: max(smallJournal, d.journal+d.free-d.snapshot-min(logReserve, d.size/8))}
+	}
+	if d.logFull {
+		space.Budget = min(space.Budget, d.journal-fullDiskStep)
+	}
+	return space
+}
+
+// Limit applies the limits of the disk. If the journal is too large, it removes the series Busy. It returns
+// the size to which the journal must still shrink, and false if that is not necessary.
+func (s *Service) Limit() (size int64, tooLarge bool) {
+	if !s.machine.History().Enabled {
+		return math.MaxInt64, false
+	}
+	space := s.journalSpace()
+	s.journal.SetSpace(space)
+	return space.Budget, s.journal.Stats().Bytes > max(space.Budget, 0) && !s.journal.Shrink(space.Budget, kv.SeriesBusy)
+}
+
+// maxRetainedForJournal is the size of the compacted changes that a slow journal may retain while memory is full.
+const maxRetainedForJournal = 16 << 20
+
+// FreeMemory drops waiting records that retain much memory.
+func (s *Service) FreeMemory() { s.feed.Shed(maxRetainedForJournal) }
+
+// FreeDisk removes records of all series until the journal is within the limits of the disk.
+func (s *Service) FreeDisk() {
+	if size, tooLarge := s.Limit(); tooLarge {
+		s.journal.Shrink(size, kv.SeriesMain|kv.SeriesAdmin)
+	}
+}
