@@ -29,6 +29,8 @@ type BlameResult struct {
 	Gaps []kv.HistoryGap
 	// Next is the key at which the rest starts, or nil.
 	Next []byte
+	// Hidden is the number of omitted keys below [kv.ReservedPrefix].
+	Hidden int
 }
 
 // LastChange describes the put that wrote the current value of a key.
@@ -59,7 +61,9 @@ func Blame(ctx context.Context, s Store, r BlameRequest) (BlameResult, error) {
 	}
 	records := map[kv.Revision]*kv.HistoryRecord{}
 	for _, k := range current.KVs {
-		if !isHidden(k.Key, r.Key) {
+		if isHidden(k.Key, r.Key) {
+			res.Hidden++
+		} else {
 			res.Keys, records[k.ModRevision] = append(res.Keys, LastChange{Key: k.Key, Revision: k.ModRevision}), nil
 		}
 	}

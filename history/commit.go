@@ -69,7 +69,7 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 		res.Revisions, res.Keys = append(res.Revisions, rev), res.Keys+len(batch)
 		marked = p.mark(writeCtx, res.Revisions[0])
 		if err := p.updateRecords(marked, batch, rev); err != nil {
-			res.Warning = "a later 'concord apply --prune' may not delete the restored keys: " + err.Error()
+			res.Warning = "the restored keys may no longer belong to their applied configuration: " + err.Error()
 		}
 		if p.Progress != nil {
 			p.Progress(res.Keys)
@@ -101,6 +101,8 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
 		author.Reverts = p.Records[0].Revision
+	} else if n > 0 && !slices.ContainsFunc(p.Changes, func(c Change) bool { return modRevision(c.New) >= p.Records[n-1].Revision }) {
+		author.Restores = p.Records[n-1].Revision - 1
 	}
 	return kv.WithAuthor(ctx, author)
 }

@@ -36,6 +36,8 @@ type Difference struct {
 	Gaps []kv.HistoryGap
 	// Next is the key at which the rest starts if the limit was reached, otherwise nil.
 	Next []byte
+	// Hidden is the number of omitted keys below [kv.ReservedPrefix].
+	Hidden int
 }
 
 // Diff compares two states of a range of keys. It needs the journal only for compacted revisions.
@@ -46,6 +48,10 @@ func Diff(ctx context.Context, s Store, r DiffRequest) (Difference, error) {
 	d, memory := Difference{From: r.From}, budget{reserve: r.Reserve}
 	var err error
 	d.To, d.Gaps, err = compareStates(ctx, s, r, func(c Change, unknown kv.Omission) (bool, error) {
+		if isHidden(c.Key, r.Key) {
+			d.Hidden++
+			return true, nil
+		}
 		if r.Limit > 0 && (len(d.Changes)+len(d.Unknown) >= r.Limit || memory.total >= kv.HistoryPageBytes) {
 			d.Next = c.Key
 			return false, nil
@@ -86,7 +92,7 @@ func compareStates(
 		}
 		old, oldUnknown := before.take(key)
 		now, nowUnknown := after.take(key)
-		if unknown := max(oldUnknown, nowUnknown); !isHidden(key, r.Key) && (unknown != 0 || !equal(old, now)) {
+		if unknown := max(oldUnknown, nowUnknown); unknown != 0 || !equal(old, now) {
 			key = bytes.Clone(key)
 			if more, err = visit(Change{key, clone(old, key), clone(now, key)}, unknown); err != nil {
 				return 0, nil, err

@@ -104,7 +104,7 @@ func addGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
 	return all
 }
 
-// mainGap returns the first gap that can contain changes other than heartbeats and lock traffic, or nil.
+// mainGap returns the first gap that can contain the creation or deletion of a permanent key of a user, or nil.
 func mainGap(gaps []kv.HistoryGap) *kv.HistoryGap {
 	for i := range gaps {
 		if gaps[i].Series == 0 || gaps[i].Series == kv.SeriesMain {

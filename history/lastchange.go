@@ -1,111 +1,162 @@
 package history
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
-// lastChange searches the caller's records, newest first, for the change that an undo without arguments reverts.
+// LastChangeError reports that an undo without revisions cannot be certain which change the caller means. The caller must
+// specify the revisions.
+type LastChangeError struct {
+	// Revisions contains the change that the message describes, in ascending order, if an undo can revert it.
+	// There can be more than [MaxRevisions].
+	Revisions []kv.Revision
+	// Err has the message and the code.
+	Err error
+}
+
+func (e *LastChangeError) Error() string { return e.Err.Error() }
+func (e *LastChangeError) Unwrap() error { return e.Err }
+
+func inDoubt(revisions []kv.Revision, format string, args ...any) error {
+	return &LastChangeError{revisions, kv.Errorf(kv.FailedPrecondition, format+"; nothing was written", args...)}
+}
+
+// ownChange is one command of the caller, which can have several transactions.
+type ownChange struct {
+	last      *kv.HistoryRecord
+	revisions []kv.Revision
+	keys      []kv.KeyChange
+}
+
+// lastChange passes through the caller's changes, newest first. An undo and the change directly before it cancel each other
+// like a pair of brackets. The first change outside of all pairs is the result.
 type lastChange struct {
-	empty  Plan
-	series kv.Series
-	// reverted contains the revisions that the caller has reverted. revertedUndos contains the first revision of each
-	// change in several transactions that the caller has reverted.
-	reverted, revertedUndos map[kv.Revision]bool
-	// newest is true until the search has passed a change.
-	newest bool
+	empty Plan
+	// open contains the undos whose targets the search has not reached yet.
+	open []*ownChange
+	// seen contains the first revision of each change so far.
+	seen map[kv.Revision]bool
 }
 
 // forLastChange returns the plan for the newest change of the caller that is not reverted yet.
 func (p Plan) forLastChange(ctx context.Context) (*Plan, error) {
-	return p.findLastChange(ctx, keySeries, true)
-}
-
-func (p Plan) findLastChange(ctx context.Context, series kv.Series, newest bool) (*Plan, error) {
-	return (&lastChange{p, series, map[kv.Revision]bool{}, map[kv.Revision]bool{}, newest}).find(ctx)
-}
-
-const specifyRevision = "to revert a change, specify its revision; 'concord history' lists the changes"
-
-func (l *lastChange) find(ctx context.Context) (*Plan, error) {
+	l := lastChange{empty: p, seen: map[kv.Revision]bool{}}
 	var gaps []kv.HistoryGap
-	for page, err := range Pages(ctx, l.empty.store, kv.HistoryQuery{Series: l.series, Own: true, NoChanges: true, Limit: 20}) {
+	for page, err := range Pages(ctx, p.store, kv.HistoryQuery{Series: keySeries | kv.SeriesAdmin, Own: true, NoChanges: true, Limit: 20}) {
 		if err != nil {
 			return nil, err
 		}
 		gaps = addGaps(gaps, page.Gaps)
 		for i := range page.Records {
 			record := &page.Records[i]
-			newer := slices.DeleteFunc(slices.Clone(gaps), func(g kv.HistoryGap) bool { return max(g.From, g.To) <= record.Revision })
-			if gap := mainGap(newer); gap != nil {
-				err := gapError("the caller's last change is unknown, because the history lacks %v; nothing was written", gap)
-				return nil, kv.WithNextStep(err, specifyRevision)
+			if err := checkGapsAfter(gaps, record.Revision); err != nil {
+				return nil, err
 			}
-			if l.reverted[record.Revision] || l.revertedUndos[record.Author.Continues] {
-				continue
-			}
-			plan, err := l.examine(ctx, record)
-			if plan != nil {
-				plan.Gaps = newer // they can hide a later change of a key with a lease or TTL
-			}
-			if plan != nil || err != nil {
-				return plan, err
+			if found, err := l.examine(ctx, record); err != nil {
+				return nil, err
+			} else if found != nil {
+				return p.forRevisions(ctx, found...)
 			}
 		}
 	}
 	text := "the history contains no change of the caller that can be reverted"
-	if gap := mainGap(gaps); gap != nil {
-		text += "; it lacks " + gap.String()
+	if len(gaps) > 0 {
+		text += "; it lacks " + gaps[0].String()
 	}
-	return nil, kv.WithNextStep(kv.Errorf(kv.NotFound, "%s", text), specifyRevision)
+	return nil, &LastChangeError{Err: kv.Errorf(kv.NotFound, "%s", text)}
 }
 
-// examine returns the plan for a record of the caller, or nil if the search continues with earlier records.
-func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) (*Plan, error) {
-	kind, err := l.kindOf(ctx, record)
-	if err != nil || kind == recordUpdate {
-		return nil, err
+// checkGapsAfter returns an error if a gap of any series can contain a change after the revision rev.
+func checkGapsAfter(gaps []kv.HistoryGap, rev kv.Revision) error {
+	for _, g := range gaps {
+		if max(g.From, g.To) > rev || g.Series == kv.SeriesAdmin && g.To == rev {
+			return &LastChangeError{Err: gapError("the caller's last change is unknown, because the history lacks %v; nothing was written", g)}
+		}
 	}
-	newest := l.newest
-	l.newest = false
-	target, err := revertedRecord(ctx, l.empty.store, record)
+	return nil
+}
+
+// examine returns the revisions to revert, or nil if the search continues with earlier records.
+func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]kv.Revision, error) {
+	if a := record.Admin; a != nil {
+		return nil, inDoubt(nil, "the caller's last change, %q, cannot be undone", strings.TrimSpace(a.Action+" "+a.Target))
+	}
+	first := cmp.Or(record.Author.Continues, record.Revision)
+	if l.seen[first] {
+		return nil, nil
+	}
+	l.seen[first] = true
+	c, err := l.read(ctx, first, record)
 	if err != nil {
 		return nil, err
 	}
-	if target != nil && newest && (target.Total > record.Total || target.Author.Continues != 0) {
-		if plan, err := l.remainder(ctx, record, target); plan != nil || err != nil {
-			return plan, err
+	var undo *ownChange
+	if n := len(l.open); n > 0 {
+		switch undo = l.open[n-1]; {
+		case slices.Contains(c.revisions, undo.last.Author.Reverts):
+			l.open = l.open[:n-1]
+			return nil, undo.checkReverts(c)
+		case record.Author.Reverts == undo.last.Author.Reverts: // an earlier part of a resumed undo
+			undo.keys = append(undo.keys, c.keys...)
+			return nil, nil
 		}
 	}
-	if target != nil && sameAuthor(&target.Author, &record.Author) {
-		l.reverted[target.Revision] = true
-		if first := target.Author.Continues; first != 0 {
-			l.reverted[first], l.revertedUndos[first] = true, true
-		}
+	switch own, err := l.revertsOwnChange(ctx, record); {
+	case err != nil:
+		return nil, err
+	case own:
+		l.open = append(l.open, c)
 		return nil, nil
+	case len(l.seen) > 1 && !slices.ContainsFunc(c.keys, hasEffect):
+		return nil, nil
+	case undo != nil:
+		return nil, inDoubt(undo.revisions, "revision %d is an undo, but not of the caller's change before it", undo.revisions[0])
 	}
-	if kind == lockTraffic {
-		return nil, l.refuse(ctx, fmt.Sprintf("revision %d, concerns keys with a lease or below %s, which a running client can own",
-			record.Revision, kv.ReservedPrefix), fmt.Sprintf("'concord undo %d' reverts it; ", record.Revision))
+	return c.revisions, c.checkIntended()
+}
+
+func hasEffect(c kv.KeyChange) bool { return c.Omitted != 0 || !equal(c.Prev, c.New) }
+
+// checkReverts returns an error unless the undo c has written all keys of its target.
+func (c *ownChange) checkReverts(target *ownChange) error {
+	written := map[string]bool{}
+	for _, k := range c.keys {
+		written[string(k.Key)] = true
 	}
-	if isAnonymous(&record.Author) {
-		err := kv.Errorf(kv.FailedPrecondition,
-			"the caller has no user and no name, so revision %d can be the change of another client; nothing was written", record.Revision)
-		return nil, kv.WithNextStep(err, fmt.Sprintf("'concord undo %d' reverts it; "+
-			"to identify your changes, state a name with the header Concord-Author or client.Config.Author", record.Revision))
+	for _, k := range target.keys {
+		if !written[string(k.Key)] && hasEffect(k) && keyclass.OfChange(k.Prev, k.New) != kv.ClassInternal {
+			return inDoubt(c.revisions, "revision %d has reverted only a part of revision %d", c.revisions[0], c.last.Author.Reverts)
+		}
 	}
-	plan, err := l.plan(ctx, record)
+	return nil
+}
+
+// checkIntended returns an error if the caller can be unaware of the change.
+func (c *ownChange) checkIntended() error {
+	rev, plain := c.revisions[len(c.revisions)-1], false
+	for _, k := range c.keys {
+		class := keyclass.OfChange(k.Prev, k.New)
+		if coordinates(class) {
+			return inDoubt(c.revisions, "the caller's last change, revision %d, concerns a %s", rev, class)
+		}
+		plain = plain || class == "" && (k.Prev != nil && k.Prev.Lease == 0 || k.New != nil && k.New.Lease == 0)
+	}
 	switch {
-	case err != nil || plan.rewritten:
-		return plan, err
-	case newest:
-		return nil, l.refuse(ctx, fmt.Sprintf("revision %d, has written the values that the keys already had", record.Revision), "")
+	case !plain:
+		return inDoubt(c.revisions, "the caller's last change, revision %d, concerns keys with a lease or below %s, "+
+			"which a running client can own", rev, kv.ReservedPrefix)
+	case isAnonymous(&c.last.Author):
+		return inDoubt(c.revisions, "the caller has no user and no stated name, so revision %d can be the change of another client", rev)
+	case !slices.ContainsFunc(c.keys, hasEffect):
+		return inDoubt(nil, "the caller's last change, revision %d, has written the values that the keys already had", rev)
 	}
-	return nil, nil
+	return nil
 }
 
 // isAnonymous reports whether only the address identifies a client. All programs on a machine, or behind a proxy, share it.
@@ -114,115 +165,50 @@ func isAnonymous(a *kv.Author) bool {
 	return a.User == "" && a.Name == "" && slices.Contains(remote, a.Interface)
 }
 
-func sameAuthor(a, b *kv.Author) bool {
-	return a.User == b.User && a.Name == b.Name && (a.User != "" || a.Name != "" || a.Address == b.Address)
-}
-
-// refuse returns the error for a last change that the caller may not mean. It names the command for the change before.
-func (l *lastChange) refuse(ctx context.Context, problem, next string) error {
-	earlier := "'concord history' lists the earlier changes"
-	if plan, err := l.empty.findLastChange(ctx, kv.SeriesMain, false); err == nil {
-		revisions := strings.Trim(fmt.Sprint(plan.Request.Revisions), "[]")
-		earlier = fmt.Sprintf("'concord undo %s' reverts the caller's last change of permanent keys", revisions)
-	}
-	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the caller's last change, %s; nothing was written", problem), next+earlier)
-}
-
-// remainder returns the plan that completes an interrupted undo of target, or nil.
-func (l *lastChange) remainder(ctx context.Context, undo, target *kv.HistoryRecord) (*Plan, error) {
-	plan, err := l.plan(ctx, target)
-	switch {
-	case kv.CodeOf(err) == kv.PermissionDenied:
-		return nil, nil
-	case err != nil:
-		return nil, err
-	case slices.ContainsFunc(plan.Changes, func(c Change) bool { return modRevision(c.Old) < undo.Revision }):
-		return plan, nil
-	}
-	return nil, nil
-}
-
-// plan returns the plan that reverts a record, and the earlier transactions of the same undo or import.
-func (l *lastChange) plan(ctx context.Context, last *kv.HistoryRecord) (*Plan, error) {
-	first := last.Author.Continues
-	if first == 0 || first >= last.Revision {
-		return l.empty.forRevisions(ctx, last.Revision)
-	}
-	revisions := []kv.Revision{first}
-	q := kv.HistoryQuery{Series: keySeries, MinRevision: first, MaxRevision: last.Revision, NoChanges: true, Limit: kv.MaxHistoryLimit}
-	for page, err := range Pages(ctx, l.empty.store, q) {
+// read returns the change that starts at the revision first and ends with the record last.
+func (l *lastChange) read(ctx context.Context, first kv.Revision, last *kv.HistoryRecord) (*ownChange, error) {
+	c := &ownChange{last: last, revisions: []kv.Revision{last.Revision}}
+	if first < last.Revision {
+		earlier, err := l.ownRecords(ctx, kv.HistoryQuery{MinRevision: first, MaxRevision: last.Revision - 1}, first)
 		if err != nil {
 			return nil, err
 		}
-		if gap := mainGap(page.Gaps); gap != nil {
-			return nil, gapError("the change from revision %d on is incomplete: the history lacks %v; nothing was written", first, gap)
-		}
-		for i := range page.Records {
-			record := &page.Records[i]
-			if record.Author.Continues != first || !sameAuthor(&record.Author, &last.Author) {
-				continue
-			}
-			if kind, err := l.kindOf(ctx, record); err != nil {
-				return nil, err
-			} else if kind != recordUpdate {
-				revisions = append(revisions, record.Revision)
+		for i := range earlier {
+			if r := &earlier[i]; r.Revision == first || r.Author.Continues == first {
+				c.revisions = append(c.revisions, r.Revision)
 			}
 		}
+		slices.Reverse(c.revisions)
 	}
-	if len(revisions) > MaxRevisions {
-		err := kv.Errorf(kv.FailedPrecondition, "the caller's last change has more than %d transactions; nothing was written", MaxRevisions)
-		return nil, kv.WithNextStep(err, fmt.Sprintf("'concord undo --prefix PREFIX --rev %d' restores the state before it", first-1))
+	if len(c.revisions) > MaxRevisions {
+		return nil, inDoubt(c.revisions, "the caller's last change starts at revision %d, and has more than %d transactions", first, MaxRevisions)
 	}
-	return l.empty.forRevisions(ctx, append(revisions, last.Revision)...)
+	p := l.empty
+	p.Request.Revisions = c.revisions
+	changes, err := p.readRecords(ctx)
+	for _, k := range changes {
+		c.keys = append(c.keys, k.KeyChange)
+	}
+	return c, err
 }
 
-type recordKind int
-
-const (
-	ordinary recordKind = iota
-	// lockTraffic: locks, queues and registrations write such keys on behalf of the caller.
-	lockTraffic
-	// recordUpdate: the record is from [Plan.updateRecords].
-	recordUpdate
-)
-
-func (l *lastChange) kindOf(ctx context.Context, record *kv.HistoryRecord) (recordKind, error) {
-	if record.Series != kv.SeriesBusy {
-		return ordinary, nil
+func (l *lastChange) revertsOwnChange(ctx context.Context, record *kv.HistoryRecord) (bool, error) {
+	target := record.Author.Reverts
+	if target == 0 {
+		return false, nil
 	}
-	a, kind := &record.Author, ordinary
-	q := kv.HistoryQuery{Series: kv.SeriesBusy, Revisions: []kv.Revision{record.Revision}, NoValues: true}
+	found, err := l.ownRecords(ctx, kv.HistoryQuery{Revisions: []kv.Revision{target}}, target)
+	return len(found) > 0, err
+}
+
+// ownRecords returns the caller's records that q selects, or an error if there is a gap. first is the lowest revision of q.
+func (l *lastChange) ownRecords(ctx context.Context, q kv.HistoryQuery, first kv.Revision) (all []kv.HistoryRecord, _ error) {
+	q.Series, q.Own, q.NoChanges, q.Limit = keySeries, true, true, kv.MaxHistoryLimit
 	for page, err := range Pages(ctx, l.empty.store, q) {
-		if err != nil {
-			return 0, err
-		}
-		for _, r := range page.Records {
-			for _, c := range r.Changes {
-				switch {
-				case a.Continues != 0 && isRecord(c.Key):
-					return recordUpdate, nil
-				case a.Continues != 0 || a.Reverts != 0 || a.Restores != 0: // the caller has selected these keys
-				case isHidden(c.Key, nil), c.Prev != nil && c.Prev.Lease != 0, c.New != nil && c.New.Lease != 0:
-					kind = lockTraffic
-				}
-			}
-		}
-	}
-	return kind, nil
-}
-
-// revertedRecord returns the record that an undo has reverted, without its changes, or nil.
-func revertedRecord(ctx context.Context, h kv.History, undo *kv.HistoryRecord) (*kv.HistoryRecord, error) {
-	if undo.Author.Reverts == 0 {
-		return nil, nil
-	}
-	for page, err := range Pages(ctx, h, kv.HistoryQuery{Series: keySeries, Revisions: []kv.Revision{undo.Author.Reverts}, NoChanges: true}) {
-		if err != nil {
+		if err := cmp.Or(err, checkGapsAfter(page.Gaps, first-1)); err != nil {
 			return nil, err
 		}
-		if len(page.Records) > 0 {
-			return &page.Records[0], nil
-		}
+		all = append(all, page.Records...)
 	}
-	return nil, nil
+	return all, nil
 }

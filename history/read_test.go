@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"testing"
 
 	"github.com/concord-kv/concord/client"
@@ -59,8 +58,8 @@ func TestReaderReportsWhatIsMissing(t *testing.T) {
 	f.write("p/changed=2 -p/deleted")
 	f.compact()
 	if _, err := history.NewReader(f).Range(f.ctx, kv.Range{Key: []byte("p/same"), Revision: old}); !errors.Is(err, kv.ErrCompacted) ||
-		!strings.Contains(kv.NextStep(err), "--enable") {
-		t.Fatalf("got %v, want the compaction error and how to enable the history", err)
+		!errors.As(err, new(*history.NotRecordedError)) {
+		t.Fatalf("got %v, want the compaction error of a store without a history", err)
 	}
 	f.check(f.ChangeHistory(f.ctx, kv.HistoryChange{Enabled: new(true)}))
 	f.write("p/later=2")

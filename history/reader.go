@@ -28,6 +28,12 @@ type Reader struct {
 	hidden *kv.HistoryGap
 }
 
+// NotRecordedError reports that a revision is compacted, and that the history is disabled. Err matches [kv.ErrCompacted].
+type NotRecordedError struct{ Err error }
+
+func (e *NotRecordedError) Error() string { return e.Err.Error() }
+func (e *NotRecordedError) Unwrap() error { return e.Err }
+
 // NewReader returns a Reader for s.
 func NewReader(s Store) *Reader { return &Reader{store: s, unknown: map[string]kv.Omission{}} }
 
@@ -40,7 +46,7 @@ func (r *Reader) Range(ctx context.Context, read kv.Range) (kv.RangeResult, erro
 	res, err := r.readJournal(ctx, read)
 	switch {
 	case errors.Is(err, kv.ErrHistoryDisabled):
-		return res, kv.WithNextStep(compacted, "use a later revision; 'concord cluster history --enable' keeps future changes on disk")
+		return res, &NotRecordedError{compacted}
 	case kv.CodeOf(err) == kv.Unsupported:
 		return res, compacted
 	}
@@ -79,7 +85,7 @@ func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 	return unknown, slices.Clone(r.gaps)
 }
 
-// Err returns an error that wraps [kv.ErrHistoryGap] if a result lacks keys or may lack keys. It ignores that keys
+// Err returns an error that wraps [kv.ErrHistoryGap] if a result lacks keys or may lack keys. For a range, it ignores that keys
 // with a lease or TTL can have been deleted in a gap of [kv.SeriesBusy]; [Reader.Missing] lists these gaps too.
 func (r *Reader) Err() error {
 	unknown, gaps := r.Missing()
@@ -181,6 +187,9 @@ func (r *Reader) noteMissing(first, last []byte) {
 	}
 	r.gaps = addGaps(r.gaps, r.page.Gaps)
 	r.hidden = cmp.Or(r.hidden, mainGap(r.page.Gaps))
+	if len(r.page.Gaps) > 0 && (len(r.request.End) == 0 || bytes.HasPrefix(first, []byte(kv.ReservedPrefix))) {
+		r.hidden = cmp.Or(r.hidden, &r.page.Gaps[0])
+	}
 }
 
 func inBounds(r *kv.Range, k *kv.KeyValue) bool {

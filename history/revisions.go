@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -17,28 +19,58 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 	if err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(changes, func(c kv.KeyChange) bool { return !isRecord(c.Key) }) {
-		changes = slices.DeleteFunc(changes, func(c kv.KeyChange) bool { return isRecord(c.Key) }) // see updateRecords
+	if slices.ContainsFunc(changes, func(c keyEvent) bool { return !isRecord(c.Key) }) {
+		changes = slices.DeleteFunc(changes, func(c keyEvent) bool { return isRecord(c.Key) }) // see updateRecords
 	}
-	slices.SortStableFunc(changes, compareKeys)
-	var keys [][]byte
-	var byKey [][]kv.KeyChange // newest first
+	slices.SortStableFunc(changes, func(a, b keyEvent) int { return bytes.Compare(a.Key, b.Key) })
+	var names [][]byte
+	var keys []*keyUndo
 	for first, i := 0, 1; i <= len(changes); i++ {
 		if i == len(changes) || !bytes.Equal(changes[i].Key, changes[first].Key) {
-			keys, byKey, first = append(keys, changes[first].Key), append(byKey, changes[first:i]), i
+			names, keys, first = append(names, changes[first].Key), append(keys, &keyUndo{selected: changes[first:i]}), i
 		}
 	}
-	current, err := p.readKeys(ctx, p.Request.Base, keys)
+	current, err := p.readKeys(ctx, p.Request.Base, names)
 	if err != nil {
 		return nil, err
 	}
 	p.Request.Base = current.Revision
-	for i, changes := range byKey {
-		if err := p.revert(ctx, changes, current.KVs[i]); err != nil {
+	for i, k := range keys {
+		k.current = current.KVs[i]
+	}
+	gaps, err := p.readOthers(ctx, keys)
+	if err := cmp.Or(err, p.readLargeValues(ctx, keys)); err != nil {
+		return nil, err
+	}
+	for _, k := range keys {
+		if err := p.revert(ctx, k, k.conflict(gaps, p.Request.Base)); err != nil {
 			return nil, err
 		}
 	}
 	return &p, nil
+}
+
+// readLargeValues reads the old values that did not fit into the journal from memory, unless they are compacted.
+func (p *Plan) readLargeValues(ctx context.Context, keys []*keyUndo) error {
+	events, names := map[kv.Revision][]*keyEvent{}, map[kv.Revision][][]byte{}
+	for _, k := range keys {
+		if e := k.oldest(); e.Omitted == kv.ValueTooLarge && e.Prev != nil {
+			events[e.revision], names[e.revision] = append(events[e.revision], e), append(names[e.revision], e.Key)
+		}
+	}
+	for rev := range events {
+		old, err := p.readKeys(ctx, rev-1, names[rev])
+		if err != nil && !errors.Is(err, kv.ErrCompacted) {
+			return err
+		}
+		for i, k := range old.KVs {
+			events[rev][i].Prev, events[rev][i].prevFromMemory = k, true
+			if err := p.memory.add(int64(len(valueOf(k)))); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // readKeys is like [kv.GetKeys], also for a store that permits only few operations per transaction.
@@ -55,7 +87,7 @@ func (p *Plan) readKeys(ctx context.Context, rev kv.Revision, keys [][]byte) (al
 }
 
 // readRecords sets p.Records, and returns their changes, newest first.
-func (p *Plan) readRecords(ctx context.Context) (changes []kv.KeyChange, err error) {
+func (p *Plan) readRecords(ctx context.Context) (changes []keyEvent, err error) {
 	r := &p.Request
 	var gaps []kv.HistoryGap
 	var latest kv.Revision
@@ -67,6 +99,7 @@ func (p *Plan) readRecords(ctx context.Context) (changes []kv.KeyChange, err err
 		gaps, latest = addGaps(gaps, page.Gaps), page.Revision
 		for _, record := range page.Records {
 			for _, c := range record.Changes {
+				changes = append(changes, keyEvent{KeyChange: c, revision: record.Revision, author: &record.Author})
 				if err := p.memory.add(changeOverhead + int64(len(c.Key)+c.PrevSize+2*c.NewSize)); err != nil {
 					return nil, err
 				}
@@ -76,7 +109,6 @@ func (p *Plan) readRecords(ctx context.Context) (changes []kv.KeyChange, err err
 				head.Changes, head.Partial = nil, false
 				p.Records = append(p.Records, head)
 			}
-			changes = append(changes, record.Changes...)
 			visible[record.Revision] += len(record.Changes)
 		}
 	}
@@ -110,31 +142,20 @@ func missingRevision(rev, latest kv.Revision, gaps []kv.HistoryGap, selected boo
 	return kv.Errorf(kv.PermissionDenied, "revision %d changed no key that the caller may read; nothing was written", rev)
 }
 
-// revert plans the undo of the changes of one key, which are sorted from new to old.
-func (p *Plan) revert(ctx context.Context, changes []kv.KeyChange, current *kv.KeyValue) error {
-	oldest := &changes[len(changes)-1]
-	// The values decide, not the revisions, because an earlier undo has given the key a new revision.
-	undisturbed, state, known := true, current, true
-	for i := range changes {
-		c := &changes[i]
-		undisturbed = undisturbed && (modRevision(state) == modRevision(c.New) || known && c.Omitted == 0 && equal(state, c.New))
-		state, known = c.Prev, c.Omitted == 0
-		p.rewritten = p.rewritten || !known || !equal(c.Prev, c.New)
-	}
-	switch {
-	case oldest.Prev != nil && oldest.Omitted != 0:
-		if ended, err := p.ended(ctx, oldest.Prev); err != nil || ended != "" {
-			p.skip(oldest.Key, ended)
-			return err
-		}
-		p.skip(oldest.Key, skipReasons[oldest.Omitted])
-	case equal(current, oldest.Prev):
-	case !undisturbed && isTemporary(current) && isTemporary(oldest.Prev) && !p.Request.Force: // its client has written it again
+// revert plans the undo of the changes of one key.
+func (p *Plan) revert(ctx context.Context, k *keyUndo, conflict Reason) error {
+	switch oldest := k.oldest(); {
+	case oldest.Prev != nil && oldest.Omitted != 0 && !oldest.prevFromMemory:
+		ended, err := p.ended(ctx, oldest.Prev)
+		p.skip(oldest.Key, cmp.Or(ended, skipReasons[oldest.Omitted]))
+		return err
+	case equal(k.current, oldest.Prev):
+	case conflict == "" || p.Request.Force:
+		return p.add(ctx, Change{oldest.Key, k.current, oldest.Prev})
+	case isTemporary(k.current) && isTemporary(oldest.Prev) && keyclass.Of(k.current) != "": // its client has written it again
 		p.skip(oldest.Key, Temporary)
-	case !undisturbed && !p.Request.Force:
-		p.skip(oldest.Key, Changed)
 	default:
-		return p.add(ctx, Change{oldest.Key, current, oldest.Prev})
+		p.skip(oldest.Key, conflict)
 	}
 	return nil
 }

@@ -1,14 +1,16 @@
 package history
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -17,8 +19,7 @@ import (
 //
 // The caller's changes are those with the same user and stated name (see [kv.HistoryQuery.Own]). A change that the
 // caller has already reverted does not count, and neither does its undo. Repeated undos therefore go further back. All
-// transactions of an undo or import are one change. [PlanUndo] refuses a last change that can be lock traffic, has changed
-// no value, or is from a client without a user and a name; the error names the revision to specify instead.
+// transactions of an undo or import are one change. In any doubt, [PlanUndo] returns a [LastChangeError].
 type UndoRequest struct {
 	// Revisions contains at most [MaxRevisions] revisions, in any order.
 	Revisions []kv.Revision
@@ -54,6 +55,8 @@ const (
 	LeaseEnded Reason = "lease_ended"
 	TTLEnded   Reason = "ttl_ended"
 	Temporary  Reason = "temporary"
+	// Coordination: a restored state does not include the keys of locks, queues and services.
+	Coordination Reason = "coordination"
 )
 
 // These keys prevent an undo, unless [UndoRequest.Partial] is set.
@@ -62,14 +65,20 @@ const (
 	Excluded Reason = "excluded"
 	Purged   Reason = "purged"
 	InGap    Reason = "gap"
+	TooLarge Reason = "too_large"
+	// Unverified: a gap can hide a later change. Like Changed, it does not occur with [UndoRequest.Force].
+	Unverified Reason = "unverified"
 )
 
-var skipReasons = map[kv.Omission]Reason{kv.ValueExcluded: Excluded, kv.ValuePurged: Purged, kv.ValueInGap: InGap}
+var skipReasons = map[kv.Omission]Reason{
+	kv.ValueExcluded: Excluded, kv.ValuePurged: Purged, kv.ValueInGap: InGap, kv.ValueTooLarge: TooLarge,
+}
 
 var explanations = map[Reason]string{
 	LeaseEnded: "its lease has ended", TTLEnded: "its TTL has ended", Temporary: "it has a lease or TTL, so a running client can own it",
 	Changed: "it was changed again later", Excluded: "its values are not recorded", Purged: "its old value was purged",
-	InGap: "its changes are in a gap of the history",
+	InGap: "its changes are in a gap of the history", TooLarge: "the values of its revision were too large for the journal",
+	Unverified: "a gap of the history can hide a later change", Coordination: "it belongs to a lock, a queue or a service",
 }
 
 // Explain returns the reason for people, as in "its lease has ended".
@@ -107,8 +116,6 @@ type Plan struct {
 	clockRead time.Time
 	// oldRecords contains the records of apply in the restored state. It is nil until they are needed.
 	oldRecords map[string]*kv.KeyValue
-	// rewritten is true if the revisions of the request have changed a value or a lifetime.
-	rewritten bool
 }
 
 // ErrConflict is wrapped by the error of an undo that would overwrite a later change.
@@ -158,6 +165,8 @@ func (r *UndoRequest) check() error {
 		problem = "the key or prefix to restore is missing"
 	case len(r.Key) > 0 && r.To == 0 && len(r.Revisions) == 0:
 		problem = "a key or prefix needs a revision or a time"
+	case r.Base != 0 && slices.ContainsFunc(r.Revisions, func(rev kv.Revision) bool { return rev > r.Base }):
+		problem = "a revision is after the base"
 	case r.Limits.Ops < 0 || r.Limits.RequestBytes < 0:
 		problem = "a limit must not be negative"
 	default:
@@ -171,8 +180,13 @@ func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 	r := &p.Request
 	states := DiffRequest{Key: r.Key, End: r.End, From: r.To, To: r.Base}
 	r.Base, p.Gaps, err = compareStates(ctx, p.store, states, func(c Change, unknown kv.Omission) (bool, error) {
-		switch {
-		case isTemporary(c.New) && (c.Old == nil || isTemporary(c.Old)):
+		class := keyclass.OfChange(c.Old, cmp.Or(c.New, c.Old, &kv.KeyValue{Key: c.Key}))
+		switch hidden := isHidden(c.Key, r.Key); {
+		case hidden && class == kv.ClassInternal:
+			return true, nil
+		case hidden, class == kv.ClassLock, class == kv.ClassQueue:
+			p.skip(c.Key, Coordination)
+		case isTemporary(c.New) && (c.Old == nil || isTemporary(c.Old)) && (unknown == 0 || unknown == kv.ValueInGap):
 			p.skip(c.Key, Temporary)
 		case unknown != 0:
 			p.skip(c.Key, skipReasons[unknown])
@@ -188,12 +202,8 @@ func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 
 func (p *Plan) skip(key []byte, why Reason) { p.Skipped = append(p.Skipped, Skipped{key, why}) }
 
-// add plans a write, unless the old lifetime of the key has ended or the write could not be reverted.
+// add plans a write, unless the old lifetime of the key has ended.
 func (p *Plan) add(ctx context.Context, c Change) error {
-	if c.Old != nil && slices.ContainsFunc(p.exclude, func(prefix string) bool { return strings.HasPrefix(string(c.Key), prefix) }) {
-		p.skip(c.Key, Excluded)
-		return nil
-	}
 	ended, err := p.ended(ctx, c.New)
 	switch {
 	case err != nil:
@@ -244,7 +254,7 @@ func (p *Plan) Check() error {
 	if p.Request.Partial {
 		return nil
 	}
-	for _, why := range []Reason{InGap, Excluded, Purged, Changed} {
+	for _, why := range []Reason{InGap, Excluded, Purged, TooLarge, Changed, Unverified} {
 		keys := slices.DeleteFunc(slices.Clone(p.Skipped), func(s Skipped) bool { return s.Reason != why })
 		if len(keys) == 0 {
 			continue
@@ -253,11 +263,11 @@ func (p *Plan) Check() error {
 		if len(keys) > 1 {
 			text += fmt.Sprintf(" (%d such keys)", len(keys))
 		}
-		if why == Changed {
+		if why == Changed || why == Unverified {
 			return conflictError("%s; nothing was written", text)
 		}
-		if why == InGap && mainGap(p.Gaps) != nil {
-			text += ", " + mainGap(p.Gaps).String()
+		if why == InGap && len(p.Gaps) > 0 {
+			text += ", " + cmp.Or(mainGap(p.Gaps), &p.Gaps[0]).String()
 		}
 		return gapError("%s; nothing was written", text)
 	}
@@ -271,4 +281,25 @@ func conflictError(format string, args ...any) error {
 	return &kv.Error{Code: kv.FailedPrecondition, Message: fmt.Sprintf(format, args...), Err: ErrConflict}
 }
 
-func compareKeys(a, b kv.KeyChange) int { return bytes.Compare(a.Key, b.Key) }
+// coordinates reports whether running programs act on the keys of a class.
+func coordinates(class kv.KeyClass) bool { return class != "" && class != kv.ClassInternal }
+
+var cautions = map[kv.KeyClass]string{
+	kv.ClassLock:    "the undo changes a lock: its holder can lose it, and a restored holder blocks it until its lease ends",
+	kv.ClassQueue:   "the undo changes a queue: restored jobs run again, and deleted jobs never run",
+	kv.ClassService: "the undo changes the instances of a service",
+}
+
+// Cautions describes, for people, the effects of the undo that its differences do not show.
+func (p *Plan) Cautions() []string {
+	all := map[string]bool{}
+	for _, c := range p.Changes {
+		if text, ok := cautions[keyclass.OfChange(c.Old, c.New)]; ok {
+			all[text] = true
+		}
+		if c.Old != nil && slices.ContainsFunc(p.exclude, func(prefix string) bool { return strings.HasPrefix(string(c.Key), prefix) }) {
+			all["the undo removes values that the history does not record, so it cannot be reverted"] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(all))
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -110,7 +111,7 @@ func TestLastChange(t *testing.T) {
 
 func TestLastChangeIsNeverAnOlderOne(t *testing.T) {
 	f := start(t)
-	older := f.write("older=1")
+	f.write("older=1")
 	_, err := f.Put(f.ctx, "session", "1", kv.WithTTL(time.Hour))
 	f.check(err)
 	f.write("-session")
@@ -119,20 +120,22 @@ func TestLastChangeIsNeverAnOlderOne(t *testing.T) {
 	f.undo(last)
 	f.expect("older=1")
 
-	refused := func(next string) {
+	refused := func(want ...kv.Revision) {
 		t.Helper()
-		if _, err := f.try(last); kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(kv.NextStep(err), next) {
-			t.Fatalf("got %v (%s), want a refusal with %s", err, kv.NextStep(err), next)
+		_, err := f.try(last)
+		doubt, ok := errors.AsType[*history.LastChangeError](err)
+		if !ok || kv.CodeOf(err) != kv.FailedPrecondition || !slices.Equal(doubt.Revisions, want) {
+			t.Fatalf("got %v, want a refusal with the revisions %d", err, want)
 		}
 	}
 	f.write("older=1")
-	refused(fmt.Sprintf("'concord undo %d'", older))
+	refused()
 	lease, err := f.Grant(f.ctx, kv.Grant{TTL: time.Hour})
 	f.check(err)
 	lock, err := f.Put(f.ctx, "lock", "1", kv.WithLease(lease.ID))
 	f.check(err)
-	refused(fmt.Sprintf("'concord undo %d' reverts it; 'concord undo %d'", lock.Revision, older))
-	refused(fmt.Sprintf("'concord undo %d' reverts it", f.write("_concord/x=1")))
+	refused(lock.Revision)
+	refused(f.write("_concord/x=1"))
 
 	for range 1000 {
 		_, err = f.node.Put(f.ctx, "counter", "1")
@@ -175,6 +178,10 @@ func TestLastChangeIsAllTransactionsOfAnUndo(t *testing.T) {
 			if res, err := p.Commit(ctx); !errors.Is(err, context.Canceled) || res.Keys != 2 || len(p.Changes) != 5 {
 				t.Fatalf("got %+v of %d changes and %v, want 2 of 5 and a cancellation", res, len(p.Changes), err)
 			}
+			if _, err := f.try(limited); !errors.As(err, new(*history.LastChangeError)) {
+				t.Fatalf("got %v, want a refusal, because the caller can mean the rest or the interrupted undo", err)
+			}
+			limited.Revisions = p.Request.Revisions
 			f.undo(limited)
 			f.expect("older=1")
 			f.undo(last)
@@ -205,7 +212,7 @@ func TestAnonymousCallerHasNoLastChange(t *testing.T) {
 	f := start(t)
 	rev := f.as(client.Config{}).write("theirs=1")
 	status, body := f.http("POST /v1/history/undo", "{}")
-	if status == 200 || !strings.Contains(body, fmt.Sprintf("'concord undo %d'", rev)) {
+	if status == 200 || !strings.Contains(body, fmt.Sprintf("revision %d ", rev)) {
 		t.Errorf("got %d %s, want a refusal that names revision %d", status, body, rev)
 	}
 	f.expect("theirs=1")
@@ -325,13 +332,13 @@ func TestUnknownValuesAreNeverWritten(t *testing.T) {
 	f.compact()
 
 	for _, r := range []history.UndoRequest{revisions(rev), prefixTo("p/", old)} {
-		f.equal(skipped(f.plan(r)), "p/purged:purged p/secret:excluded p/secret2:excluded")
+		f.equal(skipped(f.plan(r)), "p/purged:purged p/secret:excluded")
 		f.refused(r, kv.ErrHistoryGap)
 	}
 	f.refused(revisions(inGap), kv.ErrHistoryGap)
 	f.refused(prefixTo("p/e", early), kv.ErrHistoryGap)
 	f.undo(history.UndoRequest{Revisions: []kv.Revision{rev}, Partial: true})
-	f.expect("p/a=1 p/purged=2 p/secret=2 p/secret2=1")
+	f.expect("p/a=1 p/purged=2 p/secret=2")
 }
 
 func TestUndoFromMemoryWithoutHistory(t *testing.T) {
@@ -383,7 +390,7 @@ func TestSeveralTransactionsAndResumption(t *testing.T) {
 	if !errors.Is(err, context.Canceled) || first.Keys != 2 {
 		t.Fatalf("got %+v and %v, want 2 keys and a cancellation", first, err)
 	}
-	rest := f.undo(last)
+	rest := f.undo(revisions(rev))
 	f.expect(all)
 	f.undo(revisions(append(first.Revisions, rest...)...))
 	f.expect("")

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
@@ -28,6 +29,8 @@ type Report struct {
 	Status kv.Status
 	// Damage contains all damage, in the order in which Check found it.
 	Damage []error
+	// Journal describes the files of the history. Their damage does not prevent a start.
+	Journal journal.Report
 }
 
 // SnapshotReport is the result of checking one snapshot.
@@ -79,6 +82,9 @@ func Check(dir string) (r Report, err error) {
 	c := checker{fs: o, dir: dir, report: &r}
 	if err := c.run(); err != nil {
 		return r, fmt.Errorf("check %s: %w", dir, err)
+	}
+	if r.Journal, err = journal.Check(fsys, filepath.Join(dir, journal.DirName)); err != nil {
+		return r, fmt.Errorf("check the journal in %s: %w", dir, err)
 	}
 	if len(r.Damage) > 0 {
 		return r, fmt.Errorf("check %s: %w", dir, r.Damage[0])

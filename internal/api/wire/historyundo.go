@@ -14,6 +14,7 @@ type Difference struct {
 	Unknown []OmittedKey `json:"unknown" doc:"The keys for which a state is unknown."`
 	Gaps    []HistoryGap `json:"gaps" doc:"Keys that were deleted in these gaps can be missing."`
 	Next    string       `json:"next,omitempty" doc:"Missing on the last page. Request further pages with the parameters rev and to-rev."`
+	Hidden  int          `json:"hidden,omitempty" doc:"The number of omitted keys below _concord/. A prefix that starts with _concord/ selects them."`
 }
 
 func fromChange(c *history.Change) KeyChange {
@@ -25,7 +26,9 @@ func fromChange(c *history.Change) KeyChange {
 
 // FromDifference converts a difference.
 func FromDifference(d *history.Difference) Difference {
-	return Difference{d.From, d.To, convertAll(d.Changes, fromChange), convertAll(d.Unknown, fromUnknown), FromGaps(d.Gaps), fromNext(d.Next)}
+	return Difference{
+		d.From, d.To, convertAll(d.Changes, fromChange), convertAll(d.Unknown, fromUnknown), FromGaps(d.Gaps), fromNext(d.Next), d.Hidden,
+	}
 }
 
 // LastChange is [history.LastChange] in JSON.
@@ -41,6 +44,7 @@ type Blame struct {
 	Gaps     []HistoryGap `json:"gaps"`
 	Next     string       `json:"next,omitempty" doc:"Missing on the last page."`
 	Revision kv.Revision  `json:"revision"`
+	Hidden   int          `json:"hidden,omitempty" doc:"The number of omitted keys below _concord/. A prefix that starts with _concord/ selects them."`
 }
 
 // FromBlame converts a result.
@@ -52,7 +56,7 @@ func FromBlame(b *history.BlameResult) Blame {
 		}
 		return out
 	})
-	return Blame{keys, FromGaps(b.Gaps), fromNext(b.Next), b.Revision}
+	return Blame{keys, FromGaps(b.Gaps), fromNext(b.Next), b.Revision, b.Hidden}
 }
 
 // KeySelection is a key, a range or a prefix in a request body.
@@ -133,6 +137,7 @@ type UndoResult struct {
 	Refusal      string          `json:"refusal,omitempty" doc:"The reason why the undo fails without force or partial."`
 	Revisions    []kv.Revision   `json:"revisions" doc:"The revisions that the undo has written. To revert the undo, undo these."`
 	Warning      string          `json:"warning,omitempty"`
+	Cautions     []string        `json:"cautions,omitempty" doc:"Effects that the changes do not show, such as jobs that run again."`
 }
 
 // FromUndo converts a plan and its result. Each list has at most limit elements, and the changes end after maxBytes.
@@ -145,7 +150,7 @@ func FromUndo(p *history.Plan, res *history.UndoResult, limit int, maxBytes int6
 			return OmittedKey{keyName(s.Key), string(s.Reason)}
 		}),
 		Changes: []KeyChange{}, Keys: len(p.Changes), SkippedKeys: len(p.Skipped), Gaps: FromGaps(p.Gaps), Transactions: p.Transactions(),
-		Revisions: append([]kv.Revision{}, res.Revisions...), Warning: res.Warning,
+		Revisions: append([]kv.Revision{}, res.Revisions...), Warning: res.Warning, Cautions: p.Cautions(),
 	}
 	if r.To != 0 {
 		out.Request.Rev = &r.To

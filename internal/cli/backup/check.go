@@ -18,7 +18,8 @@ func NewCheckCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "check [DIR]", Short: "Verify the data directory of a stopped member",
 		Long: "Verify the data directory of a stopped member: its identity, log and snapshots, and the\n" +
-			"state that they contain. The command changes nothing.\n\n" +
+			"state that they contain. It also reports damage in the journal of the history, which does not\n" +
+			"prevent a start and does not change the exit code. The command changes nothing.\n\n" +
 			"If the directory is damaged, the command prints the file, the position and the next step,\n" +
 			"and the exit code is 1. If the member is running, or if a newer version wrote the data,\n" +
 			"the exit code is 4.",
@@ -43,12 +44,16 @@ func checkJSON(dir string, r *backup.Report, err error) map[string]any {
 	for _, d := range r.Damage {
 		damage = append(damage, d.Error())
 	}
+	journalDamage := []string{}
+	for _, d := range r.Journal.Damage {
+		journalDamage = append(journalDamage, d.Error())
+	}
 	return map[string]any{
 		"data_dir": dir, "sound": err == nil, "damage": damage,
 		"member": kv.MemberID(r.Member.ID).String(), "cluster": kv.ClusterID(r.Member.ClusterID).String(),
 		"applied": r.Status.Applied, "revision": int64(r.Status.Revision),
 		"hash": fmt.Sprintf("%016x", r.Status.Hash), "keys": r.Status.Keys,
-		"log_first": r.Log.First, "log_last": r.Log.Last,
+		"log_first": r.Log.First, "log_last": r.Log.Last, "journal_files": r.Journal.Files, "journal_damage": journalDamage,
 	}
 }
 
@@ -76,7 +81,15 @@ func checkText(dir string, r *backup.Report, err error) string {
 		fmt.Fprintf(&b, "state      applied index %d, revision %d, %d keys, hash %016x\n",
 			r.Status.Applied, r.Status.Revision, r.Status.Keys, r.Status.Hash)
 	}
-	if err == nil {
+	if j := &r.Journal; j.Files > 0 {
+		fmt.Fprintf(&b, "journal    %d files of the history, %d damaged\n", j.Files, len(j.Damage))
+		for _, d := range j.Damage {
+			fmt.Fprintf(&b, "           %v\n", d)
+		}
+	}
+	if err == nil && len(r.Journal.Damage) > 0 {
+		fmt.Fprintln(&b, "The member can start. It restores the damaged records from its log or from other members, or reports them as a gap.")
+	} else if err == nil {
 		fmt.Fprintf(&b, "%s is valid\n", dir)
 	}
 	return b.String()

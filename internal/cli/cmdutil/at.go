@@ -96,7 +96,9 @@ func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.
 			env.at.NoteSameSecond(ctx, c, env.Err, *rev)
 		}
 		s := &State{history.NewReader(c), c}
-		if err = f(ctx, s); err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		if err = f(ctx, s); errors.As(err, new(*history.NotRecordedError)) && *rev != 0 {
+			return clierr.WithHint(err, "Use a later revision. 'concord cluster history --enable' keeps future changes on disk.")
+		} else if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 			return err
 		}
 		unknown, gaps := s.Missing()
@@ -106,6 +108,8 @@ func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.
 		PrintGaps(env.Err, gaps)
 		if incomplete := s.Err(); incomplete != nil {
 			return incomplete
+		} else if err != nil && len(gaps) > 0 {
+			return fmt.Errorf("it is unknown whether such keys existed: %w", kv.ErrHistoryGap)
 		}
 		return err
 	})

@@ -20,6 +20,9 @@ const auditHelp = `List the changes of keys, users, roles, tokens, members and s
 without values. With KEY, the command lists only changes of these keys. It needs the role
 root or concord:auth. If no change matches, the exit code is 3.
 
+With --follow, it prints one JSON line per record from old to new, and runs until it is stopped.
+A line with the field gap names missing records. --since applies only without a position.
+
 Reads, failed logins and denied requests are not in the history.`
 
 // auditBlock is the number of rows that are aligned together, and are in memory at once.
@@ -30,27 +33,34 @@ func NewAuditCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "audit [KEY]", Short: "List the changes of keys, users, members and settings", Long: auditHelp, Args: cobra.MaximumNArgs(1),
-		Example:     "  concord audit --author alice --since 1d\n  concord audit --admin --limit 0 -o jsonl",
-		Annotations: cmdutil.Properties(cmdutil.SingleValue("author", "until")),
+		Annotations: cmdutil.Properties(cmdutil.LongRunningWith("follow"),
+			cmdutil.SingleValue("author", "until", "series", "after", "position-file")),
+		Example: "  concord audit --author alice --since 1d\n  concord audit --admin --limit 0 -o jsonl\n" +
+			"  concord audit --follow --position-file audit.position >> audit.log",
 	}
 	list := newRecordList(env, cmd, 1000)
 	admin := cmd.Flags().Bool("admin", false, "omit the changes of keys")
+	var follow followOptions
+	follow.addFlags(cmd.Flags())
 	return env.Command(cmd, []string{"table", "json", "jsonl"}, func(ctx context.Context, args []string) error {
 		q, err := list.query(args)
 		if err != nil {
 			return err
 		}
-		q.Audit, q.Series = true, q.Series|kv.SeriesAdmin
-		if len(args) > 0 {
-			q.Series |= kv.SeriesBusy
+		if err := follow.check(cmd.Flags(), env.Format); err != nil {
+			return err
 		}
-		if *admin && len(args) > 0 {
-			return clierr.Usagef("KEY and --admin cannot be combined")
+		if q.Audit = true; *admin && (len(args) > 0 || q.Series != 0) {
+			return clierr.Usagef("--admin cannot be combined with KEY and --series")
 		} else if *admin {
-			q.Series = kv.SeriesAdmin
+			q.Series, q.HideRoutine = kv.SeriesAdmin, false
+		}
+		if follow.on {
+			return follow.run(ctx, env, q)
 		}
 		table, rows := tabwriter.NewWriter(env.Out, 0, 4, 2, ' ', 0), 0
 		list.beforeNotes = table.Flush
+		list.omitted = func(r *kv.HistoryRecord, text string) { fmt.Fprintf(table, "%d\t-\t-\t-\t%s\t-\n", r.Revision, text) }
 		return list.print(ctx, q, func(r *kv.HistoryRecord, _ bool) (err error) {
 			if rows == 0 {
 				fmt.Fprintln(table, "REVISION\tTIME\tAUTHOR\tSOURCE\tCHANGE\tMESSAGE")
@@ -77,7 +87,7 @@ func auditChanges(r *kv.HistoryRecord) (all []string) {
 		return []string{output.ReplaceUnprintable(text)}
 	}
 	for _, c := range r.Changes {
-		all = append(all, "key "+wire.ChangeName(c.Prev, c.New)+" "+output.Printable(c.Key))
+		all = append(all, "key "+wire.ChangeName(c.Prev, c.New)+" "+output.Printable(c.Key)+lifetimeNote(&c))
 	}
 	return all
 }

@@ -39,7 +39,9 @@ func NewBlameCommand(std cmdutil.Streams) *cobra.Command {
 					return err
 				}
 				all.Revision, all.Keys, all.Gaps, r.Start = page.Revision, append(all.Keys, page.Keys...), mergeGaps(all.Gaps, page.Gaps), page.Next
+				all.Hidden += page.Hidden
 			}
+			printReserved(env.Err, all.Hidden)
 			if len(all.Keys) == 0 {
 				return clierr.WithHint(fmt.Errorf("%s: %w", cmdutil.RangeText(r.Key, r.End), kv.ErrKeyNotFound),
 					"--prefix selects all keys that start with KEY. 'concord history' also lists deleted keys.")

@@ -121,6 +121,7 @@ func printDiff(printer *cmdutil.Printer, o *diffOptions, d *history.Difference) 
 		return err
 	}
 	fmt.Fprintf(printer.Err, "%s from %s to %s\n", summaryText(d.Changes), o.from.text(d.From), o.to.text(d.To))
+	printReserved(printer.Err, d.Hidden)
 	cmdutil.PrintUnknown(printer.Err, d.Unknown)
 	cmdutil.PrintGaps(printer.Err, d.Gaps)
 	switch {
@@ -128,6 +129,8 @@ func printDiff(printer *cmdutil.Printer, o *diffOptions, d *history.Difference) 
 		return fmt.Errorf("the difference is incomplete: %w", kv.ErrHistoryGap)
 	case o.check && len(d.Changes) > 0:
 		return clierr.Exit(clierr.ExitConflict)
+	case o.check && len(d.Gaps) > 0:
+		return fmt.Errorf("it is unknown whether temporary keys were deleted: %w", kv.ErrHistoryGap)
 	}
 	return nil
 }

@@ -20,12 +20,14 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
 const historyHelp = `List the changes of a key, or of several keys, from new to old: revision, time, author
 and difference. Deleted keys are included. Without KEY, the command lists the changes of all
-keys that you may read, except heartbeats and lock traffic.
+keys that you may read, and only counts the routine traffic of locks, queues and services.
+It prints 20 keys per revision; --rev and -o json print all.
 
 A name that the client has only stated is marked as unverified. The command names each
 range of revisions that the history lacks. If no change matches, the exit code is 3.`
@@ -37,7 +39,7 @@ func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "history [KEY]", Short: "List the changes of keys, with time and author", Long: historyHelp, Args: cobra.MaximumNArgs(1),
 		Example:     "  concord history app/port\n  concord history --prefix app/ --since 'yesterday 17:00'\n  concord history --rev 17 -o json",
 		SuggestFor:  []string{"log", "versions"},
-		Annotations: cmdutil.Properties(cmdutil.SingleValue("author", "until")),
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("author", "until", "series")),
 	}
 	list := newRecordList(env, cmd, 20)
 	return env.Command(cmd, []string{"value", "json", "jsonl"}, func(ctx context.Context, args []string) error {
@@ -45,12 +47,15 @@ func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if len(args) > 0 {
-			q.Series |= kv.SeriesBusy
-		}
+		list.omitted = func(_ *kv.HistoryRecord, text string) { fmt.Fprintln(env.Out, "  "+text) }
 		return list.print(ctx, q, func(r *kv.HistoryRecord, continued bool) error { return printRecord(env.Out, r, continued) })
 	})
 }
+
+const routineText = "routine traffic of locks, queues, services, TTL renewals and " + kv.ReservedPrefix
+
+// shownKeys is the number of keys per revision in the text output, without --rev.
+const shownKeys = 20
 
 // recordList contains the flags that select records.
 type recordList struct {
@@ -59,8 +64,10 @@ type recordList struct {
 	keys            cmdutil.RangeFlags
 	since, until    cmdutil.PastTime
 	limit, revision flagvalue.NonNegative
-	author          string
+	author, series  string
 	all             bool
+	// omitted prints a line about the keys of a record that the text output omits.
+	omitted func(r *kv.HistoryRecord, text string)
 	// beforeNotes, if set, completes the output of the records.
 	beforeNotes func() error
 }
@@ -74,22 +81,26 @@ func newRecordList(env *cmdutil.Env, cmd *cobra.Command, limit flagvalue.NonNega
 	flagvalue.OnZero(l.flags, flagvalue.Reject, "rev")
 	l.flags.StringVar(&l.author, "author", "", "only changes by this user, token or stated name")
 	l.flags.Var(&l.limit, "limit", "maximum number of revisions; 0 means no limit")
-	l.flags.BoolVar(&l.all, "all", false, "include heartbeats, lock traffic and the keys below "+kv.ReservedPrefix)
+	l.flags.BoolVar(&l.all, "all", false, "include the "+routineText)
+	l.flags.StringVar(&l.series, "series", "", "only these parts of the journal: main, busy (temporary and often written keys), admin")
 	return l
 }
 
 func (l *recordList) query(args []string) (q kv.HistoryQuery, err error) {
 	q = kv.HistoryQuery{
-		Series: kv.SeriesMain, Since: l.since.Time, Until: l.until.EndOfSecond(), Author: l.author,
-		MinRevision: kv.Revision(l.revision), MaxRevision: kv.Revision(l.revision), Limit: 1000,
+		HideRoutine: !l.all && l.revision == 0 && len(args) == 0, Since: l.since.Time, Until: l.until.EndOfSecond(), Author: l.author,
+		Limit: 1000,
+	}
+	if l.revision != 0 {
+		q.Revisions = []kv.Revision{kv.Revision(l.revision)}
 	}
 	if l.limit > 0 && l.limit < 1000 {
 		q.Limit = int(l.limit) + 1 // one more shows whether the limit has ended the list
 	}
-	if l.all || l.revision != 0 {
-		q.Series |= kv.SeriesBusy
-	}
-	switch {
+	var valid bool
+	switch q.Series, valid = wire.ParseSeries(l.series); {
+	case !valid:
+		return q, clierr.Usagef("invalid value %q for --series: write main, busy or admin, separated by commas", l.series)
 	case !l.until.IsZero() && l.since.After(l.until.Time):
 		return q, clierr.Usagef("--since (%v) is after --until (%v)", l.since, l.until)
 	case len(args) > 0 || l.keys.Prefix || l.keys.FromKey || l.keys.To != "":
@@ -97,7 +108,7 @@ func (l *recordList) query(args []string) (q kv.HistoryQuery, err error) {
 			return q, err
 		}
 	}
-	return q, cmdutil.CheckFlagsNotEmpty(l.flags, "author")
+	return q, cmdutil.CheckFlagsNotEmpty(l.flags, "author", "series")
 }
 
 // selectKeys returns the range that the argument KEY and the flags select.
@@ -114,30 +125,38 @@ func selectKeys(flags *cmdutil.RangeFlags, args []string) (key, end []byte, err 
 // print prints the records as JSON, or passes them to text. A large record arrives in several parts.
 func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *kv.HistoryRecord, continued bool) error) error {
 	var all kv.HistoryPage
-	var whole *kv.HistoryRecord // for JSON
+	var whole *kv.HistoryRecord
+	keys := 0 // of whole, including those that the text omits
+	asText := !strings.HasPrefix(l.env.Format, "json")
 	flush := func() error {
-		if whole == nil {
-			return nil
+		switch {
+		case whole == nil:
+		case asText && l.revision == 0 && keys > shownKeys:
+			l.omitted(whole, fmt.Sprintf("… %d more keys; --rev %d prints all", keys-shownKeys, whole.Revision))
+		case l.env.Format == "jsonl":
+			return output.PrintJSONLine(l.env.Out, wire.FromRecord(whole, !q.Audit))
+		case !asText:
+			all.Records = append(all.Records, *whole)
 		}
-		record := whole
-		whole, record.Partial = nil, false
-		if l.env.Format == "jsonl" {
-			return output.PrintJSONLine(l.env.Out, wire.FromRecord(record, !q.Audit))
-		}
-		all.Records = append(all.Records, *record)
 		return nil
 	}
 	emit := func(r *kv.HistoryRecord, continued bool) error {
-		switch {
-		case !strings.HasPrefix(l.env.Format, "json"):
-			return text(r, continued)
-		case continued:
+		if !continued {
+			if err := flush(); err != nil {
+				return err
+			}
+			whole, keys, r.Partial = r, 0, false
+		} else if !asText {
 			whole.Changes = append(whole.Changes, r.Changes...)
+		}
+		if !asText {
 			return nil
 		}
-		err := flush()
-		whole = r
-		return err
+		room := max(0, shownKeys-keys)
+		if keys += len(r.Changes); l.revision == 0 && len(r.Changes) > room {
+			r.Changes = r.Changes[:room]
+		}
+		return text(r, continued)
 	}
 	var found recordCount
 	err := l.env.WithClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
@@ -158,23 +177,46 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 	if err != nil {
 		return err
 	}
-	cmdutil.PrintGaps(l.env.Err, all.Gaps)
-	if found.more {
-		fmt.Fprintln(l.env.Err, "older changes exist; increase --limit to print them")
-	}
+	printOmissions(l.env.Err, &all, found.more)
 	if found.records == 0 {
-		return noMatchError(&q)
+		return noMatchError(&q, &all)
 	}
 	return nil
 }
 
-func noMatchError(q *kv.HistoryQuery) error {
+func printOmissions(stderr io.Writer, all *kv.HistoryPage, more bool) {
+	cmdutil.PrintGaps(stderr, all.Gaps)
+	if all.Hidden > 0 {
+		fmt.Fprintf(stderr, "note: omitted %s as %s; --all includes this traffic\n", output.Count(all.Hidden, "change"), routineText)
+	}
+	if all.Restricted {
+		fmt.Fprintln(stderr, "note: the list omits the keys that you may not read")
+	}
+	if more {
+		fmt.Fprintln(stderr, "older changes exist; increase --limit to print them")
+	}
+}
+
+// printReserved says how many keys below the reserved prefix a result omits.
+func printReserved(stderr io.Writer, hidden int) {
+	if hidden > 0 {
+		fmt.Fprintf(stderr, "note: omitted %s below %s; --prefix %[2]s selects such keys\n", output.Count(hidden, "key"), kv.ReservedPrefix)
+	}
+}
+
+// noMatchError has the code NotFound unless the caller has asked for revisions or times in a gap, or the history should still
+// have the records of a gap.
+func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
+	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")
 	switch {
-	case len(q.Key) > 0 && len(q.End) == 0:
+	case slices.ContainsFunc(all.Gaps, func(g kv.HistoryGap) bool { return bounded || g.Holder != "" || g.Reason == kv.GapMissing }):
+		return fmt.Errorf("it is unknown whether a change matches: %w", kv.ErrHistoryGap)
+	case len(all.Gaps) > 0 || all.Hidden > 0 || all.Restricted:
+		err = kv.Errorf(kv.NotFound, "no matching change was found; the notes above name what the search has omitted")
+	}
+	if len(q.Key) > 0 && len(q.End) == 0 {
 		return clierr.WithHint(err, "--prefix selects all keys that start with KEY.")
-	case q.Series&(kv.SeriesMain|kv.SeriesBusy) == kv.SeriesMain:
-		return clierr.WithHint(err, "--all includes heartbeats and lock traffic.")
 	}
 	return err
 }
@@ -195,10 +237,12 @@ func (l *recordList) read(
 			return found, err
 		}
 		all.Revision, all.Gaps = max(all.Revision, page.Revision), mergeGaps(all.Gaps, page.Gaps)
+		all.Hidden, all.Restricted = all.Hidden+page.Hidden, page.Restricted
 		for i := range page.Records {
 			r := &page.Records[i]
-			if hideReserved {
-				r.Changes = slices.DeleteFunc(r.Changes, func(c kv.KeyChange) bool { return bytes.HasPrefix(c.Key, []byte(kv.ReservedPrefix)) })
+			if n := len(r.Changes); hideReserved {
+				r.Changes = slices.DeleteFunc(r.Changes, func(c kv.KeyChange) bool { return keyclass.OfChange(c.Prev, c.New) == kv.ClassInternal })
+				all.Hidden += n - len(r.Changes)
 			}
 			if r.Admin == nil && len(r.Changes) == 0 {
 				continue

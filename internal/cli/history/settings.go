@@ -24,10 +24,11 @@ const settingsHelp = `Show or change the settings of the history. If it is on, e
 on disk, with time, author and values. 'concord history', 'undo' and 'audit' use these records.
 
 After --enable, members cannot return to a version of Concord without a history. --disable
-deletes the records on all members. On a terminal, the command asks before both.
+deletes the records on all members. On a terminal, the command asks before both, and before it
+lowers a limit.
 
-The changes of keys with a prefix of --exclude are recorded without values, so they cannot be
-undone. Values that are already recorded remain until 'concord purge' removes them.
+The changes of keys with a prefix of --exclude are recorded without values, so an undo cannot
+restore them. Values that are already recorded remain until 'concord purge' removes them.
 
 The size and the gaps are those of the member that responds. The format value prints on or off.`
 
@@ -133,6 +134,9 @@ func changeSettings(ctx context.Context, env *cmdutil.Env, c *client.Client, cha
 	}
 	switch {
 	case change.Enabled == nil || *change.Enabled == before.Enabled:
+		if text := removalText(&before, change); text != "" {
+			err = env.Confirm(ctx, text)
+		}
 	case before.Enabled:
 		err = env.Confirm(ctx, "disable the history, and delete its records on all members")
 	default:
@@ -145,6 +149,22 @@ func changeSettings(ctx context.Context, env *cmdutil.Env, c *client.Client, cha
 		fmt.Fprintln(env.Err, "note: values that are already recorded remain; 'concord purge --prefix PREFIX' removes them")
 	}
 	return err
+}
+
+// removalText describes the records that lower limits delete, or returns "".
+func removalText(before *kv.HistoryStatus, c *kv.HistoryChange) string {
+	var parts []string
+	if c.MaxAge != nil && *c.MaxAge < before.MaxAge {
+		parts = append(parts, "all records from before "+cmdutil.LocalTime(time.Now().Add(-*c.MaxAge)))
+	}
+	if c.MaxBytes != nil && *c.MaxBytes < before.MaxBytes {
+		parts = append(parts, fmt.Sprintf("the oldest records that exceed their share of %v (this member has %s)",
+			flagvalue.ByteSize(*c.MaxBytes), output.FormatBytes(before.Journal.Bytes)))
+	}
+	if !before.Enabled || parts == nil {
+		return ""
+	}
+	return "delete " + strings.Join(parts, " and ") + " from the history and the audit of all members; this cannot be undone"
 }
 
 func printSettings(env *cmdutil.Env, s *kv.HistoryStatus) error {

@@ -9,6 +9,7 @@ import (
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -61,7 +62,34 @@ func noteText(a *kv.Author) string {
 	return strings.Join(parts, ": ")
 }
 
+// changeText returns the lines that describe a recorded change.
 func changeText(c *kv.KeyChange) string {
+	first, rest, _ := strings.Cut(valuesText(c), "\n")
+	return first + lifetimeNote(c) + "\n" + rest
+}
+
+// lifetimeNote says in parentheses how long a key lives or why it has ended, and which feature owns it. It can be empty.
+func lifetimeNote(c *kv.KeyChange) string {
+	var parts []string
+	if class := keyclass.OfChange(c.Prev, c.New); class != "" {
+		parts = append(parts, string(class))
+	}
+	switch {
+	case c.Expired:
+		parts = append(parts, lifetimeText(c.Prev)+" expired")
+	case c.TTL != 0:
+		parts = append(parts, "with TTL "+kv.FormatDuration(c.TTL))
+	case c.New != nil && c.New.Lease != 0:
+		parts = append(parts, "with "+lifetimeText(c.New))
+	case c.New == nil && c.Prev != nil && c.Prev.Lease != 0:
+		parts = append(parts, "had "+lifetimeText(c.Prev))
+	case parts == nil:
+		return ""
+	}
+	return " (" + strings.Join(parts, ", ") + ")"
+}
+
+func valuesText(c *kv.KeyChange) string {
 	if c.Omitted == 0 {
 		return differenceText(history.Change{Key: c.Key, Old: c.Prev, New: c.New})
 	}
@@ -71,8 +99,11 @@ func changeText(c *kv.KeyChange) string {
 	} else if c.New == nil {
 		sign = "-"
 	}
-	if c.Omitted == kv.ValuePurged {
+	switch c.Omitted {
+	case kv.ValuePurged:
 		why = "values were purged"
+	case kv.ValueTooLarge:
+		why = "values were too large for the journal"
 	}
 	return fmt.Sprintf("%s %s (%s)\n", sign, output.Printable(c.Key), why)
 }

@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -33,6 +31,9 @@ The command displays the differences. On a terminal, it then asks for confirmati
 all changes at one revision. If another client has changed one of the keys in the meantime,
 the command changes nothing and the exit code is 4. Above 10,000 keys or 64 MiB, it uses
 several transactions and says so; if it is interrupted, it prints the command that resumes it.
+
+Without arguments, the command asks for a revision in any doubt. --at and --rev skip and list
+the keys of locks, queues and services.
 
 Keys whose lease or TTL has ended are skipped and listed. If the history lacks an old value,
 the command changes nothing, unless --partial is set. An undo is an ordinary change: the
@@ -124,7 +125,7 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	}
 	p, err := history.PlanUndo(ctx, c, r)
 	if err != nil {
-		return withConnectionFlags(env, err)
+		return planHint(ctx, env, c, &r, err)
 	}
 	if err := printPlan(env, o, p); err != nil {
 		return err
@@ -132,9 +133,12 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	var res history.UndoResult
 	switch err = p.Check(); {
 	case errors.Is(err, history.ErrConflict):
+		printLaterChange(ctx, env, c, p)
 		err = clierr.WithHint(err, "Undo the later revisions first. --force overwrites the later changes, and --partial skips these keys.")
 	case err != nil:
-		err = clierr.WithHint(err, "--partial reverts the other keys. A backup can contain the missing values.")
+		err = clierr.WithHint(err, "--partial reverts the other keys. "+otherSources(ctx, env, c, &p.Request))
+	case len(p.Changes) == 0 && len(p.Skipped) > 0:
+		fmt.Fprintln(env.Err, "nothing to undo, except for the skipped keys; nothing was written")
 	case len(p.Changes) == 0:
 		fmt.Fprintln(env.Err, "nothing to undo: no key needs to be written")
 		if r.To == 0 && len(r.Revisions) == 0 {
@@ -149,19 +153,55 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	return err
 }
 
-var suggestedUndo = regexp.MustCompile(`concord undo [^']+`)
-
-// withConnectionFlags completes the commands that package history suggests in the next step of err.
-// Without these flags, they would revert the same revisions of another cluster.
-func withConnectionFlags(env *cmdutil.Env, err error) error {
-	hint := clierr.HintFor(err)
-	complete := suggestedUndo.ReplaceAllStringFunc(hint, func(command string) string {
-		return env.CommandLine(strings.Fields(command)[1:]...)
-	})
-	if complete == hint {
-		return err
+// planHint adds the next step to an error of [history.PlanUndo].
+func planHint(ctx context.Context, env *cmdutil.Env, c *client.Client, r *history.UndoRequest, err error) error {
+	if doubt, ok := errors.AsType[*history.LastChangeError](err); ok {
+		hint := "Specify the revision, as in 'concord undo REV'. To list the changes, run: " + env.CommandLine("history")
+		if n := len(doubt.Revisions); n > history.MaxRevisions {
+			hint = "To restore the state before it, run: " + env.CommandLine("undo", "--prefix", "PREFIX", "--rev", fmt.Sprint(doubt.Revisions[0]-1))
+		} else if n > 1 {
+			hint += "\nTo revert all transactions of this change, run: " + env.CommandLine(undoArgs(doubt.Revisions)...)
+		}
+		return clierr.WithHint(err, hint)
 	}
-	return clierr.WithHint(err, complete)
+	if errors.Is(err, kv.ErrHistoryGap) && len(r.Revisions) > 0 {
+		return clierr.WithHint(err, otherSources(ctx, env, c, r))
+	}
+	return err
+}
+
+// otherSources says where values can be that the journal of the member lacks.
+func otherSources(ctx context.Context, env *cmdutil.Env, c *client.Client, r *history.UndoRequest) string {
+	q := kv.HistoryQuery{Key: r.Key, End: r.End, Revisions: r.Revisions, NoChanges: true, Limit: history.MaxRevisions}
+	if r.To != 0 {
+		q.Revisions = []kv.Revision{r.To + 1}
+	}
+	page, _ := c.Records(ctx, q) // the error of the undo is more important
+	for _, g := range page.Gaps {
+		if g.HolderAddr != "" {
+			return "Repeat the command with --endpoints " + output.ReplaceUnprintable(g.HolderAddr)
+		}
+	}
+	if before := slices.Min(q.Revisions) - 1; r.To == 0 && before > 0 {
+		if _, err := c.Range(ctx, kv.Range{Key: []byte{0}, Revision: before, CountOnly: true}); !errors.Is(err, kv.ErrCompacted) {
+			return "Until the next compaction, this command restores the earlier state from memory: " +
+				env.CommandLine("undo", "--prefix", "PREFIX", "--rev", fmt.Sprint(before))
+		}
+	}
+	return "A backup can contain the missing values."
+}
+
+// printLaterChange prints the author of the last change of the first key with a conflict, if the history has it.
+func printLaterChange(ctx context.Context, env *cmdutil.Env, c *client.Client, p *history.Plan) {
+	i := slices.IndexFunc(p.Skipped, func(s history.Skipped) bool { return s.Reason == history.Changed })
+	if i < 0 {
+		return
+	}
+	key := p.Skipped[i].Key
+	page, err := c.Records(ctx, kv.HistoryQuery{Key: key, MinRevision: p.Request.Revisions[0] + 1, NoChanges: true, Limit: 1})
+	if err == nil && len(page.Records) > 0 {
+		fmt.Fprintf(env.Err, "last recorded change of %s: %s", output.Printable(key), recordHead(&page.Records[0]))
+	}
 }
 
 func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
@@ -194,6 +234,9 @@ func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
 	}
 	cmdutil.PrintGaps(env.Err, p.Gaps)
 	fmt.Fprintf(env.Err, "%s, %d skipped\n", summaryText(p.Changes), len(p.Skipped))
+	for _, text := range p.Cautions() {
+		fmt.Fprintln(env.Err, "warning:", text)
+	}
 	if n := p.Transactions(); n > 1 {
 		fmt.Fprintf(env.Err, "note: this undo needs %d transactions, so other clients can see a part of it\n", n)
 	}

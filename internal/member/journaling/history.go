@@ -222,7 +222,7 @@ func (s *Service) raiseClusterLevel(ctx context.Context, level uint32) error {
 	}
 	err := kv.Errorf(kv.FailedPrecondition, "history needs feature level %d, but these members run an older program: %s: %w",
 		level, strings.Join(old, ", "), kv.ErrUnsupported)
-	return kv.WithNextStep(err, "upgrade these members or remove them; the status of the cluster lists the versions")
+	return kv.WithNextStep(err, "upgrade these members or remove them")
 }
 
 func (s *Service) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, error) {

@@ -3,6 +3,7 @@ package historyapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -27,7 +28,9 @@ func (a *api) undo(r *httpapi.Request, body *wire.UndoRequest) (out wire.UndoRes
 	}
 	request.Reserve = r.Store.Reserve
 	plan, err := history.PlanUndo(ctx, history.Join(&serialStore{Store: r.Store}, a.journal), request)
-	if err != nil {
+	if errors.As(err, new(*history.LastChangeError)) {
+		return out, kv.WithNextStep(err, "select the change with the field revisions; GET /v1/history lists the changes")
+	} else if err != nil {
 		return out, err
 	}
 	var res history.UndoResult

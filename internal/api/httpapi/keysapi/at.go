@@ -83,7 +83,9 @@ type pastStore struct {
 
 func (s *pastStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	res, err := s.reader.Range(ctx, r)
-	if err != nil {
+	if errors.As(err, new(*history.NotRecordedError)) {
+		return res, kv.WithNextStep(err, "use a later revision; 'concord cluster history --enable' keeps future changes on disk")
+	} else if err != nil {
 		return res, err
 	}
 	if err := s.reader.Err(); err != nil {

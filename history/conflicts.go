@@ -1,0 +1,150 @@
+package history
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// keyEvent is the change of one key, with the head of its record.
+type keyEvent struct {
+	kv.KeyChange
+	revision kv.Revision
+	author   *kv.Author
+	// prevFromMemory is true if Prev has its value, although the record omits it.
+	prevFromMemory bool
+}
+
+// keyUndo describes one key of an undo of revisions.
+type keyUndo struct {
+	// selected contains the changes to revert, and others the remaining changes after the first of these. Both are newest first.
+	selected, others []keyEvent
+	current          *kv.KeyValue
+}
+
+func (k *keyUndo) oldest() *keyEvent { return &k.selected[len(k.selected)-1] }
+
+// needsRecords reports whether only the later records can show a conflict. Equal values do not prove that nobody has written
+// the key, and a deleted key has no revision.
+func (k *keyUndo) needsRecords() (needed bool) {
+	if newest := &k.selected[0]; newest.Omitted == 0 && !equal(newest.New, k.current) {
+		return false
+	}
+	after := k.current
+	for _, e := range k.selected {
+		needed, after = needed || after == nil || after.ModRevision != e.revision, e.Prev
+	}
+	return needed
+}
+
+// keyState is a state of a key from a revision on.
+type keyState struct {
+	*keyEvent
+	// origin is the change that is responsible for the value. An undo makes an earlier change responsible again.
+	origin *keyEvent
+}
+
+// conflict returns Changed if another change is still in effect, Unverified if a gap can hide such a change, or "".
+func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
+	events := append(slices.Concat(k.selected, k.others), keyEvent{KeyChange: kv.KeyChange{Prev: k.current}, revision: base + 1})
+	slices.SortStableFunc(events, func(a, b keyEvent) int { return cmp.Compare(a.revision, b.revision) })
+	expected, rest := &events[0], k.selected[:len(k.selected)-1]
+	states := []keyState{{expected, expected}}
+	for i := 1; i < len(events); i++ {
+		e, before := &events[i], states[i-1]
+		isSelected := len(rest) > 0 && rest[len(rest)-1].revision == e.revision
+		switch {
+		case modRevision(e.Prev) != modRevision(before.New), (isSelected || e.author == nil) && before.origin != expected:
+			return Changed
+		case e.Prev == nil && hidesKeys(gaps, before.revision+1, e.revision-1):
+			return Unverified
+		case isSelected:
+			expected, rest, states = e, rest[:len(rest)-1], append(states, keyState{e, e})
+		case e.author != nil:
+			states = append(states, keyState{e, originOf(e, states)})
+		}
+	}
+	return ""
+}
+
+// hidesKeys reports whether a permanent key can have been created and deleted between two revisions without a record.
+func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
+	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
+}
+
+// originOf returns the change that is responsible for the value after e. states contains the earlier states, oldest first.
+func originOf(e *keyEvent, states []keyState) *keyEvent {
+	restores := func(s keyState) bool {
+		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
+	}
+	if target := max(e.author.Restores, e.author.Reverts-1); target > 0 {
+		for _, s := range slices.Backward(states) {
+			if s.revision <= target && restores(s) {
+				return s.origin
+			}
+		}
+	} else if s := states[len(states)-1]; restores(s) && sameAuthor(e.author, s.origin.author) { // a repeated command
+		return s.origin
+	}
+	return e
+}
+
+func sameAuthor(a, b *kv.Author) bool { return a.User == b.User && a.Name == b.Name && !isAnonymous(a) }
+
+// indexedKeys is the number of keys up to which one query per key, which uses the index, replaces a query for their range.
+const indexedKeys = 16
+
+// readOthers reads the other changes of the keys, which are sorted, and returns the gaps between them.
+func (p *Plan) readOthers(ctx context.Context, keys []*keyUndo) (gaps []kv.HistoryGap, _ error) {
+	keys = slices.DeleteFunc(slices.Clone(keys), func(k *keyUndo) bool {
+		return p.Request.Force || k.oldest().revision >= p.Request.Base || !k.needsRecords()
+	})
+	size := len(keys)
+	if size <= indexedKeys {
+		size = 1
+	}
+	for part := range slices.Chunk(keys, size) {
+		var end []byte
+		if size > 1 {
+			end = append(bytes.Clone(part[size-1].oldest().Key), 0)
+		}
+		more, err := p.readOthersIn(ctx, part, part[0].oldest().Key, end)
+		if kv.CodeOf(err) == kv.PermissionDenied { // the range contains keys of other users
+			more, err = p.readOthersIn(ctx, part, nil, nil)
+		}
+		if err != nil {
+			return nil, err
+		}
+		gaps = addGaps(gaps, more)
+	}
+	return gaps, nil
+}
+
+func (p *Plan) readOthersIn(ctx context.Context, keys []*keyUndo, key, end []byte) (gaps []kv.HistoryGap, _ error) {
+	r := &p.Request
+	q := kv.HistoryQuery{Key: key, End: end, Series: keySeries, MinRevision: r.Revisions[0] + 1, MaxRevision: r.Base, Limit: 1000}
+	for page, err := range Pages(ctx, p.store, q) {
+		if err != nil {
+			return nil, err
+		}
+		gaps = addGaps(gaps, page.Gaps)
+		for _, record := range page.Records {
+			_, selected := slices.BinarySearch(r.Revisions, record.Revision)
+			author := record.Author
+			for _, c := range record.Changes {
+				i, ok := slices.BinarySearchFunc(keys, c.Key, func(k *keyUndo, key []byte) int { return bytes.Compare(k.oldest().Key, key) })
+				if !ok || selected || record.Revision < keys[i].oldest().revision {
+					continue
+				}
+				keys[i].others = append(keys[i].others, keyEvent{KeyChange: c, revision: record.Revision, author: &author})
+				if err := p.memory.add(changeOverhead + int64(len(c.Key)+c.PrevSize+c.NewSize)); err != nil {
+					return nil, err
+				}
+			}
+		}
+	}
+	return gaps, nil
+}

@@ -1,0 +1,192 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Position is a place between two records. It is valid on all members, and for queries with the same filters. The zero value is
+// before all records.
+type Position struct {
+	// epoch is the time, in milliseconds, at which the history started or the cluster was last recovered.
+	epoch    int64
+	revision kv.Revision
+	// index is the log entry of an administrative change, and count its number in this entry. Both are 0 for a change of keys.
+	index kv.Index
+	count int
+}
+
+// String returns the input of [ParsePosition].
+func (p Position) String() string {
+	return fmt.Sprintf("%d-%d-%d-%d", p.revision, p.index, p.count, p.epoch)
+}
+
+// ParsePosition is the inverse of [Position.String].
+func ParsePosition(text string) (p Position, _ error) {
+	_, err := fmt.Sscanf(text, "%d-%d-%d-%d", &p.revision, &p.index, &p.count, &p.epoch)
+	if err != nil || p.String() != text || strings.Count(text, "-") != 3 {
+		return Position{}, kv.Errorf(kv.InvalidArgument, "invalid position %.60q: it must be the position of an earlier record", text)
+	}
+	return p, nil
+}
+
+func (p Position) before(q Position) bool {
+	return cmp.Or(cmp.Compare(p.revision, q.revision), cmp.Compare(p.index, q.index), cmp.Compare(p.count, q.count)) < 0
+}
+
+// Entry is a complete record, and the position after it.
+type Entry struct {
+	kv.HistoryRecord
+	Position Position
+}
+
+// Batch is a result of [Follower.Next].
+type Batch struct {
+	// Gaps contains the gaps that the batch has reached. A follower that is resumed within a gap reports it again.
+	Gaps []kv.HistoryGap
+	// Entries contains the records, oldest first.
+	Entries []Entry
+	// Position is the position after the batch. More is true if the batch ends before the latest revision.
+	Position Position
+	More     bool
+}
+
+// Follower reads records from old to new, each once. It is not safe for concurrent use.
+type Follower struct {
+	journal kv.History
+	query   kv.HistoryQuery
+	at      Position
+	// span is the number of revisions of the next batch. The journal returns the newest record first, so a batch must fit into memory.
+	span kv.Revision
+	// gaps contains the gaps that the last query has returned.
+	gaps []kv.HistoryGap
+}
+
+// followItems is the number of records and changes above which a batch with several revisions is split.
+const followItems = 20_000
+
+// NewFollower returns a Follower for the records that q selects after a position. It ignores the revisions and the limit of q.
+// If the history has started again since the position, the follower reports a gap and continues with the first record.
+func NewFollower(h kv.History, q kv.HistoryQuery, after Position) *Follower {
+	q.Revisions, q.Limit, q.Continue, q.Level = nil, kv.MaxHistoryLimit, "", kv.Strong
+	return &Follower{journal: h, query: q, at: after, span: 1000}
+}
+
+// Next returns the next records, and does not wait for new ones. After an error, it can be called again. While the member
+// has yet to copy records from another member, the error has the code [kv.Unavailable].
+func (f *Follower) Next(ctx context.Context) (Batch, error) {
+	status, err := f.journal.HistoryStatus(ctx)
+	if err != nil {
+		return Batch{}, err
+	} else if !status.Enabled {
+		return Batch{}, kv.ErrHistoryDisabled
+	}
+	b := resume(f.at, &status)
+	from := b.Position.revision
+	if from > status.Revision {
+		return Batch{}, fmt.Errorf("position %v: %w", f.at, kv.ErrFutureRevision)
+	}
+	to, records, gaps, err := f.read(ctx, from, status.Revision)
+	if err != nil {
+		return Batch{}, err
+	}
+	for _, g := range slices.Backward(gaps) {
+		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
+			continue // reported, by resume if it affects all series, or already passed
+		}
+		if g.Reason == kv.GapMissing && g.Holder != "" {
+			return Batch{}, kv.Errorf(kv.Unavailable, "the history lacks %v", g)
+		}
+		b.Gaps = append(b.Gaps, g)
+	}
+	b.add(records)
+	if b.More = to < status.Revision; b.Position.revision < to {
+		b.Position = Position{epoch: b.Position.epoch, revision: to}
+	}
+	f.at, f.gaps = b.Position, gaps
+	return b, nil
+}
+
+// resume returns an empty batch at the position p. A restore or a recovery since p can have used revisions again, so the batch
+// then has an earlier position and a gap.
+func resume(p Position, status *kv.HistoryStatus) Batch {
+	b := Batch{Position: p}
+	started := max(status.Started.UnixMilli(), 0)
+	known, newest := p.epoch == 0 || p.epoch == started, started
+	for _, g := range status.Gaps {
+		if g.Reason == kv.GapLost {
+			known, newest = known || p.epoch == g.Until.UnixMilli(), max(newest, g.Until.UnixMilli())
+		}
+	}
+	if !known {
+		b.Position, p.epoch = Position{}, 0
+	}
+	if !known || p == (Position{}) && status.Start > 1 {
+		b.Gaps = []kv.HistoryGap{{From: min(2, status.Start), To: status.Start, Until: status.Started, Reason: kv.GapDisabled}}
+	}
+	for _, g := range slices.Backward(status.Gaps) {
+		if g.Reason == kv.GapLost && g.Until.UnixMilli() > p.epoch {
+			if b.Gaps = append(b.Gaps, g); b.Position.revision >= g.From-1 {
+				b.Position = Position{revision: g.From - 1}
+			}
+		}
+	}
+	b.Position.epoch = newest
+	return b
+}
+
+// add appends the records that follow the position of b. They are sorted from new to old.
+func (b *Batch) add(records []kv.HistoryRecord) {
+	var previous Position
+	for _, r := range slices.Backward(records) {
+		at := Position{epoch: b.Position.epoch, revision: r.Revision}
+		if r.Admin != nil {
+			if at.index = r.Admin.Index; at.index == previous.index && at.revision == previous.revision {
+				at.count = previous.count + 1
+			}
+		}
+		if previous = at; b.Position.before(at) {
+			b.Entries, b.Position = append(b.Entries, Entry{r, at}), at
+		}
+	}
+}
+
+// read returns the complete records of the revisions from to last, newest first.
+func (f *Follower) read(
+	ctx context.Context, from, latest kv.Revision,
+) (last kv.Revision, records []kv.HistoryRecord, gaps []kv.HistoryGap, _ error) {
+	q, items, span := f.query, 0, min(f.span, latest-from)
+	q.MinRevision, q.MaxRevision = from, from+span
+	if span == 0 { // only administrative changes can be new
+		if q.Series != 0 && q.Series&kv.SeriesAdmin == 0 {
+			return from, nil, nil, nil
+		}
+		q.Series = kv.SeriesAdmin
+	}
+	for page, err := range Pages(ctx, f.journal, q) {
+		if err != nil {
+			return 0, nil, nil, err
+		}
+		gaps = addGaps(gaps, page.Gaps)
+		for _, r := range page.Records {
+			items += 1 + len(r.Changes)
+			if n := len(records) - 1; n >= 0 && records[n].Partial {
+				r.Changes, records = append(records[n].Changes, r.Changes...), records[:n]
+			}
+			records = append(records, r)
+		}
+		if items > followItems && span > 1 {
+			f.span = max(1, span/8)
+			return f.read(ctx, from, latest)
+		}
+	}
+	if items < followItems/4 && span == f.span {
+		f.span += min(span, latest-span)
+	}
+	return q.MaxRevision, records, gaps, nil
+}
