@@ -762,7 +762,9 @@ paths:
         - {name: rev, in: query, schema: {type: string}, description: 'Only these revisions, separated by commas.'}
         - {name: author, in: query, schema: {type: string}, description: 'Only records with this user, token name or stated name.'}
         - {name: own, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Only records with the user of this request and its header Concord-Author.}
-        - {name: series, in: query, schema: {type: string}, description: 'main, busy (heartbeats and locks) or admin, separated by commas; default: all.'}
+        - {name: series, in: query, schema: {type: string}, description: 'Parts of the journal: main, busy or admin, separated by commas; default: all.'}
+        - {name: hide-routine, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: 'Omit and count the traffic of locks, queues and services, and renewals of a TTL.'}
+        - {name: only-deletions, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Only changes that have deleted a key.}
         - {name: no-values, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Omit the values.}
         - {name: no-changes, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Omit the keys and the values.}
         - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: 'The maximum number of records; default 100, at most 10,000.'}
@@ -791,7 +793,9 @@ paths:
         - {name: rev, in: query, schema: {type: string}, description: 'Only these revisions, separated by commas.'}
         - {name: author, in: query, schema: {type: string}, description: 'Only records with this user, token name or stated name.'}
         - {name: own, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Only records with the user of this request and its header Concord-Author.}
-        - {name: series, in: query, schema: {type: string}, description: 'main, busy (heartbeats and locks) or admin, separated by commas; default: all.'}
+        - {name: series, in: query, schema: {type: string}, description: 'Parts of the journal: main, busy or admin, separated by commas; default: all.'}
+        - {name: hide-routine, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: 'Omit and count the traffic of locks, queues and services, and renewals of a TTL.'}
+        - {name: only-deletions, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Only changes that have deleted a key.}
         - {name: no-values, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Omit the values.}
         - {name: no-changes, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Omit the keys and the values.}
         - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: 'The maximum number of records; default 100, at most 10,000.'}
@@ -2214,6 +2218,8 @@ components:
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
         continue: {type: string, description: Missing on the last page.}
         revision: {type: integer, format: int64, description: The latest revision.}
+        hidden: {type: integer, description: The number of changes of keys that hide-routine has omitted on this page.}
+        restricted: {type: boolean, description: 'The caller may not read all keys, so the list can omit changes.'}
     HistoryRecord:
       type: object
       required: [revision, time, series, author, total]
@@ -2246,7 +2252,10 @@ components:
         change: {type: string, enum: [create, update, delete]}
         old: {$ref: '#/components/schemas/KeyVersion'}
         new: {$ref: '#/components/schemas/KeyVersion'}
-        omitted: {type: string, enum: [excluded, purged], description: The reason why the history has no values.}
+        omitted: {type: string, enum: [excluded, purged, too_large], description: The reason why the history has no values.}
+        class: {type: string, description: 'lock, queue, service or internal; missing for the keys of users.'}
+        ttl_ms: {type: integer, format: int64, description: 'In a record: the TTL with which the key was written.'}
+        expired: {type: boolean, description: 'In a record: the key was deleted because its TTL or lease had run out.'}
     KeyVersion:
       type: object
       description: A state of a key. It has no value if values were not requested or are not recorded.
@@ -2280,6 +2289,8 @@ components:
         series: {type: string, description: 'The only series that is affected; default: all.'}
         reason: {type: string, enum: [disabled, expired, missing, lost]}
         text: {type: string, description: A description for people.}
+        holder: {type: string, description: Another member that has records of this gap.}
+        holder_addr: {type: string, description: The client address of that member.}
     PastKeys:
       type: object
       required: [keys, unknown, gaps, rev, revision, time_ms]
@@ -2311,7 +2322,7 @@ components:
       properties:
         key: {type: string}
         key_base64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8.}
-        reason: {type: string, description: 'excluded, purged or gap. For an undo also changed, lease_ended, ttl_ended or temporary.'}
+        reason: {type: string, description: 'excluded, purged, too_large or gap. For an undo also changed, unverified, lease_ended, ttl_ended, temporary or coordination.'}
     Difference:
       type: object
       required: [from, to, changes, unknown, gaps]
@@ -2322,6 +2333,7 @@ components:
         unknown: {type: array, items: {$ref: '#/components/schemas/OmittedKey'}, description: The keys for which a state is unknown.}
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}, description: Keys that were deleted in these gaps can be missing.}
         next: {type: string, description: Missing on the last page. Request further pages with the parameters rev and to-rev.}
+        hidden: {type: integer, description: The number of omitted keys below _concord/. A prefix that starts with _concord/ selects them.}
     Blame:
       type: object
       required: [keys, gaps, revision]
@@ -2330,6 +2342,7 @@ components:
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
         next: {type: string, description: Missing on the last page.}
         revision: {type: integer, format: int64}
+        hidden: {type: integer, description: The number of omitted keys below _concord/. A prefix that starts with _concord/ selects them.}
     LastChange:
       type: object
       required: [revision]
@@ -2372,6 +2385,7 @@ components:
         refusal: {type: string, description: The reason why the undo fails without force or partial.}
         revisions: {type: array, items: {type: integer, format: int64}, description: 'The revisions that the undo has written. To revert the undo, undo these.'}
         warning: {type: string}
+        cautions: {type: array, items: {type: string}, description: 'Effects that the changes do not show, such as jobs that run again.'}
     KeySelection:
       type: object
       properties:
@@ -2395,10 +2409,10 @@ components:
         enabled: {type: boolean}
         max_age_ms: {type: integer, format: int64, description: The time for which records are retained.}
         max_bytes: {type: integer, format: int64, description: The maximum size of the journal on each member.}
-        exclude: {type: array, items: {$ref: '#/components/schemas/KeyName'}, description: The prefixes of the keys whose values are never recorded.}
+        exclude: {type: array, items: {$ref: '#/components/schemas/KeyName'}, description: 'The prefixes of the keys whose values are never recorded, as far as they concern the caller.'}
         start: {type: integer, format: int64, description: The revision at which the history was enabled.}
         started: {type: string, format: date-time}
-        oldest: {type: string, format: date-time, description: 'The time of the oldest change on this member, without heartbeats and locks.'}
+        oldest: {type: string, format: date-time, description: 'The time of the oldest change on this member, in the series main.'}
         gaps: {type: array, items: {$ref: '#/components/schemas/HistoryGap'}}
         journal: {$ref: '#/components/schemas/Journal'}
         revision: {type: integer, format: int64}
