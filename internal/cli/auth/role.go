@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 
@@ -120,6 +121,7 @@ func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
 		if p.Key, p.End, err = flags.Range(args[2:]); err != nil {
 			return err
 		}
+		warnAboutPatterns(env, p)
 		if flags.Prefix && args[2] == "" {
 			err = env.Confirm(ctx, cmdutil.EmptyPrefixGrant)
 		} else if len(p.End) > 0 {
@@ -132,6 +134,15 @@ func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
 			return c.GrantPermission(ctx, args[0], p)
 		})
 	})
+}
+
+// warnAboutPatterns warns about keys such as app/*, which is the form in which commands print the prefix app/.
+func warnAboutPatterns(env *cmdutil.Env, permissions ...kv.Permission) {
+	for _, p := range permissions {
+		if before, _, found := bytes.Cut(p.Key, []byte("*")); found {
+			fmt.Fprintf(env.Err, "warning: the * in %q is not a wildcard; did you mean --prefix %q?\n", p.Key, before)
+		}
+	}
 }
 
 func newRoleRevokeCommand(std cmdutil.Streams) *cobra.Command {

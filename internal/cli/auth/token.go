@@ -117,6 +117,7 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 	if err != nil {
 		return err
 	}
+	warnAboutPatterns(env, request.Permissions...)
 	if slices.Contains(opts.prefixes, "") {
 		if err := env.Confirm(ctx, cmdutil.EmptyPrefixGrant); err != nil {
 			return err
