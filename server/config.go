@@ -171,6 +171,8 @@ type HTTPConfig struct {
 	Profiles bool
 	// Console enables the web console at /ui/, and redirects browsers from / to it.
 	Console bool
+	// ConsoleName is the name of the cluster in the console. The login page shows it to every visitor.
+	ConsoleName string
 }
 
 // ClientLimits limits the resources of one caller. A caller is identified by its access token or

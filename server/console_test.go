@@ -137,6 +137,14 @@ func startWithUsers(t *testing.T) (node *concord.Node, b *browser, token string)
 	return node, b, token
 }
 
+func TestLoginPage(t *testing.T) {
+	node, _, _ := startWithUsers(t)
+	for enabled, want := range map[bool]string{true: `{"cluster":"prod","passwords":true}`, false: `{"cluster":"","passwords":false}`} {
+		addrs, _ := start(t, node, node, server.Config{HTTP: server.HTTPConfig{Console: enabled, ConsoleName: "prod"}})
+		newBrowser(t, addrs[0].String()).expect("GET /v1/login", "", "", 200, want)
+	}
+}
+
 func TestLoginCookie(t *testing.T) {
 	node, b, token := startWithUsers(t)
 	const alice = `{"user":"alice","password":"pw-alice"}`
@@ -212,6 +220,11 @@ func TestUsersLeasesAndAlarms(t *testing.T) {
 	b.expect("PUT /v1/keys/leased?lease=ca", withCookie, "", 201, "")
 	b.expect("GET /v1/leases", withCookie, "", 200, `"next":"00000000000000c8"`)
 	b.expect("GET /v1/leases?start-after=c8", withCookie, "", 200, `"leased"`)
+	b.expect("PUT /v1/keys/_concord/a?lease=c9", withCookie, "", 201, "")
+	b.expect("PUT /v1/keys/_concord/b?lease=ca", withCookie, "", 201, "")
+	for text, want := range map[string]string{"0C9": `"internal":true}]`, "EASED": `{"key":"leased"}]}]`, "other": `"leases":[]`} {
+		b.expect("GET /v1/leases?start-after=c8&contains="+text, withCookie, "", 200, want)
+	}
 	b.expect("DELETE /v1/leases/ca", withCookie, "", 200, "")
 	b.expect("DELETE /v1/leases/ca", withCookie, "", 404, "")
 	b.expect("GET /v1/keys/leased", withCookie, "", 404, "")

@@ -223,6 +223,7 @@ var pageRows = map[string]page{
 	"GET /v1/cluster/samples":      {need: anyUser},
 
 	"POST /v1/login":           {need: nothing, body: invalidBody},
+	"GET /v1/login":            {need: nothing},
 	"DELETE /v1/login":         {need: nothing},
 	"GET /v1/auth/self":        {need: anyUser},
 	"GET /v1/auth/users":       {need: auth},

@@ -28,7 +28,9 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
+	"github.com/concord-kv/concord/internal/api/httpapi/authapi"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/limits"
@@ -130,7 +132,7 @@ func (s *Server) newHTTPServer() *http.Server {
 	cfg := s.cfg.HTTP
 	s.router = router.New(s.gate, s.limits, s.metrics)
 	s.samples = samples.New(samples.Source{Status: s.member.Cluster.Status, Member: s.member.Caps.Stats, Server: s.serverStats})
-	more := append(adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger), adminapi.SamplesRoute(s.samples.Recent))
+	more := append(adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger), adminapi.SamplesRoute(s.samples.Recent), s.loginPageRoute())
 	s.router.AddAPI(s.member.Store, append(more, s.joinRoutes()...)...)
 	pages.AddIndex(s.router, cfg.Console)
 	pages.AddHealth(s.router, s.ready)
@@ -160,6 +162,13 @@ func (s *Server) newHTTPServer() *http.Server {
 		ConnState:         conn.TrackHTTP,
 		ErrorLog:          slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 	}
+}
+
+func (s *Server) loginPageRoute() httpapi.Route {
+	if !s.cfg.HTTP.Console {
+		return authapi.LoginPageRoute("", kv.Capabilities{})
+	}
+	return authapi.LoginPageRoute(s.cfg.HTTP.ConsoleName, s.member.Caps)
 }
 
 func (s *Server) peerScheme() string {

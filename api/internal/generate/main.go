@@ -59,7 +59,7 @@ func routes() []httpapi.Route {
 		locksapi.Routes(nil), queuesapi.Routes(kv.Limits{}),
 		servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, kv.Limits{}),
 		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil)},
-		joinapi.Routes(joinapi.Config{}),
+		joinapi.Routes(joinapi.Config{}), []httpapi.Route{authapi.LoginPageRoute("", kv.Capabilities{})},
 	)
 }
 

@@ -22,7 +22,10 @@ var (
 		Method: http.MethodGet, Path: "/v1/leases",
 		Summary:     "List up to 200 leases in the order of their IDs.",
 		Description: "The caller needs the permission to read the keys of all leases.",
-		Params:      []Param{{Name: "start-after", Description: "List only leases with a higher ID than this hexadecimal ID."}},
+		Params: []Param{
+			{Name: "start-after", Description: "List only leases with a higher ID than this hexadecimal ID."},
+			{Name: "contains", Description: "Only leases with this text in their ID or in a key, in any letter case. A page can then be empty."},
+		},
 	}
 	RevokeLease = Endpoint[None, Revision]{
 		Method: http.MethodDelete, Path: leasePath, Wildcard: leaseName,
@@ -75,6 +78,7 @@ type Lease struct {
 	LeftMillis int64      `json:"left_ms"`
 	KeyCount   int        `json:"key_count"`
 	Keys       []LeaseKey `json:"keys" doc:"The first ten keys."`
+	Internal   bool       `json:"internal,omitempty" doc:"All keys are below _concord/, as those of health checks and registered services."`
 }
 
 // LeaseKey is a key that is attached to a lease.

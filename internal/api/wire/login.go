@@ -16,6 +16,11 @@ const loginPath = "/v1/login"
 
 // The endpoints for the login of a browser.
 var (
+	GetLoginPage = Endpoint[None, LoginPage]{
+		Method: http.MethodGet, Path: loginPath, Public: true,
+		Summary:     "Get the data that a login page shows.",
+		Description: "The member reads its local state, and needs no quorum. Without the web console, all fields are empty.",
+	}
 	LogIn = Endpoint[Login, LoggedIn]{
 		Method: http.MethodPost, Path: loginPath, Public: true,
 		Summary: "Check a password or a token, and store the token in a cookie.",
@@ -36,6 +41,12 @@ remains valid. Without a quorum, a login token remains valid until it expires.`,
 		Description: "The member reads its local state, and needs no quorum.",
 	}
 )
+
+// LoginPage is the public description of a cluster.
+type LoginPage struct {
+	Cluster   string `json:"cluster" doc:"The name of the cluster; may be empty."`
+	Passwords bool   `json:"passwords" doc:"At least one user has a password."`
+}
 
 // Login contains a user with a password, or a token.
 type Login struct {

@@ -20,6 +20,8 @@ type Sample struct {
 	AgeMillis     int64   `json:"age_ms" doc:"The time since the sample was taken."`
 	Reads         float64 `json:"reads_per_s" doc:"Reads of the clients of this member."`
 	Writes        float64 `json:"writes_per_s" doc:"Writes of the clients of this member."`
+	FailedReads   float64 `json:"failed_reads_per_s" doc:"The part of reads_per_s that has failed or was rejected."`
+	FailedWrites  float64 `json:"failed_writes_per_s" doc:"The part of writes_per_s that has failed or was rejected."`
 	ReadMicros    int64   `json:"read_p99_us" doc:"99th percentile of the read latency; 0 without reads."`
 	WriteMicros   int64   `json:"write_p99_us" doc:"99th percentile of the write latency; 0 without writes."`
 	StateBytes    int64   `json:"state_bytes" doc:"The size of keys, values and history in memory."`

@@ -185,7 +185,7 @@ func (c *devCluster) runMember(ctx context.Context, i int, ready func(*concord.N
 		daemon.WaitUntilReady(ctx, node)
 		return daemon.ServeClients(ctx, node, node, server.Config{
 			Listeners: []net.Listener{c.clients[i]}, Logger: c.log, LogLevel: c.level,
-			HTTP: server.HTTPConfig{Profiles: true, Console: c.console},
+			HTTP: server.HTTPConfig{Profiles: true, Console: c.console, ConsoleName: "dev"},
 		})
 	})
 	err = group.Wait()

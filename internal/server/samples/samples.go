@@ -77,14 +77,17 @@ func (r *Recorder) measure() (record, kv.ServerStats) {
 	}
 	if len(r.records) > 0 {
 		took := max(out.at.Sub(r.records[len(r.records)-1].at), shortest)
-		out.Reads, out.ReadMicros = load(served.Reads.Took.Since(&r.served.Reads.Took), took)
-		out.Writes, out.WriteMicros = load(served.Writes.Took.Since(&r.served.Writes.Took), took)
+		out.Reads, out.FailedReads, out.ReadMicros = load(&served.Reads, &r.served.Reads, took)
+		out.Writes, out.FailedWrites, out.WriteMicros = load(&served.Writes, &r.served.Writes, took)
 	}
 	return out, served
 }
 
-func load(calls kv.DurationHistogram, took time.Duration) (perSecond float64, p99Micros int64) {
-	return math.Round(100*float64(calls.Count())/took.Seconds()) / 100, calls.Quantile(0.99).Microseconds()
+// load returns the calls per second between two readings of the counters, and their latency.
+func load(now, before *kv.CallStats, took time.Duration) (all, failed float64, p99Micros int64) {
+	rate := func(n float64) float64 { return math.Round(100*n/took.Seconds()) / 100 }
+	calls := now.Took.Since(&before.Took)
+	return rate(float64(calls.Count())), rate(float64(now.Failed - before.Failed)), calls.Quantile(0.99).Microseconds()
 }
 
 // Recent returns the recorded samples, and a sample for the time since the last one.

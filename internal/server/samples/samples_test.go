@@ -14,7 +14,10 @@ func TestLastHour(t *testing.T) {
 		var writes kv.DurationRecorder
 		r := New(Source{
 			Status: func() kv.Status { return kv.Status{MemoryBytes: 7} },
-			Server: func() kv.ServerStats { return kv.ServerStats{Writes: kv.CallStats{Took: writes.Load()}} },
+			Server: func() kv.ServerStats {
+				took := writes.Load()
+				return kv.ServerStats{Writes: kv.CallStats{Took: took, Failed: took.Count() / 5}}
+			},
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -30,6 +33,9 @@ func TestLastHour(t *testing.T) {
 		}
 		if s := all[359]; s.Writes != 5 || s.WriteMicros < 1800 || s.WriteMicros > 2200 || s.Reads != 0 || s.StateBytes != 7 {
 			t.Errorf("got %+v, want 5 writes per second of 2 ms, no reads and 7 bytes", s)
+		}
+		if all[359].FailedWrites != 1 || all[360].FailedWrites != 0 {
+			t.Errorf("got %+v, want 1 failed write per second, and then none", all[359:])
 		}
 		if s := all[360]; s.Writes != 0 || s.AgeMillis != 0 {
 			t.Errorf("got %+v, want a current sample without writes", s)

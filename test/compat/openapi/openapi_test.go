@@ -76,6 +76,7 @@ var requests = []request{
 	{"GET /v1/auth/users", "", "", 200, ""},
 	{"GET /v1/auth/roles", "", "", 200, ""},
 	{"GET /v1/auth/readers?key=a", "", "", 200, ""},
+	{"GET /v1/login", "", "", 200, ""},
 	{"DELETE /v1/login", "Concord-Cookie: true", "", 200, ""},
 	{"GET /v1/leases", "", "", 200, ""},
 	{"GET /v1/cluster/samples", "", "", 200, ""},

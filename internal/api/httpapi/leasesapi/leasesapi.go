@@ -2,6 +2,7 @@
 package leasesapi
 
 import (
+	"bytes"
 	"errors"
 	"slices"
 	"strconv"
@@ -53,10 +54,14 @@ func list(r *httpapi.Request, _ *wire.None) (out wire.Leases, err error) {
 		page = page[:wire.MaxLeases]
 		out.Next = page[len(page)-1].String()
 	}
+	wanted := bytes.ToLower([]byte(r.Params.Text("contains")))
+	matches := func(text []byte) bool { return bytes.Contains(bytes.ToLower(text), wanted) }
 	for _, id := range page {
 		switch l, err := r.Store.TimeToLive(r.Context(), id, true); {
 		case err == nil:
-			out.Leases = append(out.Leases, describe(&l))
+			if matches([]byte(id.String())) || slices.ContainsFunc(l.Keys, matches) {
+				out.Leases = append(out.Leases, describe(&l))
+			}
 		case !errors.Is(err, kv.ErrLeaseNotFound):
 			return out, err
 		}
@@ -69,6 +74,8 @@ func describe(l *kv.LeaseResult) wire.Lease {
 		ID: l.ID.String(), TTLMillis: l.TTL.Milliseconds(), LeftMillis: l.Left.Milliseconds(),
 		KeyCount: len(l.Keys), Keys: make([]wire.LeaseKey, min(len(l.Keys), wire.MaxLeaseKeys)),
 	}
+	isUserKey := func(key []byte) bool { return !bytes.HasPrefix(key, []byte(kv.ReservedPrefix)) }
+	out.Internal = len(l.Keys) > 0 && !slices.ContainsFunc(l.Keys, isUserKey)
 	for i := range out.Keys {
 		out.Keys[i].Key, out.Keys[i].KeyBase64 = wire.TextOf(l.Keys[i])
 	}

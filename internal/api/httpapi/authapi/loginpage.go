@@ -1,0 +1,44 @@
+package authapi
+
+import (
+	"context"
+	"sync"
+
+	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+// LoginPageRoute returns the public route that describes the cluster with this name.
+func LoginPageRoute(cluster string, caps kv.Capabilities) httpapi.Route {
+	passwords := &passwordCache{caps: caps}
+	return httpapi.Bind(&wire.GetLoginPage, func(context.Context, *wire.None) (wire.LoginPage, error) {
+		return wire.LoginPage{Cluster: cluster, Passwords: passwords.exist()}, nil
+	})
+}
+
+// passwordCache reads the users once per auth revision, so that anonymous requests are cheap.
+type passwordCache struct {
+	caps kv.Capabilities
+
+	mu       sync.Mutex
+	revision uint64
+	found    bool
+}
+
+func (c *passwordCache) exist() bool {
+	if c.caps.Auth == nil || c.caps.Image == nil {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if revision := c.caps.Auth.Auth().Revision; revision != c.revision {
+		view := c.caps.Image()
+		defer view.Close()
+		c.revision, c.found = revision, false
+		for _, user := range view.Auth.Users {
+			c.found = c.found || !user.NoPassword
+		}
+	}
+	return c.found
+}
