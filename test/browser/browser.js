@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { after } from 'node:test';
 import { chromium } from 'playwright-core';
-import { Cluster, timeout } from './cluster.js';
+import { Cluster, eventually, timeout } from './cluster.js';
 
 function findChromium() {
   const paths = process.env.PATH.split(delimiter).flatMap((dir) => ['chromium', 'chromium-browser'].map((name) => join(dir, name)));
@@ -29,7 +29,8 @@ export async function startCluster(t, size, flags) {
  * violates its Content Security Policy, or if it contacts another host.
  */
 export async function openPage(t, url, options = {}) {
-  launched ??= chromium.launch({ executablePath: findChromium(), args: ['--disable-gpu', '--disable-quic'] });
+  const args = ['--disable-gpu', '--disable-quic', '--disable-background-networking', '--disable-component-update'];
+  launched ??= chromium.launch({ executablePath: findChromium(), args });
   const context = await (await launched).newContext({ viewport: { width: 1360, height: 800 }, ...options });
   context.setDefaultTimeout(timeout);
   const faults = [];
@@ -74,3 +75,9 @@ export async function logInWithToken(page, token) {
   await page.getByLabel('Token', { exact: true }).fill(token);
   await click(page, 'Log in');
 }
+
+/** Waits until the start of an element is in the window, and no other element covers it. */
+export const onScreen = (locator) => eventually(async () => assert.ok(await locator.evaluate((element) => {
+  const { x, y, height } = element.getBoundingClientRect();
+  return (element.getRootNode().host ?? element).contains(document.elementFromPoint(x + 8, y + height / 2));
+}), `${locator} is not on the screen`));

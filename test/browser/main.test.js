@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { click, confirm, dialog, logInWithToken, openPage, row, see, startCluster, typeInLine, visit } from './browser.js';
 import { eventually } from './cluster.js';
+import { addJob } from './sample.js';
 
 test('a user creates, finds, deletes and restores keys', async (t) => {
   const cluster = await startCluster(t);
@@ -93,8 +94,9 @@ test('markup remains text, and copied commands work in a shell', async (t) => {
   await cluster.api('POST', `locks/l?ttl=1h&owner=${encodeURIComponent(markup)}`);
   await cluster.api('PUT', 'services/web?ttl=1h', { address: '127.0.0.1', port: 1, meta: { note: markup } });
   await cluster.api('POST', 'auth/tokens', { name: markup, permissions: [{ access: 'read', prefix: markup }] });
+  await addJob(cluster, markup, markup, 'dead');
   const page = await openPage(t, cluster.url);
-  for (const view of ['Keys', 'History', 'Services', 'Locks', 'Permissions']) {
+  for (const view of ['Overview', 'Keys', 'History', 'Services', 'Queues', 'Locks', 'Permissions']) {
     await page.getByRole('navigation', { name: 'Views' }).getByText(view).click();
     await page.getByRole('heading', { name: view, level: 1 }).waitFor();
     await see(page, markup);

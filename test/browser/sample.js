@@ -8,6 +8,19 @@ const settings = {
   features: { express_checkout: true, gift_cards: false }, regions: ['eu-west', 'us-east'],
 };
 
+/** Adds a job to a queue without waiting jobs, and brings it into a state: waiting, running, delayed, dead or done. */
+export async function addJob(cluster, queue, data, state = 'waiting') {
+  const name = encodeURIComponent(queue);
+  const { id } = await cluster.api('POST', `queues/${name}`, { data });
+  if (state === 'waiting') return id;
+  const claim = `queue-claims/${name}?lease=${(await cluster.api('POST', 'leases?ttl=1h')).id}`;
+  await cluster.api('POST', claim);
+  const failure = { dead: 'max-attempts=1', delayed: 'retry-delay=1h&max-retry-delay=1h' }[state];
+  if (failure) await cluster.api('PATCH', `${claim}&${failure}`, { reason: 'exit code 1' });
+  if (state === 'done') await cluster.api('DELETE', claim);
+  return id;
+}
+
 export async function addSampleData(cluster) {
   const keys = {
     'app/checkout/config.json': JSON.stringify(settings, null, 2), 'app/checkout/db-password': 'sample', 'app/checkout/log-level': 'info',
@@ -38,6 +51,11 @@ export async function addSampleData(cluster) {
   await cluster.api('POST', 'locks/deploy?ttl=1h&owner=release-job');
   cluster.api('POST', 'locks/deploy?ttl=1h&wait=1h&owner=hotfix-job').catch(() => {}); // waits until the cluster stops
   await cluster.api('POST', 'locks/downloads?ttl=30m&slots=3&owner=mirror');
+
+  for (const [i, state] of ['dead', 'dead', 'delayed', 'running', 'waiting'].entries()) {
+    await addJob(cluster, 'invoices', `{"order":${4711 + i},"format":"pdf"}`, state);
+  }
+  await addJob(cluster, 'thumbnails', 'images/42.png');
 
   await cluster.run(['role', 'add', 'checkout']);
   await cluster.run(['role', 'grant', 'checkout', 'readwrite', 'app/checkout/', '--prefix']);

@@ -6,7 +6,7 @@ const config = '#/keys?key=app/checkout/config.json';
 
 /** Each scene starts from the previous one. @type {Record<string, (page, cluster) => Promise<unknown>>} */
 export const scenes = {
-  overview: (page) => visit(page, '#/').then(() => see(page, /\d MiB/)),
+  overview: (page) => visit(page, '#/').then(() => see(page, '1 of 3 instances down')).then(() => see(page, '2 dead letters')),
   'remove-member': (page) => click(page, 'Remove: n3'),
   terminal: (page) => click(page, 'Set up a terminal'),
   keys: (page) => visit(page, '#/keys').then(() => see(page, 'app/checkout/log-level')),
@@ -48,6 +48,9 @@ export const scenes = {
     await see(page, 'workers');
   },
   services: (page) => visit(page, '#/services').then(() => see(page, '1 of 2 up')),
+  queues: (page) => visit(page, '#/queues').then(() => see(page, 'thumbnails')),
+  jobs: (page) => visit(page, '#/queues?name=invoices').then(() => see(page, 'exit code 1')),
+  'delete-job': (page) => page.getByRole('button', { name: /^Delete / }).first().click(),
   locks: (page) => visit(page, '#/locks').then(() => see(page, 'hotfix-job')),
   leases: (page) => visit(page, '#/leases').then(() => see(page, /\d leases/)),
   tokens: (page) => visit(page, '#/permissions').then(() => see(page, 'gateway')),

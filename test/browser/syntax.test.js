@@ -24,3 +24,12 @@ test('an unexpected token in JSON has a position', async () => {
     assert.deepEqual(await check('json', text), { message: "Unexpected token 'x'", at: text.indexOf('x') });
   }
 });
+
+test('a field must not occur twice in one JSON object', async () => {
+  for (const text of ['{"a":1,"a":2}', '[{"b":{"a":1,"\\u0061" :2}}]', '{"a":{"b":"}"},"a":1}', '{"\\\\":1,"\\\\":2}']) {
+    assert.match((await check('json', text))?.message ?? 'valid', /occurs twice/, text);
+  }
+  for (const text of ['[{"a":1},{"a":2}]', '{"a":{"a":"a"}}', '{"a":"\\"a\\":","A":1}', '{"\\"":1,"\\\\":2}']) {
+    assert.equal(await check('json', text), undefined, text);
+  }
+});

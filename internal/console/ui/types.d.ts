@@ -30,6 +30,7 @@ interface Status {
   backups?: { destination: string; verified_age_ms: number; upload_age_ms: number; problem: string };
 }
 interface Identity { name: string; authorities?: string }
+interface LoginPage { cluster: string; passwords: boolean }
 interface Alarm { member: string; type: string }
 interface Member {
   id: string; name: string; learner: boolean; client_addrs: string[]; peer_addrs: string[];
@@ -41,14 +42,14 @@ interface Member {
   wrong?: { reason: string; minor: boolean }[];
 }
 type Sample = Record<'age_ms' | 'reads_per_s' | 'writes_per_s' | 'read_p99_us' | 'write_p99_us' | 'state_bytes' | 'resident_bytes' |
-  'log_bytes' | 'snapshot_bytes' | 'free_bytes', number>;
+  'log_bytes' | 'snapshot_bytes' | 'free_bytes' | 'failed_reads_per_s' | 'failed_writes_per_s', number>;
 
 /** A key, or with prefix a level of a list. */
 interface Item {
   key?: string; key_base64?: string; prefix?: string; prefix_base64?: string; value?: string; value_base64?: string;
   count?: number; value_bytes?: number; create_revision?: number; mod_revision?: number; version?: number; lease?: string; ttl_ms?: number;
 }
-interface KeyList { keys: Item[]; more?: boolean; hint?: string; skipped?: number; revision: number }
+interface KeyList { keys: Item[]; more?: boolean; hint?: string; skipped?: number; hidden?: number; revision: number }
 
 interface Service {
   name: string; instances: Instance[] | null; mass_failure: boolean;
@@ -62,7 +63,13 @@ interface LockClient {
   name: string; held: boolean; mode: string; slots?: number; key: string; token: number; lease: string;
   started?: string; host?: string; address?: string; process?: string; pid?: number; value?: string; info?: { program?: unknown } | null;
 }
-interface Lease { id: string; ttl_ms: number; left_ms: number; key_count: number; keys: Item[] }
+type JobState = 'dead' | 'delayed' | 'running' | 'waiting';
+type Queue = { name: string } & Record<JobState, number>;
+interface Job {
+  id: string; entry: string; state: JobState; attempts: number; delay_ms?: number; reason?: string;
+  data?: string; data_base64?: string; size: number;
+}
+interface Lease { id: string; ttl_ms: number; left_ms: number; key_count: number; keys: Item[]; internal?: boolean }
 
 /** A key as the console has read it. The value is missing if it is too large to show. */
 interface Entry { item: Item; value?: Bytes; size: number; readAt: number; cluster: string }
@@ -71,15 +78,15 @@ interface Draft { base: Entry | null; text: string; name?: string; ttl?: string;
 
 interface Version { value?: string; value_base64?: string; size?: number; mod_revision: number }
 interface KeyChange { key?: string; key_base64?: string; change: 'create' | 'update' | 'delete'; old?: Version; new?: Version;
-  omitted?: string }
+  omitted?: string; class?: string; ttl_ms?: number; expired?: boolean }
 interface Author { user?: string; stated_name?: string; interface?: string; address?: string; message?: string; reverts?: number;
   restores?: number }
 interface HistoryRecord { revision: number; time: string; author: Author; changes?: KeyChange[]; total: number }
 interface Gap { text: string; reason: string }
 interface OmittedKey { key?: string; key_base64?: string; reason: string }
-interface HistoryPage { records: HistoryRecord[]; gaps: Gap[]; continue?: string }
-interface Difference { from: number; to: number; changes: KeyChange[]; unknown: OmittedKey[]; gaps: Gap[]; next?: string }
+interface HistoryPage { records: HistoryRecord[]; gaps: Gap[]; continue?: string; hidden?: number }
+interface Difference { from: number; to: number; changes: KeyChange[]; unknown: OmittedKey[]; gaps: Gap[]; next?: string; hidden?: number }
 interface UndoPlan {
   request: object; changes: KeyChange[]; keys: number; skipped: OmittedKey[]; skipped_keys: number; gaps: Gap[];
-  transactions: number; refusal?: string; revisions: number[]; warning?: string;
+  transactions: number; refusal?: string; revisions: number[]; warning?: string; cautions?: string[];
 }

@@ -31,13 +31,26 @@ export function toText(bytes) {
 /** @param {string} character @param {number} [digits] */
 export const hex = (character, digits = 2) => (character.codePointAt(0) ?? 0).toString(16).padStart(digits, '0');
 
-/** Characters that are invisible, or that change the order of the text around them. */
-export const invisible = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+/** Characters that are invisible, that look like a space, or that change the order of the text around them. */
+export const invisible = /(?! )[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu;
 
-/** Returns a key for display, with escapes for invalid bytes, invisible characters and outer spaces. @param {Bytes} bytes */
+/** @param {string} character */
+const escaped = (character) => (character < '\x80' ? `\\x${hex(character)}` : `\\u{${hex(character)}}`);
+
+/** Escapes letters that look like others: those outside of the normal form NFC, and those of a second alphabet. @param {string} word */
+function unmistakable(word) {
+  if (word !== word.normalize()) return word.replace(/[^ -~]/gu, escaped);
+  return /[a-z]/i.test(word) ? word.replace(/[\p{Script=Cyrillic}\p{Script=Greek}]/gu, escaped) : word;
+}
+
+/** Returns a name for display, with escapes that make different names look different. @param {string} text */
+export const showText = (text) => text.replace(/\\(?=x[\da-f]{2}|u\{)|^ | $|(?<= ) /g, escaped)
+  .replace(/[\p{L}\p{M}]+/gu, unmistakable).replace(invisible, escaped);
+
+/** Is like showText for a key, which can contain invalid bytes. @param {Bytes} bytes */
 export function show(bytes) {
-  const text = toText(bytes) ?? bytes.replace(/[\x80-\xff]/g, (c) => `\\x${hex(c)}`);
-  return text.replace(invisible, (c) => (c < '\x80' ? `\\x${hex(c)}` : `\\u{${hex(c)}}`)).replace(/^ | $/g, '\\x20');
+  const text = toText(bytes);
+  return text === undefined ? bytes.replace(/[^!-~]|\\/g, (c) => `\\x${hex(c)}`) : showText(text);
 }
 
 /**

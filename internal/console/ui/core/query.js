@@ -24,9 +24,13 @@ class Loader {
   rested = 0;
   timer = 0;
 
-  /** @param {(signal: AbortSignal) => Promise<number>} load Returns the milliseconds until the next request. */
-  constructor(load) {
+  /**
+   * @param {(signal: AbortSignal) => Promise<number>} load Returns the milliseconds until the next request.
+   * @param {boolean} costly Whether a slow request extends this time.
+   */
+  constructor(load, costly) {
     this.load = load;
+    this.costly = costly;
   }
 
   /** @param {number} time */
@@ -47,7 +51,7 @@ class Loader {
     this.running = false;
     this.rested = now + restAfter(now - began);
     if (this.due > 0) this.due = Math.max(this.due, this.rested);
-    this.schedule(now + pause);
+    this.schedule(Math.max(now + pause, this.costly ? this.rested : 0));
   }
 }
 
@@ -65,7 +69,7 @@ class Loader {
  * @template T
  * @param {(signal: AbortSignal) => Promise<T>} load
  * @param {unknown[]} inputs
- * @param {{every?: number, costly?: boolean}} options every polls in milliseconds; costly limits the rate of live updates.
+ * @param {{every?: number, costly?: boolean}} options every polls in milliseconds; costly limits the rate of updates.
  * @returns {Query<T>}
  */
 export function useQuery(load, inputs, { every = Infinity, costly = false } = {}) {
@@ -83,7 +87,7 @@ export function useQuery(load, inputs, { every = Infinity, costly = false } = {}
       if (!signal.aborted) setResult((old) => ({ id, error, data: keep && old.id === id ? old.data : undefined }));
       return isTemporary(error) ? retryMillis : Infinity;
     }
-  }), [id, useStore(epoch)]);
+  }, costly && every < Infinity), [id, useStore(epoch)]);
   useLayoutEffect(() => {
     loader.run();
     return () => loader.abort.abort();

@@ -2,7 +2,7 @@
 
 import { call, clusterID, get, isTemporary, loginNeeded, statusOf, urlOf } from './api.js';
 import { amend, route } from './route.js';
-import { Store } from './store.js';
+import { Store, useStore } from './store.js';
 import { sleep, untilVisible } from './wait.js';
 
 const pollMillis = 2000;
@@ -11,6 +11,7 @@ const timeoutMillis = 8000;
 export const self = new Store(/** @type {Self | undefined} */ (undefined));
 export const status = new Store(/** @type {Status | undefined} */ (undefined));
 export const identity = new Store(/** @type {Identity | undefined} */ (undefined));
+export const loginPage = new Store(/** @type {LoginPage | undefined} */ (undefined));
 /** The user of the client certificate, or ''. */
 export const certificate = new Store(/** @type {string | undefined} */ (undefined));
 /** The error of the last request for the status. While it is set, the status is outdated. */
@@ -25,6 +26,12 @@ export const consistency = () => (status.value?.health.serving === false ? 'even
 
 /** Returns the member that serves the page. */
 export const ownMember = () => status.value?.members.find((member) => member.id === status.value?.asked);
+
+/** Returns the name of the cluster. The address replaces a missing name. */
+export function useClusterName() {
+  const [page, known] = [useStore(loginPage), useStore(identity)];
+  return page?.cluster || known?.name || location.host + location.pathname.replace(/\/ui\/[^/]*$/, '');
+}
 
 export const byCertificate = () => Boolean(certificate.value) && certificate.value === self.value?.name;
 
@@ -45,6 +52,10 @@ const circumstances = () => JSON.stringify([self.value, status.value?.cluster_id
 /** Not every program that serves the console has this route. @param {AbortSignal} signal @returns {Promise<Identity>} */
 const readIdentity = (signal) => get('cluster/identity', {}, signal)
   .catch((error) => (isTemporary(error) || statusOf(error) === 401 ? Promise.reject(error) : { name: '' }));
+
+/** Behind a load balancer, a member of an older version can respond. @param {AbortSignal} signal */
+const readLoginPage = (signal) => get('login', {}, signal).then((page) => loginPage.set(page),
+  (error) => isTemporary(error) || loginPage.set({ cluster: '', passwords: true }));
 
 /** Without the header Concord-Cookie, a member ignores the login cookie. @param {AbortSignal} signal */
 async function readCertificate(signal) {
@@ -67,11 +78,13 @@ export async function refreshCluster() {
   const before = self.value && circumstances();
   try {
     const signal = AbortSignal.timeout(timeoutMillis);
+    if (!loginPage.value || loginNeeded.value || outage.value) await readLoginPage(signal);
     const [caller, cluster, known] = await Promise.all([
       get('auth/self', {}, signal), get('cluster/status', {}, signal), identity.value ?? readIdentity(signal),
       certificate.value ?? readCertificate(signal).catch(() => {}),
     ]);
     const replaced = clusterID.value && clusterID.value !== cluster.cluster_id;
+    if (replaced) await readLoginPage(signal);
     identity.set(replaced ? await readIdentity(signal) : known);
     if (clusterID.value !== cluster.cluster_id) adoptCluster(cluster.cluster_id);
     if (JSON.stringify(caller) !== JSON.stringify(self.value)) self.set(caller);

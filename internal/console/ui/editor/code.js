@@ -1,10 +1,11 @@
 // Components that show, edit and compare text.
 
 import * as cm from '../lib/codemirror.js';
-import { html, useLayoutEffect, useRef } from '../lib/preact.js';
+import { html, useLayoutEffect, useMemo, useRef } from '../lib/preact.js';
 import { Store, useStore } from '../core/store.js';
 import { collapseUnchanged, common, editing, language, mountIn, readOnly, setProblem } from './extensions.js';
 import { diffConfig, docOf, keepLayout, layoutOf, setLayout } from './lineends.js';
+import { indentJSON } from './syntax.js';
 import { plain } from './values.js';
 
 // Browsers never repeat a failed import, so the merge must be loaded before there is text to lose.
@@ -65,6 +66,29 @@ function create(host, { text, lineEnd, format, label, onText: editable, theirs }
   return { view: merge.b, destroy: () => merge.destroy() };
 }
 
+/** CodeMirror renders only a part of a line that is longer than this. */
+const longLine = 4000;
+
+/**
+ * Lets Ctrl-F open the search of the editor if the page contains only a part of the text.
+ * @param {{current: HTMLElement | null}} host @param {{current: cm.EditorView | null}} editor
+ */
+function useFind(host, editor) {
+  useLayoutEffect(() => {
+    /** @param {KeyboardEvent} event */
+    function onKeyDown(event) {
+      const view = editor.current;
+      if (!view || event.defaultPrevented || !(event.ctrlKey || event.metaKey) || event.key.toLowerCase() !== 'f') return;
+      const complete = view.state.doc.length <= Math.min(longLine, view.viewport.to - view.viewport.from);
+      if (complete || document.querySelector('dialog')?.contains(host.current) === false) return;
+      event.preventDefault();
+      cm.openSearchPanel(view);
+    }
+    addEventListener('keydown', onKeyDown);
+    return () => removeEventListener('keydown', onKeyDown);
+  }, []);
+}
+
 /** Shows text. With onText, the user can change it. With theirs, it also shows this other version. @param {CodeProps} props */
 export function Code(props) {
   const { text, lineEnd, format, onText, problem, theirs } = props;
@@ -74,6 +98,7 @@ export function Code(props) {
   const known = useRef(text); // the text in the editor
   const inline = useStore(oneColumn) && theirs !== undefined;
   latest.current = props;
+  useFind(host, editor);
   useLayoutEffect(() => {
     known.current = text;
     const { view, destroy } = create(host.current, props, (changed) => {
@@ -81,6 +106,7 @@ export function Code(props) {
     });
     editor.current = view;
     if (onText && !(document.activeElement instanceof HTMLInputElement)) view.focus();
+    host.current?.closest('.editor')?.scrollIntoView({ block: 'nearest' }); // in a low window
     return destroy;
   }, [Boolean(onText), theirs, inline]);
   useLayoutEffect(() => {
@@ -98,17 +124,30 @@ export function Code(props) {
   return html`<div class="code ${theirs === undefined ? '' : 'merge'}" ref=${host}></div>`;
 }
 
+/** Indents JSON that has a single line, unless this would hide the only difference. @param {string[]} texts @param {Format} format */
+function comparable(texts, format) {
+  const indented = texts.map((text) => (format === 'json' && indentJSON(text)) || text);
+  const lineByLine = indented.every((text) => text === '' || text.trim().includes('\n'));
+  return lineByLine && indented[0] !== indented[1] ? indented : texts;
+}
+
 /** Shows the changes between two texts, and folds the other lines. @param {{before: string, after: string, format: Format}} props */
 export function Diff({ before, after, format }) {
   const host = useRef(/** @type {HTMLElement | null} */ (null));
+  const editor = useRef(/** @type {cm.EditorView | null} */ (null));
+  const texts = useMemo(() => comparable([before, after], format), [before, after, format]);
+  useFind(host, editor);
   const whole = before === '' ? 'added' : after === '' ? 'removed' : ''; // an empty text would count as one changed line
   useLayoutEffect(() => {
-    const [old, changed] = [before, after].map((text) => text.replaceAll('\r', '␍')); // CodeMirror marks nothing in removed lines
+    const [old, changed] = texts.map((text) => text.replaceAll('\r', '␍')); // CodeMirror marks nothing in removed lines
     const original = docOf(old);
     const merge = whole ? [] : cm.unifiedMergeView({ original, mergeControls: false, diffConfig, collapseUnchanged });
     const extensions = [common('Difference'), language(format), readOnly, merge];
     const view = new cm.EditorView({ doc: changed || old, extensions, ...mountIn(host.current) });
+    editor.current = view;
     return () => view.destroy();
-  }, [before, after, format]);
-  return html`<div class="code diff ${whole}" ref=${host}></div>`;
+  }, [texts]);
+  return html`
+    <div class="code diff ${whole}" ref=${host}></div>
+    ${(texts[0] !== before || texts[1] !== after) && html`<p class="muted small">JSON in a single line is shown indented.</p>`}`;
 }

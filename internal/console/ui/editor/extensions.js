@@ -29,8 +29,10 @@ const theme = cm.EditorView.theme({
   '.cm-deletedChunk': { padding: '0 12px 0 8px' },
   '&.cm-editor .cm-deletedChunk .cm-chunkButtons': { position: 'static', padding: '4px 0 2px' },
   '.cm-deletedLine del': { textDecoration: 'none' },
-  '&.cm-merge-b .cm-changedText': { background: 'var(--inserted)' },
-  '&.cm-merge-a .cm-changedText, &.cm-merge-b .cm-deletedChunk .cm-deletedText': { background: 'var(--deleted)' },
+  '&.cm-merge-b .cm-changedText': { background: 'var(--inserted)', boxShadow: '0 2px var(--good)', fontWeight: '700' },
+  '&.cm-merge-a .cm-changedText, &.cm-merge-b .cm-deletedChunk .cm-deletedText': {
+    background: 'var(--deleted)', boxShadow: '0 2px var(--bad)', fontWeight: '700',
+  },
   '&.cm-editor .cm-collapsedLines': { background: 'var(--sunken)', color: 'var(--muted)', padding: '2px 8px' },
   '&.cm-editor .cm-collapsedLines:before, &.cm-editor .cm-collapsedLines:after': { content: 'none' }, // many fonts lack the glyph
 });

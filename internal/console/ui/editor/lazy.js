@@ -2,18 +2,18 @@
 
 import { html, useEffect } from '../lib/preact.js';
 import { Store, useStore } from '../core/store.js';
-import { Loading, Problem } from '../parts/notices.js';
+import { imported, NotLoaded } from '../parts/lazy.js';
+import { Loading } from '../parts/notices.js';
 
-const loaded = new Store(/** @type {typeof import('./code.js') | Error | undefined} */ (undefined));
+const loaded = new Store(/** @type {typeof import('./code.js') | null | undefined} */ (undefined));
 
 /** @param {'Code' | 'Diff'} name */
 const lazy = (name) => (/** @type {object} */ props) => {
   const module = useStore(loaded);
   useEffect(() => {
-    if (!module) import('./code.js').then((code) => loaded.set(code),
-      () => loaded.set(new Error('the editor cannot be loaded; reload the page')));
+    if (module === undefined) imported(import('./code.js')).then((code) => loaded.set(code));
   }, []);
-  if (module instanceof Error) return html`<${Problem} error=${module} />`;
+  if (module === null) return html`<${NotLoaded} what="The editor" />`;
   return module ? html`<${module[name]} ...${props} />` : html`<div class="code"><${Loading} /></div>`;
 };
 

@@ -14,6 +14,24 @@ function checkJSON(text) {
   }
 }
 
+/**
+ * Finds a field that occurs twice in one object. JSON.parse silently keeps the last one.
+ * @param {string} text Valid JSON. @returns {SyntaxProblem | undefined}
+ */
+export function repeatedField(text) {
+  /** @type {Set<string>[]} */
+  const objects = [];
+  for (const { 0: token, 1: quoted, 2: colon, index: at } of text.replace(/\\["\\]/g, '__').matchAll(/("[^"]*")\s*(:?)|[{}]/g)) {
+    if (token === '{') objects.push(new Set());
+    if (token === '}') objects.pop();
+    if (!colon) continue;
+    const name = JSON.parse(text.slice(at, at + quoted.length));
+    if (objects.at(-1)?.has(name)) return { message: `the field "${name}" occurs twice`, at };
+    objects.at(-1)?.add(name);
+  }
+  return undefined;
+}
+
 /** Guesses the format from the name of the key, or else from its value. @param {Bytes} key @param {string} text @returns {Format} */
 export function formatOf(key, text) {
   if (/\.json$/i.test(key)) return 'json';
@@ -26,7 +44,7 @@ export function formatOf(key, text) {
 /** Returns the first error. Its position is -1 if it is unknown. @param {Format} format @param {string} text */
 export async function check(format, text) {
   if (format === 'yaml') return checkYAML(text);
-  const problem = format === 'json' ? checkJSON(text) : undefined;
+  const problem = format === 'json' ? checkJSON(text) ?? repeatedField(text) : undefined;
   const token = problem?.message.match(/^Unexpected token '.'/su)?.[0];
   if (!token) return problem;
   let [at, end] = [0, text.length]; // Chromium omits the position
@@ -57,7 +75,7 @@ async function checkYAML(text) {
   return undefined;
 }
 
-/** Returns indented JSON for display, or undefined unless the text is valid JSON in a single line. @param {string} text */
+/** Returns indented JSON, or undefined unless the text is valid JSON in a single line. @param {string} text */
 export function indentJSON(text) {
   if (text.trim().includes('\n') || checkJSON(text)) return undefined;
   let depth = 0;

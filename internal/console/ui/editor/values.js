@@ -5,9 +5,6 @@ import { hex, toText } from '../core/bytes.js';
 /** The console shows and edits values up to this size. */
 export const maxShownBytes = 2 << 20;
 
-/** Reports whether the name suggests a secret, whose value remains hidden until a click. @param {Bytes} key */
-export const looksSecret = (key) => /passw(or)?d|secret|token|credential|private[-_.]?key|api[-_.]?key/i.test(key);
-
 /** Returns a stored text as the editor shows it: with LF, and without a byte order mark. @param {string} stored */
 export const plain = (stored) => stored.replace(/^\ufeff/, '').replace(/\r\n?/g, '\n');
 

@@ -1,5 +1,6 @@
 import { html, useId, useLayoutEffect, useRef, useState } from '../lib/preact.js';
 import { useAction } from '../core/query.js';
+import { useClusterName } from '../core/session.js';
 import { Commands } from './copy.js';
 import { Icon } from './icon.js';
 import { Problem } from './notices.js';
@@ -53,6 +54,7 @@ const ignoreHeldEnter = (/** @type {KeyboardEvent} */ event) => void (event.repe
 /** A dialog that describes a change, and makes it after the user has agreed. @param {ConfirmProps} props */
 export function Confirm({ title, verb, run, onClose, equivalent, danger, wide, disabled, children }) {
   const action = useAction(title);
+  const cluster = useClusterName();
   /** @param {Event} event */
   function onSubmit(event) {
     event.preventDefault();
@@ -67,6 +69,7 @@ export function Confirm({ title, verb, run, onClose, equivalent, danger, wide, d
           ${equivalent && html`<${Commands} ...${equivalent} />`}
         </div>
         <footer>
+          <span class="grow cut muted">Cluster <strong>${cluster}</strong></span>
           <button type="button" onClick=${onClose}>${action.busy ? 'Do not wait' : 'Cancel'}</button>
           <button class=${danger ? 'danger' : 'primary'} disabled=${disabled} aria-busy=${action.busy} onClick=${ignoreSecondClick}>
             ${verb}
@@ -92,15 +95,23 @@ export function useDialog() {
 }
 
 /**
- * A text field with a label.
- * @param {{label: string, hint?: string, value: string, onValue: (value: string) => void, [attribute: string]: unknown}} props
+ * A text field with a label. A note states what the text means. A problem replaces the note, and blocks the form.
+ * @param {{label: string, hint?: string, note?: string, problem?: string, value: string, onValue: (value: string) => void,
+ *   [attribute: string]: unknown}} props
  */
-export const Field = ({ label, hint, value, onValue, ...attributes }) => html`
-  <label class="field">
-    <span>${label}${hint && html` <span class="muted">${hint}</span>`}</span>
-    <input value=${value} spellcheck=${false} autocapitalize="off" autocomplete="off" ...${attributes}
-      onInput=${(/** @type {Event} */ event) => onValue(valueOf(event))} />
-  </label>`;
+export function Field({ label, hint, note, problem, value, onValue, ...attributes }) {
+  const id = useId();
+  const validate = (/** @type {HTMLInputElement | null} */ input) => input?.setCustomValidity(problem ? `${label}: ${problem}` : '');
+  return html`
+    <div>
+      <label class="field">
+        <span>${label}${hint && html` <span class="muted">${hint}</span>`}</span>
+        <input ref=${validate} value=${value} spellcheck=${false} autocapitalize="off" autocomplete="off" ...${attributes}
+          aria-invalid=${Boolean(problem)} aria-describedby=${id} onInput=${(/** @type {Event} */ event) => onValue(valueOf(event))} />
+      </label>
+      <p id=${id} class="field-note ${problem ? 'bad' : 'plain'}">${problem || note}</p>
+    </div>`;
+}
 
 /** @param {{onFile: (file: File | undefined) => void}} props */
 export function FileField({ onFile }) {

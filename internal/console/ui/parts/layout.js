@@ -1,10 +1,11 @@
 // The frame of a view, and its cards and tables.
 
 import { html } from '../lib/preact.js';
+import { number } from '../core/format.js';
 import { liveState } from '../core/live.js';
 import { useStore } from '../core/store.js';
 import { Commands } from './copy.js';
-import { State } from './notices.js';
+import { Badge, State } from './notices.js';
 import { TerminalSetup } from './terminal.js';
 
 function LiveState() {
@@ -14,9 +15,15 @@ function LiveState() {
   return html`<span class="muted small"><${State} tone=${state === 'lost' ? 'warn' : 'good'}>${words[state]}<//></span>`;
 }
 
-/** @param {{title: string, actions?: Children, equivalent: Equivalent, fill?: boolean, children: Children}} props */
-export const Page = ({ title, actions, equivalent, fill, children }) => html`
-  <header class="page-head"><h1>${title}</h1><${LiveState} /><div class="actions">${actions}</div></header>
+/**
+ * partial means that the permissions of the caller can hide entries.
+ * @param {{title: string, actions?: Children, equivalent: Equivalent, fill?: boolean, partial?: boolean, children: Children}} props
+ */
+export const Page = ({ title, actions, equivalent, fill, partial, children }) => html`
+  <header class="page-head">
+    <h1>${title}</h1><${LiveState} />${partial && html`<${Badge}>Only entries that you may read<//>`}
+    <div class="actions">${actions}</div>
+  </header>
   <div class=${fill ? 'page-body fill' : 'page-body stack'} tabindex=${fill ? undefined : 0}>${children}</div>
   <footer class="page-foot"><${Commands} ...${equivalent} /><${TerminalSetup} /></footer>`;
 
@@ -53,8 +60,14 @@ export function Table({ columns, rows, id, kind }) {
     </table>`;
 }
 
-/** Links to the parts of a view. @param {{label: string, tabs: {name: string, href: string, current: boolean}[]}} props */
+/**
+ * Links to the parts of a view.
+ * @param {{label: string, tabs: {name: string, href: string, current: boolean, count?: number, tone?: Tone}[]}} props
+ */
 export const Tabs = ({ label, tabs }) => html`
   <nav class="tabs" aria-label=${label}>
-    ${tabs.map(({ name, href, current }) => html`<a href=${href} aria-current=${current ? 'page' : undefined}>${name}</a>`)}
+    ${tabs.map(({ name, href, current, count, tone }) => html`
+      <a href=${href} aria-current=${current ? 'page' : undefined}>
+        ${name}${count !== undefined && html` <${Badge} tone=${count > 0 ? tone : 'plain'}>${number(count)}<//>`}
+      </a>`)}
   </nav>`;

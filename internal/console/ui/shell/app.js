@@ -1,10 +1,11 @@
 // The frame around all views.
 
-import { html, useEffect, useErrorBoundary, useRef, useState } from '../lib/preact.js';
+import { html, useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from '../lib/preact.js';
 import { clusterID, isStarting, loginNeeded } from '../core/api.js';
 import { route } from '../core/route.js';
-import { outage, self } from '../core/session.js';
+import { outage, self, useClusterName } from '../core/session.js';
 import { useStore } from '../core/store.js';
+import { imported, NotLoaded } from '../parts/lazy.js';
 import { Empty, Loading, Problem, Toast } from '../parts/notices.js';
 import { Banner, PageProblem } from './banner.js';
 import { LoginDialog, LoginPage } from './login.js';
@@ -16,14 +17,11 @@ views[route.value.view]?.load?.().catch(() => {}); // loads while the first requ
 /** @param {{name: string}} props */
 function CurrentView({ name }) {
   const view = Object.hasOwn(views, name) ? views[name] : undefined;
-  const [loaded, setLoaded] = useState(/** @type {{View?: import('preact').FunctionComponent<any>, error?: unknown}} */ ({}));
+  const [loaded, setLoaded] = useState(/** @type {{View?: import('preact').FunctionComponent<any>} | null} */ ({}));
   const [crash] = useErrorBoundary((error) => console.error(error));
   const { params } = useStore(route);
   useStore(self);
-  useEffect(() => {
-    document.title = `${view?.title ?? 'Unknown page'} · Concord`;
-    view?.load().then(setLoaded, () => setLoaded({ error: 'the console cannot load this view; reload the page' }));
-  }, []);
+  useEffect(() => void (view && imported(view.load()).then(setLoaded)), []);
   if (!view) return html`<${Empty} icon="search" title="This page does not exist"><p><a href="#/">Open the overview</a></p><//>`;
   if (view.listed?.() === false) {
     return html`
@@ -32,7 +30,8 @@ function CurrentView({ name }) {
         <p><a href="#/permissions?tab=self">Show your permissions</a></p>
       <//>`;
   }
-  if (crash || loaded.error) return html`<div class="page-body"><${Problem} error=${crash ?? loaded.error} /></div>`;
+  if (crash) return html`<div class="page-body"><${Problem} error=${crash} /></div>`;
+  if (!loaded) return html`<div class="page-body"><${NotLoaded} what="This view" /></div>`;
   return loaded.View ? html`<${loaded.View} params=${params} />` : html`<${Loading} />`;
 }
 
@@ -50,6 +49,8 @@ export function App() {
   const [caller, expired, error] = [useStore(self), useStore(loginNeeded), useStore(outage)];
   const [{ view }, cluster] = [useStore(route), useStore(clusterID)];
   const main = useRef(/** @type {HTMLElement | null} */ (null));
+  const title = `${useClusterName()} · ${caller ? views[view]?.title ?? 'Unknown page' : 'Log in'} · Concord`;
+  useLayoutEffect(() => void (document.title = title), [title]);
   if (!caller && isStarting(error)) return html`<${StartingPage} error=${error} />`;
   // Without a quorum, a member cannot tell whether an unknown token is invalid. An access token can then replace it.
   if (!caller) return Boolean(expired || error) && html`<${LoginPage} error=${error} />`;

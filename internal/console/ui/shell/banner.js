@@ -35,7 +35,7 @@ export function Banner() {
         <strong>The cluster is unavailable.</strong> The data of this member can be outdated, and changes fail. <a href="#/">Details</a>
       <//></div>`;
   }
-  return ['keys', 'history', 'services', 'locks'].includes(view) && readsUnlisted() && html`
+  return ['keys', 'history', 'services', 'queues', 'locks'].includes(view) && readsUnlisted() && html`
     <div class="banner"><${Notice} tone="info">
       You may read a range of keys that is no prefix. Lists and searches omit a part of it; open such keys with the search Go to.
     <//></div>`;

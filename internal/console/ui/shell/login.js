@@ -1,14 +1,20 @@
 import { html, useState } from '../lib/preact.js';
 import { useAction } from '../core/query.js';
-import { certificate, logIn } from '../core/session.js';
+import { certificate, logIn, loginPage } from '../core/session.js';
 import { useStore } from '../core/store.js';
 import { Dialog, Field } from '../parts/dialog.js';
 import { Problem } from '../parts/notices.js';
+import { Brand } from './brand.js';
+
+/** Access tokens and login codes select their own form, unless the user has chosen the form for a password. */
+const tokenStart = /^\s*sk_concord_/;
 
 /** @param {{onClose?: () => void}} props */
 function LoginForm({ onClose }) {
   const owner = useStore(certificate);
-  const [withToken, setWithToken] = useState(false);
+  const passwords = useStore(loginPage)?.passwords;
+  const [chosen, setWithToken] = useState(/** @type {boolean | undefined} */ (undefined));
+  const withToken = chosen ?? !passwords;
   const [user, setUser] = useState('');
   const [secret, setSecret] = useState('');
   const action = useAction('Log in');
@@ -17,6 +23,11 @@ function LoginForm({ onClose }) {
     event.preventDefault();
     action.run(() => logIn(withToken ? { token: secret } : { user, password: secret }).then(onClose));
   }
+  /** @param {string} text */
+  function onSecret(text) {
+    setWithToken(withToken || (chosen === undefined && tokenStart.test(text)) || chosen);
+    setSecret(text);
+  }
   /** @param {string} name @param {boolean} token */
   const choice = (name, token) => html`
     <button type="button" aria-pressed=${withToken === token} onClick=${() => { setWithToken(token); setSecret(''); }}>${name}</button>`;
@@ -24,13 +35,13 @@ function LoginForm({ onClose }) {
     <form class="stack" onSubmit=${onSubmit}>
       <div class="segments" role="group" aria-label="Kind of login">${choice('Password', false)}${choice('Access token', true)}</div>
       ${!withToken && html`<${Field} label="User" value=${user} onValue=${setUser} required autocomplete="username" />`}
-      <${Field} label=${withToken ? 'Token' : 'Password'} type="password" value=${secret} onValue=${setSecret} required=${withToken}
-        autocomplete=${withToken ? 'off' : 'current-password'} placeholder=${withToken ? 'sk_concord_…' : ''} />
+      <${Field} label=${withToken ? 'Token' : 'Password'} type="password" value=${secret} onValue=${onSecret} required=${withToken}
+        autocomplete=${withToken ? 'off' : 'current-password'} placeholder=${withToken ? 'Access token or login code' : ''} />
       <${Problem} error=${action.error} />
       <button class="primary" aria-busy=${action.busy}>Log in</button>
       ${owner && html`<button type="button" onClick=${() => action.run(() => logIn().then(onClose))}>Continue as ${owner}</button>`}
       <p class="muted small">
-        <code>concord token create</code> makes an access token or a login code. Both also work while the cluster has no leader.
+        To create a token, run this command on a member: <code>sudo concord token create --role root --ttl 12h</code>
       </p>
     </form>`;
 }
@@ -39,7 +50,7 @@ function LoginForm({ onClose }) {
 export const LoginPage = ({ error }) => html`
   <main class="centered">
     <div class="card login stack">
-      <h1 class="brand"><img src="icon.svg" alt="" width="28" height="28" />Log in to Concord</h1>
+      <h1 class="brand"><${Brand} caption="Log in to Concord" /></h1>
       <${Problem} error=${error} />
       <${LoginForm} />
     </div>

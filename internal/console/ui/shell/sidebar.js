@@ -7,6 +7,7 @@ import { theme, toggleTheme } from '../core/theme.js';
 import { useDialog } from '../parts/dialog.js';
 import { Icon } from '../parts/icon.js';
 import { State } from '../parts/notices.js';
+import { Brand } from './brand.js';
 import { LoginDialog } from './login.js';
 import { views } from './views.js';
 
@@ -25,7 +26,7 @@ export function Sidebar() {
     <a href=${link(name)} aria-current=${name === current ? 'page' : undefined}><${Icon} name=${name} />${view.title}</a>`);
   return html`
     <aside class="sidebar">
-      <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" />Concord</a>
+      <a class="brand" href="#/"><${Brand} caption="Concord" /></a>
       <nav aria-label="Views">${links}</nav>
       <div class="side-foot">
         <${Health} />

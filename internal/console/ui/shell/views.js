@@ -1,4 +1,4 @@
-import { readableScopes, readsEverything } from '../core/rights.js';
+import { readableScopes, readsEverything, readsServices } from '../core/rights.js';
 
 /**
  * @typedef {object} ViewEntry
@@ -8,15 +8,14 @@ import { readableScopes, readsEverything } from '../core/rights.js';
  */
 
 const readsSomething = () => readableScopes().length > 0;
-const readsServices = () => readableScopes().some(({ name, prefix }) =>
-  prefix && (name.startsWith('_concord/services/') || '_concord/services/'.startsWith(name)));
 
 /** The views by their name in the URL, which is also the name of their icon. @type {Record<string, ViewEntry>} */
 export const views = {
   overview: { title: 'Overview', load: () => import('../views/overview/view.js') },
   keys: { title: 'Keys', load: () => import('../views/keys/view.js') },
   history: { title: 'History', load: () => import('../views/history/view.js'), listed: readsSomething },
-  services: { title: 'Services', load: () => import('../views/services.js'), listed: readsServices },
+  services: { title: 'Services', load: () => import('../views/services/view.js'), listed: readsServices },
+  queues: { title: 'Queues', load: () => import('../views/queues/view.js'), listed: readsSomething },
   locks: { title: 'Locks', load: () => import('../views/locks.js'), listed: readsSomething },
   leases: { title: 'Leases', load: () => import('../views/leases.js'), listed: readsEverything },
   permissions: { title: 'Permissions', load: () => import('../views/permissions/view.js') },

@@ -8,10 +8,18 @@ import { keyScope, may, prefixScope } from '../core/rights.js';
 import { link } from '../core/route.js';
 import { Command } from '../parts/copy.js';
 import { Confirm, useDialog } from '../parts/dialog.js';
+import { Filter, InternalSwitch, showsInternal } from '../parts/filter.js';
 import { Page, Table } from '../parts/layout.js';
 import { Empty, Loaded, toast } from '../parts/notices.js';
 
 /** @typedef {{leases: Lease[], count: number, next?: string}} LeasePage */
+/** @typedef {Lease & {page: Params}} Listed A lease with the parameters of its page. */
+
+const wantedLeases = 100;
+const maxPages = 10;
+const keysPerRow = 3;
+/** Grants and renewals cause no events. */
+const polling = { every: 2000, costly: true };
 
 /** @param {Lease} lease */
 const namesOf = (lease) => lease.keys.map((item) => field(item, 'key'));
@@ -20,28 +28,37 @@ const namesOf = (lease) => lease.keys.map((item) => field(item, 'key'));
 const mayRevoke = (lease) =>
   (lease.key_count > lease.keys.length ? [prefixScope('')] : namesOf(lease).map(keyScope)).every((scope) => may('write', scope));
 
-/** @param {{lease: Lease}} props */
-const Keys = ({ lease }) => html`
+/** @param {{lease: Lease, limit?: number}} props */
+const Keys = ({ lease, limit = lease.keys.length }) => html`
   <div>
-    ${namesOf(lease).map((key) => html`<p class="mono"><a href=${link('keys', { key })}>${show(key)}</a></p>`)}
-    ${lease.key_count > lease.keys.length && html`<p class="muted">and ${number(lease.key_count - lease.keys.length)} more</p>`}
+    ${namesOf(lease).slice(0, limit).map((key) => html`<p class="mono"><a href=${link('keys', { key })}>${show(key)}</a></p>`)}
+    ${lease.key_count > limit && html`<p class="muted">and ${number(lease.key_count - limit)} more</p>`}
     ${lease.key_count === 0 && html`<span class="muted">No keys</span>`}
   </div>`;
 
-/**
- * Polls a page of leases, because grants and renewals cause no events.
- * @param {Params} params @returns {import('../core/query.js').Query<LeasePage>}
- */
-const useLeases = (params) => useQuery((signal) => get('leases', params, signal), [params], { every: 2000 });
+/** Reads pages until enough leases remain to be shown. @param {Params} params @param {boolean} internal @param {AbortSignal} signal */
+async function readLeases(params, internal, signal) {
+  /** @type {Listed[]} */
+  const leases = [];
+  for (let pages = 1, hidden = 0; ; pages++) {
+    /** @type {LeasePage} */
+    const page = await get('leases', params, signal);
+    const shown = page.leases.filter((lease) => internal || !lease.internal);
+    leases.push(...shown.map((lease) => ({ ...lease, page: params })));
+    hidden += page.leases.length - shown.length;
+    if (!page.next || leases.length >= wantedLeases || pages === maxPages) return { ...page, leases, hidden };
+    params = { ...params, 'start-after': page.next };
+  }
+}
 
-/** @param {{chosen: Lease, params: Params, done: () => void, onClose: () => void}} props */
-function Revoke({ chosen, params, done, onClose }) {
+/** @param {{chosen: Listed, done: () => void, onClose: () => void}} props */
+function Revoke({ chosen, done, onClose }) {
   // The revocation also deletes the keys that were attached after the click.
-  const query = useLeases(params);
+  const query = useQuery((signal) => get('leases', chosen.page, signal), [], polling);
   const find = (/** @type {LeasePage | undefined} */ page) => page?.leases.find(({ id }) => id === chosen.id);
   const lease = find(query.data) ?? chosen;
   async function run() {
-    const now = find(await get('leases', params));
+    const now = find(await get('leases', chosen.page));
     if (!now) throw new Error('the lease is no longer in this list; nothing was revoked');
     if (now.key_count !== lease.key_count || JSON.stringify(now.keys) !== JSON.stringify(lease.keys)) {
       query.reload();
@@ -60,9 +77,9 @@ function Revoke({ chosen, params, done, onClose }) {
 }
 
 /** @param {{params: Record<string, Bytes | undefined>}} props */
-export function View({ params: { after } }) {
-  const params = { 'start-after': after };
-  const query = useLeases(params);
+export function View({ params: { after, filter, internal } }) {
+  const params = { 'start-after': after, contains: filter };
+  const query = useQuery((signal) => readLeases(params, showsInternal(), signal), [params, internal], polling);
   const [dialog, open] = useDialog();
   /** @type {import('../parts/layout.js').Column<Lease>[]} */
   const columns = [
@@ -73,16 +90,16 @@ export function View({ params: { after } }) {
       cell: ({ left_ms: left, ttl_ms: ttl }) => html`
         <span><progress aria-hidden="true" max=${ttl} value=${left} /> ${duration(left)}</span>`,
     },
-    { name: 'Keys', cell: (lease) => html`<${Keys} lease=${lease} />` },
+    { name: 'Keys', cell: (lease) => html`<${Keys} lease=${lease} limit=${keysPerRow} />` },
     {
       name: '',
       cell: (lease) => mayRevoke(lease) && html`
-        <button class="small" aria-label="Revoke ${lease.id}" onClick=${() => open(Revoke, { chosen: lease, params, done: query.reload })}>
+        <button class="small" aria-label="Revoke ${lease.id}" onClick=${() => open(Revoke, { chosen: lease, done: query.reload })}>
           Revoke
         </button>`,
     },
   ];
-  /** @param {LeasePage} page */
+  /** @param {Awaited<ReturnType<readLeases>>} page */
   const list = (page) => (page.count === 0 ? html`
     <${Empty} icon="leases" title="No leases">
       <p>A lease deletes its keys unless a client renews it. Locks and services use leases.</p>
@@ -91,13 +108,18 @@ export function View({ params: { after } }) {
     <div class="card">
       <${Table} columns=${columns} rows=${page.leases} id=${(/** @type {Lease} */ lease) => lease.id} />
       <p class="card-foot">
-        <span class="grow">${count(page.count, 'lease')}</span>
-        ${after && html`<a href=${link('leases')}>First page</a>`}
-        ${page.next && html`<a href=${link('leases', { after: page.next })}>Next page</a>`}
+        <span class="grow">
+          ${page.leases.length < page.count && `${number(page.leases.length)} of `}${count(page.count, 'lease')}.
+          ${page.hidden > 0 && ` Hidden: ${count(page.hidden, 'internal lease')} of health checks and services.`}
+          ${filter && (after || page.next ? ' Other pages can have further matches.' : ' The filter hides the others.')}
+        </span>
+        ${after && html`<a href=${link('leases', { filter, internal })}>First page</a>`}
+        ${page.next && html`<a href=${link('leases', { after: page.next, filter, internal })}>Next page</a>`}
       </p>
     </div>`);
+  const actions = html`<${InternalSwitch} label="Internal leases" /><${Filter} label="Filter by key or ID" />`;
   return html`
-    <${Page} title="Leases" equivalent=${{ concord: concord('lease ls'), curl: curl('GET', 'leases', { params }) }}>
+    <${Page} title="Leases" actions=${actions} equivalent=${{ concord: concord('lease ls'), curl: curl('GET', 'leases', { params }) }}>
       <${Loaded} query=${query}>${list}<//>${dialog}
     <//>`;
 }

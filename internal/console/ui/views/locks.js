@@ -5,25 +5,19 @@ import { concord, curl, sequence } from '../core/commands.js';
 import { count } from '../core/format.js';
 import { useLive, useStream } from '../core/live.js';
 import { useQuery } from '../core/query.js';
-import { keyScope, mayChange, readableScopes } from '../core/rights.js';
+import { keyScope, mayChange, namePrefix, readablePrefixes, readsEverything } from '../core/rights.js';
+import { looksSecret } from '../core/secrets.js';
 import { status } from '../core/session.js';
 import { useStore } from '../core/store.js';
 import { Command } from '../parts/copy.js';
 import { Confirm, useDialog } from '../parts/dialog.js';
-import { Filter, filterText, passesFilter } from '../parts/filter.js';
-import { Page, Table } from '../parts/layout.js';
+import { Filter, FilteredTable, passesFilter } from '../parts/filter.js';
+import { Page } from '../parts/layout.js';
 import { Empty, Loaded, Since, State, toast } from '../parts/notices.js';
-
-const maxRows = 500;
-
-const prefixes = () => readableScopes().filter((scope) => scope.prefix);
-
-/** The lock NAME has its keys below NAME/, so a permission for app/ includes the lock app. @param {Scope} scope */
-const namePrefix = ({ name }) => name.replace(/\/$/, '') || undefined;
 
 /** @param {AbortSignal} signal @returns {Promise<LockClient[]>} */
 async function loadLocks(signal) {
-  const lists = await Promise.all(prefixes().map((scope) => get('locks', { prefix: namePrefix(scope) }, signal)));
+  const lists = await Promise.all(readablePrefixes().map((scope) => get('locks', { prefix: namePrefix(scope) }, signal)));
   return lists.flatMap((list) => list.locks);
 }
 
@@ -31,7 +25,8 @@ async function loadLocks(signal) {
 function describe({ host, address, process, pid, info, value }) {
   const name = (typeof info?.program === 'string' && info.program.slice(0, 200)) || process;
   const program = name && `${name}${pid ? ` (${pid})` : ''}`;
-  return [value?.slice(0, 200), host ?? address, program].filter(Boolean).join(' · ') || 'Unnamed client';
+  return [value?.slice(0, 200), host ?? address, program].filter(Boolean)
+    .map((text) => (looksSecret('', text) ? '(hidden)' : text)).join(' · ') || 'Unnamed client';
 }
 
 /**
@@ -62,19 +57,19 @@ function BreakLock({ client, done, onClose }) {
 const NoLocks = () => html`
   <${Empty} icon="locks" title="No client holds a lock">
     <p>Run a program under a lock, in two terminals. The holder and the waiting client then appear here.</p>
-    <${Command} line="${concord('lock', [`${prefixes()[0]?.name ?? ''}deploy`])} -- sleep 60" />
+    <${Command} line="${concord('lock', [`${readablePrefixes()[0]?.name ?? ''}deploy`])} -- sleep 60" />
   <//>`;
 
 export function View() {
   const query = useQuery(loadLocks, [], { costly: true });
   const [dialog, open] = useDialog();
   useStore(status); // advances the ages
-  useStream(prefixes());
-  useLive(query, (key) => /\/[\da-f]{1,16}$/.test(key) || Boolean(query.data?.some((client) => toBytes(client.key) === key)));
+  useStream(readablePrefixes());
+  useLive(query, (key) => /\/-?[\da-f]{1,20}$/.test(key) || Boolean(query.data?.some((client) => toBytes(client.key) === key)));
   /** @param {LockClient[]} all */
   function list(all) {
     if (all.length === 0) return html`<${NoLocks} />`;
-    const rows = all.filter((client) => passesFilter(client.name, describe(client)));
+    const rows = all.filter((client) => passesFilter(client.name, describe(client), client.held ? 'holds' : 'waits', client.mode));
     const first = new Set(rows.filter((client, i) => client.name !== rows[i - 1]?.name));
     /** @type {import('../parts/layout.js').Column<LockClient>[]} */
     const columns = [
@@ -94,15 +89,13 @@ export function View() {
     ];
     return html`
       <div class="card">
-        <${Table} columns=${columns} rows=${rows.slice(0, maxRows)} id=${(/** @type {LockClient} */ c) => c.key} />
-        ${rows.length > maxRows && html`<p class="card-foot">${count(rows.length - maxRows, 'more client')}. Use the filter.</p>`}
-        ${rows.length === 0 && html`<p class="card-foot">No lock matches “${filterText()}”.</p>`}
+        <${FilteredTable} noun="client" total=${all.length} ...${{ columns, rows }} id=${(/** @type {LockClient} */ c) => c.key} />
       </div>`;
   }
-  const equivalent = sequence(prefixes().map(namePrefix).map((prefix) =>
+  const equivalent = sequence(readablePrefixes().map(namePrefix).map((prefix) =>
     ({ concord: concord('lock ls', prefix ? [prefix] : []), curl: curl('GET', 'locks', { params: { prefix } }) })));
   return html`
-    <${Page} title="Locks" actions=${html`<${Filter} label="Filter locks" />`} equivalent=${equivalent}>
+    <${Page} title="Locks" partial=${!readsEverything()} actions=${html`<${Filter} label="Filter locks" />`} equivalent=${equivalent}>
       <${Loaded} query=${query}>${list}<//>${dialog}
     <//>`;
 }

@@ -1,15 +1,16 @@
 // Shows changes of keys, their authors, and the gaps of the history.
 
-import { html, useState } from '../../lib/preact.js';
+import { html, useMemo, useState } from '../../lib/preact.js';
 import { ApiError } from '../../core/api.js';
-import { field, show, toText } from '../../core/bytes.js';
+import { field, show, showText, toText } from '../../core/bytes.js';
 import { concord } from '../../core/commands.js';
-import { count, sentence, size } from '../../core/format.js';
+import { count, duration, sentence, size } from '../../core/format.js';
 import { useQuery } from '../../core/query.js';
 import { link } from '../../core/route.js';
+import { looksSecret } from '../../core/secrets.js';
 import { Diff } from '../../editor/lazy.js';
 import { formatOf } from '../../editor/syntax.js';
-import { looksSecret, maxShownBytes } from '../../editor/values.js';
+import { maxShownBytes } from '../../editor/values.js';
 import { Command } from '../../parts/copy.js';
 import { Icon } from '../../parts/icon.js';
 import { Badge, Empty, Loaded } from '../../parts/notices.js';
@@ -21,24 +22,35 @@ const kinds = { create: ['created', 'good'], update: ['changed', 'info'], delete
 const reasons = {
   excluded: 'the history does not record its values', purged: 'its old values were purged', gap: 'the history has a gap',
   changed: 'it has changed again', lease_ended: 'its lease has ended', ttl_ended: 'its TTL has ended', temporary: 'it has a lease or TTL',
+  too_large: 'the change was too large to record', coordination: 'it belongs to a lock, a queue or a service',
+  unverified: 'a gap in the history can hide a later change',
 };
 
-/** @param {{change: KeyChange['change']}} props */
-export const Kind = ({ change }) => html`<${Badge} tone=${kinds[change][1]}>${kinds[change][0]}<//>`;
+/** @param {{change: KeyChange}} props */
+export const Kind = ({ change: { change, expired } }) =>
+  html`<${Badge} tone=${expired ? 'warn' : kinds[change][1]}>${expired ? 'expired' : kinds[change][0]}<//>`;
+
+/** @param {{change: KeyChange}} props */
+export const Traits = ({ change }) =>
+  [change.class, change.ttl_ms && `TTL ${duration(change.ttl_ms)}`].filter(Boolean).map((text) => html` <${Badge}>${text}<//>`);
 
 /** @param {{author: Author}} props */
 export function AuthorName({ author: { user, stated_name: stated, interface: via, address } }) {
   const name = user ?? (stated === undefined ? (via === 'cluster' ? 'The cluster' : 'Anonymous') : '');
   return html`
     <span title=${[via, address].filter(Boolean).join(', ')}>
-      <strong>${name}</strong>
-        ${stated !== undefined && html` <span class=${user ? '' : 'strong'}>${stated}</span> <span class="muted">(unverified)</span>`}
+      <strong>${showText(name)}</strong>
+      ${stated !== undefined &&
+        html` <span class=${user ? '' : 'strong'}>${showText(stated)}</span> <span class="muted">(unverified)</span>`}
     </span>`;
 }
 
 /** @param {Author} author */
 export const messageOf = ({ message, reverts, restores }) =>
   [reverts && `Undoes revision ${reverts}`, restores && `Restores revision ${restores}`, message].filter(Boolean).join(' · ');
+
+/** An undo skips the keys of locks, queues and services. @param {KeyChange} change */
+export const isRevertible = (change) => !change.class;
 
 /** @param {KeyChange} change */
 export const isTooLarge = (change) => [change.old, change.new].some((version) => (version?.size ?? 0) > maxShownBytes);
@@ -49,14 +61,15 @@ const valueOf = (version) => (version ? field(version, 'value') : '');
 /** Shows how the value has changed. @param {{change: KeyChange}} props */
 export function ValueDiff({ change }) {
   const key = field(change, 'key');
-  const [revealed, setRevealed] = useState(!looksSecret(key));
+  const [revealed, setRevealed] = useState(false);
+  const secret = useMemo(() => looksSecret(key, change.old?.value, change.new?.value), [change]);
   const note = (/** @type {Children} */ text) => html`<p class="diff-note">${text}</p>`;
   const sizes = [change.old, change.new].flatMap((version) => (version ? size(version.size ?? valueOf(version).length) : [])).join(' → ');
   if (change.omitted) return note(`No values: ${reasons[change.omitted] ?? change.omitted}.`);
   if (isTooLarge(change)) return note(`Too large to compare: ${sizes}.`);
-  if (!revealed) {
+  if (secret && !revealed) {
     const button = html`<button type="button" class="small" onClick=${() => setRevealed(true)}>Show values</button>`;
-    return note(html`The name suggests a secret. ${button}`);
+    return note(html`The name or the content suggests a secret. ${button}`);
   }
   const [before, after] = [change.old, change.new].map((version) => toText(valueOf(version)));
   if (valueOf(change.old) === valueOf(change.new)) return note(change.change === 'update'
@@ -80,8 +93,9 @@ export function Change({ change, rev, expanded = false, links }) {
     <div class="change">
       <div class="change-head">
         <button type="button" class="disclosure" aria-expanded=${open} onClick=${() => setOpen(!open)}>
-          <${Icon} name="chevron" /><${Kind} change=${change.change} /><span class="mono">${show(key)}</span>
+          <${Icon} name="chevron" /><${Kind} change=${change} /><span class="mono">${show(key)}</span>
         </button>
+        <${Traits} change=${change} />
         ${links && html`<a href=${link('keys', { key, tab: 'history' })} aria-label="Versions of ${show(key)}">Versions</a>`}
       </div>
       ${open && (rev ? html`<${RecordedDiff} change=${change} rev=${rev} />` : html`<${ValueDiff} change=${change} />`)}
@@ -98,10 +112,12 @@ export const ChangeList = ({ changes, total = changes.length, links }) => change
     ${total > changes.length && html`<p class="muted">and ${count(total - changes.length, 'more key')}</p>`}
   </div>`;
 
-/** @param {{keys: OmittedKey[]}} props */
-export const Omitted = ({ keys }) => html`
+/** @param {{keys: OmittedKey[], total?: number}} props */
+export const Omitted = ({ keys, total = keys.length }) => html`
   <ul class="names">${keys.map((k) => html`
-    <li>${show(field(k, 'key'))} <span class="muted">${reasons[k.reason] ?? k.reason}</span></li>`)}</ul>`;
+    <li>${show(field(k, 'key'))} <span class="muted">${reasons[k.reason] ?? k.reason}</span></li>`)}
+    ${total > keys.length && html`<li>and ${count(total - keys.length, 'more key')}</li>`}
+  </ul>`;
 
 /** @param {{gaps: Gap[]}} props */
 export const Gaps = ({ gaps }) => gaps.map((gap) => html`<p class="gap"><${Icon} name="info" />${sentence(gap.text)}</p>`);

@@ -1,6 +1,7 @@
 import { html, useState } from '../../lib/preact.js';
 import { memberTime } from '../../core/api.js';
 import { dateTime, zonedTime } from '../../core/format.js';
+import { parsePastTime } from '../../core/times.js';
 import { Confirm, Field } from '../../parts/dialog.js';
 
 /** @type {[string, number][]} */
@@ -12,11 +13,10 @@ const minutesAgo = (minutes) => dateTime(new Date(memberTime() - minutes * 60_00
 /** Asks for a past time. @param {{title: string, verb: string, choose: (time: string) => Promise<void>, onClose: () => void}} props */
 export function ChooseTime({ title, verb, choose, onClose }) {
   const [local, setLocal] = useState(() => minutesAgo(5));
-  const time = new Date(local);
-  const valid = !isNaN(+time);
+  const { time, problem } = parsePastTime(local, memberTime());
   return html`
-    <${Confirm} ...${{ title, verb, onClose }} disabled=${!valid} run=${() => choose(time.toISOString().replace('.000', ''))}>
-      <${Field} label="Time" hint=${valid ? zonedTime(time).slice(20) : ''}
+    <${Confirm} ...${{ title, verb, onClose }} disabled=${!time} run=${async () => time && choose(time.toISOString().replace('.000', ''))}>
+      <${Field} label="Time" hint=${time ? zonedTime(time).slice(20) : ''} problem=${problem}
         type="datetime-local" step="1" required value=${local} onValue=${setLocal} />
       <div class="badges">
         ${presets.map(([name, minutes]) => html`

@@ -24,6 +24,7 @@ async function readRecords(params, wanted, signal) {
   /** @type {Map<string, Gap>} */
   const gaps = new Map();
   let next;
+  let hidden = 0;
   for (let requests = 0; requests === 0 || (next && records.length < wanted && requests < wanted / 4); requests++) {
     const limit = Math.min(wanted - records.length, 10_000);
     /** @type {HistoryPage} */
@@ -35,8 +36,9 @@ async function readRecords(params, wanted, signal) {
     }
     for (const gap of page.gaps) gaps.set(gap.text, gap);
     next = page.continue;
+    hidden += page.hidden ?? 0;
   }
-  return { records, gaps: [...gaps.values()], more: Boolean(next) };
+  return { records, gaps: [...gaps.values()], hidden, more: Boolean(next) };
 }
 
 /**
@@ -45,7 +47,7 @@ async function readRecords(params, wanted, signal) {
  */
 export function useRecords(scope, filter = {}, first = pageRecords) {
   const [wanted, setWanted] = useState(first);
-  const costly = wanted > pageRecords;
+  const costly = wanted > pageRecords || Object.values(filter).some(Boolean); // a filter can skip many records
   const query = useQuery((signal) => readRecords({ ...selectionOf(scope), ...filter }, wanted, signal), [scope, filter], { costly });
   useLive(query, (key) => contains(scope, key));
   useLayoutEffect(() => void (wanted > first && query.reload()), [wanted]);

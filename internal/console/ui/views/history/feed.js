@@ -1,7 +1,7 @@
-// The recent changes, and the deleted keys among them.
+// The recent changes.
 
 import { html, useState } from '../../lib/preact.js';
-import { field, show } from '../../core/bytes.js';
+import { field } from '../../core/bytes.js';
 import { count, dateTime } from '../../core/format.js';
 import { keyScope, mayChange } from '../../core/rights.js';
 import { link } from '../../core/route.js';
@@ -9,9 +9,8 @@ import { status } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
 import { useDialog } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
-import { Table } from '../../parts/layout.js';
 import { Empty, Since } from '../../parts/notices.js';
-import { AuthorName, Change, Gaps, LoadedHistory, messageOf } from './changes.js';
+import { AuthorName, Change, Gaps, isRevertible, LoadedHistory, messageOf } from './changes.js';
 import { useRecords } from './data.js';
 import { Undo } from './undo.js';
 
@@ -37,7 +36,7 @@ function Record({ record: { revision, time, author, changes = [], total }, scope
           <button class="small" onClick=${() => setLimit(limit + 100)}>${count(changes.length - limit, 'more key')}</button>`}
         ${total > changes.length && html`<p class="muted small">This revision has changed ${count(total, 'key')} in total.</p>`}
       </div>
-      ${reverts && html`
+      ${reverts && changes.some(isRevertible) && html`
         <button class="small" aria-label="Undo revision ${revision}" onClick=${() => open(Undo, { scope, revision })}>
           <${Icon} name="undo" />Undo
         </button>`}
@@ -45,8 +44,25 @@ function Record({ record: { revision, time, author, changes = [], total }, scope
 }
 
 /** @param {{all: Records, showOlder: () => void}} props */
-const ListEnd = ({ all: { gaps, more }, showOlder }) => html`
+export const ListEnd = ({ all: { gaps, more }, showOlder }) => html`
   <div class="list-end"><${Gaps} gaps=${gaps} />${more && html`<button onClick=${showOlder}>Show older changes</button>`}</div>`;
+
+/** @param {{all: Records}} props */
+export const HiddenChanges = ({ all: { hidden, more } }) => hidden > 0 && html`
+  <p class="gap">
+    <${Icon} name="info" />Hidden: ${more && 'at least '}${count(hidden, 'routine change')} of locks, queues, services and heartbeats.
+  </p>`;
+
+/** Explains why a list is empty. @param {Props & {all: Records, noun: string}} props */
+export function NoRecords({ all: { hidden, gaps, more }, scope, filter, noun }) {
+  const empty = (/** @type {string} */ title, /** @type {Children} */ text) =>
+    html`<${Empty} icon="history" title=${title}><p>${text}</p><//>`;
+  if (more) return empty(`No ${noun} found so far`, 'The search has not reached the start of the history.');
+  if (hidden > 0) return empty('Only routine changes', html`Select <strong>Routine changes</strong> to show them.`);
+  if (filter.author) return empty(`No ${noun} match the filters`, 'The author must be the whole name of a user or token.');
+  if (filter.since || filter.until || scope.name) return empty(`No ${noun} match the filters`, 'Clear a filter to see more.');
+  return empty(`No recorded ${noun}`, gaps.length > 0 ? 'The history does not cover all revisions.' : 'New ones appear here at once.');
+}
 
 /** @param {Props} props */
 export function Feed({ scope, filter }) {
@@ -55,57 +71,9 @@ export function Feed({ scope, filter }) {
   useStore(status); // advances the ages
   /** @param {Records} all */
   const list = (all) => html`
-    ${all.records.length === 0 ? html`
-      <${Empty} icon="history" title="No recorded changes">
-        <p>Change a <a href=${link('keys')}>key</a>. You can then undo the change here.</p>
-      <//>` : html`
+    <${HiddenChanges} all=${all} />
+    ${all.records.length === 0 ? html`<${NoRecords} noun="changes" ...${{ all, scope, filter }} />` : html`
       <ol class="card">${all.records.map((record) => html`<${Record} key=${record.revision} ...${{ record, scope, open }} />`)}</ol>`}
     <${ListEnd} ...${{ all, showOlder }} />`;
-  return html`<${LoadedHistory} query=${query}>${list}<//>${dialog}`;
-}
-
-/** Returns the keys whose newest change is a deletion. @param {HistoryRecord[]} records */
-function deletedKeys(records) {
-  const seen = new Set();
-  return records.flatMap((record) => (record.changes ?? []).flatMap((change) => {
-    const key = field(change, 'key');
-    const newest = !seen.has(key);
-    seen.add(key);
-    return newest && change.change === 'delete' ? [{ key, record }] : [];
-  }));
-}
-
-/** @param {Props} props */
-export function Deleted({ scope, filter }) {
-  const { query, showOlder } = useRecords(scope, filter, 500);
-  const [dialog, open] = useDialog();
-  /** @type {import('../../parts/layout.js').Column<ReturnType<typeof deletedKeys>[0]>[]} */
-  const columns = [
-    { name: 'Key', kind: 'mono', cell: ({ key }) => html`<a href=${link('keys', { key, tab: 'history' })}>${show(key)}</a>` },
-    { name: 'Deleted', kind: 'tight', cell: ({ record }) => html`<${Since} time=${record.time} />` },
-    { name: 'Author', cell: ({ record }) => html`<${AuthorName} author=${record.author} />` },
-    { name: 'Revision', kind: 'number', cell: ({ record }) => record.revision },
-    {
-      name: '',
-      cell: ({ key, record: { revision } }) => mayChange(keyScope(key)) && html`
-        <button class="small" aria-label="Restore ${show(key)}" onClick=${() => open(Undo, { scope: keyScope(key), revision })}>
-          Restore
-        </button>`,
-    },
-  ];
-  /** @param {Records} all */
-  function list(all) {
-    const rows = deletedKeys(all.records);
-    const within = all.more ? `in the last ${count(all.records.length, 'change')}` : 'in the history';
-    return html`
-      ${rows.length === 0 ? html`<${Empty} icon="history" title="No deleted keys"><p>No key was deleted ${within}.</p><//>` : html`
-        <div class="card">
-          <${Table} columns=${columns} rows=${rows.slice(0, 500)} id=${(/** @type {{key: Bytes}} */ row) => row.key} />
-          <p class="card-foot">
-            ${count(rows.length, 'deleted key')} ${within}.${rows.length > 500 && ' Enter a prefix to see the others.'}
-          </p>
-        </div>`}
-      <${ListEnd} ...${{ all, showOlder }} />`;
-  }
   return html`<${LoadedHistory} query=${query}>${list}<//>${dialog}`;
 }

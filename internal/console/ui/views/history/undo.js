@@ -28,7 +28,7 @@ export function Undo({ scope, revision, rev, onClose }) {
     try {
       /** @type {UndoPlan} */
       const done = await call('POST', 'history/undo', { json: plan?.request });
-      toast(done.warning ?? `Restored ${count(done.keys, 'key')}`);
+      toast(done.warning ?? `Restored ${count(done.keys, 'key')}${done.skipped_keys > 0 ? `, skipped ${done.skipped_keys}` : ''}`);
     } catch (error) {
       query.reload();
       const conflict = error instanceof ApiError && error.reason === 'UNDO_CONFLICT';
@@ -44,13 +44,17 @@ export function Undo({ scope, revision, rev, onClose }) {
     </label>`;
   /** @param {UndoPlan} p */
   const preview = (p) => html`
-    ${p.keys === 0 && p.skipped_keys === 0 && html`<${Notice} tone="info">The keys already have this state.<//>`}
+    ${p.keys === 0 && p.skipped_keys === 0 && p.gaps.length === 0 && !p.refusal && html`
+      <${Notice} tone="info">The keys already have this state.<//>`}
     ${p.transactions > 1 && html`<${Notice} tone="warn">This needs ${p.transactions} transactions; clients can see a part of it.<//>`}
+    ${p.cautions?.map((text) => html`<${Notice} tone="warn">${sentence(text)}<//>`)}
     <${ChangeList} changes=${p.changes} total=${p.keys} />
-    ${p.skipped_keys > 0 && html`<div><p>${count(p.skipped_keys, 'key')} cannot be restored:</p><${Omitted} keys=${p.skipped} /></div>`}
+    ${p.skipped_keys > 0 && html`
+      <div><p>${count(p.skipped_keys, 'key')} cannot be restored:</p><${Omitted} keys=${p.skipped} total=${p.skipped_keys} /></div>`}
     <${Gaps} gaps=${p.gaps} />
     ${p.refusal && html`<${Notice} tone="warn">${sentence(p.refusal)}<//>`}
-    ${(options.force || p.skipped.some((key) => key.reason === 'changed')) && option('force', 'Also overwrite the later changes')}
+    ${(options.force || p.skipped.some(({ reason }) => reason === 'changed' || reason === 'unverified')) &&
+      option('force', 'Also overwrite the later changes')}
     ${(options.partial || p.refusal) && option('partial', 'Skip the keys that cannot be restored')}`;
   const keys = scope.name ? html`${scope.prefix ? 'the keys in' : 'the key'} <code>${show(scope.name)}</code>` : 'the changed keys';
   const equivalent = {

@@ -10,7 +10,7 @@ import { useStore } from '../../core/store.js';
 import { useDialog } from '../../parts/dialog.js';
 import { Table } from '../../parts/layout.js';
 import { Empty, Loaded, Since } from '../../parts/notices.js';
-import { AuthorName, Gaps, isTooLarge, Kind, LoadedHistory, messageOf, ValueDiff } from './changes.js';
+import { AuthorName, Gaps, isRevertible, isTooLarge, Kind, LoadedHistory, messageOf, Traits, ValueDiff } from './changes.js';
 import { readChange, useRecords } from './data.js';
 import { Undo } from './undo.js';
 
@@ -60,7 +60,7 @@ export function Versions({ name, picked }) {
     function button(record) {
       const { revision } = record;
       const newest = record === records[0];
-      if (!mayChange(scope) || (!newest && changeOf(record).change === 'delete')) return null;
+      if (!mayChange(scope) || !isRevertible(changeOf(record)) || (!newest && changeOf(record).change === 'delete')) return null;
       return html`
         <button class="small" aria-label="${newest ? 'Undo' : 'Restore'} revision ${revision}"
           onClick=${() => open(Undo, newest ? { scope, revision } : { scope, rev: revision })}>${newest ? 'Undo' : 'Restore'}</button>`;
@@ -71,7 +71,8 @@ export function Versions({ name, picked }) {
       { name: 'To', kind: 'tight', cell: (record) => radio('to', record) },
       {
         name: 'Revision', kind: 'tight',
-        cell: (record) => html`<span>${record.revision} <${Kind} change=${changeOf(record).change} /></span>`,
+        cell: (record) => html`
+          <span>${record.revision} <${Kind} change=${changeOf(record)} /><${Traits} change=${changeOf(record)} /></span>`,
       },
       { name: 'Time', kind: 'tight', cell: (record) => html`<${Since} time=${record.time} />` },
       {

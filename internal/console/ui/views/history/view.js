@@ -1,36 +1,21 @@
-import { html, useLayoutEffect, useState } from '../../lib/preact.js';
-import { toBytes, toText } from '../../core/bytes.js';
+import { html } from '../../lib/preact.js';
+import { toBytes } from '../../core/bytes.js';
 import { concord, curl, sequence } from '../../core/commands.js';
 import { useStream } from '../../core/live.js';
 import { contains, may, prefixScope, readableScopes } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
-import { useDialog, valueOf } from '../../parts/dialog.js';
+import { useDialog } from '../../parts/dialog.js';
+import { InternalSwitch, showsInternal } from '../../parts/filter.js';
 import { Icon } from '../../parts/icon.js';
 import { Page, Tabs } from '../../parts/layout.js';
 import { Empty } from '../../parts/notices.js';
 import { ChooseTime } from './choosetime.js';
 import { Comparison, diffParams } from './compare.js';
-import { Deleted, Feed } from './feed.js';
+import { Deleted } from './deleted.js';
+import { Feed } from './feed.js';
+import { FilterForm, periodOf } from './filters.js';
 
 /** @typedef {{params: Record<string, Bytes | undefined>}} Props */
-
-/** @param {Props} props */
-function PrefixForm({ params }) {
-  const [text, setText] = useState('');
-  useLayoutEffect(() => setText(toText(params.prefix ?? '') ?? ''), [params.prefix]);
-  const apply = (/** @type {string} */ prefix) => go(link('history', { ...params, prefix: toBytes(prefix) || undefined }));
-  /** @param {Event} event */
-  function onInput(event) {
-    setText(valueOf(event));
-    if (valueOf(event) === '') apply('');
-  }
-  return html`
-    <form role="search" onSubmit=${(/** @type {Event} */ event) => { event.preventDefault(); apply(text); }}>
-      <label class="search"><${Icon} name="search" />
-        <input type="search" aria-label="Prefix" placeholder="Prefix, such as app/" value=${text} onInput=${onInput} spellcheck=${false} />
-      </label>
-    </form>`;
-}
 
 /** Returns the parts of a prefix that the caller may read. If there is none, the member explains the denial. @param {Scope} scope */
 function readableParts(scope) {
@@ -46,21 +31,24 @@ const diffCommands = (scope, at) => ({
 
 /** @param {Props} props */
 export function View({ params }) {
-  const { prefix, tab = 'changes', busy } = params;
-  const at = isNaN(Date.parse(params.at ?? '')) ? undefined : params.at;
+  const { prefix, author, tab = 'changes' } = params;
+  const at = /^\d{4}-/.test(params.at ?? '') && !isNaN(Date.parse(params.at ?? '')) ? params.at : undefined;
   const scope = prefixScope(prefix ?? '');
   const [dialog, open] = useDialog();
   useStream(may('read', scope) ? [scope] : readableScopes());
-  const filter = { series: busy === undefined ? 'main' : 'main,busy' };
+  const { since, until } = periodOf(params);
+  const selection = { author, since: since.param && toBytes(since.param), until: until.param && toBytes(until.param) };
+  const filter = { ...selection, 'hide-routine': !showsInternal(), 'only-deletions': tab === 'deleted' };
   const tabs = [['changes', 'Changes'], ['deleted', 'Deleted keys'], ['compare', 'Compare']]
-    .map(([id, name]) => ({ name, href: link('history', { prefix, tab: id !== 'changes' && id }), current: id === tab }));
-  const choose = async (/** @type {string} */ time) => go(link('history', { prefix, tab, at: time }));
+    .map(([id, name]) => ({ name, href: link('history', { ...params, tab: id !== 'changes' && id }), current: id === tab }));
+  const choose = async (/** @type {string} */ time) => go(link('history', { ...params, at: time }));
   const timeButton = html`
     <button onClick=${() => open(ChooseTime, { title: 'Compare with a past time', verb: 'Compare', choose })}>
       <${Icon} name="history" />Choose a time
     </button>`;
   const compared = readableParts(scope);
   const content = () => {
+    if (tab !== 'compare' && (since.problem || until.problem)) return null;
     if (tab !== 'compare') return html`<${tab === 'deleted' ? Deleted : Feed} key=${prefix} scope=${scope} filter=${filter} />`;
     const cards = compared.map((part) => html`<${Comparison} key=${part.name} scope=${part} at=${at} />`);
     if (at) return html`<div class="stack">${cards}</div>`;
@@ -69,19 +57,15 @@ export function View({ params }) {
   };
   const equivalent = tab === 'compare'
     ? sequence(compared.map((part) => diffCommands(part, at ?? '1h')))
-    : { concord: concord('history', [], { prefix, all: busy !== undefined }),
+    : { concord: concord('history', [], { prefix, ...selection, all: showsInternal() }),
       curl: curl('GET', 'history', { params: { prefix, ...filter } }) };
   return html`
-    <${Page} title="History" actions=${html`<${PrefixForm} params=${params} />`} equivalent=${equivalent}>
+    <${Page} title="History" partial=${!may('read', scope)} equivalent=${equivalent}>
       <div class="tab-bar">
         <${Tabs} label="History" tabs=${tabs} />
-        ${tab === 'compare' ? at && timeButton : html`
-          <label class="check">
-            <input type="checkbox" checked=${busy !== undefined}
-              onChange=${() => go(link('history', { ...params, busy: busy === undefined }))} />
-            Locks and heartbeats
-          </label>`}
+        <div class="actions"><${InternalSwitch} label="Routine changes" />${tab === 'compare' && at && timeButton}</div>
       </div>
+      <${FilterForm} params=${params} onlyPrefix=${tab === 'compare'} />
       ${content()}${dialog}
     <//>`;
 }

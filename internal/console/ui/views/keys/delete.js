@@ -11,8 +11,8 @@ import { changeKey, conditionOf, isLevel, nameOf, read, reservedPrefix } from '.
 
 const listedItems = 8;
 
-/** @param {{name: Bytes}} props */
-const ReservedWarning = ({ name }) => name.startsWith(reservedPrefix) && html`
+/** @param {{name: Bytes, prefix?: boolean}} props */
+const ReservedWarning = ({ name, prefix }) => (name.startsWith(reservedPrefix) || (prefix && reservedPrefix.startsWith(name))) && html`
   <${Notice} tone="warn">Concord stores its own data here, such as the instances of services.<//>`;
 
 /** @param {{name: Bytes, entry: Entry, onClose: () => void}} props */
@@ -64,6 +64,6 @@ export function DeletePrefix({ prefix, onClose }) {
   const equivalent = { concord: concord('del', [prefix], { prefix: true }), curl: curl('DELETE', 'keys', { params }) };
   return html`
     <${Confirm} title="Delete a prefix" verb="Delete keys" danger disabled=${!query.data} ...${{ run, onClose, equivalent }}>
-      <${Loaded} query=${query}>${summary}<//><${ReservedWarning} name=${prefix} />
+      <${Loaded} query=${query}>${summary}<//><${ReservedWarning} name=${prefix} prefix />
     <//>`;
 }

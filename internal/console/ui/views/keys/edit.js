@@ -15,8 +15,10 @@ import { Notice, Problem, State, toast } from '../../parts/notices.js';
 import { useHistoryEnabled } from '../history/data.js';
 import { changeKey, readEntry } from './data.js';
 import { drafts, setDraft } from './drafts.js';
-import { describe, formatNames, putCommands, useProblem, Validity } from './editparts.js';
+import { describe, formatNames, IndentButton, putCommands, useProblem, Validity } from './editparts.js';
 import { keysLink } from './links.js';
+
+const maxMessage = 250;
 
 /** @param {Entry | null | undefined} entry */
 const textOf = (entry) => editable(entry?.value)?.stored ?? '';
@@ -69,7 +71,8 @@ function Review({ name, draft, format, onSaved, onClose }) {
       ${shown === '' && html`<${Notice} tone="warn">The new value is empty.<//>`}
       <${Diff} ...${{ before, after, format }} />
       ${recorded && html`
-        <${Field} label="Message" hint="optional, for the history" maxlength="250" value=${message} onValue=${setMessage} />`}
+        <${Field} label="Message" hint="optional, for the history" value=${message} onValue=${setMessage}
+          problem=${message.length > maxMessage ? `Use at most ${maxMessage} characters instead of ${message.length}.` : ''} />`}
     <//>`;
 }
 
@@ -146,6 +149,7 @@ export function Editor({ name, entry, onSaved }) {
         theirs=${merged && editable(base?.value) ? original : undefined} />
       <div class="code-bar">
         <${Validity} ...${{ format, problem, text: shown }} onFormat=${setFormat} />
+        <${IndentButton} ...${{ format, text, lineEnd, onText }} />
         ${draft
           ? html`<button onClick=${() => open(Discard, { name })}>Discard</button>`
           : html`<a class="button" href=${keysLink({ key: name })}>Done</a>`}

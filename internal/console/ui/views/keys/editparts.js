@@ -1,8 +1,8 @@
 // The parts that the editors for existing and for new keys share.
 
-import { html, useEffect, useState } from '../../lib/preact.js';
+import { html, useEffect, useMemo, useState } from '../../lib/preact.js';
 import { concord, curl } from '../../core/commands.js';
-import { check } from '../../editor/syntax.js';
+import { check, indentJSON } from '../../editor/syntax.js';
 import { valueOf } from '../../parts/dialog.js';
 import { State } from '../../parts/notices.js';
 import { conditionOf, lifetimeOf } from './data.js';
@@ -40,6 +40,17 @@ export const Validity = ({ format, onFormat, problem, text }) => html`
     ${format !== 'text' && html`
       <${State} tone=${problem ? 'bad' : 'good'}>${problem ? describe(problem, text) : `Valid ${formatNames[format]}`}<//>`}
   </span>`;
+
+/**
+ * Spreads JSON in one line over several. A byte order mark and a final line end remain.
+ * @param {{format: Format, text: string, lineEnd?: string, onText: (text: string) => void}} props
+ */
+export function IndentButton({ format, text, lineEnd = '\n', onText }) {
+  const indented = useMemo(() => format === 'json' && indentJSON(text), [format, text]);
+  if (!indented || indented === text.trim()) return null;
+  const indent = () => onText(text.replace(text.trim(), () => indented.replaceAll('\n', lineEnd)));
+  return html`<button type="button" onClick=${indent}>Indent</button>`;
+}
 
 /**
  * Returns commands that write a file. They never contain the value, which can be secret.

@@ -11,7 +11,7 @@ const fileName = (name) => show(name).replace(/\/$/, '').replace(/[^\p{L}\p{N}._
 /** Saves the keys of a prefix at one revision, as JSON lines for 'concord load'. @param {Bytes} prefix @param {string | undefined} rev */
 export async function exportKeys(prefix, rev) {
   const parts = [];
-  let total = 0;
+  let [total, omitted] = [0, 0];
   /** @type {Params} */
   const params = { prefix, limit: 1000, rev };
   for (let more = true; more;) {
@@ -20,12 +20,13 @@ export async function exportKeys(prefix, rev) {
     parts.push(new Blob(keys.map((item) =>
       `${JSON.stringify({ ...item, create_revision: undefined, mod_revision: undefined, version: undefined })}\n`)));
     total += keys.length;
+    omitted += page.keys.length - keys.length;
     more = Boolean(page.more);
     params.rev ??= page.revision;
     params['start-after'] = nameOf(page.keys.at(-1) ?? {});
   }
   download(new Blob(parts, { type: 'application/jsonl' }), `${fileName(prefix)}.jsonl`);
-  toast(`Exported ${count(total, 'key')}`);
+  toast(`Exported ${count(total, 'key')}${omitted > 0 ? `, without ${count(omitted, 'key')} below ${reservedPrefix}` : ''}`);
 }
 
 /** Saves the bytes of a value. @param {Bytes} key @param {string | undefined} rev */

@@ -8,16 +8,18 @@ import { useLive } from '../../core/live.js';
 import { useAction, useQuery } from '../../core/query.js';
 import { mayChange, prefixScope } from '../../core/rights.js';
 import { link } from '../../core/route.js';
-import { looksSecret } from '../../editor/values.js';
+import { looksSecret } from '../../core/secrets.js';
 import { Command } from '../../parts/copy.js';
 import { useDialog } from '../../parts/dialog.js';
+import { showsInternal } from '../../parts/filter.js';
 import { Table } from '../../parts/layout.js';
 import { Empty, Loaded, Problem } from '../../parts/notices.js';
 import { Undo } from '../history/undo.js';
-import { nameOf, read, reservedPrefix } from './data.js';
+import { nameOf, read } from './data.js';
 import { DeletePrefix } from './delete.js';
 import { exportKeys } from './export.js';
 import { Heading } from './heading.js';
+import { InternalKeys } from './internal.js';
 import { keysLink, parentOf } from './links.js';
 
 const maxKeys = 50;
@@ -42,28 +44,25 @@ async function readPreview(params, signal) {
 }
 
 /**
- * Omits Concord's own keys unless the user asks for them.
+ * Omits internal keys, unless the user asks for them or has opened a folder that has no others.
  * @param {Bytes} prefix @param {string | undefined} rev @param {AbortSignal} signal
  */
 async function readFolder(prefix, rev, signal) {
-  const list = await readPreview({ prefix, rev }, signal);
-  const at = prefix ? -1 : list.keys.findIndex((item) => nameOf(item).startsWith(reservedPrefix));
-  if (at < 0) return list;
-  const rest = await readPreview({ 'start-after': `${reservedPrefix}\xff`, rev }, signal);
-  return { ...rest, keys: [...list.keys.slice(0, at), ...rest.keys] };
+  const list = await readPreview({ prefix, rev, 'hide-internal': !showsInternal() }, signal);
+  return prefix && list.hidden && list.keys.length === 0 ? readPreview({ prefix, rev }, signal) : list;
 }
 
 /** @param {Item} item */
 function previewOf(item) {
   const muted = (/** @type {string} */ text) => html`<span class="muted">${text}</span>`;
-  if (looksSecret(nameOf(item))) return muted('hidden');
+  if (looksSecret(nameOf(item), item.value)) return muted('hidden');
   if (item.value === undefined) return muted(item.value_base64 ? 'binary' : '…');
   return item.value === '' ? muted('empty') : item.value.slice(0, 300).replace(/\s+/g, ' ');
 }
 
 /** @param {{prefix: Bytes, rev: string | undefined}} props */
 export function Folder({ prefix, rev }) {
-  const query = useQuery((signal) => readFolder(prefix, rev, signal), [prefix, rev]);
+  const query = useQuery((signal) => readFolder(prefix, rev, signal), [prefix, rev, showsInternal()], { costly: true });
   const [dialog, open] = useDialog();
   const exporting = useAction('Export');
   const last = query.data?.more && query.data.keys.at(-1);
@@ -81,7 +80,7 @@ export function Folder({ prefix, rev }) {
   ];
   /** @param {KeyList} list */
   const table = (list) => (list.keys.length === 0 ? html`
-    <${Empty} icon="keys" title=${prefix ? 'No keys have this prefix' : 'No keys'}>
+    <${Empty} icon="keys" title=${prefix ? 'No keys have this prefix' : `No keys${list.hidden ? ' of your own' : ''}`}>
       ${!rev && mayChange(prefixScope(prefix)) && html`
         <p>Choose <strong>New key</strong>, or run this command. The key appears here at once.</p>
         <${Command} line=${concord('put', [`${prefix || 'app/'}greeting`, 'hello'])} />`}
@@ -98,6 +97,9 @@ export function Folder({ prefix, rev }) {
         <button onClick=${() => open(Undo, { scope: prefixScope(prefix), rev: Number(rev) })}>Restore this state</button>`}
       ${changes && !rev && filled && html`<button onClick=${() => open(DeletePrefix, { prefix })}>Delete prefix</button>`}
     <//>
-    <div class="detail-body" tabindex="0"><${Problem} error=${exporting.error} /><${Loaded} query=${query}>${table}<//></div>
+    <div class="detail-body" tabindex="0">
+      <${Problem} error=${exporting.error} /><${InternalKeys} hidden=${query.data?.hidden} more=${query.data?.more} />
+      <${Loaded} query=${query}>${table}<//>
+    </div>
     ${dialog}`;
 }

@@ -11,6 +11,7 @@ import { keyScope, mayChange } from '../../core/rights.js';
 import { Confirm, FileField } from '../../parts/dialog.js';
 import { Loaded, Notice, toast } from '../../parts/notices.js';
 import { ChangeList } from '../history/changes.js';
+import { reservedPrefix } from './data.js';
 import { parseLines, putOf } from './jsonlines.js';
 
 /** @typedef {import('./jsonlines.js').Line & {old?: Item}} Write */
@@ -102,6 +103,7 @@ function preview({ writes, batches, unchanged, leased, repeated }) {
     ${leased > 0 && html`
       <${Notice} tone="warn">The import skips ${count(leased, 'key')} with a lease, which belongs to a running client.<//>`}
     ${warning('The import uses the last of several lines for', repeated)}
+    ${warning('The import changes internal data of Concord in', writes.filter(({ key }) => key.startsWith(reservedPrefix)))}
     ${warning('The import sets the TTL of', writes.filter(({ ttl }) => ttl))}
     ${warning('The import removes the TTL of', writes.filter(({ ttl, old }) => !ttl && old?.ttl_ms))}
     ${batches.length > 1 && html`<${Notice} tone="warn">The import needs ${batches.length} transactions; clients can see a part of it.<//>`}

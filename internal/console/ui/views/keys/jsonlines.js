@@ -1,6 +1,7 @@
 // Parses the files of the export, of 'concord dump -o jsonl' and of 'concord get -o jsonl'.
 
 import { field, toField } from '../../core/bytes.js';
+import { repeatedField } from '../../editor/syntax.js';
 
 /** @typedef {{key: Bytes, value: Bytes, ttl?: string, leased: boolean, repeated?: boolean}} Line */
 
@@ -30,12 +31,9 @@ function parseLine(text) {
       throw new Error(`invalid field "${name}"`);
     }
   }
-  const names = new Set(); // JSON.parse keeps only the last of two fields with the same name
-  for (const [, quoted, colon] of text.replace(/\\["\\]/g, '_').matchAll(/("[^"]*")\s*(:?)/g)) {
-    const name = colon && JSON.parse(quoted);
-    if (names.has(name)) throw new Error(`the field "${name}" occurs twice`);
-    if (name) names.add(name);
-  }
+  const repeated = repeatedField(text);
+  if (repeated) throw new Error(repeated.message);
+  if (line.ttl_ms === 0) throw new Error('the field "ttl_ms" is 0; omit it for a permanent key');
   for (const name of ['key', 'value']) {
     if (name in line === `${name}_base64` in line) throw new Error(`the line needs either "${name}" or "${name}_base64"`);
   }
@@ -44,11 +42,24 @@ function parseLine(text) {
   return { key, value: field(line, 'value'), ttl: line.ttl_ms ? `${line.ttl_ms}ms` : undefined, leased: Boolean(line.lease) };
 }
 
+/** Names the command for a file in another format. @param {string} content */
+function checkFormat(content) {
+  const first = content.split(/[\r\n]/).map((line) => line.trim()).find((line) => line !== '' && line[0] !== '#');
+  if (first?.[0] === '[') {
+    throw new Error("the file is not in JSON lines; import the output of 'consul kv export' with 'concord load FILE'");
+  }
+  if (first && !/^\{./.test(first)) {
+    throw new Error("the file is not in JSON lines; import a document in JSON or YAML with 'concord apply'");
+  }
+}
+
 /** Returns the last line of each key. An error names the first invalid line. @param {Uint8Array} bytes */
 export function parseLines(bytes) {
   /** @type {Map<Bytes, Line>} */
   const lines = new Map();
-  decode(bytes).split(/\r\n?|\n/).forEach((text, i) => {
+  const content = decode(bytes);
+  checkFormat(content);
+  content.split(/\r\n?|\n/).forEach((text, i) => {
     if (/^\s*(#|$)/.test(text)) return;
     try {
       const line = parseLine(text);

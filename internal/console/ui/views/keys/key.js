@@ -2,6 +2,7 @@
 
 import { html, useState } from '../../lib/preact.js';
 import { get } from '../../core/api.js';
+import { showText } from '../../core/bytes.js';
 import { dateTime, size } from '../../core/format.js';
 import { useLive } from '../../core/live.js';
 import { useAction, useQuery } from '../../core/query.js';
@@ -17,7 +18,7 @@ import { Empty, Loaded, Notice, Problem } from '../../parts/notices.js';
 import { Undo } from '../history/undo.js';
 import { Versions } from '../history/versions.js';
 import { accessWords, Roles } from '../permissions/grants.js';
-import { readEntry } from './data.js';
+import { historyGap, readEntry } from './data.js';
 import { DeleteKey } from './delete.js';
 import { drafts } from './drafts.js';
 import { Editor } from './edit.js';
@@ -31,7 +32,7 @@ function Readers({ name }) {
   const query = useQuery(async (signal) => (await get('auth/readers', { key: name }, signal)).readers, [name], { every: 5000 });
   /** @type {import('../../parts/layout.js').Column<Reader>[]} */
   const columns = [
-    { name: 'Name', kind: 'strong', cell: (reader) => reader.name },
+    { name: 'Name', kind: 'strong', cell: (reader) => showText(reader.name) },
     { name: 'Kind', cell: (reader) => reader.kind },
     { name: 'Access', cell: (reader) => accessWords[reader.access] },
     { name: 'Through', cell: ({ roles }) => (roles.length > 0 ? html`<${Roles} roles=${roles} />` : 'its own permission') },
@@ -55,9 +56,12 @@ function Facts({ entry: { item, size: bytes, readAt } }) {
   return html`<dl class="key-facts">${facts.map(([name, value]) => value && html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 }
 
-/** @param {{name: Bytes, past: boolean}} props */
+/** @param {string} rev @param {{rev: string}} gap */
+const pastTitle = (rev, gap) => (gap.rev === rev ? 'The state of this key at that time is unknown' : 'This key did not exist at that time');
+
+/** @param {{name: Bytes, past?: string}} props past is the shown revision. */
 const Missing = ({ name, past }) => html`
-  <${Empty} icon="file" title=${past ? 'This key did not exist at that time' : 'This key does not exist'}>
+  <${Empty} icon="file" title=${past ? pastTitle(past, historyGap.value) : 'This key does not exist'}>
     <p>If it was deleted, its <a href=${keysLink({ key: name, tab: 'history' })}>history</a> can restore it.</p>
     ${!past && mayChange(keyScope(name)) && html`<a class="button" href=${keysLink({ new: true, prefix: name })}>Create this key</a>`}
   <//>`;
@@ -92,7 +96,7 @@ export function KeyPane({ name, params: { rev, tab = 'value', edit, from, to } }
     if (tab === 'access') return html`<${Readers} name=${name} />`;
     if (editing) return html`<${Problem} error=${query.error} /><${Editor} ...${{ name, entry, onSaved }} />`;
     return html`<${Loaded} query=${query}>
-      ${() => (entry ? html`<${Value} ...${{ name, entry }} />` : html`<${Missing} name=${name} past=${!!rev} />`)}<//>`;
+      ${() => (entry ? html`<${Value} ...${{ name, entry }} />` : html`<${Missing} name=${name} past=${rev} />`)}<//>`;
   };
   return html`
     <${Heading} name=${name}>

@@ -5,13 +5,15 @@ import { useAction } from '../../core/query.js';
 import { keyScope, mayChange } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
 import { useStore } from '../../core/store.js';
+import { durationProblem } from '../../core/times.js';
 import { Code } from '../../editor/lazy.js';
 import { formatOf } from '../../editor/syntax.js';
 import { Field } from '../../parts/dialog.js';
+import { NameWarning } from '../../parts/names.js';
 import { Notice, Problem, toast } from '../../parts/notices.js';
 import { changeKey } from './data.js';
 import { drafts, setDraft } from './drafts.js';
-import { useProblem, Validity } from './editparts.js';
+import { IndentButton, useProblem, Validity } from './editparts.js';
 import { keysLink } from './links.js';
 
 /** @param {{prefix: Bytes}} props */
@@ -38,6 +40,7 @@ export function NewKey({ prefix }) {
     toast(`Created ${show(key)}`);
     if (form.current) go(link('keys', { key })); // unless the user has moved on
   }
+  const onText = (/** @type {string} */ value) => setDraft('', { ...draft, name, text: value });
   const forbidden = key !== '' && !mayChange(keyScope(key));
   return html`
     <form class="editor" ref=${form} onSubmit=${(/** @type {Event} */ event) => { event.preventDefault(); action.run(create); }}>
@@ -45,16 +48,16 @@ export function NewKey({ prefix }) {
       <div class="new-key">
         <${Field} label="Name" hint="slashes make folders" class="mono" required placeholder="app/config.json" value=${name}
           onValue=${(/** @type {string} */ value) => setDraft('', { ...draft, name: value })} />
-        <${Field} label="Delete after" hint="optional" placeholder="30m" value=${ttl}
+        <${Field} label="Delete after" hint="TTL, optional" placeholder="30m" value=${ttl} problem=${durationProblem(ttl)}
           onValue=${(/** @type {string} */ value) => setDraft('', { ...draft, ttl: value })} />
       </div>
       ${forbidden && html`<${Notice} tone="warn">You may not change a key with this name.<//>`}
-      ${name !== name.trim() && html`<${Notice} tone="warn">The name starts or ends with a space.<//>`}
+      <${NameWarning} name=${name} />
       <${Problem} error=${action.error} />
-      <${Code} key="code" label="Value of the new key" ...${{ text, format, problem }}
-        onText=${(/** @type {string} */ value) => setDraft('', { ...draft, name, text: value })} />
+      <${Code} key="code" label="Value of the new key" ...${{ text, format, problem, onText }} />
       <div class="code-bar">
         <${Validity} ...${{ format, problem, text }} onFormat=${setFormat} />
+        <${IndentButton} ...${{ format, text, onText }} />
         ${text !== '' && html`<button type="button" onClick=${() => setDraft('', { ...draft, text: '' })}>Clear</button>`}
         <a class="button" href=${keysLink({ prefix: prefix || undefined })}>Close</a>
         <button class=${problem ? 'danger' : 'primary'} disabled=${forbidden} aria-busy=${action.busy}>

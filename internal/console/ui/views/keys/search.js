@@ -9,9 +9,11 @@ import { useQuery } from '../../core/query.js';
 import { contains, keyScope, may, prefixScope, readableScopes } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
 import { valueOf } from '../../parts/dialog.js';
+import { showsInternal } from '../../parts/filter.js';
 import { Icon } from '../../parts/icon.js';
 import { Loaded } from '../../parts/notices.js';
-import { nameOf, read } from './data.js';
+import { nameOf, read, reservedPrefix } from './data.js';
+import { InternalKeys } from './internal.js';
 import { keysLink } from './links.js';
 import { RowList } from './rowlist.js';
 
@@ -62,10 +64,10 @@ export function SearchForm({ params }) {
   useLayoutEffect(() => setMode((chosen) => params.mode ?? chosen), [params.mode]);
   /** @param {string} q @param {string} chosen */
   function search(q, chosen) {
-    const { rev, at, key, prefix } = params;
+    const { rev, at, key, prefix, internal } = params;
     const name = toBytes(q);
     if (!q) go(link('keys', { key, prefix: key ? undefined : prefix ?? params.within, rev, at }));
-    else if (chosen !== 'jump') go(link('keys', { q: name, mode: chosen, within: prefix ?? params.within, rev, at }));
+    else if (chosen !== 'jump') go(link('keys', { q: name, mode: chosen, within: prefix ?? params.within, rev, at, internal }));
     else go(link('keys', { q: name, mode: chosen, ...outsideOfTree(name), rev, at }));
   }
   /** @param {Event} event */
@@ -95,9 +97,9 @@ export function SearchForm({ params }) {
 export function Results({ params, selected }) {
   const [where, prefixes, { rev, within }] = [conditionOf(params), prefixesOf(params), params];
   const [limit, setLimit] = useState(pageKeys);
+  const request = { where, 'keys-only': true, 'hide-internal': !showsInternal() && !within?.startsWith(reservedPrefix), rev };
   const query = useQuery(
-    (signal) => Promise.all(prefixes.map((prefix) => read({ prefix, where, limit, 'keys-only': true, rev }, signal))),
-    [where, prefixes, rev], { costly: true });
+    (signal) => Promise.all(prefixes.map((prefix) => read({ ...request, prefix, limit }, signal))), [request, prefixes], { costly: true });
   useLayoutEffect(() => void (limit > pageKeys && query.reload()), [limit]);
   useLive(query, (key) => key.startsWith(within ?? ''));
   // The member searches only prefixes, and a permission for a single key covers none.
@@ -117,6 +119,7 @@ export function Results({ params, selected }) {
         ${within && html`<a href=${keysLink({ within: undefined })}>Search all</a>`}
         ${more && html`<button class="small" onClick=${() => setLimit(limit * 4)}>Show more</button>`}
       </p>
+      <${InternalKeys} hidden=${lists.reduce((sum, list) => sum + (list.hidden ?? 0), 0)} more=${more} />
       ${!byName && singles.length > 0 && html`
         <p class="list-note">This search omits ${count(singles.length, 'key')} outside of your prefixes.</p>`}
       ${skipped > 0 && html`<p class="list-note">The search cannot check the value of ${count(skipped, 'key')}.</p>`}

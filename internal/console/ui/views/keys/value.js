@@ -4,9 +4,10 @@ import { html, useMemo, useState } from '../../lib/preact.js';
 import { statusOf } from '../../core/api.js';
 import { show, toText } from '../../core/bytes.js';
 import { size } from '../../core/format.js';
+import { looksSecret } from '../../core/secrets.js';
 import { Code } from '../../editor/lazy.js';
 import { formatOf, indentJSON } from '../../editor/syntax.js';
-import { editable, hexDump, lineEndsOf, looksSecret, maxShownBytes } from '../../editor/values.js';
+import { editable, hexDump, lineEndsOf, maxShownBytes } from '../../editor/values.js';
 import { CopyButton } from '../../parts/copy.js';
 import { Confirm, FileField } from '../../parts/dialog.js';
 import { Empty, toast } from '../../parts/notices.js';
@@ -22,7 +23,8 @@ function hiddenIn(stored) {
 
 /** @param {{name: Bytes, entry: Entry}} props */
 export function Value({ name, entry: { value, size: bytes } }) {
-  const [revealed, setRevealed] = useState(!looksSecret(name));
+  const [revealed, setRevealed] = useState(false);
+  const secret = useMemo(() => looksSecret(name, value), [value]);
   const [asStored, setAsStored] = useState(false);
   const shown = useMemo(() => {
     const content = editable(value);
@@ -33,10 +35,10 @@ export function Value({ name, entry: { value, size: bytes } }) {
     return html`<${Empty} icon="file" title="The value has ${size(bytes)}">
       <p>The console shows up to ${size(maxShownBytes)}. Download it.</p><//>`;
   }
-  if (!revealed) {
+  if (secret && !revealed) {
     return html`
       <${Empty} icon="locks" title="The value is hidden">
-        <p>The name of the key suggests a secret.</p><button onClick=${() => setRevealed(true)}>Show value</button>
+        <p>The name or the content suggests a secret.</p><button onClick=${() => setRevealed(true)}>Show value</button>
       <//>`;
   }
   const { content, format, indented } = shown;

@@ -7,7 +7,7 @@ import { concord, curl } from '../../core/commands.js';
 import { zonedTime } from '../../core/format.js';
 import { useStream } from '../../core/live.js';
 import { useQuery } from '../../core/query.js';
-import { contains, keyScope, may, mayChange, mayChangeSomething, prefixScope, readableScopes } from '../../core/rights.js';
+import { contains, keyScope, may, mayChange, mayChangeSomething, prefixScope, readableScopes, readsEverything } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
 import { self } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
@@ -119,7 +119,7 @@ function Keys({ params }) {
       <//>`;
   };
   return html`
-    <${Page} title="Keys" fill actions=${actions} equivalent=${commandsOf(params, prefix ?? '')}>
+    <${Page} title="Keys" fill partial=${!readsEverything()} actions=${actions} equivalent=${commandsOf(params, prefix ?? '')}>
       ${rev && html`<${PastNotice} params=${params} />`}
       <${Unsaved} open=${creates ? '' : rev ? undefined : key} />
       <div class="panes ${key || creates ? 'with-detail' : ''}">

@@ -16,22 +16,29 @@ const height = 112;
  * @typedef {object} ChartSpec
  * @property {string} title
  * @property {(value: number) => string} format
- * @property {[string, keyof Sample][]} series
+ * @property {[string, (sample: Sample) => number][]} series
  * @property {number} least The lowest upper end of the axis.
  * @property {number[]} [steps] The permitted distances between the labels of the axis.
  */
 
-const binarySteps = Array.from({ length: 45 }, (_, power) => 2 ** power);
+const bytesAxis = { format: size, least: 1024, steps: Array.from({ length: 45 }, (_, power) => 2 ** power) };
 
 /** @type {ChartSpec[]} */
 const charts = [
-  { title: 'Requests', format: (n) => `${short(n)}/s`, least: 1, series: [['Reads', 'reads_per_s'], ['Writes', 'writes_per_s']] },
+  {
+    title: 'Requests', format: (n) => `${short(n)}/s`, least: 1,
+    series: [
+      ['Reads', (s) => Math.max(0, s.reads_per_s - s.failed_reads_per_s)],
+      ['Writes', (s) => Math.max(0, s.writes_per_s - s.failed_writes_per_s)],
+      ['Errors', (s) => s.failed_reads_per_s + s.failed_writes_per_s],
+    ],
+  },
   {
     title: 'Latency, 99th percentile', format: (us) => `${short(us / 1000)} ms`, least: 1000,
-    series: [['Reads', 'read_p99_us'], ['Writes', 'write_p99_us']],
+    series: [['Reads', (s) => s.read_p99_us], ['Writes', (s) => s.write_p99_us]],
   },
-  { title: 'Memory', format: size, least: 1024, steps: binarySteps, series: [['Process', 'resident_bytes'], ['Data', 'state_bytes']] },
-  { title: 'Disk', format: size, least: 1024, steps: binarySteps, series: [['Log', 'log_bytes'], ['Snapshot', 'snapshot_bytes']] },
+  { title: 'Memory', ...bytesAxis, series: [['Process', (s) => s.resident_bytes], ['Data', (s) => s.state_bytes]] },
+  { title: 'Disk', ...bytesAxis, series: [['Log', (s) => s.log_bytes], ['Snapshot', (s) => s.snapshot_bytes]] },
 ];
 
 /** @param {number} seconds */
@@ -63,7 +70,7 @@ function createPlot(Plot, spec, element, onCursor) {
     series: [{}, ...colors.map((stroke) => ({
       stroke, width: 1.5, fill: stroke.replace('rgb(', 'rgba(').replace(')', ', 0.09)'), points: { show: false },
     }))],
-  }, [[], [], []], element);
+  }, [[], ...colors.map(() => [])], element);
 }
 
 /** @param {{Plot?: PlotClass, spec: ChartSpec, samples: Sample[], now: number}} props now is the time of the response in milliseconds. */
@@ -85,7 +92,7 @@ function Chart({ Plot, spec, samples, now }) {
   }, [Plot, mode]);
   const times = samples.map((sample) => (now - sample.age_ms) / 1000);
   useLayoutEffect(() => {
-    plot.current?.setData([times, ...spec.series.map(([, name]) => samples.map((sample) => (sample[name] < 0 ? null : sample[name])))]);
+    plot.current?.setData([times, ...spec.series.map(([, valueOf]) => samples.map(valueOf).map((value) => (value < 0 ? null : value)))]);
   }, [Plot, samples, mode]);
   const shown = samples.at(cursor ?? -1);
   return html`
@@ -93,8 +100,8 @@ function Chart({ Plot, spec, samples, now }) {
       <figcaption>
         <h3>${spec.title}${cursor !== null && shown && html`<span class="muted">${clock(times[cursor])}</span>`}</h3>
         <div class="legend">
-          ${spec.series.map(([label, name], i) => html`
-            <span><span class="swatch series-${i}"></span>${label} <strong>${shown ? spec.format(shown[name]) : '–'}</strong></span>`)}
+          ${spec.series.map(([label, valueOf], i) => html`
+            <span><span class="swatch series-${i}"></span>${label} <strong>${shown ? spec.format(valueOf(shown)) : '–'}</strong></span>`)}
         </div>
       </figcaption>
       <div class="plot" ref=${element} aria-hidden="true"></div>
@@ -104,12 +111,14 @@ function Chart({ Plot, spec, samples, now }) {
 export function Charts() {
   /** @type {(signal: AbortSignal) => Promise<{samples: Sample[], now: number}>} */
   const load = async (signal) => ({ ...await get('cluster/samples', {}, signal), now: Date.now() });
-  const { data } = useQuery(load, [], { every: 5000 });
+  const { data, error } = useQuery(load, [], { every: 5000 });
   const [library, setLibrary] = useState(/** @type {{uPlot?: PlotClass}} */ ({}));
   useEffect(() => void import('../../lib/uplot.js').then(setLibrary), []); // the status does not wait for the drawing
   return html`
     <section>
-      <h2 class="section-title">Load <span class="muted">Member ${ownMember()?.name}, up to one hour</span></h2>
+      <h2 class="section-title">Load <span class="muted">
+        Member ${ownMember()?.name}, ${error ? 'outdated' : 'up to one hour'}
+      </span></h2>
       <div class="charts">${charts.map((spec) => html`
         <${Chart} Plot=${library.uPlot} spec=${spec} samples=${data?.samples ?? []} now=${data?.now ?? 0} />`)}</div>
     </section>`;

@@ -1,10 +1,10 @@
-// The first page: is the cluster healthy?
+// The first page: is anything broken?
 
 import { html } from '../../lib/preact.js';
 import { concord, curl } from '../../core/commands.js';
 import { ago, count, number, sentence, size } from '../../core/format.js';
 import { managesCluster } from '../../core/rights.js';
-import { outage, ownMember, self, status, verdict } from '../../core/session.js';
+import { outage, ownMember, self, status, useClusterName, verdict } from '../../core/session.js';
 import { useStore } from '../../core/store.js';
 import { useDialog } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
@@ -12,20 +12,23 @@ import { Page } from '../../parts/layout.js';
 import { Advice, Notice } from '../../parts/notices.js';
 import { Charts } from './charts.js';
 import { ClearAlarm, labelOf, Members } from './members.js';
+import { headlineOf, useWorkloads, WorkloadCard } from './workloads.js';
 
-/** @param {{cluster: Status}} props */
-function Verdict({ cluster }) {
+/** @param {{cluster: Status, failures: string}} props failures is the headline for services and queues. */
+function Verdict({ cluster, failures }) {
   const error = useStore(outage);
-  const { tone, word } = verdict(cluster, error);
+  const own = verdict(cluster, error);
+  const onlyWorkloads = own.tone === 'good' && failures !== '';
+  const { tone, word } = onlyWorkloads ? { tone: 'warn', word: failures } : own;
   const { summary, next, notes, serving, voters, voters_up: up } = cluster.health;
   // Each note has its own next step, which is more urgent than the advice to add voters.
-  const secondary = serving && up === voters && notes.length > 0;
+  const secondary = onlyWorkloads || (serving && up === voters && notes.length > 0);
   return html`
     <div class="verdict ${tone}" role="status">
       <span class="verdict-icon"><${Icon} name=${tone} /></span>
       <div>
         <h2>${word}</h2>
-        <p>${error ? `Last status: ${summary}` : sentence(summary)}</p>
+        <p>${error ? `Last status: ${summary}` : onlyWorkloads ? `The cluster itself works: ${summary}` : sentence(summary)}</p>
         ${notes.map((note) => html`<p><${Advice} text=${note} /></p>`)}
         ${next && !secondary && html`<p class="next"><strong>Next step</strong> <${Advice} text=${next} /></p>`}
       </div>
@@ -53,8 +56,8 @@ function Facts({ cluster }) {
   return html`
     <dl class="facts">
       <${Fact} name="Leader" value=${leader ? labelOf(leader) : 'None'} detail="Term ${number(cluster.term)}" />
-      <${Fact} name="Keys" value=${number(own?.load?.keys ?? 0)} detail="${size(own?.memory?.state_bytes)} with old versions" />
-      <${Fact} name="Revision" value=${number(own?.revision ?? 0)} detail=${count(own?.load?.leases ?? 0, 'lease')} />
+      <${Fact} name="Keys" value=${own?.load ? number(own.load.keys) : '–'} detail="${size(own?.memory?.state_bytes)} with old versions" />
+      <${Fact} name="Revision" value=${own?.revision ? number(own.revision) : '–'} detail=${own?.load && count(own.load.leases, 'lease')} />
       <${Fact} name="Connections" value=${number(total('connections'))}
         detail="${number(watches)} ${watches === 1 ? 'watch' : 'watches'}" />
       <${Fact} name="Last backup" ...${lastBackup(cluster.backups)} />
@@ -64,6 +67,7 @@ function Facts({ cluster }) {
 export function View() {
   const cluster = useStore(status);
   const [dialog, open] = useDialog();
+  const [workloads, clusterName] = [useWorkloads(), useClusterName()];
   if (!cluster) return null;
   const alarms = cluster.alarms.map((alarm) => {
     const member = cluster.members.find(({ id }) => id === alarm.member);
@@ -74,12 +78,14 @@ export function View() {
       ${name === '0' ? 'The cluster' : `Member ${name}`} has the alarm <strong>${alarm.type}</strong>.<//>`;
   });
   return html`
-    <${Page} title="Overview" actions=${html`<span class="muted small">Cluster <span class="mono">${cluster.cluster_id}</span></span>`}
+    <${Page} title="Overview"
+      actions=${html`<span class="muted small">Cluster <strong>${clusterName}</strong> · <code>${cluster.cluster_id}</code></span>`}
       equivalent=${{ concord: concord('cluster status'), curl: curl('GET', 'cluster/status') }}>
-      <section class="card"><${Verdict} cluster=${cluster} /><${Facts} cluster=${cluster} /></section>
+      <section class="card"><${Verdict} cluster=${cluster} failures=${headlineOf(workloads)} /><${Facts} cluster=${cluster} /></section>
       ${alarms}
-      <${Charts} />
+      <div class="workloads">${workloads.map((workload) => html`<${WorkloadCard} ...${workload} />`)}</div>
       <${Members} cluster=${cluster} open=${open} />
+      <${Charts} />
       ${!self.value?.auth_enabled && html`
         <${Notice} tone="warn">
           Authentication is off: every client that reaches this port can change all keys and members. <a href="#/permissions">Turn it on</a>

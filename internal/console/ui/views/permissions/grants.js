@@ -1,7 +1,7 @@
 // Roles and permissions in words.
 
 import { html } from '../../lib/preact.js';
-import { show } from '../../core/bytes.js';
+import { show, showText } from '../../core/bytes.js';
 import { rangeOf, scopeOf } from '../../core/rights.js';
 import { Badge } from '../../parts/notices.js';
 
@@ -20,7 +20,8 @@ export const predefinedRoles = new Map([
 function keysOf(permission) {
   const scope = scopeOf(permission);
   if (scope?.name === '') return 'all keys';
-  if (scope) return html`${scope.prefix ? 'prefix' : 'key'} <code>${show(scope.name)}</code>`;
+  const star = scope?.name.includes('*') && html` <${Badge} tone="warn">* is not a wildcard<//>`;
+  if (scope) return html`${scope.prefix ? 'prefix' : 'key'} <code>${show(scope.name)}</code>${star}`;
   const { key, end } = rangeOf(permission);
   return html`from <code>${show(key)}</code>${end !== '\0' && html` to <code>${show(end)}</code>`}`;
 }
@@ -31,4 +32,4 @@ export const Permissions = ({ permissions }) => permissions.map((permission) => 
 
 /** @param {{roles: string[]}} props */
 export const Roles = ({ roles }) => html`
-  <div class="badges">${roles.map((role) => html`<${Badge} tone=${role === 'root' ? 'warn' : 'plain'}>${role}<//>`)}</div>`;
+  <div class="badges">${roles.map((role) => html`<${Badge} tone=${role === 'root' ? 'warn' : 'plain'}>${showText(role)}<//>`)}</div>`;

@@ -2,34 +2,35 @@
 
 import { html, useLayoutEffect, useState } from '../../lib/preact.js';
 import { call, get } from '../../core/api.js';
-import { toBytes } from '../../core/bytes.js';
+import { showText, toBytes } from '../../core/bytes.js';
 import { concord, curl } from '../../core/commands.js';
-import { ago, count, duration, hourFrom } from '../../core/format.js';
+import { ago, duration, hourFrom } from '../../core/format.js';
 import { useQuery } from '../../core/query.js';
 import { isRoot } from '../../core/rights.js';
 import { self } from '../../core/session.js';
 import { Store, useStore } from '../../core/store.js';
 import { CopyButton } from '../../parts/copy.js';
 import { Confirm, Field, useDialog, valueOf } from '../../parts/dialog.js';
-import { passesFilter } from '../../parts/filter.js';
+import { FilteredTable, passesFilter } from '../../parts/filter.js';
 import { Icon } from '../../parts/icon.js';
-import { Card, Table } from '../../parts/layout.js';
+import { Card } from '../../parts/layout.js';
+import { NameWarning } from '../../parts/names.js';
 import { Empty, Loaded, Notice, toast } from '../../parts/notices.js';
 import { Permissions, predefinedRoles, Roles } from './grants.js';
 
 /** @typedef {{token: Token, secret: string, listed?: boolean}} NewToken */
 
-const maxRows = 500;
 const lifetimes = [['1', '1 hour'], ['24', '1 day'], ['720', '30 days'], ['8760', '1 year'], ['0', 'Never']];
 const accesses = [['read', 'Read'], ['write', 'Write'], ['readwrite', 'Read and write']];
 const emptyForm = { name: '', prefix: '', access: 'read', role: '', hours: '720' };
 /** The form keeps its text if the user closes the dialog. */
 const form = new Store(emptyForm);
 
-/** @param {{label: string, name: keyof emptyForm, options: string[][]}} props */
-const Choice = ({ label, name, options }) => html`
+/** @param {{label: string, name: keyof emptyForm, options: string[][], disabled?: boolean}} props */
+const Choice = ({ label, name, options, disabled }) => html`
   <label class="field"><span>${label}</span>
-    <select value=${form.value[name]} onChange=${(/** @type {Event} */ event) => form.set({ ...form.value, [name]: valueOf(event) })}>
+    <select value=${form.value[name]} disabled=${disabled}
+      onChange=${(/** @type {Event} */ event) => form.set({ ...form.value, [name]: valueOf(event) })}>
       ${options.map(([value, text]) => html`<option value=${value}>${text}</option>`)}
     </select>
   </label>`;
@@ -60,10 +61,12 @@ function CreateToken({ done, onClose }) {
       <p class="muted">Give the token a prefix of keys, a role, or both.</p>
       <div class="field-row">
         <${Field} label="Prefix" value=${prefix} onValue=${setter('prefix')} placeholder="app/" />
-        <${Choice} label="Access" name="access" options=${accesses} />
+        <${Choice} label="Access" name="access" options=${accesses} disabled=${!prefix} />
         <${Choice} label="Role" name="role" options=${[['', 'None'], ...roles.map((r) => [r, r])]} />
         <${Choice} label="Expires after" name="hours" options=${lifetimes} />
       </div>
+      <${NameWarning} name=${name} /><${NameWarning} name=${prefix} prefix />
+      ${role && html`<${Notice} tone="info">The token has all permissions of the role. Prefix and access do not limit them.<//>`}
     <//>`;
 }
 
@@ -102,7 +105,7 @@ export function Tokens() {
     <button class="primary" onClick=${() => open(CreateToken, { done: created })}><${Icon} name="plus" />New token</button>`;
   /** @type {import('../../parts/layout.js').Column<Token>[]} */
   const columns = [
-    { name: 'Token', cell: (t) => html`<strong title="ID ${t.id}">${labelOf(t)}</strong>` },
+    { name: 'Token', cell: (t) => html`<strong title="ID ${t.id}">${showText(labelOf(t))}</strong>` },
     { name: 'Permits', cell: (t) => html`<div><${Roles} roles=${t.roles} /><${Permissions} permissions=${t.permissions} /></div>` },
     { name: 'Created', cell: (t) => ago(t.age_ms) },
     { name: 'Expires', cell: (t) => (t.left_ms === null ? 'Never' : `in ${duration(t.left_ms)}`) },
@@ -120,11 +123,10 @@ export function Tokens() {
     if (all.length === 0) {
       return html`<${Empty} icon="permissions" title="No access tokens"><p>A token gives a program its own permissions.</p>${create}<//>`;
     }
-    const rows = all.filter((token) => passesFilter(token.name, token.id, ...token.roles));
+    const rows = all.filter((token) => passesFilter(token.name, token.id, ...token.roles, ...token.permissions.map(({ key }) => key)));
     return html`
       <${Card} title="Access tokens" note=${all.length} actions=${create}>
-        <${Table} columns=${columns} rows=${rows.slice(0, maxRows)} id=${(/** @type {Token} */ token) => token.id} />
-        ${rows.length > maxRows && html`<p class="card-foot">${count(rows.length - maxRows, 'more token')}. Use the filter.</p>`}
+        <${FilteredTable} noun="token" total=${all.length} ...${{ columns, rows }} id=${(/** @type {Token} */ token) => token.id} />
       <//>`;
   }
   return html`

@@ -1,19 +1,20 @@
 import { html } from '../../lib/preact.js';
 import { get } from '../../core/api.js';
+import { showText } from '../../core/bytes.js';
 import { concord, curl } from '../../core/commands.js';
 import { useQuery } from '../../core/query.js';
 import { managesAuth } from '../../core/rights.js';
 import { link } from '../../core/route.js';
 import { self } from '../../core/session.js';
 import { Command } from '../../parts/copy.js';
-import { Filter, passesFilter } from '../../parts/filter.js';
-import { Card, Page, Table, Tabs } from '../../parts/layout.js';
+import { Filter, FilteredTable, passesFilter } from '../../parts/filter.js';
+import { Card, Page, Tabs } from '../../parts/layout.js';
 import { Empty, Loaded, Notice } from '../../parts/notices.js';
 import { Permissions, predefinedRoles, Roles } from './grants.js';
 import { Tokens } from './tokens.js';
 
 /** @param {{name: string}} row */
-const nameOf = (row) => row.name;
+const nameOf = (row) => showText(row.name);
 
 function Users() {
   const query = useQuery(async (signal) => (await get('auth/users', {}, signal)).users, [], { every: 3000 });
@@ -26,7 +27,8 @@ function Users() {
   /** @param {User[]} users */
   const list = (users) => (users.length > 0 ? html`
     <div class="card">
-      <${Table} columns=${columns} rows=${users.filter((u) => passesFilter(u.name, ...u.roles))} id=${nameOf} />
+      <${FilteredTable} noun="user" total=${users.length} columns=${columns}
+        rows=${users.filter((u) => passesFilter(u.name, ...u.roles))} id=${nameOf} />
     </div>` : html`
     <${Empty} icon="permissions" title="No users">
       <p>People log in as users, and receive their permissions through roles.</p><${Command} line=${concord('user add', ['alice'])} />
@@ -46,7 +48,10 @@ function RoleList() {
   ];
   /** @param {Role[]} roles */
   const list = (roles) => (roles.length > 0 ? html`
-    <div class="card"><${Table} columns=${columns} rows=${roles.filter((role) => passesFilter(role.name))} id=${nameOf} /></div>` : html`
+    <div class="card">
+      <${FilteredTable} noun="role" total=${roles.length} columns=${columns}
+        rows=${roles.filter((role) => passesFilter(role.name, ...role.permissions.map(({ key }) => key)))} id=${nameOf} />
+    </div>` : html`
     <${Empty} icon="permissions" title="No roles">
       <p>A role is a named set of permissions for keys.</p><${Command} line=${concord('role add', ['app'])} />
     <//>`);

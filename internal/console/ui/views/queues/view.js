@@ -1,0 +1,51 @@
+// The list of the queues.
+
+import { html } from '../../lib/preact.js';
+import { showText } from '../../core/bytes.js';
+import { concord, curl, sequence } from '../../core/commands.js';
+import { number } from '../../core/format.js';
+import { namePrefix, readablePrefixes, readsEverything } from '../../core/rights.js';
+import { Command } from '../../parts/copy.js';
+import { Filter, FilteredTable, passesFilter } from '../../parts/filter.js';
+import { Page } from '../../parts/layout.js';
+import { Badge, Empty, Loaded } from '../../parts/notices.js';
+import { queueLink, useQueues } from './data.js';
+import { Jobs, jobStates } from './jobs.js';
+
+/** @type {import('../../parts/layout.js').Column<Queue>[]} */
+const columns = [
+  {
+    name: 'Queue', kind: 'mono',
+    cell: ({ name, dead }) => html`<a href=${queueLink(name, dead ? 'dead' : undefined)}>${showText(name)}</a>`,
+  },
+  ...jobStates.map(({ state, name, tone }) => ({
+    name, kind: 'number',
+    cell: (/** @type {Queue} */ queue) => (queue[state] === 0 ? html`<span class="badge muted">0</span>` : html`
+      <a href=${queueLink(queue.name, state)}><${Badge} tone=${tone}>${number(queue[state])}<//></a>`),
+  })),
+];
+
+/** @param {Queue[]} all */
+const list = (all) => (all.length === 0 ? html`
+  <${Empty} icon="queues" title="No queue has jobs">
+    <p>A queue appears here while it has jobs or dead letters.</p>
+    <${Command} line=${concord('queue add', [`${readablePrefixes()[0]?.name ?? ''}mail`, 'hello'])} />
+  <//>` : html`
+  <div class="card">
+    <${FilteredTable} kind="queues" noun="queue" total=${all.length} columns=${columns} id=${(/** @type {Queue} */ queue) => queue.name}
+      rows=${all.filter(({ name, dead }) => passesFilter(name, dead > 0 ? 'dead' : ''))} />
+  </div>`);
+
+function Queues() {
+  const query = useQueues(2000);
+  const equivalent = sequence(readablePrefixes().map(namePrefix).map((prefix) =>
+    ({ curl: curl('GET', 'queues', { params: { prefix } }) })));
+  return html`
+    <${Page} title="Queues" partial=${!readsEverything()} actions=${html`<${Filter} label="Filter queues" />`} equivalent=${equivalent}>
+      <${Loaded} query=${query}>${list}<//>
+    <//>`;
+}
+
+/** @param {{params: Record<string, Bytes | undefined>}} props */
+export const View = ({ params: { name, state, after } }) =>
+  (name ? html`<${Jobs} key=${name} ...${{ name, state, after }} />` : html`<${Queues} />`);

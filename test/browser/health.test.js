@@ -1,0 +1,114 @@
+// The first screen shows which cluster this is, and what is broken.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { click, confirm, dialog, logInWithToken, onScreen, openPage, see, startCluster, visit } from './browser.js';
+import { Cluster, eventually, freePorts } from './cluster.js';
+import { addJob } from './sample.js';
+
+test('the login page, each view and each dialog name the cluster', async (t) => {
+  const cluster = await Cluster.init();
+  t.after(() => cluster.stop());
+  await eventually(() => cluster.shell('concord put a 1 --profile "$HOME/n1"'));
+  const page = await openPage(t, cluster.url, { ignoreHTTPSErrors: true });
+  await see(page.getByRole('heading'), 'prod');
+  assert.match(await page.title(), /^prod /);
+  const command = (await page.locator('code').textContent()).replace('sudo ', '');
+  const token = await cluster.shell(`${command} --profile "$HOME/n1"`);
+  await page.getByLabel('Token', { exact: true }).fill(token);
+  await click(page, 'Log in');
+  for (const view of ['Overview', 'Keys', 'History', 'Services', 'Queues', 'Locks', 'Leases', 'Permissions']) {
+    await visit(page, `#/${view.toLowerCase()}`);
+    await eventually(async () => assert.equal(await page.title(), `prod · ${view} · Concord`));
+    await onScreen(page.locator('.sidebar').getByText('prod'));
+  }
+  await visit(page, '#/keys?key=a');
+  await click(page, 'Delete');
+  await see(dialog(page), 'Cluster prod');
+  await page.keyboard.press('Escape');
+
+  await cluster.shell('concord user add alice --profile "$HOME/n1" <<< "her password"');
+  await click(page, 'Log out');
+  await page.getByLabel('Password').fill(token);
+  await click(page, 'Log in');
+  await see(page, 'Healthy');
+});
+
+test('failing services and dead letters are on the first screen', async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.enableAuth();
+  const [port] = await freePorts(1);
+  const instance = { address: '127.0.0.1', port };
+  for (let i = 0; i < 20; i++) await cluster.api('PUT', `services/a${i}/one?ttl=1h`, instance);
+  for (const name of ['search', 'a9']) {
+    await cluster.api('PUT', `services/${name}/bad`, { ...instance, check: { url: '/', interval: '1s' } });
+  }
+  await addJob(cluster, 'mail', 'x', 'dead');
+  const page = await openPage(t, cluster.url);
+  await logInWithToken(page, cluster.token);
+  const screens = {
+    overview: ['2 services and 1 queue need attention', '2 of 22 instances down', 'search', 'refused', '1 dead letter'],
+    services: ['Down 2', '0 of 1 up', '1 of 2 up'],
+    'services?state=down': ['hides 19 of 21 services', 'hides 1 of 2 instances'],
+    [`services?filter=:${port}&state=up`]: ['hides 1 of 2 instances'],
+    'services?filter=refused': ['hides 19 of 21 services'],
+    queues: ['mail'],
+    'services?filter=down': ['hides 19 of 21 services'],
+  };
+  for (const [address, texts] of Object.entries(screens)) {
+    await visit(page, `#/${address}`);
+    for (const text of texts) await onScreen(page.getByText(text).first());
+  }
+
+  await visit(page, '#/services?filter=a0');
+  await click(page, 'Disable one');
+  await confirm(page, 'Disable');
+  await see(page, /Disabled by\s+token:test/);
+  await click(page, 'Changes of a0', 'link');
+  await see(page, 'one/maintenance');
+
+  await page.route(/\/v1\/(services|queues)/, (route) => route.fulfill({ status: 503, json: { message: 'no leader' } }));
+  await visit(page, '#/');
+  await page.getByText('Unknown: no leader').nth(1).waitFor();
+});
+
+test('a restricted user retries and deletes dead letters', async (t) => {
+  const cluster = await startCluster(t);
+  const queue = 'app/ü #1?';
+  const [first, second] = [await addJob(cluster, queue, 'one', 'dead'), await addJob(cluster, queue, 'password=two', 'dead')];
+  for (const other of ['shared', 'other', `${queue}x`]) await addJob(cluster, other, 'three', 'dead');
+  await cluster.enableAuth();
+  const permissions = [{ access: 'readwrite', prefix: 'app/' }, { access: 'read', prefix: 'shared/' }];
+  const page = await openPage(t, cluster.url);
+  await logInWithToken(page, (await cluster.api('POST', 'auth/tokens', { permissions })).secret);
+  for (const text of ['3 queues need attention', 'Unknown: you may not read them']) await see(page, text);
+  await click(page, queue, 'link');
+  await click(page, 'hidden');
+  await see(page, 'password=two');
+  await click(page, `Retry ${first}`);
+  await confirm(page, 'Retry job');
+  await click(page, `Delete ${second}`);
+  await confirm(page, 'Delete job');
+  await see(page, 'No dead letters');
+  const { jobs } = await cluster.api('GET', `queues/${encodeURIComponent(queue)}`);
+  assert.deepEqual(jobs.map(({ data, state }) => [data, state]), [['one', 'waiting']]);
+  await visit(page, '#/queues?name=shared');
+  await see(page, 'three');
+  assert.equal(await page.getByRole('button', { name: /^(Retry|Delete)/ }).count(), 0);
+});
+
+test('failed writes are no throughput, and only a running member is worth a reload', async (t) => {
+  const cluster = await startCluster(t);
+  const page = await openPage(t, cluster.url);
+  await eventually(async () => {
+    await assert.rejects(cluster.put('a', '1', '&lease=1'));
+    assert.match(await page.locator('.legend').first().textContent(), /Writes 0\/s\s*Errors (?!0\/s)\d/);
+  });
+  await cluster.members[0].kill();
+  await visit(page, '#/locks');
+  await see(page, 'Keep this page open');
+  assert.doesNotMatch(await page.locator('main').innerText(), /reload/i);
+  cluster.members[0].start();
+  await click(page, 'Reload');
+  await see(page, 'No client holds a lock');
+});
