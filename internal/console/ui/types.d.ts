@@ -76,7 +76,7 @@ interface Entry { item: Item; value?: Bytes; size: number; readAt: number; clust
 /** Unsaved text. base is the entry that the user has started from, or null for a new key. */
 interface Draft { base: Entry | null; text: string; name?: string; ttl?: string; message?: string; conflicts?: number }
 
-interface Version { value?: string; value_base64?: string; size?: number; mod_revision: number }
+interface Version { value?: string; value_base64?: string; size?: number; mod_revision: number; lease?: string }
 interface KeyChange { key?: string; key_base64?: string; change: 'create' | 'update' | 'delete'; old?: Version; new?: Version;
   omitted?: string; class?: string; ttl_ms?: number; expired?: boolean }
 interface Author { user?: string; stated_name?: string; interface?: string; address?: string; message?: string; reverts?: number;

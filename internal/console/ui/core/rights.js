@@ -83,6 +83,3 @@ export const readsServices = () =>
   readableScopes().some(({ name, prefix }) => prefix && (name.startsWith(servicesRoot) || servicesRoot.startsWith(name)));
 
 export const readablePrefixes = () => readableScopes().filter((scope) => scope.prefix);
-
-/** A lock or queue NAME has its keys below NAME/, so a permission for app/ includes the name app. @param {Scope} scope */
-export const namePrefix = ({ name }) => name.replace(/\/$/, '') || undefined;

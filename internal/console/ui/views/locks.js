@@ -5,7 +5,7 @@ import { concord, curl, sequence } from '../core/commands.js';
 import { count } from '../core/format.js';
 import { useLive, useStream } from '../core/live.js';
 import { useQuery } from '../core/query.js';
-import { keyScope, mayChange, namePrefix, readablePrefixes, readsEverything } from '../core/rights.js';
+import { keyScope, mayChange, readablePrefixes, readsEverything } from '../core/rights.js';
 import { looksSecret } from '../core/secrets.js';
 import { status } from '../core/session.js';
 import { useStore } from '../core/store.js';
@@ -14,6 +14,9 @@ import { Confirm, useDialog } from '../parts/dialog.js';
 import { Filter, FilteredTable, passesFilter } from '../parts/filter.js';
 import { Page } from '../parts/layout.js';
 import { Empty, Loaded, Since, State, toast } from '../parts/notices.js';
+
+/** The lock NAME has its keys below NAME/, so a permission for app/ includes the lock app. @param {Scope} scope */
+const namePrefix = ({ name }) => name.replace(/\/$/, '') || undefined;
 
 /** @param {AbortSignal} signal @returns {Promise<LockClient[]>} */
 async function loadLocks(signal) {

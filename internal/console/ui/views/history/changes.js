@@ -49,8 +49,8 @@ export function AuthorName({ author: { user, stated_name: stated, interface: via
 export const messageOf = ({ message, reverts, restores }) =>
   [reverts && `Undoes revision ${reverts}`, restores && `Restores revision ${restores}`, message].filter(Boolean).join(' · ');
 
-/** An undo skips the keys of locks, queues and services. @param {KeyChange} change */
-export const isRevertible = (change) => !change.class;
+/** Locks, jobs and leased instances belong to running programs. @param {KeyChange} change */
+export const isRevertible = (change) => !change.class || (change.class === 'service' && !(change.new ?? change.old)?.lease);
 
 /** @param {KeyChange} change */
 export const isTooLarge = (change) => [change.old, change.new].some((version) => (version?.size ?? 0) > maxShownBytes);

@@ -76,7 +76,7 @@ function stateOf({ state, delay_ms: delay }) {
  */
 async function readQueue(name, params, signal) {
   const [page, { queues }] = await Promise.all([
-    get(pathOf('queues', name), { ...params, 'data-bytes': maxDataBytes }, signal), get('queues', { prefix: name }, signal),
+    get(pathOf('queues', name), { ...params, 'data-bytes': maxDataBytes }, signal), get('queues', { prefix: `${name}/` }, signal),
   ]);
   return { ...page, counts: queues.find((/** @type {Queue} */ queue) => toBytes(queue.name) === name) };
 }

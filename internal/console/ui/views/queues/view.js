@@ -4,7 +4,7 @@ import { html } from '../../lib/preact.js';
 import { showText } from '../../core/bytes.js';
 import { concord, curl, sequence } from '../../core/commands.js';
 import { number } from '../../core/format.js';
-import { namePrefix, readablePrefixes, readsEverything } from '../../core/rights.js';
+import { readablePrefixes, readsEverything } from '../../core/rights.js';
 import { Command } from '../../parts/copy.js';
 import { Filter, FilteredTable, passesFilter } from '../../parts/filter.js';
 import { Page } from '../../parts/layout.js';
@@ -38,8 +38,8 @@ const list = (all) => (all.length === 0 ? html`
 
 function Queues() {
   const query = useQueues(2000);
-  const equivalent = sequence(readablePrefixes().map(namePrefix).map((prefix) =>
-    ({ curl: curl('GET', 'queues', { params: { prefix } }) })));
+  const equivalent = sequence(readablePrefixes().map(({ name }) =>
+    ({ curl: curl('GET', 'queues', { params: { prefix: name || undefined } }) })));
   return html`
     <${Page} title="Queues" partial=${!readsEverything()} actions=${html`<${Filter} label="Filter queues" />`} equivalent=${equivalent}>
       <${Loaded} query=${query}>${list}<//>
