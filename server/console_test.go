@@ -145,6 +145,20 @@ func TestLoginPage(t *testing.T) {
 	}
 }
 
+func TestListWithoutInternalKeys(t *testing.T) {
+	_, b, _ := startWithUsers(t)
+	b.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")
+	for _, key := range []string{"_concord/a", "_concord/b", "a/jobs/0000000000000001-x-0", "a/jobs/mine", "b"} {
+		b.expect("PUT /v1/keys/"+key, withCookie, "1", 201, "")
+	}
+	for _, search := range []string{"", "&where=raw==%221%22"} {
+		for _, want := range []string{"[\n" + `{"key":"a/jobs/mine"`, `"hidden":3`, `"more":true,"next_page":"?hide-internal=true`} {
+			b.expect("GET /v1/keys?hide-internal&limit=1"+search, withCookie, "", 200, want)
+		}
+	}
+	b.expect("GET /v1/keys?hide-internal&delimiter=/", withCookie, "", 400, "cannot be combined")
+}
+
 func TestLoginCookie(t *testing.T) {
 	node, b, token := startWithUsers(t)
 	const alice = `{"user":"alice","password":"pw-alice"}`

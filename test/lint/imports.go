@@ -96,7 +96,7 @@ var mayImport = map[string]string{
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/grpcwrap internal/api/wire " +
 		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
 	"internal/api/httpapi": "internal/duration kv coord service internal/api/httpapi internal/api/wire internal/filter " +
-		"internal/lockkey internal/registry/layout internal/pager internal/retry " +
+		"internal/keyclass internal/lockkey internal/registry/layout internal/pager internal/retry " +
 		"history internal/pasttime internal/spelling internal/textfile internal/strictjson",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",

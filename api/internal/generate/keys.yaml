@@ -79,6 +79,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: The maximum number of items; 0 means no limit.}
         - {name: start-after, in: query, schema: {type: string}, description: List only items that sort after this text.}
         - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: List keys without their values.}
+        - {name: hide-internal, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: "Omit the keys of locks and queues, and those below _concord/. Not with delimiter."}
         - {name: sizes, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: "Add the field value_bytes to keys and levels. The member reads at most about 20,000 keys and 16 MiB for it; the field is missing in the other items, and with where and keys-only."}
         - {name: where, in: query, schema: {type: string}, description: "List only keys that match this expression, as in role == \"web\" && weight > 0."}
         - {$ref: "#/components/parameters/rev"}
@@ -246,6 +247,7 @@ components:
           items: {$ref: "#/components/schemas/ListItem"}
         more: {type: boolean, description: "If true, there are more keys than limit."}
         next_page: {type: string, description: "The query of the request for the next page, as in ?prefix=…. All pages have the same revision."}
+        hidden: {type: integer, description: The number of keys that hide-internal has omitted before the first key of the next page.}
         skipped: {type: integer, description: The number of keys whose value is not a JSON object and which where therefore cannot select.}
         hint: {type: string, description: Describes a name in where that no value has.}
         revision: {type: integer, format: int64, description: The revision of the store.}

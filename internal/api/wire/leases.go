@@ -78,7 +78,7 @@ type Lease struct {
 	LeftMillis int64      `json:"left_ms"`
 	KeyCount   int        `json:"key_count"`
 	Keys       []LeaseKey `json:"keys" doc:"The first ten keys."`
-	Internal   bool       `json:"internal,omitempty" doc:"All keys are below _concord/, as those of health checks and registered services."`
+	Internal   bool       `json:"internal,omitempty" doc:"All keys belong to queues or are below _concord/, as those of services."`
 }
 
 // LeaseKey is a key that is attached to a lease.

@@ -63,7 +63,7 @@ func Routes(cfg Config) []httpapi.Route {
 		switch r.Method {
 		case http.MethodGet:
 			r.Serve = a.withHistory(a.getOrList)
-			r.Params = append(r.Params, "prefix", "limit", "delimiter", "keys-only", "sizes", "where", "start-after")
+			r.Params = append(r.Params, "prefix", "limit", "delimiter", "keys-only", "sizes", "hide-internal", "where", "start-after")
 		case http.MethodDelete:
 			r.Serve, r.Params = a.deleteOrClear, append(r.Params, "prefix", "listed-at")
 		}

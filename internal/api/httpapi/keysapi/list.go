@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/filter"
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
@@ -26,13 +27,14 @@ type list struct {
 	where     string
 	keysOnly  bool // the response contains no values
 	sizes     bool
+	hide      bool // omit the keys of locks, queues and services
 	budget    sizeBudget
 }
 
 func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	p := &r.Params
 	if p.Has("key") {
-		for _, name := range []string{"prefix", "limit", "delimiter", "keys-only", "sizes", "where", "start-after"} {
+		for _, name := range []string{"prefix", "limit", "delimiter", "keys-only", "sizes", "hide-internal", "where", "start-after"} {
 			if p.Has(name) {
 				err := kv.Errorf(kv.InvalidArgument, "the parameters \"key\" and %q cannot be combined", name)
 				return kv.WithNextStep(err, "use prefix to list keys")
@@ -47,7 +49,7 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 		Pager: pager.Pager{Store: r.Store, OneMember: true, Rest: kv.Range{KeysOnly: p.Flag("keys-only"), NoCount: true}},
 		ctx:   r.Context(), store: r.Store, prefix: []byte(p.TextOrEmpty("prefix")), after: []byte(p.TextOrEmpty("start-after")),
 		delimiter: []byte(p.Text("delimiter")), limit: p.Number("limit"), where: p.Text("where"),
-		keysOnly: p.Flag("keys-only"), sizes: p.Flag("sizes"),
+		keysOnly: p.Flag("keys-only"), sizes: p.Flag("sizes"), hide: p.Flag("hide-internal"),
 	}
 	if l.sizes {
 		l.budget = sizeBudget{keys: maxSizedKeys, bytes: maxSizedBytes}
@@ -62,6 +64,9 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	case l.where != "" && len(l.delimiter) > 0:
 		err := kv.Errorf(kv.InvalidArgument, "the parameters \"where\" and \"delimiter\" cannot be combined")
 		return kv.WithNextStep(err, "set one of them")
+	case l.hide && len(l.delimiter) > 0:
+		err := kv.Errorf(kv.InvalidArgument, "the parameters \"hide-internal\" and \"delimiter\" cannot be combined")
+		return kv.WithNextStep(err, "set one of them")
 	case l.where != "":
 		f, err := a.filters.Compile(l.where)
 		if err != nil {
@@ -73,6 +78,8 @@ func (a *api) getOrList(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 	return out.finish(l.keys(out))
 }
+
+func (l *list) hides(k *kv.KeyValue) bool { return l.hide && keyclass.Of(k) != "" }
 
 // setRange sets the range of the first read.
 func (l *list) setRange() {
@@ -87,7 +94,7 @@ func (l *list) keys(out *listWriter) error {
 	for {
 		most := int64(0)
 		if l.limit > 0 {
-			most = min(l.limit-out.items, math.MaxInt64-1) + 1 // one more, to set more
+			most = min(max(l.limit-out.items, out.hidden), math.MaxInt64-1) + 1 // one more, to set more
 		}
 		res, err := l.next(most)
 		if err != nil {
@@ -159,6 +166,7 @@ type listWriter struct {
 	// values has.
 	hint    string
 	skipped int64 // the number of values that the filter cannot evaluate
+	hidden  int64 // the number of omitted internal keys
 	sent    bool  // a part of the response was sent
 	failed  bool  // the client has closed the connection
 }
@@ -184,6 +192,10 @@ func (o *listWriter) begin() {
 // key adds a key to the response. It returns false if the response already has its maximum number
 // of items, or if the client has disconnected.
 func (o *listWriter) key(k *kv.KeyValue) bool {
+	if o.list.hides(k) {
+		o.hidden++
+		return true
+	}
 	if o.isFull() {
 		return false
 	}
@@ -239,6 +251,9 @@ func (o *listWriter) finish(err error) error {
 	if o.skipped > 0 {
 		o.buf = appendNumber(o.buf, "skipped", o.skipped)
 	}
+	if o.hidden > 0 {
+		o.buf = appendNumber(o.buf, "hidden", o.hidden)
+	}
 	if o.hint != "" {
 		o.buf = httpapi.AppendString(append(o.buf, `,"hint":`...), []byte(o.hint))
 	}
@@ -271,15 +286,33 @@ func (l *list) nextPage(last []byte) string {
 	if l.sizes {
 		q.Set("sizes", "true")
 	}
+	if l.hide {
+		q.Set("hide-internal", "true")
+	}
 	return "?" + q.Encode()
+}
+
+// find returns the first keys that match f. Hidden keys do not count for the limit.
+func (l *list) find(f *filter.Filter) (filter.Result, error) {
+	read := l.Rest
+	for read.Limit, read.Reserve = l.limit, l.store.Reserve; ; read.Limit *= 8 {
+		res, err := filter.Find(l.ctx, l.store, read, f)
+		missing := l.limit
+		for i := range res.KVs {
+			if !l.hides(&res.KVs[i]) {
+				missing--
+			}
+		}
+		if err != nil || !res.More || missing <= 0 {
+			return res, err
+		}
+	}
 }
 
 // filtered writes the keys that match f.
 func (o *listWriter) filtered(f *filter.Filter) error {
 	l := o.list
-	read := l.Rest
-	read.Limit, read.Reserve = l.limit, l.store.Reserve
-	res, err := filter.Find(l.ctx, l.store, read, f)
+	res, err := l.find(f)
 	if err != nil {
 		return err
 	}
@@ -292,7 +325,7 @@ func (o *listWriter) filtered(f *filter.Filter) error {
 			break
 		}
 	}
-	o.more = res.More
+	o.more = o.more || res.More
 	o.hint, o.skipped = res.Hint, res.Skipped
 	return o.finish(nil)
 }

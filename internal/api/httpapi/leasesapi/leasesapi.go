@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -74,7 +75,10 @@ func describe(l *kv.LeaseResult) wire.Lease {
 		ID: l.ID.String(), TTLMillis: l.TTL.Milliseconds(), LeftMillis: l.Left.Milliseconds(),
 		KeyCount: len(l.Keys), Keys: make([]wire.LeaseKey, min(len(l.Keys), wire.MaxLeaseKeys)),
 	}
-	isUserKey := func(key []byte) bool { return !bytes.HasPrefix(key, []byte(kv.ReservedPrefix)) }
+	isUserKey := func(key []byte) bool {
+		class := keyclass.Of(&kv.KeyValue{Key: key, Lease: l.ID})
+		return class == "" || class == kv.ClassLock
+	}
 	out.Internal = len(l.Keys) > 0 && !slices.ContainsFunc(l.Keys, isUserKey)
 	for i := range out.Keys {
 		out.Keys[i].Key, out.Keys[i].KeyBase64 = wire.TextOf(l.Keys[i])

@@ -110,7 +110,7 @@ export function View({ params: { after, filter, internal } }) {
       <p class="card-foot">
         <span class="grow">
           ${page.leases.length < page.count && `${number(page.leases.length)} of `}${count(page.count, 'lease')}.
-          ${page.hidden > 0 && ` Hidden: ${count(page.hidden, 'internal lease')} of health checks and services.`}
+          ${page.hidden > 0 && ` Hidden: ${count(page.hidden, 'internal lease')} of health checks, services and queues.`}
           ${filter && (after || page.next ? ' Other pages can have further matches.' : ' The filter hides the others.')}
         </span>
         ${after && html`<a href=${link('leases', { filter, internal })}>First page</a>`}
