@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -45,8 +46,21 @@ type file struct {
 	hash              string
 }
 
+// commentLines matches the line comments and JSDoc blocks that have their lines for themselves.
+var commentLines = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^ *(//.*|/\*\*([^*]|\*[^/])*\*/)$`) })
+
+// withoutComments makes a script smaller, and keeps its line numbers.
+func withoutComments(script []byte) []byte {
+	return commentLines().ReplaceAllFunc(script, func(comment []byte) []byte {
+		return bytes.Repeat([]byte("\n"), bytes.Count(comment, []byte("\n")))
+	})
+}
+
 func load(name string) *file {
 	plain, _ := embedded.ReadFile(name) // the name is from the same file system
+	if path.Ext(name) == ".js" && path.Dir(name) != "ui/lib" {
+		plain = withoutComments(plain)
+	}
 	var compressed bytes.Buffer
 	w, _ := gzip.NewWriterLevel(&compressed, gzip.BestCompression) // the level is valid
 	_, _ = w.Write(plain)                                          // a bytes.Buffer returns no error

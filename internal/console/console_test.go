@@ -59,3 +59,10 @@ func TestCompressedSize(t *testing.T) {
 	}
 	check("all files", 300<<10)
 }
+
+func TestWithoutComments(t *testing.T) {
+	const code = "/** @type {A} */ (a).b('//c'); /** d */\nf();\n"
+	if got := string(withoutComments([]byte("// a\n  /**\n   * b\n   */\n" + code + "/** e */"))); got != "\n\n\n\n"+code {
+		t.Errorf("got %q, want four empty lines and %q", got, code)
+	}
+}
