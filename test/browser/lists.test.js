@@ -41,6 +41,21 @@ test('each list shows the keys of the user first, and internal keys on demand', 
   await see(page, 'Only routine changes');
 });
 
+test('permanent registrations and waiting clients take only a few lines', async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.put('team/own', '1');
+  for (let i = 0; i < 60; i++) await cluster.api('PUT', `services/web/i${i}`, { address: '127.0.0.1', port: 1 });
+  for (let i = 0; i < 6; i++) cluster.api('POST', 'locks/a?ttl=1h&wait=1h').catch(() => {}); // waits until the cluster stops
+  const page = await openPage(t, `${cluster.url}/ui/#/history`);
+  await onScreen(page.getByText('team/own'));
+  await click(page, 'Show 60 changes of service keys');
+  await see(page, 'web/i59');
+  await visit(page, '#/locks');
+  await see(page, 'Hidden: 2 more waiting clients');
+  await page.getByRole('checkbox').check();
+  await page.getByText('Waits').nth(4).waitFor();
+});
+
 test('each filter says what it hides', async (t) => {
   const cluster = await startCluster(t);
   await addSampleData(cluster);

@@ -11,9 +11,12 @@ import { status } from '../core/session.js';
 import { useStore } from '../core/store.js';
 import { Command } from '../parts/copy.js';
 import { Confirm, useDialog } from '../parts/dialog.js';
-import { Filter, FilteredTable, passesFilter } from '../parts/filter.js';
+import { Filter, FilteredTable, InternalSwitch, passesFilter, showsInternal } from '../parts/filter.js';
 import { Page } from '../parts/layout.js';
 import { Empty, Loaded, Since, State, toast } from '../parts/notices.js';
+
+/** The listed waiting clients per lock. All idle workers of a queue wait for one lock, and would fill the list. */
+const maxWaiting = 3;
 
 /** The lock NAME has its keys below NAME/, so a permission for app/ includes the lock app. @param {Scope} scope */
 const namePrefix = ({ name }) => name.replace(/\/$/, '') || undefined;
@@ -72,7 +75,10 @@ export function View() {
   /** @param {LockClient[]} all */
   function list(all) {
     if (all.length === 0) return html`<${NoLocks} />`;
-    const rows = all.filter((client) => passesFilter(client.name, describe(client), client.held ? 'holds' : 'waits', client.mode));
+    const matching = all.filter((client) => passesFilter(client.name, describe(client), client.held ? 'holds' : 'waits', client.mode));
+    const rows = matching.filter((client, i) =>
+      showsInternal() || client.held || matching[i - maxWaiting]?.name !== client.name || matching[i - maxWaiting].held);
+    const hidden = matching.length - rows.length;
     const first = new Set(rows.filter((client, i) => client.name !== rows[i - 1]?.name));
     /** @type {import('../parts/layout.js').Column<LockClient>[]} */
     const columns = [
@@ -92,7 +98,13 @@ export function View() {
     ];
     return html`
       <div class="card">
-        <${FilteredTable} noun="client" total=${all.length} ...${{ columns, rows }} id=${(/** @type {LockClient} */ c) => c.key} />
+        <${FilteredTable} noun="client" total=${all.length - hidden} ...${{ columns, rows }}
+          id=${(/** @type {LockClient} */ c) => c.key} />
+        ${(hidden > 0 || showsInternal()) && html`
+          <p class="card-foot">
+            <span class="grow">${hidden > 0 && `Hidden: ${count(hidden, 'more waiting client')}.`}</span>
+            <${InternalSwitch} label="All waiting clients" />
+          </p>`}
       </div>`;
   }
   const equivalent = sequence(readablePrefixes().map(namePrefix).map((prefix) =>

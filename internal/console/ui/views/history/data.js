@@ -12,6 +12,12 @@ const pageRecords = 40;
 /** @param {Scope | undefined} scope @returns {Params} */
 export const selectionOf = (scope) => (scope?.name ? { [scope.prefix ? 'prefix' : 'key']: scope.name } : {});
 
+/** Reports whether a record, such as a permanent registration, has no key of a user. @param {HistoryRecord} record */
+export const isInternal = ({ changes = [] }) => changes.length > 0 && changes.every((change) => change.class);
+
+/** Reports whether internal records give way to the others. @param {Params} params */
+export const foldsInternal = (params) => Boolean(params['hide-routine']) && !params.prefix;
+
 export const useHistoryEnabled = () => Boolean(useQuery((signal) => get('cluster/history', {}, signal), []).data?.enabled);
 
 /**
@@ -25,8 +31,10 @@ async function readRecords(params, wanted, signal) {
   const gaps = new Map();
   let next;
   let hidden = 0;
-  for (let requests = 0; requests === 0 || (next && records.length < wanted && requests < wanted / 4); requests++) {
-    const limit = Math.min(wanted - records.length, 10_000);
+  const folded = () => (foldsInternal(params) ? records.filter(isInternal).length : 0);
+  const missing = () => wanted - records.length + folded();
+  for (let requests = 0; requests === 0 || (next && missing() > 0 && requests < wanted / 4); requests++) {
+    const limit = Math.min(Math.max(missing(), Math.min(folded(), 200)), 10_000);
     /** @type {HistoryPage} */
     const page = await get('history', { ...params, 'no-values': true, limit, continue: next, consistency: consistency() }, signal);
     for (const record of page.records) {

@@ -17,11 +17,12 @@ import { Undo } from './undo.js';
 
 const maxRows = 500;
 
-/** Returns the newest deletion of each key. @param {HistoryRecord[]} records */
+/** Returns the newest deletion of each key, with the keys of users first. @param {HistoryRecord[]} records */
 function deletedKeys(records) {
   const seen = new Set();
   return records.flatMap((record) => (record.changes ?? []).map((change) => ({ key: field(change, 'key'), change, record })))
-    .filter(({ key }) => !seen.has(key) && seen.add(key));
+    .filter(({ key }) => !seen.has(key) && seen.add(key))
+    .sort((a, b) => Number(Boolean(a.change.class)) - Number(Boolean(b.change.class)));
 }
 
 /** Finds the keys that exist again, until the others fill the table. @param {Bytes[]} keys @param {AbortSignal} signal */

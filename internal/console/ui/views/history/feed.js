@@ -11,7 +11,7 @@ import { useDialog } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
 import { Empty, Since } from '../../parts/notices.js';
 import { AuthorName, Change, Gaps, isRevertible, LoadedHistory, messageOf } from './changes.js';
-import { useRecords } from './data.js';
+import { foldsInternal, isInternal, useRecords } from './data.js';
 import { Undo } from './undo.js';
 
 /** @typedef {import('./data.js').Records} Records */
@@ -40,6 +40,31 @@ function Record({ record: { revision, time, author, changes = [], total }, scope
         <button class="small" aria-label="Undo revision ${revision}" onClick=${() => open(Undo, { scope, revision })}>
           <${Icon} name="undo" />Undo
         </button>`}
+    </li>`;
+}
+
+/** Joins consecutive internal records. @param {HistoryRecord[]} records @param {boolean} fold */
+function runsOf(records, fold) {
+  /** @type {HistoryRecord[][]} */
+  const runs = [];
+  records.forEach((record, i) => {
+    if (fold && i > 0 && isInternal(record) && isInternal(records[i - 1])) runs.at(-1)?.push(record);
+    else runs.push([record]);
+  });
+  return runs;
+}
+
+/** Shows several records as one line until a click. @param {{run: HistoryRecord[]}} props The others are those of Record. */
+function Run({ run, ...props }) {
+  const [expanded, setExpanded] = useState(false);
+  if (run.length === 1 || expanded) return run.map((record) => html`<${Record} key=${record.revision} record=${record} ...${props} />`);
+  const classes = new Set(run.flatMap(({ changes = [] }) => changes.map((change) => change.class)));
+  return html`
+    <li class="record">
+      <div class="record-when"><${Since} time=${run[0].time} /></div>
+      <button class="small" onClick=${() => setExpanded(true)}>
+        Show ${count(run.length, 'change')} of ${[...classes].join(' and ')} keys
+      </button>
     </li>`;
 }
 
@@ -73,7 +98,10 @@ export function Feed({ scope, filter }) {
   const list = (all) => html`
     <${HiddenChanges} all=${all} />
     ${all.records.length === 0 ? html`<${NoRecords} noun="changes" ...${{ all, scope, filter }} />` : html`
-      <ol class="card">${all.records.map((record) => html`<${Record} key=${record.revision} ...${{ record, scope, open }} />`)}</ol>`}
+      <ol class="card">
+        ${runsOf(all.records, foldsInternal({ ...filter, prefix: scope.name })).map((run) => html`
+          <${Run} key=${run.at(-1)?.revision} ...${{ run, scope, open }} />`)}
+      </ol>`}
     <${ListEnd} ...${{ all, showOlder }} />`;
   return html`<${LoadedHistory} query=${query}>${list}<//>${dialog}`;
 }
