@@ -41,7 +41,7 @@ function LoginForm({ onClose }) {
       <button class="primary" aria-busy=${action.busy}>Log in</button>
       ${owner && html`<button type="button" onClick=${() => action.run(() => logIn().then(onClose))}>Continue as ${owner}</button>`}
       <p class="muted small">
-        To create a token, run this command on a member: <code>sudo concord token create --role root --ttl 12h</code>
+        To create a token, run this command on a member:<br /><code>sudo concord token create --role root --ttl 12h</code>
       </p>
     </form>`;
 }

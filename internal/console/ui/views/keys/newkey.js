@@ -48,7 +48,7 @@ export function NewKey({ prefix }) {
       <div class="new-key">
         <${Field} label="Name" hint="slashes make folders" class="mono" required placeholder="app/config.json" value=${name}
           onValue=${(/** @type {string} */ value) => setDraft('', { ...draft, name: value })} />
-        <${Field} label="Delete after" hint="TTL, optional" placeholder="30m" value=${ttl} problem=${durationProblem(ttl)}
+        <${Field} label="Delete after" hint="TTL" placeholder="never, or 30m" value=${ttl} problem=${durationProblem(ttl)}
           onValue=${(/** @type {string} */ value) => setDraft('', { ...draft, ttl: value })} />
       </div>
       ${forbidden && html`<${Notice} tone="warn">You may not change a key with this name.<//>`}
