@@ -996,6 +996,18 @@ paths:
         4XX: {$ref: '#/components/responses/Error'}
       operationId: deleteLogin
       security: []
+    get:
+      summary: Get the data that a login page shows.
+      description: The member reads its local state, and needs no quorum. Without the web console, all fields are empty.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/LoginPage'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getLogin
+      security: []
   /v1/auth/self:
     get:
       summary: Get the name, the roles and the permissions of the caller.
@@ -1055,6 +1067,7 @@ paths:
       description: The caller needs the permission to read the keys of all leases.
       parameters:
         - {name: start-after, in: query, schema: {type: string}, description: List only leases with a higher ID than this hexadecimal ID.}
+        - {name: contains, in: query, schema: {type: string}, description: 'Only leases with this text in their ID or in a key, in any letter case. A page can then be empty.'}
       responses:
         "200":
           description: Done.
@@ -1262,6 +1275,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 0}, description: The maximum number of items; 0 means no limit.}
         - {name: start-after, in: query, schema: {type: string}, description: List only items that sort after this text.}
         - {name: keys-only, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: List keys without their values.}
+        - {name: hide-internal, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: "Omit the keys of locks and queues, and those below _concord/. Not with delimiter."}
         - {name: sizes, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: "Add the field value_bytes to keys and levels. The member reads at most about 20,000 keys and 16 MiB for it; the field is missing in the other items, and with where and keys-only."}
         - {name: where, in: query, schema: {type: string}, description: "List only keys that match this expression, as in role == \"web\" && weight > 0."}
         - {$ref: "#/components/parameters/rev"}
@@ -1501,6 +1515,7 @@ components:
           items: {$ref: "#/components/schemas/ListItem"}
         more: {type: boolean, description: "If true, there are more keys than limit."}
         next_page: {type: string, description: "The query of the request for the next page, as in ?prefix=…. All pages have the same revision."}
+        hidden: {type: integer, description: The number of keys that hide-internal has omitted before the first key of the next page.}
         skipped: {type: integer, description: The number of keys whose value is not a JSON object and which where therefore cannot select.}
         hint: {type: string, description: Describes a name in where that no value has.}
         revision: {type: integer, format: int64, description: The revision of the store.}
@@ -2521,6 +2536,7 @@ components:
         left_ms: {type: integer, format: int64}
         key_count: {type: integer}
         keys: {type: array, items: {$ref: '#/components/schemas/LeaseKey'}, description: The first ten keys.}
+        internal: {type: boolean, description: 'All keys belong to queues or are below _concord/, as those of services.'}
     LeaseKey:
       type: object
       properties:
@@ -2533,11 +2549,13 @@ components:
         samples: {type: array, items: {$ref: '#/components/schemas/Sample'}}
     Sample:
       type: object
-      required: [age_ms, reads_per_s, writes_per_s, read_p99_us, write_p99_us, state_bytes, resident_bytes, log_bytes, snapshot_bytes, free_bytes]
+      required: [age_ms, reads_per_s, writes_per_s, failed_reads_per_s, failed_writes_per_s, read_p99_us, write_p99_us, state_bytes, resident_bytes, log_bytes, snapshot_bytes, free_bytes]
       properties:
         age_ms: {type: integer, format: int64, description: The time since the sample was taken.}
         reads_per_s: {type: number, description: Reads of the clients of this member.}
         writes_per_s: {type: number, description: Writes of the clients of this member.}
+        failed_reads_per_s: {type: number, description: The part of reads_per_s that has failed or was rejected.}
+        failed_writes_per_s: {type: number, description: The part of writes_per_s that has failed or was rejected.}
         read_p99_us: {type: integer, format: int64, description: 99th percentile of the read latency; 0 without reads.}
         write_p99_us: {type: integer, format: int64, description: 99th percentile of the write latency; 0 without writes.}
         state_bytes: {type: integer, format: int64, description: 'The size of keys, values and history in memory.'}
@@ -2575,6 +2593,12 @@ components:
         authority_key: {type: string}
         members: {type: array, items: {$ref: '#/components/schemas/Member'}}
         settings: {type: object, additionalProperties: {type: string}, description: Settings of concord serve that must be equal on all members.}
+    LoginPage:
+      type: object
+      required: [cluster, passwords]
+      properties:
+        cluster: {type: string, description: The name of the cluster; may be empty.}
+        passwords: {type: boolean, description: At least one user has a password.}
     ListItem:
       type: object
       additionalProperties: false
