@@ -172,7 +172,16 @@ func retriable(err error) bool {
 
 // mayRepeat reports whether a call that may have reached the server may be sent again.
 func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
-	return again == alwaysRetry || again == retryOnConcord && c.isConcord(ctx)
+	if again != retryOnConcord {
+		return again == alwaysRetry
+	}
+	pause := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}
+	for { // the outage that has interrupted the first call of a client also hides the kind of the server
+		kind, err := c.findServerKind(ctx)
+		if kind != unknownServer || !errors.Is(err, kv.ErrUnavailable) && !retriable(err) || c.ctx.Err() != nil || !pause.Wait(ctx) {
+			return kind == concordServer
+		}
+	}
 }
 
 // keepUnknownOutcome returns the error of a call whose last attempt failed with err. If the server
@@ -227,17 +236,22 @@ func (c *Client) fetchServerKind(ctx context.Context, conn grpc.ClientConnInterf
 
 // isConcord reports whether the server is Concord. If this is not known yet, it sends a request.
 func (c *Client) isConcord(ctx context.Context) bool {
+	kind, _ := c.findServerKind(ctx)
+	return kind == concordServer
+}
+
+// findServerKind tries each endpoint once, until the kind is known. err is the error of the last request.
+func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 	for range c.endpoints() {
 		if kind := serverKind(c.server.Load()); kind != unknownServer {
-			return kind == concordServer
+			return kind, nil
 		}
 		e := c.current.Load()
-		_, _, err := callEndpoint(ctx, e, c.fetchServerKind)
-		if err != nil {
+		if _, _, err = callEndpoint(ctx, e, c.fetchServerKind); err != nil {
 			c.moveOn(e)
 		}
 	}
-	return serverKind(c.server.Load()) == concordServer
+	return serverKind(c.server.Load()), err
 }
 
 // requireConcord returns an error unless the server is Concord. Call it before requests with additional
