@@ -351,7 +351,7 @@ kubernetes: ## check the Helm chart, and run it in a simulation of Kubernetes wi
 	go -C test/kubernetes test -tags netns -count=1 -v -parallel 8 -timeout 60m -long -seed $(SEED)
 
 .PHONY: packages packages-test
-packages: ## create programs, deb and rpm packages, images, libraries and checksums in ./dist, for PLATFORMS (all); needs Node.js 20
+packages: ## create programs, deb and rpm packages, images, libraries and checksums in ./dist, for PLATFORMS (all)
 	go -C tools build -o "$(CURDIR)/bin/packages" ./packages
 	bin/packages $(if $(PLATFORMS),-platforms $(PLATFORMS))
 

@@ -28,6 +28,10 @@ var libraryTime = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 // libraries creates the wheel and the npm archive, and returns their names.
 func libraries(out string) ([]string, error) {
 	python, pythonErr := wheel(out)
+	if _, err := exec.LookPath("npm"); err != nil { // the packages for servers need only Go
+		fmt.Println("warning: the npm archive is omitted, because it needs Node.js 20")
+		return []string{python}, pythonErr
+	}
 	typescript, typescriptErr := npmArchive(out)
 	return []string{python, typescript}, errors.Join(pythonErr, typescriptErr)
 }
@@ -121,7 +125,8 @@ func npmArchive(out string) (string, error) {
 		return "", err
 	}
 	defer os.RemoveAll(compiled)
-	for _, args := range [][]string{{"install", "--no-save", "--no-audit", "--no-fund"}, {"run", "build", "--", "--outDir", compiled}} {
+	install := []string{"install", "--include=dev", "--no-save", "--no-audit", "--no-fund"}
+	for _, args := range [][]string{install, {"run", "build", "--", "--outDir", compiled}} {
 		cmd := exec.Command("npm", args...)
 		cmd.Dir = typescriptDir
 		if output, err := cmd.CombinedOutput(); err != nil {
