@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -231,4 +232,33 @@ func TestJoinAddresses(t *testing.T) {
 	s.rejects("lost response", s.join(at(silent, s.clients)), "no keys have arrived.*cluster invite")
 	s.machine("n2").failToJoin(5, "peer port.*not used.*"+closed+".*firewall",
 		s.token(1, kv.RootName, func(t *invitation.Token) { t.PeerAddrs = []string{closed} }).Encode())
+}
+
+// The request does not come from 'concord join', which would compare the authorities itself.
+func TestJoinTokenEndsWithItsAuthority(t *testing.T) {
+	s := newTokenSite(t)
+	next, err := certs.NewKeys("second authority", time.Hour)
+	s.check(err)
+	both := s.read(s.home, "keys", "ca.pem") + next.Authorities
+	token := s.token(2, kv.RootName, nil)
+	s.check(os.WriteFile(filepath.Join(s.home, "keys", "ca.pem"), []byte(both), 0o600))
+	s.check(s.join(token)) // the first authority still signs
+	s.root(0, "", "login", "--refresh")
+	s.check(os.WriteFile(filepath.Join(s.home, "keys", "ca.key"), []byte(next.Key), 0o600))
+
+	cfg, err := client.LoadProfile(s.home)
+	s.check(err)
+	c, err := client.New(client.Config{Endpoints: cfg.Endpoints, TLS: cfg.TLS})
+	s.check(err)
+	defer c.Close()
+	join := func(text string) error {
+		request := wire.JoinRequest{Token: text, Name: "n2", Time: time.Now().Unix(), RootToken: strings.Repeat("1", 64)}
+		return c.CallHTTP(t.Context(), wire.Join.Method, wire.Join.Path, &request, new(wire.JoinResponse))
+	}
+	s.rejects("earlier token", join(token.Encode()), "authority that was replaced.*invite")
+	authority, err := next.Authority()
+	s.check(err)
+	token.Pin = authority.Pin()
+	s.rejects("earlier token with the new pin", join(token.Encode()), "used up or was revoked")
+	s.check(join(s.root(0, "", "cluster", "invite")))
 }

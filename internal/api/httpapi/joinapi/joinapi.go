@@ -84,12 +84,9 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 	if err != nil {
 		return out, err
 	}
-	keys, err := c.Keys()
+	keys, err := c.keysFor(&token)
 	if err != nil {
-		return out, c.keysError(err)
-	}
-	if keys.Refusal != "" {
-		return out, kv.Errorf(kv.FailedPrecondition, "the member accepts no join tokens: %s", keys.Refusal)
+		return out, err
 	}
 	members, err := c.checkName(ctx, body.Name)
 	if err != nil {
@@ -117,6 +114,26 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 }
 
 const newToken = "run 'concord cluster invite' on a member for a new token"
+
+// keysFor returns the current keys if the token was created under their authority. The holder cannot change
+// the pin of a token, because its entries depend on it.
+func (c *Config) keysFor(token *invitation.Token) (Keys, error) {
+	keys, err := c.Keys()
+	if err != nil {
+		return Keys{}, c.keysError(err)
+	}
+	if keys.Refusal != "" {
+		return Keys{}, kv.Errorf(kv.FailedPrecondition, "the member accepts no join tokens: %s", keys.Refusal)
+	}
+	authority, err := certs.Keys{Authorities: keys.Authorities, Key: keys.AuthorityKey}.Authority()
+	if err != nil {
+		return Keys{}, c.keysError(err)
+	}
+	if authority.Pin() != token.Pin {
+		return Keys{}, kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token belongs to an authority that was replaced"), newToken)
+	}
+	return keys, nil
+}
 
 // checkRequest makes the checks that need no other member.
 func (c *Config) checkRequest(r *wire.JoinRequest) (token invitation.Token, rootToken kv.TokenID, err error) {
