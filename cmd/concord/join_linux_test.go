@@ -4,15 +4,19 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/childprocess/processtest"
 	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/cluster"
 )
 
@@ -95,4 +99,26 @@ func TestJoinWithSeveralNetworks(t *testing.T) {
 	n1.process.Kill()
 	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
 	n1.start([]string{"init", "--start", "n1"}).await("Started n1")
+}
+
+func TestRunningMemberHidesJoinToken(t *testing.T) {
+	s := newTokenSite(t)
+	token, n2 := s.token(2, kv.RootName, nil).Encode(), s.machine("n2")
+	n2.start(n2.joinArgs(token)).await("n2 joined")
+	cfg, err := client.LoadProfile(n2.home)
+	s.check(err)
+	cfg.Endpoints = []string{n2.clients}
+	c, err := client.New(cfg)
+	s.check(err)
+	defer c.Close()
+	var vars struct{ Cmdline []string }
+	s.check(c.CallHTTP(t.Context(), http.MethodGet, "/debug/vars", nil, &vars))
+	for place, text := range map[string]string{
+		"/debug/vars":      strings.Join(vars.Cmdline, " "),
+		"the process list": s.read("/proc", strconv.Itoa(n2.process.Cmd.Process.Pid), "cmdline"),
+	} {
+		if strings.Contains(text, token[20:]) || !strings.Contains(text, n2.peers) {
+			t.Errorf("%s shows %q, want all arguments except the token", place, text)
+		}
+	}
 }

@@ -23,12 +23,14 @@ import (
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/etcd"
 	"github.com/concord-kv/concord/internal/cli/keys"
+	"github.com/concord-kv/concord/internal/cmdline"
 	"github.com/concord-kv/concord/internal/pasttime"
 )
 
 // Main runs the command in the arguments of this process, and returns its exit code.
 func Main() int {
 	childprocess.RunGuard()
+	cmdline.Hide()
 	if zone, err := pasttime.Local(); err == nil && zone != time.Local && zone != time.UTC { // a command that needs the zone reports the error
 		time.Local = zone
 	}

@@ -107,17 +107,20 @@ var mayImport = map[string]string{
 	"internal/console":          "internal/api/httpapi",
 	"internal/telemetry":        "kv observe internal/api/grpcwrap internal/resources",
 	"internal/telemetry/docgen": "internal/telemetry/metrics",
-	"internal/server": "kv observe api internal/wakeup internal/api internal/console internal/resources internal/retry " +
+	"internal/server": "internal/cmdline " +
+		"kv observe api internal/wakeup internal/api internal/console internal/resources internal/retry " +
 		"internal/server internal/telemetry/metrics",
 	"server": "kv internal/api internal/server internal/telemetry/metrics",
 
 	// Programs. Commands use the HTTP API only through package client.
 	"internal/invitation": "kv",
+	"internal/cmdline":    "kv",
 	"internal/profile":    "kv internal/certs internal/textfile internal/atomicfile",
 	"internal/setup": "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile " +
 		"internal/storage internal/textfile internal/atomicfile",
 	"internal/certs": "internal/storage/vfs internal/textfile internal/atomicfile",
-	"internal/cli": "internal/duration . kv client coord history service server internal/filter internal/pasttime " +
+	"internal/cli": "internal/cmdline internal/envvar internal/server/pages " +
+		"internal/duration . kv client coord history service server internal/filter internal/pasttime " +
 		"internal/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/setup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/keymirror internal/member internal/migrate " +

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"os"
-	"strings"
 
+	"github.com/concord-kv/concord/internal/cmdline"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/kv"
 )
@@ -23,35 +23,6 @@ func AddProfiles(p *router.Router) {
 	}
 }
 
-// redacted is printed instead of a secret.
-const redacted = "***"
-
-func redactSecrets(args []string) []string {
-	shown := make([]string, 0, len(args))
-	next := false // arg is the value of a secret flag
-	for _, arg := range args {
-		name, _, given := strings.Cut(arg, "=")
-		secret := strings.HasPrefix(name, "-") && isSecretFlag(strings.TrimLeft(name, "-"))
-		switch {
-		case secret && given:
-			arg = name + "=" + redacted
-		case next && !secret:
-			arg = redacted
-		}
-		shown, next = append(shown, arg), secret && !given
-	}
-	return shown
-}
-
-// isSecretFlag reports whether a flag with this name has a secret value. The path of a file with a
-// secret is not secret.
-func isSecretFlag(flag string) bool {
-	if strings.HasPrefix(flag, "no-") || strings.HasSuffix(flag, "-file") || strings.HasSuffix(flag, "-ttl") {
-		return false
-	}
-	return strings.Contains(flag, "secret") || strings.Contains(flag, "password") || strings.Contains(flag, "token")
-}
-
 // serveVars serves the variables of package expvar in etcd's format. It removes
 // secrets from the command line.
 func serveVars(w http.ResponseWriter, _ *http.Request) {
@@ -64,7 +35,7 @@ func serveVars(w http.ResponseWriter, _ *http.Request) {
 		}
 		first = false
 		if v.Key == "cmdline" {
-			v.Value = expvar.Func(func() any { return redactSecrets(os.Args) })
+			v.Value = expvar.Func(func() any { return cmdline.Redact(os.Args) })
 		}
 		fmt.Fprintf(w, "%q: %s", v.Key, v.Value)
 	})

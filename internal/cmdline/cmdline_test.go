@@ -1,0 +1,25 @@
+package cmdline
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+func TestRedact(t *testing.T) {
+	token := kv.NewSecretToken()
+	for line, want := range map[string]string{
+		"join --dir d " + token:                  "join --dir d ***",
+		"join -- " + token + " x":                "join -- *** x",
+		"serve --secret=s --name n":              "serve --secret=*** --name n",
+		"serve --secret s --name n":              "serve --secret *** --name n",
+		"serve --secret-file f --name secret x":  "serve --secret-file f --name secret x",
+		"serve --data-dir /srv/concord_data":     "serve --data-dir /srv/concord_data",
+		"serve --trace-endpoint=https://u:p@a:1": "serve --trace-endpoint=https://***@a:1",
+	} {
+		if got := strings.Join(Redact(strings.Fields(line)), " "); got != want {
+			t.Errorf("%s: got %s, want %s", line, got, want)
+		}
+	}
+}
