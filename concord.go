@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/registry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -34,9 +35,12 @@ var ErrClusterConflict = member.ErrClusterConflict
 // be passed to server.New.
 type Node struct {
 	serverMethods
+	backupHandle
 	member   *member.Node
 	registry *registry.Registry
 }
+
+type backupHandle = backups.Handle
 
 // Open opens the member whose data is in the directory dir, and creates the
 // directory if it does not exist. The directory is locked until the member is
@@ -60,7 +64,7 @@ func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
-	return &Node{serverMethods: n, member: n, registry: r}, nil
+	return &Node{serverMethods: n, backupHandle: n.Backups.Handle(), member: n, registry: r}, nil
 }
 
 // Ready waits until the member can serve linearizable reads: the cluster has a leader, and the member has

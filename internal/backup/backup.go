@@ -1,4 +1,4 @@
-// Package backup creates and verifies backups of a running member, creates a data directory for a
+// Package backup verifies backups, creates a data directory for a
 // new cluster from a backup, and checks and repairs data directories of stopped members.
 //
 // A backup is a snapshot file in the same format as in the data directory. Checksums cover all its
@@ -6,7 +6,6 @@
 package backup
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -21,53 +20,6 @@ import (
 
 // Meta describes a backup.
 type Meta = snapshot.Meta
-
-// Source is a running member from which a backup is created.
-type Source interface {
-	// Snapshot returns a snapshot that includes at least all entries that were applied before the
-	// call.
-	Snapshot(ctx context.Context) (snapshot.Meta, error)
-	// SendTo writes the snapshot file with the given log index to w and verifies the file. It
-	// returns [snapshot.ErrNotFound] if a newer snapshot has replaced the file.
-	SendTo(index uint64, w io.Writer) error
-}
-
-// maxAttempts is the maximum number of attempts to create a backup. An attempt fails if a newer
-// snapshot replaces the snapshot file before it is read.
-const maxAttempts = 5
-
-// Create writes a backup of the running member s to w. It needs only a small buffer in memory.
-// After an error the written data is not a valid backup, and Verify rejects it.
-func Create(ctx context.Context, w io.Writer, s Source) (snapshot.Meta, error) {
-	out := &contextWriter{ctx: ctx, w: w}
-	for try := 1; ; try++ {
-		m, err := s.Snapshot(ctx)
-		if err == nil {
-			err = s.SendTo(m.Index, out)
-		}
-		switch {
-		case err == nil:
-			return m, nil
-		case errors.Is(err, snapshot.ErrNotFound) && !out.wroteAny && try < maxAttempts:
-			continue
-		}
-		return snapshot.Meta{}, fmt.Errorf("create backup: %w", err)
-	}
-}
-
-type contextWriter struct {
-	ctx      context.Context
-	w        io.Writer
-	wroteAny bool
-}
-
-func (w *contextWriter) Write(b []byte) (int, error) {
-	if err := w.ctx.Err(); err != nil {
-		return 0, context.Cause(w.ctx)
-	}
-	w.wroteAny = true
-	return w.w.Write(b)
-}
 
 // Verify reads a backup to its end. It returns a [*snapshot.CorruptError] if any bit has changed,
 // or if data is missing or added.

@@ -18,8 +18,10 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -182,7 +184,7 @@ func TestBackupAndRestore(t *testing.T) {
 	n.put(t, "a", "3", 5)
 	path := filepath.Join(t.TempDir(), "backup.snap")
 	m, err := Save(path, func(w io.Writer) error {
-		_, err := Create(t.Context(), w, n)
+		_, err := backups.Create(t.Context(), w, n)
 		return err
 	}, Verify)
 	if err != nil {
@@ -246,7 +248,7 @@ func TestRevisionBump(t *testing.T) {
 	n.put(t, "a", "1", 0)
 	n.put(t, "a", "2", 0)
 	var b bytes.Buffer
-	if _, err := Create(t.Context(), &b, n); err != nil {
+	if _, err := backups.Create(t.Context(), &b, n); err != nil {
 		t.Fatal(err)
 	}
 	rev := n.m.Status().Revision
@@ -322,7 +324,7 @@ func TestRestoreIsAtomic(t *testing.T) {
 		}
 	}
 	// A file system root and an interrupted restore contain other directories.
-	for _, name := range []string{"lost+found", filepath.Join(buildingDir, "wal", "x")} {
+	for _, name := range []string{"lost+found", filepath.Join(datadir.BuildingDir, "wal", "x")} {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -369,7 +371,7 @@ func TestRestoreWithDiskErrors(t *testing.T) {
 			return
 		}
 		if serr == nil {
-			if _, err := FinishReplace(vfs.OS(), dir); err != nil {
+			if _, err := datadir.FinishReplace(vfs.OS(), dir); err != nil {
 				t.Errorf("operation %d failed: FinishReplace = %v", at, err)
 			}
 		}
@@ -429,18 +431,18 @@ func TestCreateWithReplacedSnapshots(t *testing.T) {
 	n := start(t, dir)
 	n.put(t, "a", "1", 0)
 	var b bytes.Buffer
-	if _, err := Create(t.Context(), &b, &replacedSource{n, maxAttempts - 1}); err != nil {
+	if _, err := backups.Create(t.Context(), &b, &replacedSource{n, backups.MaxAttempts - 1}); err != nil {
 		t.Error(err)
 	}
 	if _, err := Verify(&b); err != nil {
 		t.Error(err)
 	}
-	if _, err := Create(t.Context(), io.Discard, &replacedSource{n, maxAttempts}); !errors.Is(err, snapshot.ErrNotFound) {
+	if _, err := backups.Create(t.Context(), io.Discard, &replacedSource{n, backups.MaxAttempts}); !errors.Is(err, snapshot.ErrNotFound) {
 		t.Errorf("Create = %v, want ErrNotFound", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := Create(ctx, io.Discard, n); !errors.Is(err, context.Canceled) {
+	if _, err := backups.Create(ctx, io.Discard, n); !errors.Is(err, context.Canceled) {
 		t.Errorf("Create = %v, want context canceled", err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -73,7 +74,7 @@ func Check(dir string) (r Report, err error) {
 		return r, fmt.Errorf("check %s: %w", dir, err)
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	if names, _ := fsys.ReadDir(dir); slices.Contains(names, completeDir) || slices.Contains(names, installingDir) {
+	if names, _ := fsys.ReadDir(dir); slices.Contains(names, datadir.CompleteDir) || slices.Contains(names, datadir.InstallingDir) {
 		return r, kv.Errorf(kv.FailedPrecondition, "check %s: a replacement of the data was interrupted before all files were moved; "+
 			"start the member, or run 'concord cluster recover %[1]s'", dir)
 	}

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
@@ -106,10 +107,10 @@ func TestInterruptedRestore(t *testing.T) {
 		if !errors.Is(err, errCrash) {
 			t.Fatalf("step %d: %v", steps, err)
 		}
-		if _, err := os.Stat(filepath.Join(dir, buildingDir)); err != nil {
+		if _, err := os.Stat(filepath.Join(dir, datadir.BuildingDir)); err != nil {
 			continue // no new data, or FinishReplace completes the work
 		}
-		if _, err := FinishReplace(vfs.OS(), dir); kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(err.Error(), "backup restore") {
+		if _, err := datadir.FinishReplace(vfs.OS(), dir); kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(err.Error(), "backup restore") {
 			t.Errorf("step %d: FinishReplace = %v", steps, err)
 		}
 		if _, err := Restore(dir, bytes.NewReader(good), Plan{}); err != nil {
@@ -144,7 +145,7 @@ func (f *stageFS) Rename(from, to string) error {
 	if f.unsynced != "" {
 		return errors.New("rename " + from + " before " + f.unsynced + " was synced")
 	}
-	if name := filepath.Base(to); name == completeDir || name == installingDir {
+	if name := filepath.Base(to); name == datadir.CompleteDir || name == datadir.InstallingDir {
 		f.unsynced = filepath.Dir(to)
 		f.stages++
 	}

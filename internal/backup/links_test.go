@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
@@ -141,14 +142,14 @@ func TestLinkedAndMountedDirs(t *testing.T) {
 			if _, err := Check(dir); err != nil {
 				t.Error(err)
 			}
-			aside, err := SetAside(vfs.OS(), dir)
+			aside, err := datadir.SetAside(vfs.OS(), dir)
 			if err != nil || aside == s.RenamedTo {
 				t.Errorf("SetAside = %q, %v", aside, err)
 			}
 			if _, err := Check(aside); err != nil {
 				t.Error(err)
 			}
-			if data, err := dataNames(vfs.OS(), dir); err != nil || len(data) > 0 {
+			if data, err := datadir.DataNames(vfs.OS(), dir); err != nil || len(data) > 0 {
 				t.Errorf("the directory still contains %v, %v", data, err)
 			}
 			if after, err := os.Lstat(dir); err != nil || !os.SameFile(before, after) {

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -71,7 +72,7 @@ func recoverFrom(fsys vfs.FS, dir string, now time.Time) (done Recovered, err er
 		return done, err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	if _, err := FinishReplace(fsys, dir); err != nil {
+	if _, err := datadir.FinishReplace(fsys, dir); err != nil {
 		return done, err
 	}
 	if done.Member, err = memberfile.Load(fsys, dir); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -131,18 +132,18 @@ func restoreState(fsys vfs.FS, dir string, load func() (*State, error), p Plan) 
 	if err := checkEmpty(fsys, dir); err != nil { // another restore can have finished before the lock was taken
 		return done, errors.Join(err, unlock())
 	}
-	build := filepath.Join(dir, buildingDir)
+	build := filepath.Join(dir, datadir.BuildingDir)
 	if err = removeAll(fsys, build); err == nil {
 		done, err = buildFromBackup(fsys, build, load, p)
 	}
 	if err == nil {
-		_, err = replaceData(fsys, dir)
+		_, err = datadir.Replace(fsys, dir)
 	}
 	if err != nil {
 		err = errors.Join(err, removeAll(fsys, build))
 		if created {
 			_ = fsys.Remove(filepath.Join(dir, "LOCK"))
-			_ = fsys.Remove(dir) // fails if the new data is complete: FinishReplace then continues
+			_ = fsys.Remove(dir) // fails if the new data is complete: datadir.FinishReplace then continues
 		}
 	}
 	return done, errors.Join(err, unlock())
@@ -184,11 +185,11 @@ func checkEmpty(fsys vfs.FS, dir string) error {
 		return nil
 	case err != nil:
 		return err
-	case slices.Contains(names, completeDir), slices.Contains(names, installingDir):
+	case slices.Contains(names, datadir.CompleteDir), slices.Contains(names, datadir.InstallingDir):
 		return kv.Errorf(kv.FailedPrecondition, "%s contains complete data: an earlier command was interrupted after it had written all files; "+
 			"start the member with this directory", dir)
 	}
-	if names, err = dataNames(fsys, dir); len(names) > 0 {
+	if names, err = datadir.DataNames(fsys, dir); len(names) > 0 {
 		return kv.Errorf(kv.FailedPrecondition, "%s is not empty; specify a directory that does not exist", dir)
 	}
 	return err

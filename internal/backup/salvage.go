@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -47,7 +48,7 @@ func Inspect(dir string) (Salvaged, error) {
 // were acknowledged to clients. As after [Restore], the result is a new cluster with one member,
 // and its revision comes from the clock. The damaged directory is renamed, not deleted.
 //
-// Salvage may be repeated after an interruption or a crash. [FinishReplace] completes an interrupted
+// Salvage may be repeated after an interruption or a crash. [datadir.FinishReplace] completes an interrupted
 // Salvage when the member starts.
 func Salvage(dir string) (Salvaged, error) {
 	s := salvage{fs: vfs.OS(), dir: filepath.Clean(dir)}
@@ -74,7 +75,7 @@ func (s *salvage) run(replace bool) (_ Salvaged, err error) {
 		return s.done, err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	if _, err := FinishReplace(s.fs, s.dir); err != nil {
+	if _, err := datadir.FinishReplace(s.fs, s.dir); err != nil {
 		return s.done, err
 	}
 	s.m = machine.New(machine.Options{})
@@ -166,13 +167,13 @@ func (s *salvage) replace() (err error) {
 	if s.done.Plan, err = (Plan{Members: []kv.Member{{Name: name}}, Now: time.Now()}).withDefaults(); err != nil {
 		return err
 	}
-	build := filepath.Join(s.dir, buildingDir)
+	build := filepath.Join(s.dir, datadir.BuildingDir)
 	if err := removeAll(s.fs, build); err != nil {
 		return err
 	}
 	if s.done.Status, err = buildDataDir(s.fs, build, s.m, s.done.Plan); err != nil {
 		return errors.Join(err, removeAll(s.fs, build))
 	}
-	s.done.RenamedTo, err = replaceData(s.fs, s.dir)
+	s.done.RenamedTo, err = datadir.Replace(s.fs, s.dir)
 	return err
 }

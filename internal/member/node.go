@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/leader/autopilot"
+	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/memlimit"
@@ -46,6 +47,7 @@ type Node struct {
 	discovery *peerDiscovery       // nil unless the cluster was configured by name
 	autopilot *autopilot.Autopilot
 	watches   *watch.Set
+	Backups   *backups.Host
 	memory    *memlimit.Monitor
 	heap      memlimit.Heap
 	// memoryScarce signals that the history must be compacted immediately to free memory.
@@ -62,7 +64,6 @@ type Node struct {
 	conflicts      conflicts
 	service        service
 	serverStats    atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
-	backupStats    atomic.Pointer[kv.BackupStats]        // set by scheduled backups
 	renewingTokens sync.Map                              // IDs of login tokens that a call is renewing
 
 	closers       []closer           // run by Close in reverse order

@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/leader/autopilot"
@@ -21,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -50,7 +50,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			return n, nil
 		case errors.Is(err, ErrRemoved) && (cfg.Cluster.Name != "" || cfg.Rejoin), cfg.Rejoin && kv.CodeOf(err) == kv.DataLoss:
 			cfg.Logger.Warn("the data directory cannot be used; renaming it", "error", err)
-			renamed, err := backup.SetAside(cfg.Hooks.Files, cfg.Dir)
+			renamed, err := datadir.SetAside(cfg.Hooks.Files, cfg.Dir)
 			if err != nil {
 				return nil, err
 			}
@@ -177,7 +177,7 @@ func (n *Node) logStart(id memberfile.File) {
 }
 
 func (n *Node) lockDir() error {
-	if err := backup.CheckInterrupted(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
+	if err := datadir.CheckInterrupted(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
 		return err
 	}
 	if err := n.cfg.Hooks.Files.MkdirAll(n.cfg.Dir); err != nil {
@@ -191,7 +191,7 @@ func (n *Node) lockDir() error {
 		return dirError("lock the data directory", err)
 	}
 	n.onClose("lock", lock.Close)
-	if _, err := backup.FinishReplace(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
+	if _, err := datadir.FinishReplace(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
 		return fmt.Errorf("finish an interrupted restore or recovery of the data directory: %w", err)
 	}
 	return nil
@@ -268,6 +268,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	}
 	n.onClose("journal", n.journal.Close)
 	n.events.OnTiming(n.replica.SetTiming)
+	n.Backups = newBackupHost(n)
 	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
 		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+
 			"one of them was copied from another directory", cluster, id.ClusterID)

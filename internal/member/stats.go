@@ -96,7 +96,7 @@ func (n *Node) Figures() kv.Stats {
 		Journal: n.journal.Stats(),
 	}
 	out.Memory = n.MemoryUsage()
-	if backups := n.backupStats.Load(); backups != nil {
+	if backups := n.Backups.Stats(); backups != nil {
 		out.Backups = *backups
 	}
 	out.Members = n.membershipStats(&s, out.Peers)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
@@ -132,7 +133,7 @@ func SetAsideIdentity(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, memberfile.Name)); err != nil {
 		return nil // the restore reports other problems
 	}
-	_, err := backup.SetAside(vfs.OS(), dir)
+	_, err := datadir.SetAside(vfs.OS(), dir)
 	return err
 }
 

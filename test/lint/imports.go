@@ -31,14 +31,15 @@ var mayImport = map[string]string{
 	"internal/wakeup":       "",
 
 	// Storage, state and replication. These packages must not import those in the groups below.
-	"internal/storage":       "internal/storage/vfs",
-	"internal/testhooks":     "internal/storage/vfs",
-	"internal/cluster":       "internal/textfile",
-	"internal/state":         "kv",
-	"internal/state/machine": "kv internal/state",
-	"internal/replica":       "internal/wakeup internal/cluster/transport internal/storage",
-	"internal/journal":       "kv internal/keyclass internal/state internal/storage/vfs",
-	"internal/backup":        "kv internal/journal internal/replica internal/state/machine internal/storage internal/atomicfile",
+	"internal/storage":         "internal/storage/vfs",
+	"internal/storage/datadir": "kv internal/storage",
+	"internal/testhooks":       "internal/storage/vfs",
+	"internal/cluster":         "internal/textfile",
+	"internal/state":           "kv",
+	"internal/state/machine":   "kv internal/state",
+	"internal/replica":         "internal/wakeup internal/cluster/transport internal/storage",
+	"internal/journal":         "kv internal/keyclass internal/state internal/storage/vfs",
+	"internal/backup":          "kv internal/journal internal/replica internal/state/machine internal/storage internal/atomicfile",
 
 	// Scheduled backups. Only the program links them.
 	"internal/backup/archive":     "internal/textfile",
@@ -48,9 +49,10 @@ var mayImport = map[string]string{
 
 	// A member.
 	"internal/leader": "kv",
-	"internal/member": "kv observe internal/wakeup internal/backup internal/cluster internal/journal internal/leader internal/member " +
+	"internal/member": "kv observe internal/wakeup internal/cluster internal/journal internal/leader internal/member " +
 		"internal/registry/layout internal/replica internal/state internal/storage internal/testhooks internal/textfile",
 	"internal/member/events":   "kv observe internal/replica internal/state/machine internal/storage",
+	"internal/member/backups":  "kv observe internal/member/events internal/member/stats internal/replica internal/state internal/storage",
 	"internal/member/memlimit": "kv internal/resources",
 	"internal/member/password": "kv",
 	"internal/member/peertls":  "",

@@ -9,14 +9,15 @@ package schedule
 import (
 	"cmp"
 	"context"
+	"io"
 	"log/slog"
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/internal/wakeup"
 	"github.com/concord-kv/concord/kv"
@@ -25,7 +26,12 @@ import (
 
 // Member is a running member. All methods are safe for concurrent use.
 type Member interface {
-	backup.Source
+	// Snapshot returns a snapshot that includes at least all entries that were applied before the
+	// call.
+	Snapshot(ctx context.Context) (snapshot.Meta, error)
+	// SendTo writes the snapshot file with the given log index to w and verifies the file. It
+	// returns [snapshot.ErrNotFound] if a newer snapshot has replaced the file.
+	SendTo(index uint64, w io.Writer) error
 	// Leads returns the cluster ID, and the term if the member is the leader, otherwise 0.
 	Leads() (cluster, term uint64)
 	// KnowsLeader reports whether the member is the leader or has recently heard from it. It does not wait.

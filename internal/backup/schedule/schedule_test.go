@@ -16,7 +16,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/series"
-	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -230,7 +230,7 @@ func TestRestoredClusterKeepsProductionBackups(t *testing.T) {
 				}
 			}
 		}()
-		Run(ctx, member.NewBackupHost(node.Admin()), cfg)
+		Run(ctx, backups.HostOf(node), cfg)
 		if got := f.series(); !slices.Equal(got.Fulls, production.Fulls) || !slices.Equal(got.Logs, production.Logs) {
 			t.Errorf("got the objects %+v, want %+v", got, production)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/duration"
-	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -111,7 +111,7 @@ func (s *backupSettings) task(node *concord.Node, log *slog.Logger) daemon.Task 
 		if s.To == "" {
 			return nil
 		}
-		host := member.NewBackupHost(node.Admin())
+		host := backups.HostOf(node)
 		cfg, err := s.config(host.CheckSpace)
 		if err != nil {
 			return err

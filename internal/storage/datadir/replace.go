@@ -1,4 +1,5 @@
-package backup
+// Package datadir replaces the content of a data directory, and completes a replacement after a crash.
+package datadir
 
 import (
 	"errors"
@@ -19,27 +20,28 @@ import (
 // continue after a crash. The data directory itself is never renamed, because it can be a mount
 // point or a symlink, or its parent can be read-only.
 const (
-	buildingDir   = "new.building"   // The new data is incomplete. The existing data is still valid.
-	completeDir   = "new.complete"   // The existing data is being moved to replacedDir.
-	installingDir = "new.installing" // The new data is being moved up.
+	BuildingDir   = "new.building"   // The new data is incomplete. The existing data is still valid.
+	CompleteDir   = "new.complete"   // The existing data is being moved to replacedDir.
+	InstallingDir = "new.installing" // The new data is being moved up.
 	replacedDir   = "replaced"
 )
 
-func dataNames(fsys vfs.FS, dir string) ([]string, error) {
+// DataNames lists the files and directories in dir that belong to the current data of its member.
+func DataNames(fsys vfs.FS, dir string) ([]string, error) {
 	names, err := fsys.ReadDir(dir)
 	return slices.DeleteFunc(names, func(name string) bool {
 		return strings.HasPrefix(name, "aside-") ||
-			slices.Contains([]string{"LOCK", "lost+found", buildingDir, completeDir, installingDir, replacedDir}, name)
+			slices.Contains([]string{"LOCK", "lost+found", BuildingDir, CompleteDir, InstallingDir, replacedDir}, name)
 	}), err
 }
 
-// replaceData replaces the data in dir by the data in the subdirectory buildingDir. It returns the new
+// Replace replaces the data in dir by the data in the subdirectory BuildingDir. It returns the new
 // path of the old data, or "" if there was none. dir must be locked.
-func replaceData(fsys vfs.FS, dir string) (aside string, err error) {
-	if err := fsys.SyncDir(filepath.Join(dir, buildingDir)); err != nil {
+func Replace(fsys vfs.FS, dir string) (aside string, err error) {
+	if err := fsys.SyncDir(filepath.Join(dir, BuildingDir)); err != nil {
 		return "", err
 	}
-	if err := renameStage(fsys, dir, buildingDir, completeDir); err != nil {
+	if err := renameStage(fsys, dir, BuildingDir, CompleteDir); err != nil {
 		return "", err
 	}
 	return FinishReplace(fsys, dir)
@@ -57,28 +59,28 @@ func renameStage(fsys vfs.FS, dir, from, to string) error {
 }
 
 // FinishReplace completes a replacement of the data in dir after a crash. It returns the new path of
-// the old data, or "" if there is none. It returns an error if dir is empty because [Restore] was
+// the old data, or "" if there is none. It returns an error if dir is empty because a restore was
 // interrupted. dir must be locked.
 func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
 		return "", err
 	}
-	data, err := dataNames(fsys, dir)
+	data, err := DataNames(fsys, dir)
 	if err != nil {
 		return "", err
 	}
-	installing := filepath.Join(dir, installingDir)
-	if slices.Contains(names, completeDir) {
+	installing := filepath.Join(dir, InstallingDir)
+	if slices.Contains(names, CompleteDir) {
 		if err := moveFiles(fsys, dir, filepath.Join(dir, replacedDir), data); err != nil {
 			return "", err
 		}
-		if err := renameStage(fsys, dir, completeDir, installingDir); err != nil {
+		if err := renameStage(fsys, dir, CompleteDir, InstallingDir); err != nil {
 			return "", err
 		}
-		names = append(names, installingDir, replacedDir)
+		names = append(names, InstallingDir, replacedDir)
 	}
-	if slices.Contains(names, installingDir) {
+	if slices.Contains(names, InstallingDir) {
 		created, err := fsys.ReadDir(installing)
 		if err == nil {
 			err = moveFiles(fsys, installing, dir, created)
@@ -89,9 +91,9 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 		if err != nil {
 			return "", err
 		}
-	} else if len(data) == 0 && slices.Contains(names, buildingDir) {
+	} else if len(data) == 0 && slices.Contains(names, BuildingDir) {
 		return "", kv.Errorf(kv.FailedPrecondition, "%s has no data, because 'concord backup restore' was interrupted; "+
-			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, buildingDir))
+			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, BuildingDir))
 	}
 	if !slices.Contains(names, replacedDir) {
 		return "", nil
@@ -155,7 +157,7 @@ func SetAside(fsys vfs.FS, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	err = fsys.MkdirAll(filepath.Join(dir, completeDir)) // no new data
+	err = fsys.MkdirAll(filepath.Join(dir, CompleteDir)) // no new data
 	if err != nil {
 		return "", errors.Join(err, unlock.Close())
 	}

@@ -1,0 +1,134 @@
+// Package backups creates the backups of a running member, and gives scheduled backups access to its log.
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync/atomic"
+
+	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/observe"
+)
+
+// Host contains the parts of a member that backups need. It implements the interface schedule.Member.
+type Host struct {
+	Dir       string
+	Machine   *machine.Machine
+	Replica   *replica.Replica
+	Log       *wal.Log
+	Snapshots *snapshot.Store
+	Events    *events.Events
+
+	Authorize func(context.Context, kv.Right) error
+	Barrier   func(context.Context, kv.ReadLevel) error
+	// MapError converts an error of the replica to one of package kv.
+	MapError func(error) error
+	// DiskReserve returns the number of bytes by which the data directory can still grow.
+	DiskReserve func() int64
+
+	stats atomic.Pointer[kv.BackupStats]
+}
+
+// Handle gives a public type a Host without an exported method: the type embeds it, and is then an [Owner].
+type Handle struct{ host *Host }
+
+func (h Handle) backupHost() *Host { return h.host }
+
+// Handle returns the handle of h.
+func (h *Host) Handle() Handle { return Handle{h} }
+
+// Owner is a type that embeds a [Handle], such as concord.Node.
+type Owner interface{ backupHost() *Host }
+
+// HostOf returns the host of a member.
+func HostOf(node Owner) *Host { return node.backupHost() }
+
+// Snapshot returns a snapshot with all entries that were applied before the call.
+func (h *Host) Snapshot(ctx context.Context) (snapshot.Meta, error) { return h.Replica.Snapshot(ctx) }
+
+// Leads returns the cluster ID, and the term if the member is the leader.
+func (h *Host) Leads() (cluster, term uint64) {
+	return uint64(h.Machine.Cluster()), h.Replica.Leadership().Term
+}
+
+// KnowsLeader reports whether the member is the leader or has recently heard from it.
+func (h *Host) KnowsLeader() bool { return h.Replica.Status().Leader != 0 }
+
+// Indexes returns the index of the last applied entry and of the newest snapshot.
+func (h *Host) Indexes() (applied, newestSnapshot uint64) {
+	applied, _ = h.Machine.Hash()
+	if list := h.Snapshots.List(); len(list) > 0 {
+		newestSnapshot = list[0].Index
+	}
+	return applied, newestSnapshot
+}
+
+// StateHash returns the index and the hash of a state that contains all acknowledged writes.
+func (h *Host) StateHash(ctx context.Context) (index, hash uint64, err error) {
+	if err := h.Barrier(ctx, kv.Strong); err != nil {
+		return 0, 0, err
+	}
+	index, hash = h.Machine.Hash()
+	return index, hash, nil
+}
+
+// Entries returns log entries; see [wal.Log.Entries].
+func (h *Host) Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error) {
+	return h.Log.Entries(lo, hi, maxBytes)
+}
+
+// SendTo writes a snapshot file to w. An open file occupies the disk even after its removal, so SendTo
+// stops if the disk is full and the member has removed the file.
+func (h *Host) SendTo(index uint64, w io.Writer) error {
+	return h.Snapshots.SendTo(index, snapshotReleaser{h, index, w})
+}
+
+type snapshotReleaser struct {
+	host  *Host
+	index uint64
+	w     io.Writer
+}
+
+func (r snapshotReleaser) Write(b []byte) (int, error) {
+	if r.host.Log.DiskFull() && !slices.ContainsFunc(r.host.Snapshots.List(), func(m snapshot.Meta) bool { return m.Index == r.index }) {
+		return 0, errors.New("the disk of the data directory is full, and the member needs the space of the snapshot")
+	}
+	return r.w.Write(b)
+}
+
+// CheckSpace returns an error if further files in dir would use disk space that the member needs.
+func (h *Host) CheckSpace(dir string) error {
+	// Device numbers differ between subvolumes that share their space. The free space does not, except for
+	// the writes between the two calls.
+	const sameDisk, margin = 16 << 20, 64 << 20
+	own, other := stats.DiskFree(h.Dir), stats.DiskFree(dir)
+	needed := h.DiskReserve() + margin
+	if own < 0 || own >= needed || max(own-other, other-own) > sameDisk {
+		return nil
+	}
+	return fmt.Errorf("%s is on the disk of the data directory, and the member needs the remaining %d MiB; "+
+		"use another disk for backups, or free disk space", dir, own>>20)
+}
+
+// BackupEnded reports a full backup to the observers of the member.
+func (h *Host) BackupEnded(b observe.Backup) {
+	if f := h.Events.Hub.Load().Backup; f != nil {
+		b.Revision = int64(h.Machine.Status().Revision)
+		f(b)
+	}
+}
+
+// SetStats sets the value of [kv.Stats.Backups].
+func (h *Host) SetStats(s kv.BackupStats) { h.stats.Store(&s) }
+
+// Stats returns the last value of SetStats, or nil.
+func (h *Host) Stats() *kv.BackupStats { return h.stats.Load() }
