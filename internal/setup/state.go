@@ -35,10 +35,36 @@ type State struct {
 	// First is true on the machine on which the cluster was created, and Backup is the file of --restore.
 	First  bool   `json:"first,omitempty"`
 	Backup string `json:"backup,omitempty"`
+	// Selection contains the flags that have selected the state in Backup, such as --at.
+	Selection string `json:"selection,omitempty"`
 	// JoinToken identifies the join token with which the machine has received its keys. It is no secret.
 	JoinToken string `json:"join_token,omitempty"`
 	// Pending is nil when all files are written.
 	Pending *Pending `json:"pending,omitempty"`
+}
+
+// Phase is the progress of the setup of a machine.
+type Phase int
+
+// The phases, in their order. A machine that joins skips NeedsData.
+const (
+	Absent     Phase = iota // nothing is stored
+	NeedsData               // the state contains the keys, and the first member has not completed its data
+	NeedsFiles              // the cluster exists, and [Layout.Finish] has not completed
+	Complete
+)
+
+// Phase returns the phase of a machine with the state s, which can be nil.
+func (s *State) Phase() Phase {
+	switch {
+	case s == nil:
+		return Absent
+	case s.Pending == nil:
+		return Complete
+	case s.ClusterID == "":
+		return NeedsData
+	}
+	return NeedsFiles
 }
 
 // Pending contains the content of the files of a member.

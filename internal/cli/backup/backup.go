@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
@@ -31,8 +29,6 @@ func NewBackupCommand(std cmdutil.Streams) *cobra.Command {
 type restoreOptions struct {
 	dataDir, name string
 	peers         []string
-	bump          int64
-	bumpSet       bool
 	source        backupsource.Options
 }
 
@@ -61,11 +57,8 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 	flagvalue.WritesPath(cmd.Flags(), "data-dir")
 	cmd.Flags().StringVar(&opts.name, "name", "n1", "name of the member")
 	cmd.Flags().StringSliceVar(&opts.peers, "peers", nil, "name and peer address of this member, as NAME=HOST:PORT")
-	cmd.Flags().Int64Var(&opts.bump, "bump-revision", 0,
-		"number that is added to the revision of the backup (default: the revision becomes the Unix time in microseconds)")
-	opts.source.AddStateFlags(cmd.Flags())
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		opts.bumpSet = cmd.Flags().Changed("bump-revision")
+	opts.source.AddRestoreFlags(cmd.Flags())
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		return runBackupRestore(std, opts, args[0])
 	}
 	return cmd
@@ -74,9 +67,6 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) error {
 	if opts.dataDir == "" {
 		return clierr.Usagef("missing flag --data-dir")
-	}
-	if opts.bump < 0 || opts.bump > 1<<40 {
-		return clierr.Usagef("invalid value %d for --bump-revision: must be 0 to %d", opts.bump, int64(1)<<40)
 	}
 	if err := cmdutil.CheckMemberName(opts.name); err != nil {
 		return err
@@ -95,11 +85,7 @@ func runBackupRestore(std cmdutil.Streams, opts restoreOptions, file string) err
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
-	plan := backup.Plan{Members: []kv.Member{self}, Bump: kv.Revision(opts.bump)}
-	if !opts.bumpSet {
-		plan.Now = time.Now()
-	}
-	restored, err := opts.source.Restore(std, file, dir, plan)
+	restored, err := opts.source.Restore(std, file, dir, self)
 	if err != nil {
 		return err
 	}

@@ -21,10 +21,10 @@ import (
 
 func (o *Options) open(location string) (destination.Store, error) {
 	return destination.Open(location, destination.Options{
-		Endpoint:        cmp.Or(o.s3.Endpoint, os.Getenv("CONCORD_BACKUP_S3_ENDPOINT")),
-		Region:          cmp.Or(o.s3.Region, os.Getenv("CONCORD_BACKUP_S3_REGION")),
-		CAFile:          cmp.Or(o.s3.CAFile, os.Getenv("CONCORD_BACKUP_S3_CA")),
-		CredentialsFile: cmp.Or(o.s3.CredentialsFile, os.Getenv("CONCORD_BACKUP_S3_CREDENTIALS")),
+		Endpoint:        cmp.Or(o.s3.Endpoint, os.Getenv("CONCORD_BACKUP_S3_ENDPOINT"), o.Settings.Endpoint),
+		Region:          cmp.Or(o.s3.Region, os.Getenv("CONCORD_BACKUP_S3_REGION"), o.Settings.Region),
+		CAFile:          cmp.Or(o.s3.CAFile, os.Getenv("CONCORD_BACKUP_S3_CA"), o.Settings.CAFile),
+		CredentialsFile: cmp.Or(o.s3.CredentialsFile, os.Getenv("CONCORD_BACKUP_S3_CREDENTIALS"), o.Settings.CredentialsFile),
 	})
 }
 

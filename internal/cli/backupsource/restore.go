@@ -5,45 +5,91 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/kv"
 )
 
-// Restore creates the data directory dir from a backup file in any format, or from a state in a destination.
-func (o *Options) Restore(std cmdutil.Streams, location, dir string, plan backup.Plan) (backup.Restored, error) {
-	defer childprocess.ExitOnSignal(nil)() // the next restore removes an incomplete one
-	if IsDestination(location) {
-		return o.restoreSeries(context.Background(), std, location, dir, plan)
-	}
-	f, err := o.OpenBackup(std, "restore", location)
-	if err != nil {
-		return backup.Restored{}, err
-	}
-	defer f.Close()
-	return restoreState(dir, plan, func() (s *backup.State, err error) {
-		err = f.Read(func(content io.Reader) error {
-			s, err = backup.Load(content)
-			return err
-		})
-		return s, err
-	})
+// AddRestoreFlags adds the flags of [Options.Restore], including those of AddStateFlags.
+func (o *Options) AddRestoreFlags(flags *pflag.FlagSet) {
+	o.AddStateFlags(flags)
+	flags.Int64Var(&o.bump, "bump-revision", 0,
+		"number that is added to the revision of the backup (default: the revision becomes the Unix time in microseconds)")
 }
 
-func (o *Options) restoreSeries(
-	ctx context.Context, std cmdutil.Streams, location, dir string, plan backup.Plan,
-) (restored backup.Restored, err error) {
+// Selection returns the specified flags that affect the restored data, as a part of a command line.
+func (o *Options) Selection() string {
+	var words []string
+	for _, name := range []string{"cluster-id", "at", "bump-revision"} {
+		if o.changed(name) {
+			words = append(words, "--"+name, output.ShellQuote(o.flags.Lookup(name).Value.String()))
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// Restore creates the data directory dir of a cluster whose only member is self.
+func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Member) (restored backup.Restored, err error) {
+	defer childprocess.ExitOnSignal(nil)() // the next restore removes an incomplete one
+	if o.bump < 0 || o.bump > 1<<40 {
+		return restored, clierr.Usagef("invalid value %d for --bump-revision: must be 0 to %d", o.bump, int64(1)<<40)
+	}
+	plan := backup.Plan{Members: []kv.Member{self}, Bump: kv.Revision(o.bump)}
+	if !o.changed("bump-revision") {
+		plan.Now = time.Now()
+	}
+	s, err := o.Select(context.Background(), std, "restore", location)
+	if err != nil {
+		return restored, err
+	}
+	defer s.Close()
+	var loadErr error // it already names the backup
+	restored, err = backup.RestoreState(dir, func() (state *backup.State, _ error) {
+		state, loadErr = s.Load()
+		return state, loadErr
+	}, plan)
+	if err == nil && s.Summary != "" {
+		fmt.Fprintln(std.Err, "restored", s.Summary)
+	}
+	return restored, cmp.Or(loadErr, err)
+}
+
+// Selected is a state that was found but not read yet.
+type Selected struct {
+	// Load reads the state into memory. The caller must close the result.
+	Load  func() (*backup.State, error)
+	Close func() error
+	// Summary names the time and the revision after Load. It remains empty for a single backup.
+	Summary string
+}
+
+// Select finds the state in a backup file of any format, or in a destination. task is the verb for errors and for the progress.
+func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, location string) (*Selected, error) {
+	if !IsDestination(location) {
+		f, err := o.OpenBackup(std, task, location)
+		if err != nil {
+			return nil, err
+		}
+		return &Selected{Load: f.load, Close: f.Close}, nil
+	}
 	at, err := o.Moment()
 	if err != nil {
-		return restored, err
+		return nil, err
 	}
-	r, count, err := o.OpenSeries(ctx, std, "restore", location, at)
+	r, count, err := o.OpenSeries(ctx, std, task, location, at)
 	if err != nil {
-		return restored, err
+		return nil, err
 	}
-	var summary string
-	restored, err = restoreState(dir, plan, func() (*backup.State, error) {
+	s := &Selected{Close: func() error { return nil }}
+	s.Load = func() (*backup.State, error) {
 		b, err := r.Rebuild(ctx, at)
 		count.End()
 		if err != nil {
@@ -53,21 +99,16 @@ func (o *Options) restoreSeries(
 			fmt.Fprintf(std.Err, "warning: %v; using an older full backup and the log entries after it\n", skipped)
 		}
 		WarnAboutTimes(std.Err, b)
-		summary = fmt.Sprintf("restored the state of %s, which had revision %d", FormatTime(b.Time), b.Status().Revision)
+		s.Summary = fmt.Sprintf("the state of %s, which had revision %d", FormatTime(b.Time), b.Status().Revision)
 		return b.State, nil
-	})
-	if err == nil {
-		fmt.Fprintln(std.Err, summary)
 	}
-	return restored, err
+	return s, nil
 }
 
-// restoreState returns the error of load unchanged, because that error already names the backup.
-func restoreState(dir string, plan backup.Plan, load func() (*backup.State, error)) (backup.Restored, error) {
-	var loadErr error
-	restored, err := backup.RestoreState(dir, func() (s *backup.State, _ error) {
-		s, loadErr = load()
-		return s, loadErr
-	}, plan)
-	return restored, cmp.Or(loadErr, err)
+func (f *File) load() (s *backup.State, err error) {
+	err = f.Read(func(content io.Reader) error {
+		s, err = backup.Load(content)
+		return err
+	})
+	return s, err
 }

@@ -26,6 +26,10 @@ import (
 
 // Options contains the flags of the commands that read a file or a destination.
 type Options struct {
+	// Settings contains the values for S3 that apply without a flag and without a variable of Concord.
+	Settings destination.Options
+
+	bump       int64
 	s3         destination.Options
 	cluster    string
 	identities []string
@@ -53,11 +57,11 @@ func (o *Options) AddStateFlags(flags *pflag.FlagSet) {
 		"use the state of a destination at this time, such as 14:05, 'yesterday 17:00' or 90m (default: the newest)")
 }
 
-func (o *Options) atSet() bool { return o.flags != nil && o.flags.Changed("at") }
+func (o *Options) changed(flag string) bool { return o.flags != nil && o.flags.Changed(flag) }
 
 // Moment returns the value of --at, or the zero time without the flag.
 func (o *Options) Moment() (time.Time, error) {
-	if !o.atSet() {
+	if !o.changed("at") {
 		return time.Time{}, nil
 	}
 	m, err := pasttime.ParseLocal(o.at)
@@ -130,7 +134,7 @@ type File struct {
 
 // OpenBackup opens a single backup. task is the verb for errors and for the progress.
 func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, error) {
-	if o.atSet() || o.cluster != "" {
+	if o.changed("at") || o.cluster != "" {
 		if _, err := os.Stat(name); err != nil && name != "-" {
 			return nil, fmt.Errorf("%s: %w", task, err)
 		}

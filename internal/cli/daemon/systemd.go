@@ -18,6 +18,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/server/pages"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -159,7 +160,7 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
 	// /readyz rejects learners, as in etcd. A learner can remain one, and 'systemctl start' would never return.
-	if err != nil && strings.HasPrefix(err.Error(), "non_learner") {
+	if failed, ok := errors.AsType[*pages.CheckError](err); ok && failed.Check == pages.LearnerCheck {
 		ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 		defer cancel()
 		err = m.node.Ready(ctx)

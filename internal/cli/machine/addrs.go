@@ -21,10 +21,7 @@ var addressFlags = []string{"client-addr", "host", "peer-addr"}
 
 // saveChangedAddrs saves the addresses of a repeated command. undo is nil if they are those of the settings.
 func (m *machine) saveChangedAddrs(cluster string) (undo func() error, err error) {
-	saved, err := settings.ReadFile(m.SettingsFile())
-	if err != nil {
-		return nil, err
-	}
+	saved := m.settings.File
 	var changes setup.Settings
 	for _, flag := range addressFlags {
 		if name := machineFlags[flag]; m.flags.Changed(flag) && m.flagText(flag) != saved[name] {

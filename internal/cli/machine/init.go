@@ -12,9 +12,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
@@ -62,6 +64,7 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 			"Then the command prints the next commands to run. It does not start a member, and it does\n" +
 			"not overwrite files.",
 		Example: "  sudo concord init --start --cluster prod\n  sudo concord init --start --cluster prod --restore monday.backup\n" +
+			"  sudo concord init --start --cluster prod --restore s3://backups/prod --at 14:05 --identity backup.key\n" +
 			"  concord init --host n1.example.com --host n2.example.com --host n3.example.com\n" +
 			"  concord init /etc/concord --bootstrap-expect 1",
 		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir", "restore")),
@@ -78,21 +81,27 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 	f.StringVar(&opts.dataDir, "data-dir", "", "data directory of the members (default: see 'concord serve')")
 	flagvalue.WritesPath(f, "data-dir")
 	start := f.Bool("start", false, "start the first member of the cluster")
-	restore := f.String("restore", "", "with --start: backup with the data of the cluster; keys that were put back are used again")
+	restore := f.String("restore", "", "with --start: backup file or destination to restore; keys that were put back are used again")
 	f.String("name", "", "with --start: name of this member (default: the host name)")
+	source, restoreFlags := new(backupsource.Options), pflag.NewFlagSet("", pflag.ContinueOnError)
+	source.AddRestoreFlags(restoreFlags)
+	restoreFlags.VisitAll(func(flag *pflag.Flag) { cmdutil.SetFlagGroup(cmdutil.BackupFlags, flag) })
+	f.AddFlagSet(restoreFlags)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		for _, dir := range args {
 			if err := flagvalue.CheckPath(dir); err != nil {
 				return err
 			}
 		}
-		switch {
+		switch flag := changedFlag(restoreFlags); {
+		case flag != "" && !f.Changed("restore"):
+			return clierr.Usagef("--%s requires --start and --restore", flag)
 		case *start:
 			err := cmp.Or(cmdutil.CheckFlagsNotEmpty(f, "restore", "name", "cluster", "data-dir"), cmdutil.CheckNotEmpty("DIR", args))
 			if err != nil {
 				return err
 			}
-			return runInitStart(cmd.Context(), std, f, strings.Join(args, ""), *restore)
+			return runInitStart(cmd.Context(), std, f, strings.Join(args, ""), *restore, source)
 		case f.Changed("restore") || f.Changed("name"):
 			return clierr.Usagef("--restore and --name require --start")
 		case len(args) > 0:
@@ -101,6 +110,16 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 		return runInit(std, &opts, "concord-prod")
 	}
 	return cmd
+}
+
+// changedFlag returns the name of one flag that is specified, or "".
+func changedFlag(flags *pflag.FlagSet) (name string) {
+	flags.VisitAll(func(flag *pflag.Flag) { // Visit knows only the flags that this set has parsed
+		if flag.Changed {
+			name = flag.Name
+		}
+	})
+	return name
 }
 
 func runInit(std cmdutil.Streams, opts *initOptions, dir string) error {

@@ -7,13 +7,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
-	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/clierr"
@@ -28,7 +27,7 @@ import (
 const recommendedMembers = 3
 
 // runInitStart implements 'concord init --start'. dir is empty for the service, and file is the value of --restore.
-func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet, dir, file string) error {
+func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet, dir, file string, source *backupsource.Options) error {
 	if flags.Changed("ttl") || flags.Changed("bootstrap-expect") {
 		return clierr.Usage(errors.New("--start cannot be combined with --ttl or --bootstrap-expect"),
 			"Members renew their certificates, and join one by one. For five voters, run 'concord cluster autopilot --voters 5' later.")
@@ -37,19 +36,13 @@ func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet
 	if err != nil {
 		return err
 	}
-	if file != "" && file != "-" && !strings.Contains(file, "://") {
+	if file != "" && file != "-" && !destination.IsURL(file) {
 		if file, err = filepath.Abs(file); err != nil {
 			return err
 		}
 	}
-	state, err := m.LoadState()
-	switch {
-	case err != nil:
-	case state == nil, file != "" && file != state.Backup && state.Pending == nil:
-		state, err = m.createCluster(ctx, state, file)
-	default:
-		err = m.continueCluster(ctx, state, file)
-	}
+	m.source = source
+	state, err := m.prepare(ctx, request{backup: file, selection: source.Selection()})
 	if err != nil {
 		return err
 	}
@@ -57,17 +50,12 @@ func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet
 }
 
 // createCluster creates the state and the data of the first member. old is the state of a cluster that is restored.
-func (m *machine) createCluster(ctx context.Context, old *setup.State, file string) (*setup.State, error) {
-	if old != nil {
-		if err := m.checkStopped(old); err != nil {
-			return nil, err
-		}
-	}
+func (m *machine) createCluster(ctx context.Context, old *setup.State, r request) (*setup.State, error) {
 	hasKeys, err := m.HasKeys()
 	if err != nil {
 		return nil, err
 	}
-	if hasKeys && file == "" {
+	if hasKeys && r.backup == "" {
 		return nil, setup.Occupied(m.KeysDir() + " contains the keys of a cluster")
 	}
 	p, err := m.plan(ctx)
@@ -79,7 +67,8 @@ func (m *machine) createCluster(ctx context.Context, old *setup.State, file stri
 	if err != nil {
 		return nil, err
 	}
-	state := &setup.State{Cluster: p.Cluster.Name, First: true, Backup: file, Pending: m.pending(p, keys, kv.NewSecretToken(), nil)}
+	state := &setup.State{Cluster: p.Cluster.Name, First: true, Backup: r.backup, Selection: r.selection}
+	state.Pending = m.pending(p, keys, kv.NewSecretToken(), nil)
 	if err := m.SaveState(state); err != nil {
 		return nil, err
 	}
@@ -107,38 +96,6 @@ func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 	return setup.Keys{Secrets: concord.NewSecret(), Authorities: authority.Authorities, AuthorityKey: authority.Key}, err
 }
 
-// continueCluster handles a repeated command. It creates data only if the first command was interrupted
-// before it has done so. Otherwise a lost disk would result in a second cluster.
-func (m *machine) continueCluster(ctx context.Context, state *setup.State, file string) error {
-	switch {
-	case !state.First:
-		return kv.WithNextStep(kv.Errorf(kv.Exists, "this machine has joined the cluster %s; nothing was changed", state.Cluster),
-			"to start its member, repeat 'concord join'; to create another cluster, use another directory or machine")
-	case state.Pending != nil && file != state.Backup:
-		return kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had --restore %q; nothing was changed", state.Backup),
-			"repeat that command, or delete "+m.StateFile()+" and the data directory")
-	}
-	switch err := m.checkRepetition(state); {
-	case err != nil:
-		return err
-	case state.Pending != nil && state.ClusterID == "":
-		return m.createData(ctx, state)
-	case state.Pending != nil:
-		return nil
-	}
-	if file != "" {
-		s, err := m.settings(false)
-		if err != nil {
-			return err
-		}
-		if m.CheckNoData(s.DataDir) == nil {
-			return kv.WithNextStep(kv.Errorf(kv.Exists, "%s was already restored on this machine, and the data directory is empty now", file),
-				"if other members run, repeat the command without --restore to join them; to restore again, delete "+m.StateFile())
-		}
-	}
-	return nil
-}
-
 // createData creates the data of a cluster with one voter and with authentication, and saves the cluster ID.
 // The member listens on no port meanwhile. After an interruption, createData can be called again.
 func (m *machine) createData(ctx context.Context, state *setup.State) (err error) {
@@ -153,10 +110,7 @@ func (m *machine) createData(ctx context.Context, state *setup.State) (err error
 			return err
 		}
 	}
-	s, err := m.settings(true)
-	if err != nil {
-		return err
-	}
+	s := m.settings
 	s.Name = state.Pending.Member
 	opts, err := s.OfflineOptions()
 	if err != nil {
@@ -178,8 +132,18 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	if err := setup.SetAsideIdentity(dir); err != nil {
 		return err
 	}
-	plan := backup.Plan{Members: []kv.Member{{Name: state.Pending.Member}}, Now: time.Now()}
-	_, err := new(backupsource.Options).Restore(m.std, state.Backup, dir, plan)
+	saved := m.settings.File
+	file := func(setting string) string {
+		if saved[setting] == "" {
+			return ""
+		}
+		return m.Resolve(saved[setting])
+	}
+	m.source.Settings = destination.Options{
+		Endpoint: saved["backup-s3-endpoint"], Region: saved["backup-s3-region"],
+		CAFile: file("backup-s3-ca"), CredentialsFile: file("backup-s3-credentials"),
+	}
+	_, err := m.source.Restore(m.std, state.Backup, dir, kv.Member{Name: state.Pending.Member})
 	return err
 }
 

@@ -69,20 +69,7 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 func (m *machine) join(ctx context.Context, token *invitation.Token) error {
-	state, err := m.LoadState()
-	switch {
-	case err != nil:
-	case state == nil:
-		state, err = m.receiveKeys(ctx, token)
-	case state.ClusterID != token.Cluster.String():
-		err = kv.WithNextStep(kv.Errorf(kv.Exists, "this machine belongs to another cluster, %s with the ID %s; nothing was changed",
-			state.Cluster, state.ClusterID), fmt.Sprintf("if that member is not needed any more, stop it, and move away its data, %s, %s and %s",
-			m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster)))
-	default:
-		if err = m.checkRepetition(state); err == nil && state.Pending == nil && state.JoinToken != tokenDigest(token) {
-			err = m.renewKeys(ctx, state, token)
-		}
-	}
+	state, err := m.prepare(ctx, request{token: token})
 	if err != nil {
 		return err
 	}
@@ -133,15 +120,7 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 // or revoked the root token of the machine since then. If the exchange fails, the machine keeps its keys,
 // because a member must also start while the others are stopped.
 func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
-	s, err := m.startSettings()
-	if err != nil {
-		return err
-	}
-	saved, err := m.savedSettings(state)
-	if err != nil {
-		return err
-	}
-	p := &plan{Member: s}
+	p, saved := &plan{Member: m.settings}, m.settings.File
 	p.DataDir = saved["data-dir"]
 	defer p.close()
 	if l, err := listen("--peer-addr", p.Peers.Addr); err == nil { // a running service has the port itself
@@ -155,7 +134,7 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		}
 		return ctx.Err()
 	}
-	// The operator may have edited the other settings. checkRepetition needs the last three after an interruption.
+	// The operator may have edited the other settings. checkFlags needs the last three after an interruption.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {

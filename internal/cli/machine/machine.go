@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/settings"
@@ -29,7 +29,10 @@ type machine struct {
 	setup.Layout
 	std cmdutil.Streams
 	// flags contains the flags of the command. Those in machineFlags replace settings.
-	flags *pflag.FlagSet
+	flags  *pflag.FlagSet
+	source *backupsource.Options // the flags for --restore
+	// settings combines the flags, the environment and the file. It is read again only after the file was edited.
+	settings settings.Member
 }
 
 // machineFlags maps flags to the settings in which they are saved.
@@ -53,22 +56,25 @@ func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) 
 	return m, nil
 }
 
-// settings returns the settings of the file and of the environment. If withFlags is true, the flags replace them.
-func (m *machine) settings(withFlags bool) (s settings.Member, err error) {
-	s = settings.Default()
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+// readSettings sets m.settings. The flags take precedence over variables.
+func (m *machine) readSettings(needsFile bool) (err error) {
+	s, flags := settings.Default(), pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.AddFlags(flags)
 	for flag, name := range machineFlags {
-		if withFlags && m.flags.Changed(flag) {
+		if m.flags.Changed(flag) {
 			err = errors.Join(err, flags.Set(name, m.flagText(flag)))
 		}
 	}
 	path := m.SettingsFile()
-	if _, err := os.Stat(path); err != nil && withFlags {
+	if _, err := os.Stat(path); err != nil && !needsFile {
 		path = ""
 	}
-	err = errors.Join(err, s.Load(flags, path))
-	return s, err
+	if err = errors.Join(err, s.Load(flags, path)); err == nil && m.flags.Changed("data-dir") {
+		s.DataDir, err = filepath.Abs(s.DataDir)
+	}
+	s.Peers.Addr = cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)
+	m.settings = s
+	return err
 }
 
 func (m *machine) flagText(name string) string {
@@ -94,13 +100,7 @@ func (p *plan) close() {
 
 // plan makes all checks that need no other machine, and changes nothing. The caller must close the result.
 func (m *machine) plan(ctx context.Context) (p *plan, err error) {
-	if err := m.checkAddressFlags(); err != nil {
-		return nil, err
-	}
-	p = new(plan)
-	if p.Member, err = m.settings(true); err != nil {
-		return nil, err
-	}
+	p = &plan{Member: m.settings}
 	if err := m.completeSettings(&p.Member); err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (m *machine) plan(ctx context.Context) (p *plan, err error) {
 // completeSettings sets the defaults of a new member in s, and checks the settings that the member will have.
 func (m *machine) completeSettings(s *settings.Member) (err error) {
 	for _, path := range []string{s.Cluster.SecretFile, s.Auth.RootTokenFile, s.TLS.Cert, s.TLS.ClientCA, s.TLS.Authority} {
-		if _, err := os.Stat(m.Resolve(path)); path != "" && err == nil && !strings.HasPrefix(m.Resolve(path), m.KeysDir()) {
+		if _, err := os.Stat(m.Resolve(path)); path != "" && err == nil && !settings.IsInside(m.Resolve(path), m.KeysDir()) {
 			return setup.Occupied(fmt.Sprintf("the settings of this machine use the keys in %s", path))
 		}
 	}
@@ -139,12 +139,8 @@ func (m *machine) completeSettings(s *settings.Member) (err error) {
 			return err
 		}
 	}
-	s.ClientAddr, s.Peers.Addr = cmp.Or(s.ClientAddr, defaultClientAddr), cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)
-	if m.flags.Changed("data-dir") {
-		if s.DataDir, err = filepath.Abs(s.DataDir); err != nil {
-			return err
-		}
-	} else if s.DataDir == "" && !m.Service {
+	s.ClientAddr = cmp.Or(s.ClientAddr, defaultClientAddr)
+	if s.DataDir == "" && !m.Service {
 		s.DataDir = "data"
 	}
 	for _, addr := range []string{s.ClientAddr, s.Peers.Addr} {
@@ -153,11 +149,7 @@ func (m *machine) completeSettings(s *settings.Member) (err error) {
 		}
 	}
 	s.Cluster.Name = cmp.Or(s.Cluster.Name, "concord")
-	future := *s // the files do not exist yet
-	future.Env, future.Auth.RootTokenFile, future.Cluster.SecretFile, future.Cluster.Secret = "dev", "", "", concord.NewSecret()
-	future.TLS.Cert, future.TLS.Key, future.TLS.ClientCA, future.TLS.Authority = "", "", "", m.KeysDir()
-	future.Cluster.Expect, future.Cluster.JoinOnly = 0, true
-	return future.Check()
+	return s.CheckBeforeSetup(m.KeysDir())
 }
 
 // pending returns the content of the files of the member. joined is nil for the first member.

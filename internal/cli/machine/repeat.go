@@ -8,17 +8,13 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkRepetition makes the checks of a command on a machine that has a state. It runs before the first write.
-func (m *machine) checkRepetition(state *setup.State) error {
-	saved, err := m.savedSettings(state)
-	if err != nil {
-		return err
-	}
+// checkFlags returns an error if a repeated command would change the identity of the member.
+func (m *machine) checkFlags(state *setup.State) error {
+	saved := m.savedSettings(state)
 	for _, flag := range []string{"cluster", "name", "data-dir"} {
 		if !m.flags.Changed(flag) {
 			continue
@@ -33,38 +29,45 @@ func (m *machine) checkRepetition(state *setup.State) error {
 				fmt.Sprintf("Repeat the command without the flag. The value is the setting %s in %s.", flag, m.SettingsFile()))
 		}
 	}
-	if err := m.checkAddressFlags(); err != nil {
-		return err
-	}
-	return m.checkStopped(state)
+	return nil
 }
 
 // savedSettings returns the content that the settings file has after [setup.Layout.Finish].
-func (m *machine) savedSettings(state *setup.State) (map[string]string, error) {
-	if state.Pending == nil {
-		return settings.ReadFile(m.SettingsFile())
+func (m *machine) savedSettings(state *setup.State) map[string]string {
+	if state.Phase() == setup.Complete {
+		return m.settings.File
 	}
 	saved := map[string]string{}
 	for _, s := range state.Pending.Settings {
 		saved[s.Name] = strings.Join(s.Values, ",")
 	}
-	return saved, nil
+	return saved
 }
 
 // checkStopped returns an error if another process runs the member of a directory. A service is restarted instead.
 func (m *machine) checkStopped(state *setup.State) error {
-	if m.Service {
+	if dir := m.savedDataDir(state); m.Service || dir == "" || !backup.InUse(m.Resolve(dir)) {
 		return nil
-	}
-	s, err := m.settings(state.Pending != nil)
-	if state.Pending != nil {
-		s.DataDir = state.Pending.DataDir
-	}
-	if err != nil || s.DataDir == "" || !backup.InUse(m.Resolve(s.DataDir)) {
-		return nil // later steps report invalid settings
 	}
 	return kv.WithNextStep(kv.Errorf(kv.Exists, "the member in %s already runs; nothing was changed", m.Dir),
 		"'"+m.command("cluster status")+"' shows its state; to restart it or to change its addresses, stop it and repeat the command")
+}
+
+// checkRestored prevents a second restore by a repeated command, which would create a second cluster.
+func (m *machine) checkRestored(state *setup.State) error {
+	if m.CheckNoData(m.savedDataDir(state)) != nil {
+		return nil
+	}
+	return kv.WithNextStep(kv.Errorf(kv.Exists, "%s was already restored on this machine, and the data directory is empty now", state.Backup),
+		"if other members run, repeat the command without --restore to join them; to restore again, delete "+m.StateFile())
+}
+
+// savedDataDir returns the setting data-dir of the existing member, which the flag does not change.
+func (m *machine) savedDataDir(state *setup.State) string {
+	if state.Phase() == setup.Complete && !m.flags.Changed("data-dir") {
+		return m.settings.DataDir // can come from a variable
+	}
+	return m.savedSettings(state)["data-dir"]
 }
 
 func samePath(path, absolute string) bool {

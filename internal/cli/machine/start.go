@@ -1,23 +1,21 @@
 package machine
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
-	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/internal/setup"
@@ -48,27 +46,24 @@ type reportFunc func(context.Context, *started) error
 // start writes the remaining files, starts the member, and calls report when it is ready. For a directory,
 // start runs the member until ctx ends. If the member fails to start with new addresses, it keeps the previous ones.
 func (m *machine) start(ctx context.Context, state *setup.State, report reportFunc) error {
-	isNew := state.Pending != nil // the service may run with earlier settings
-	if isNew {
+	edited := state.Phase() == setup.NeedsFiles
+	if edited {
 		if err := m.Finish(state); err != nil {
 			return clierr.WithHint(err, "Remove the cause, and repeat the command. It continues where it has stopped.")
 		}
+		if err := m.readSettings(true); err != nil {
+			return err
+		}
 	}
-	undo, err := m.saveChangedAddrs(state.Cluster)
+	undo, err := m.saveChangedAddrs(state.Cluster) // m.settings has them from the flags
 	if err != nil {
 		return err
 	}
-	s, err := m.startSettings()
-	failed := err != nil
-	if !failed && m.Service {
-		if err = setup.StartService(ctx, isNew || undo != nil); err != nil {
-			failed = true
-		} else {
-			err = m.await(ctx, state, &s, report)
-			failed = errors.Is(err, setup.ErrServiceFailed) // after other errors, the service keeps trying
-		}
-	} else if !failed {
-		failed, err = m.runForeground(ctx, state, &s, report)
+	var failed bool
+	if m.Service {
+		failed, err = m.runService(ctx, state, edited || undo != nil, report)
+	} else {
+		failed, err = m.runForeground(ctx, state, &m.settings, report)
 	}
 	if !failed || undo == nil {
 		return err
@@ -80,13 +75,13 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 	return err
 }
 
-// startSettings returns the settings with which the member starts. The flags take precedence over variables.
-func (m *machine) startSettings() (s settings.Member, err error) {
-	if s, err = m.settings(true); err == nil && m.flags.Changed("data-dir") {
-		s.DataDir, err = filepath.Abs(s.DataDir)
+// runService starts the service, and waits until it is ready. After an error without failed, the service keeps trying.
+func (m *machine) runService(ctx context.Context, state *setup.State, restart bool, report reportFunc) (failed bool, _ error) {
+	if err := setup.StartService(ctx, restart); err != nil {
+		return true, err
 	}
-	s.Peers.Addr = cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)
-	return s, err
+	err := m.await(ctx, state, &m.settings, report)
+	return errors.Is(err, setup.ErrServiceFailed), err
 }
 
 // runForeground runs the member until ctx ends. failed is true if it has ended with an error before it has served clients.
@@ -169,7 +164,7 @@ func notReady(s *settings.Member, cause error) error {
 	if kv.CodeOf(cause) == kv.Unauthenticated { // a member that has not received the data rejects a valid token too
 		next = "if the token in the profile of this machine was revoked, " + renewProfile + ". Otherwise, " + next
 	}
-	if strings.Contains(cause.Error(), member.ErrClusterConflict.Error()) { // the status contains only the text
+	if errors.Is(cause, concord.ErrClusterConflict) {
 		next = "stop all members whose data is not needed, move their data directories away, and start them again; " +
 			"if the remaining member still rejects writes, start it once with 'keep-data: true' in its settings file"
 	}
@@ -191,15 +186,30 @@ func (m *started) update(ctx context.Context) error {
 func (m *started) accept(status client.ClusterStatus) error {
 	at := slices.IndexFunc(status.Members, func(o client.MemberStatus) bool { return o.ID == status.Asked })
 	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 || status.Members[at].Report == nil {
-		return errors.New(status.Health.Summary)
+		return statusError(status.Health.Summary, status.Members...)
 	}
 	for _, problem := range status.Members[at].Wrong {
 		if !problem.Minor {
-			return errors.New(problem.Reason)
+			return statusError(problem.Reason, status.Members[at])
 		}
 	}
 	m.status, m.self = status, status.Members[at]
 	return nil
+}
+
+// statusError returns an error with the text reason, unless one of the members rejects writes because of a second cluster.
+func statusError(reason string, members ...client.MemberStatus) error {
+	for _, m := range members {
+		if m.Report == nil {
+			continue
+		}
+		for _, problem := range m.Wrong {
+			if problem.Name == "cluster_conflict" && !problem.Minor {
+				return &kv.Error{Code: kv.FailedPrecondition, Message: problem.Reason, Err: concord.ErrClusterConflict}
+			}
+		}
+	}
+	return errors.New(reason)
 }
 
 // getsVote reports whether the member is a learner that the autopilot promotes without further members.

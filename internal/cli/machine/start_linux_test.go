@@ -11,7 +11,6 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/settings"
-	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/kv"
@@ -29,6 +28,7 @@ func TestFailedServiceKeepsAddresses(t *testing.T) {
 		own.Save(), m.flags.Set("client-addr", changed),
 		os.WriteFile(m.SettingsFile(), []byte("client-addr: "+old+"\n"), 0o600),
 		os.WriteFile(filepath.Join(dir, "systemctl"), []byte(script), 0o700),
+		m.readSettings(true),
 	} {
 		if err != nil {
 			t.Fatal(err)
@@ -80,10 +80,11 @@ func TestUnusableProfileNamesItsRenewal(t *testing.T) {
 }
 
 func TestConflictAtStartHasItsOwnAdvice(t *testing.T) {
+	conflict := &wire.Report{Wrong: []wire.Problem{{Name: "cluster_conflict", Reason: "found cluster 1"}}}
 	var s settings.Member
 	s.Peers.Addr, s.ClientAddr = loopback.For(t), loopback.For(t)
 	var out strings.Builder
-	clierr.Report(&out, notReady(&s, fmt.Errorf("%s: found cluster 1", member.ErrClusterConflict.Error())))
+	clierr.Report(&out, notReady(&s, new(started).accept(wire.Status{Members: []wire.MemberStatus{{}, {Report: conflict}}})))
 	if got := out.String(); !strings.Contains(got, "move their data directories away") || strings.Contains(got, "--peer-addr") {
 		t.Errorf("got %q, want the advice for two clusters", got)
 	}

@@ -54,10 +54,16 @@ func (s *backupSettings) check(dataDir string) error {
 		return err
 	}
 	dataDir, _ = filepath.Abs(dataDir) // the member reports an error
-	if below, err := filepath.Rel(resolveLinks(dataDir), resolveLinks(cfg.Store.String())); err == nil && filepath.IsLocal(below) {
+	if IsInside(cfg.Store.String(), dataDir) {
 		return clierr.Usagef("--backup-to %s is in the data directory, and would be lost with it; use another disk", s.To)
 	}
 	return nil
+}
+
+// IsInside reports whether an absolute path is dir or is below it, after symbolic links are resolved.
+func IsInside(path, dir string) bool {
+	below, err := filepath.Rel(resolveLinks(dir), resolveLinks(path))
+	return err == nil && filepath.IsLocal(below)
 }
 
 // resolveLinks replaces the symbolic links in the part of an absolute path that exists.

@@ -38,6 +38,7 @@ type Cluster struct {
 	findMember, findPorts bool
 	listener              net.Listener // for other members; set by findPorts
 	secretExposed         error        // set if other users can read SecretFile
+	secretPending         bool         // the setup of the machine will create the secret
 }
 
 // check validates the settings, and sets the defaults that depend on other settings.
@@ -65,7 +66,7 @@ func (c *Cluster) check(s *Member) error {
 	if c.Name == "" {
 		return nil
 	}
-	if c.Secret == "" {
+	if c.Secret == "" && !c.secretPending {
 		return clierr.Usagef("--cluster %s requires a cluster secret: create a file with 'concord secret FILE', copy it to all members, "+
 			"and specify it with --secret-file", c.Name)
 	}

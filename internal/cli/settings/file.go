@@ -37,8 +37,3 @@ func readSettings(path string, names map[string]bool) (map[string]string, error)
 	}
 	return values, nil
 }
-
-// ReadFile returns the text of each setting in the settings file of a member.
-func ReadFile(path string) (map[string]string, error) {
-	return readSettings(path, settingKeys(new(Member)))
-}

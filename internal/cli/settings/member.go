@@ -27,7 +27,7 @@ import (
 type Member struct {
 	Env        string   `set:"env" usage:"dev (data in ./data, authentication is optional) or prod (data in /var/lib/concord, authentication is required)"`
 	Name       string   `set:"name" usage:"name of this member (default n1, or with --cluster the host name)"`
-	DataDir    string   `set:"data-dir" usage:"data directory, which only this member can use (default ./data/dev/NAME, or with --env prod /var/lib/concord/NAME)"`
+	DataDir    string   `set:"data-dir" usage:"data directory, which only this member can use (default ./data/dev/NAME, or with --env prod /var/lib/concord/NAME; with --cluster, CLUSTER/NAME replaces NAME)"`
 	ClientAddr string   `set:"client-addr" usage:"address on which the member listens for clients (default 127.0.0.1:2379)"`
 	Advertise  []string `set:"client-advertise" usage:"addresses at which clients connect to this member, as HOST:PORT (default: the address of --client-addr, or the addresses of this machine; if --tls-cert does not contain them, its name for this machine)"`
 	Insecure   bool     `set:"insecure" usage:"permit connections without TLS on addresses other than loopback; others in the network can then read all data, including tokens"`
@@ -45,6 +45,9 @@ type Member struct {
 	Metrics    metricSettings
 	Traces     traceSettings
 	TLS        tlsSettings
+
+	// File contains the text of each setting in the settings file. Load sets it.
+	File map[string]string
 
 	clients   net.Listener // for clients; set by findPorts
 	OnServing func()       // called when the member starts to serve clients; can be nil
@@ -118,9 +121,10 @@ func (s *Member) AddFlags(flags *pflag.FlagSet) {
 
 // Load sets the settings that are not in the flags of AddFlags, from the environment and from the file at path,
 // which can be empty.
-func (s *Member) Load(flags *pflag.FlagSet, path string) error {
+func (s *Member) Load(flags *pflag.FlagSet, path string) (err error) {
 	s.Log.configured = configuredLogLevel(flags, path)
-	return loadSettings(flags, s, path)
+	s.File, err = loadSettings(flags, s, path)
+	return err
 }
 
 // Check validates the settings, and sets the defaults that depend on other settings.
@@ -159,6 +163,14 @@ func (s *Member) Check() error {
 		return err
 	}
 	return s.checkAddrs()
+}
+
+// CheckBeforeSetup validates the settings that a member will have when its secret and its authority are in keysDir.
+func (s Member) CheckBeforeSetup(keysDir string) error {
+	s.Env, s.Auth.RootTokenFile, s.Cluster.SecretFile, s.Cluster.secretPending = "prod", "", "", true
+	s.TLS.Cert, s.TLS.Key, s.TLS.ClientCA, s.TLS.Authority = "", "", "", keysDir
+	s.Cluster.Expect, s.Cluster.JoinOnly = 0, true
+	return s.Check()
 }
 
 func (s *Member) checkAddrs() error {

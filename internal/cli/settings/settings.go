@@ -65,15 +65,15 @@ func envName(setting string) string {
 }
 
 // loadSettings sets the settings that are not specified on the command line. Environment variables
-// take precedence over the settings file. path is the path of the file, or empty.
-func loadSettings(flags *pflag.FlagSet, settings any, path string) error {
+// take precedence over the settings file. path is the path of the file, or empty. The result is its content.
+func loadSettings(flags *pflag.FlagSet, settings any, path string) (map[string]string, error) {
 	names := settingKeys(settings)
 	if err := checkEnv(os.Environ(), names); err != nil {
-		return err
+		return nil, err
 	}
 	values, err := readSettings(path, names)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	eachSetting(settings, func(name, _ string, _ reflect.Value) {
 		value, source := findSetting(name, values, path)
@@ -96,7 +96,7 @@ func loadSettings(flags *pflag.FlagSet, settings any, path string) error {
 			err = clierr.Usagef("%w", cmdutil.InvalidValue(source, flags.Lookup(name), value, err))
 		}
 	})
-	return err
+	return values, err
 }
 
 // settingKeys returns the names of all settings, including former names.

@@ -38,7 +38,7 @@ func TestSettingFlags(t *testing.T) {
 	if err := flags.Parse([]string{"--on", "--number", "4"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := loadSettings(flags, &s, ""); err != nil {
+	if _, err := loadSettings(flags, &s, ""); err != nil {
 		t.Fatal(err)
 	}
 	got := fmt.Sprintf("%s %t %d %d %v %q", s.Text, s.On, s.Number, s.Size, s.Wait, s.List)
@@ -73,7 +73,7 @@ func TestRenamedSettings(t *testing.T) {
 				t.Fatal(err)
 			}
 			s := Default()
-			if err := loadSettings(serve.Flags(), &s, path); err != nil {
+			if _, err := loadSettings(serve.Flags(), &s, path); err != nil {
 				t.Fatal(err)
 			}
 			want := c.want.String()
@@ -121,7 +121,7 @@ func TestQuotedVariable(t *testing.T) {
 		s := Default()
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 		addSettingFlags(flags, &s)
-		if err := loadSettings(flags, &s, ""); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := loadSettings(flags, &s, ""); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("serve with %q: got %v, want an error with %q", value, err, want)
 		}
 	}

@@ -2,7 +2,6 @@ package pages
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -89,7 +88,7 @@ func NewReadiness(m Member) *Readiness {
 			}
 			return resultOf(tryRead(ctx, m.Store, kv.Strong, timeout))
 		}},
-		{"non_learner", func(context.Context) checkResult {
+		{LearnerCheck, func(context.Context) checkResult {
 			if m.Cluster.Status().Role == kv.LearnerRole {
 				return checkResult{reason: "not supported for learner"} // etcd's text
 			}
@@ -166,10 +165,23 @@ func (r *Readiness) count(ok bool) {
 	}
 }
 
+// LearnerCheck is the name of the check that fails on a learner.
+const LearnerCheck = "non_learner"
+
+// CheckError is the first health check that has failed.
+type CheckError struct {
+	Check  string
+	result checkResult
+}
+
+func (e *CheckError) Error() string {
+	return strings.TrimSuffix(strings.TrimPrefix(e.result.line(e.Check), "[-]"), "\n")
+}
+
 func firstFailure(ctx context.Context, checks []check) error {
 	for _, c := range checks {
 		if v := c.run(ctx); v.failed() {
-			return errors.New(strings.TrimSuffix(strings.TrimPrefix(v.line(c.name), "[-]"), "\n"))
+			return &CheckError{c.name, v}
 		}
 	}
 	return nil

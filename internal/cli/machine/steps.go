@@ -1,0 +1,107 @@
+package machine
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/kv"
+)
+
+// request contains the arguments of a command that decide its steps.
+type request struct {
+	token *invitation.Token // nil for 'init --start'
+	// backup is the value of --restore, and selection contains the flags that select a state in it.
+	backup, selection string
+}
+
+// step is one action before the start of the member.
+type step string
+
+const (
+	checkFlags    step = "check flags"    // they must agree with those of the first command
+	checkStopped  step = "check stopped"  // no other process runs the member
+	checkRestored step = "check restored" // the restored data still exists
+	createCluster step = "create cluster" // creates keys and data; leads to NeedsFiles
+	createData    step = "create data"    // leads from NeedsData to NeedsFiles
+	receiveKeys   step = "receive keys"   // leads to NeedsFiles
+	renewKeys     step = "renew keys"     // leads back to NeedsFiles if the cluster responds
+)
+
+// steps returns what r does on a machine with a state, or why it is refused. It reads no file; l is for the messages.
+func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
+	if r.token != nil {
+		return r.joinSteps(l, state)
+	}
+	phase := state.Phase()
+	if phase == setup.Absent {
+		return []step{createCluster}, nil
+	}
+	switch sameBackup := r.backup == state.Backup && r.selection == state.Selection; {
+	case phase == setup.Complete && r.backup != "" && !sameBackup:
+		return []step{checkStopped, createCluster}, nil
+	case !state.First:
+		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "this machine has joined the cluster %s; nothing was changed", state.Cluster),
+			"to start its member, repeat 'concord join'; to create another cluster, use another directory or machine")
+	case phase != setup.Complete && !sameBackup:
+		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
+		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
+			"repeat that command, or delete "+l.StateFile()+" and the data directory")
+	case phase == setup.NeedsData: // in a later phase, a lost disk would result in a second cluster
+		return []step{checkFlags, checkStopped, createData}, nil
+	case phase == setup.Complete && r.backup != "":
+		return []step{checkFlags, checkStopped, checkRestored}, nil
+	}
+	return []step{checkFlags, checkStopped}, nil
+}
+
+func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
+	switch phase := state.Phase(); {
+	case phase == setup.Absent:
+		return []step{receiveKeys}, nil
+	case state.ClusterID != r.token.Cluster.String():
+		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "this machine belongs to another cluster, %s with the ID %s; nothing was changed",
+			state.Cluster, state.ClusterID), fmt.Sprintf("if that member is not needed any more, stop it, and move away its data, %s, %s and %s",
+			l.StateFile(), l.KeysDir(), l.ProfileFile(state.Cluster)))
+	case phase == setup.Complete && state.JoinToken != tokenDigest(r.token):
+		return []step{checkFlags, checkStopped, renewKeys}, nil
+	}
+	return []step{checkFlags, checkStopped}, nil
+}
+
+// prepare runs the steps of r. The returned state has the phase NeedsFiles or Complete.
+func (m *machine) prepare(ctx context.Context, r request) (*setup.State, error) {
+	state, err := m.LoadState()
+	if err != nil {
+		return nil, err
+	}
+	steps, err := r.steps(m.Layout, state)
+	if err == nil {
+		err = m.checkAddressFlags()
+	}
+	if err == nil {
+		err = m.readSettings(state.Phase() == setup.Complete && !slices.Contains(steps, createCluster))
+	}
+	for ; err == nil && len(steps) > 0; steps = steps[1:] {
+		switch steps[0] {
+		case checkFlags:
+			err = m.checkFlags(state)
+		case checkStopped:
+			err = m.checkStopped(state)
+		case checkRestored:
+			err = m.checkRestored(state)
+		case createCluster:
+			state, err = m.createCluster(ctx, state, r)
+		case createData:
+			err = m.createData(ctx, state)
+		case receiveKeys:
+			state, err = m.receiveKeys(ctx, r.token)
+		case renewKeys:
+			err = m.renewKeys(ctx, state, r.token)
+		}
+	}
+	return state, err
+}
