@@ -101,6 +101,9 @@ func (s *State) Hash() (index, hash uint64) { return s.machine.Hash() }
 // Status returns the revision and the size of the state.
 func (s *State) Status() kv.Status { return s.machine.Status() }
 
+// View returns a view of the keys. The caller must close it before the state.
+func (s *State) View() kv.StoreView { return s.machine.StoreView() }
+
 // Close releases the memory of the state.
 func (s *State) Close() { s.machine.Close() }
 

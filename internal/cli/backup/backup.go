@@ -21,7 +21,8 @@ func NewBackupCommand(std cmdutil.Streams) *cobra.Command {
 		"Create, verify and restore backups. 'concord serve --backup-to' creates them on a schedule.\n\n"+
 			"The command names of etcdctl also work, for example 'concord snapshot save FILE'. The files\n"+
 			"have Concord's format. To read a snapshot of etcd, use 'concord import etcd --file'.",
-		newBackupCreateCommand(std), newBackupListCommand(std), newBackupVerifyCommand(std), newBackupRestoreCommand(std))
+		newBackupCreateCommand(std), newBackupListCommand(std), newBackupVerifyCommand(std), newBackupRestoreCommand(std),
+		newBackupDumpCommand(std))
 	group.Aliases = []string{"snapshot"}
 	return group
 }
