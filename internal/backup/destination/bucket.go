@@ -43,7 +43,8 @@ func openBucket(path string, o Options) (*bucket, error) {
 			b.prefix += part + "/"
 		}
 	}
-	endpoint, err := parseEndpoint(cmp.Or(o.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "s3.amazonaws.com"))
+	configured := cmp.Or(o.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"))
+	endpoint, err := parseEndpoint(cmp.Or(configured, "s3.amazonaws.com"))
 	if err != nil {
 		return nil, err
 	}
@@ -56,6 +57,9 @@ func openBucket(path string, o Options) (*bucket, error) {
 	b.core, err = minio.NewCore(endpoint.Host, &minio.Options{
 		Creds: credentials.New(b.credentials), Secure: endpoint.Scheme == "https", Transport: transport, Region: region, MaxRetries: attempts,
 	})
+	if err == nil && configured != "" { // the client would replace a name of AWS with its dual-stack name, which a firewall may block
+		b.core.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
+	}
 	return b, err
 }
 

@@ -8,12 +8,16 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"gopkg.in/ini.v1"
+
+	"github.com/concord-kv/concord/internal/textfile"
 )
 
 const (
@@ -92,7 +96,7 @@ func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value,
 		return v, errors.New("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set; set both")
 	}
 	v, err := fromFile("", cc)
-	if err == nil || os.Getenv("AWS_PROFILE") != "" || os.Getenv("AWS_SHARED_CREDENTIALS_FILE") != "" {
+	if err == nil || os.Getenv("AWS_PROFILE") != "" || os.Getenv("AWS_SHARED_CREDENTIALS_FILE") != "" || hasDefaultProfile() {
 		return v, err
 	}
 	if v, err = c.fromRole(cc); err != nil {
@@ -100,6 +104,33 @@ func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value,
 			"the machine has no role: %w", err)
 	}
 	return v, nil
+}
+
+// hasDefaultProfile reports whether the files of the AWS tools are meant to provide credentials, even if they are invalid.
+// A profile with only a region is usual on a machine with a role.
+func hasDefaultProfile() bool {
+	inHome := func(name string) string {
+		if home, err := os.UserHomeDir(); err == nil {
+			return filepath.Join(home, ".aws", name)
+		}
+		return ""
+	}
+	isCredential := func(name string) bool {
+		return strings.HasPrefix(name, "aws_") || strings.HasPrefix(name, "sso_") || name == "credential_process"
+	}
+	return hasDefaultSetting(inHome("credentials"), func(name string) bool { return name != "region" && name != "output" }) ||
+		hasDefaultSetting(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), inHome("config")), isCredential)
+}
+
+// hasDefaultSetting reports whether the default profile in a file has a matching setting, or the file cannot be parsed.
+func hasDefaultSetting(path string, match func(name string) bool) bool {
+	if _, err := os.Stat(path); err != nil { // also if a service has no access to the home directory
+		return false
+	}
+	data, readErr := os.ReadFile(path)
+	file, err := ini.InsensitiveLoad([]byte(textfile.Decode(data)))
+	return readErr != nil || err != nil ||
+		slices.ContainsFunc(append(file.Section("default").KeyStrings(), file.Section("profile default").KeyStrings()...), match)
 }
 
 // fromFile reads a file of the AWS tools. The empty name means their default files.

@@ -73,6 +73,12 @@ func testCredentials(t *testing.T) {
 	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", roles)
 	t.Setenv("AWS_ENDPOINT_URL", server.URL)
 	t.Setenv("AWS_REGION", "test")
+	home := func(file, text string) string {
+		dir := t.TempDir()
+		must(t, os.Mkdir(filepath.Join(dir, ".aws"), 0o700))
+		must(t, os.WriteFile(filepath.Join(dir, ".aws", file), []byte(text), 0o600))
+		return "HOME=" + dir
+	}
 	for _, c := range []struct{ name, variables, key, failure string }{
 		{"instance", "", "instance", ""},
 		{"variables", "AWS_ACCESS_KEY_ID=variable AWS_SECRET_ACCESS_KEY=s", "variable", ""},
@@ -81,6 +87,12 @@ func testCredentials(t *testing.T) {
 		{"pod", "AWS_WEB_IDENTITY_TOKEN_FILE=" + token + " AWS_ENDPOINT_URL_STS=" + roles, "pod", ""},
 		{"half of a key", "AWS_ACCESS_KEY_ID=variable", "", "set both"},
 		{"unknown profile", "AWS_PROFILE=other", "", "credentials"},
+		{"misspelled setting", home("credentials", "[default]\naws_access_key_id=a\naws_secret_key=s\n"), "", "aws_secret_access_key"},
+		{"no section", home("credentials", "access_key=a\r\nsecret_key=s\r\n"), "", "section [default]"},
+		{"invalid file", home("credentials", "[default\n"), "", "section [default]"},
+		{"half of a key in config", home("config", "[default]\naws_access_key_id=a\n"), "", "aws_secret_access_key"},
+		{"only another profile", home("credentials", "[work]\naws_access_key_id=a\n"), "instance", ""},
+		{"only a region", home("config", "[default]\nregion=test\ns3 =\n  max_queue_size = 5\n"), "instance", ""},
 		{"disabled", "AWS_EC2_METADATA_DISABLED=true", "", "no credentials for S3"},
 		{"no role", "AWS_CONTAINER_CREDENTIALS_FULL_URI=" + roles + "/nothing", "", "no credentials for S3"},
 	} {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -57,6 +58,9 @@ func IsURL(location string) bool {
 // Open returns the store for a directory or for s3://BUCKET/PREFIX. It does not contact the store.
 func Open(location string, o Options) (Store, error) {
 	if !IsURL(location) {
+		if err := checkLocal(location); err != nil {
+			return nil, err
+		}
 		dir, err := filepath.Abs(location)
 		return &directory{root: dir, checkSpace: o.CheckSpace}, err
 	}
@@ -65,4 +69,17 @@ func Open(location string, o Options) (Store, error) {
 		return nil, errors.New("must be a directory or s3://BUCKET/PREFIX; the address of another server than AWS is a separate setting")
 	}
 	return openBucket(path, o)
+}
+
+// checkLocal rejects a new relative directory whose name is probably meant for another place, such as HOST:/PATH.
+func checkLocal(location string) error {
+	foreign, _ := regexp.MatchString(`^(~|[^/\\]{2,}:|\\\\|(?i:s3|gs|https?);?//)`, location)
+	if !foreign || filepath.IsAbs(location) {
+		return nil
+	}
+	if _, err := os.Stat(location); err == nil { // a member that already uses the directory must still start
+		return nil
+	}
+	return errors.New("must be a directory or s3://BUCKET/PREFIX; mount a remote directory first, " +
+		"write the complete path instead of ~, or put ./ before an unusual local name")
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -279,6 +280,32 @@ func TestErrorsContainNoCredentials(t *testing.T) {
 	for i, err := range errs {
 		if err == nil || strings.Contains(err.Error(), fakes3.AccessKey) || strings.Contains(err.Error(), fakes3.SecretKey) {
 			t.Errorf("case %d: got %v, want an error without credentials", i, err)
+		}
+	}
+}
+
+func TestRemoteAddressIsNoDirectory(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, location := range []string{"nas:/export/b", "user@nas:b", "~/b", "~admin/b", "s3//bucket/p", " s3://bucket", "gs:/bucket"} {
+		_, err := Open(location, Options{})
+		wantError(t, err, "must be a directory or s3://")
+	}
+	must(t, os.Mkdir("~used", 0o700))
+	for _, location := range []string{"b", "s3/b", "./nas:/b", "b/12:00", "b//c", "~used"} {
+		_, err := Open(location, Options{})
+		must(t, err)
+	}
+}
+
+// The client computes a signed URL without a request, because it knows the region.
+func TestConfiguredEndpointIsKept(t *testing.T) {
+	for _, host := range []string{"s3.eu-west-1.amazonaws.com", "s3.dualstack.eu-west-1.amazonaws.com"} {
+		b, err := openBucket("backups", Options{Endpoint: host, Region: "eu-west-1", CredentialsFile: fakes3.CredentialsFile(t)})
+		must(t, err)
+		b.credentials.transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
+		u, err := b.core.PresignedGetObject(t.Context(), b.name, "a", time.Minute, nil)
+		if must(t, err); u.Host != "backups."+host {
+			t.Errorf("with the endpoint %s, requests go to %s", host, u.Host)
 		}
 	}
 }
