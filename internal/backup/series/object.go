@@ -67,6 +67,12 @@ func (o Object) Name() string {
 // position returns the start of the file name, by which a destination sorts the objects.
 func (o Object) position() string { return fmt.Sprintf("b%04d-%016x", o.Branch, o.Last) }
 
+// IsFullName reports whether name, without directories, is that of a full backup.
+func IsFullName(name string) bool {
+	_, ok := parseName(kv.ClusterID(1).String() + "/full/" + name)
+	return ok
+}
+
 // parseName is the inverse of [Object.Name]. It returns false for all other names.
 func parseName(name string) (o Object, ok bool) {
 	path := strings.SplitN(name, "/", 4)

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/kv"
 )
 
 // Reader rebuilds states from a series that is not empty.
@@ -76,6 +77,8 @@ func (r *Reader) tooEarly(cause string) error {
 	}
 	return limit
 }
+
+var errMisplaced = errors.New("its content belongs to another name")
 
 // tolerance lets a time that is rounded up to a second select the end of a period.
 const tolerance = time.Second
@@ -214,9 +217,13 @@ func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
 		if b.State, err = backup.Load(content); err != nil {
 			return backup.Reason(err)
 		}
-		if b.From.Cluster != uint64(base.Cluster) || b.From.Index != base.Last {
+		if cluster := kv.ClusterID(b.From.Cluster); cluster != base.Cluster {
 			b.Close()
-			return errors.New("its content belongs to another name")
+			return fmt.Errorf("%w: the directory of its cluster must be named %v", errMisplaced, cluster)
+		}
+		if b.From.Index != base.Last {
+			b.Close()
+			return errMisplaced
 		}
 		return nil
 	})

@@ -75,6 +75,9 @@ func (o *Options) List(ctx context.Context, location string) (_ destination.Stor
 
 // noBackups returns the error for a location that is not a destination. It can be a directory inside one.
 func (o *Options) noBackups(ctx context.Context, location string, store destination.Store) error {
+	if err := o.checkCopy(ctx, store); err != nil {
+		return err
+	}
 	const separators = "/" + string(os.PathSeparator)
 	parent := store.String()
 	for range 2 { // CLUSTER, and its directories full and log
@@ -125,6 +128,7 @@ func (o *Options) OpenSeries(
 	if err != nil {
 		return nil, nil, err
 	}
+	o.keys = keys
 	store, all, branch, err := o.List(ctx, location)
 	if err != nil {
 		return nil, nil, err
@@ -146,6 +150,10 @@ func (o *Options) OpenSeries(
 	fmt.Fprintf(std.Err, "reading the backups of cluster %s in %v; the newest object is %s old (%s)\n",
 		Label(all[0], s), store, kv.FormatDuration(max(0, time.Since(newest)).Round(time.Second)), FormatTime(newest))
 	WarnAboutBranch(std.Err, all[0], s)
+	if at.Sub(newest) > time.Second { // FormatTime rounds up
+		fmt.Fprintf(std.Err, "warning: the backups end at %s, %s before --at; any changes after that time are missing\n",
+			FormatTime(newest), kv.FormatDuration(at.Sub(newest).Round(time.Second)))
+	}
 	count := output.NewProgress(std.Err, task, "bytes", 0)
 	return &series.Reader{Store: store, Series: s, Keys: keys, Progress: count}, count, nil
 }

@@ -34,6 +34,7 @@ func TestSelectionInDestination(t *testing.T) {
 		{cluster: id, want: id + ".1 in"},
 		{cluster: id + ".0", want: "does not continue"},
 		{at: start, want: "does not continue"},
+		{at: start.Add(70 * time.Minute), want: "10m before --at"},
 		{cluster: id + ".2", want: "has no backups of cluster"},
 		{cluster: id + ".", want: "invalid value"},
 		{below: id, want: "inside the destination " + dir},

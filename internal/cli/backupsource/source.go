@@ -33,6 +33,7 @@ type Options struct {
 	s3         destination.Options
 	cluster    string
 	identities []string
+	keys       archive.Identities // of identities; set by OpenSeries
 	at         string
 	flags      *pflag.FlagSet // set by AddStateFlags
 }
@@ -158,16 +159,18 @@ func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, err
 type fileHead []byte
 
 func (h *fileHead) Write(p []byte) (int, error) {
-	*h = append(*h, p[:min(len(p), etcdfile.SignatureSize-len(*h))]...)
+	*h = append(*h, p[:min(len(p), headSize-len(*h))]...)
 	return len(p), nil
 }
 
 // Read passes the content of the file to the function use, and explains its error.
 func (f *File) Read(use func(content io.Reader) error) error {
-	var head fileHead
+	var head, contentHead fileHead
 	content, err := archive.Open(io.TeeReader(f.in, io.MultiWriter(f.count, &head)), f.keys)
 	if err == nil {
-		err = use(content)
+		if err = use(io.TeeReader(content, &contentHead)); err != nil {
+			_, _ = io.CopyN(&contentHead, content, int64(headSize-len(contentHead))) // only for a better message
+		}
 	}
 	f.count.End()
 	const hint = "Do not restore this file. Use another backup."
@@ -178,6 +181,9 @@ func (f *File) Read(use func(content io.Reader) error) error {
 	case etcdfile.HasSignature(head):
 		return clierr.WithHint(fmt.Errorf("%s is a snapshot in the format of etcd, not a backup of Concord", f.Name),
 			"'concord import etcd --file FILE' copies its keys into a running cluster.")
+	case packedFormat(contentHead) != "":
+		return clierr.WithHint(fmt.Errorf("%s is an archive in the format %s", f.Name, packedFormat(contentHead)),
+			"Unpack it first, and specify the resulting file or directory.")
 	case damage != nil:
 		return clierr.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint) // name of a package
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):

@@ -1,0 +1,80 @@
+package backupsource
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"path"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/kv"
+)
+
+// headSize is the number of bytes that identify the format of a file: one header of tar.
+const headSize = 512
+
+// packedFormat returns the name of the archive format that starts with head, or "".
+func packedFormat(head []byte) string {
+	for _, format := range []struct {
+		name, magic string
+		offset      int
+	}{{"zip", "PK\x03\x04", 0}, {"7z", "7z\xbc\xaf", 0}, {"xz", "\xfd7zXZ", 0}, {"bzip2", "BZh", 0}, {"tar", "ustar", 257}} {
+		if bytes.HasPrefix(head[min(format.offset, len(head)):], []byte(format.magic)) {
+			return format.name
+		}
+	}
+	return ""
+}
+
+// checkCopy returns an error that names the repair if store is a copy of a destination with changed names.
+func (o *Options) checkCopy(ctx context.Context, store destination.Store) error {
+	objects, _ := store.List(ctx, "", "") // only for a better message
+	for _, object := range objects {
+		switch dir, name := path.Split(object.Name); {
+		case path.Base(dir) != "full":
+		case series.IsFullName(name + ".age"):
+			return clierr.Usage(fmt.Errorf("%v contains decrypted backups, whose names lack the suffix .age", store),
+				"Add .age again to each name that ends with .zst; the content can stay decrypted. Or use the encrypted backups.")
+		case series.IsFullName(name):
+			return o.checkClusterDir(ctx, store, object.Name)
+		}
+	}
+	return nil
+}
+
+// checkClusterDir returns an error if the directory above a full backup is not named after its cluster.
+func (o *Options) checkClusterDir(ctx context.Context, store destination.Store, object string) error {
+	file := filepath.ToSlash(store.String()) + "/" + object
+	dir := file[:strings.LastIndex(file, "/full/")]
+	id, err := o.readClusterID(ctx, store, object)
+	want := id.String()
+	if err != nil {
+		want = "the cluster ID that 'concord backup verify' prints for a file in its directory full"
+	}
+	if named, notID := strconv.ParseUint(path.Base(dir), 16, 64); notID == nil && (err != nil || kv.ClusterID(named) == id) {
+		return nil
+	}
+	return clierr.Usage(fmt.Errorf("%s contains backups, but is not named after their cluster", dir),
+		"Rename it to "+want+", and specify the directory above it.")
+}
+
+func (o *Options) readClusterID(ctx context.Context, store destination.Store, object string) (kv.ClusterID, error) {
+	body, err := store.Get(ctx, object)
+	if err != nil {
+		return 0, err
+	}
+	defer body.Close()
+	content, err := archive.Open(body, o.keys)
+	if err != nil {
+		return 0, err
+	}
+	meta, err := backup.Verify(content)
+	return kv.ClusterID(meta.Cluster), err
+}
