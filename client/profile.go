@@ -1,6 +1,7 @@
 package client
 
 import (
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -22,7 +23,7 @@ func LoadProfile(name string) (cfg Config, err error) {
 	}
 	if name == "" {
 		return cfg, kv.WithNextStep(kv.Errorf(kv.NotFound, "client: this user has no profile"),
-			"set "+profile.Variable+" to the path of a profile, or log in")
+			"set "+envvar.Profile+" to the path of a profile, or log in")
 	}
 	p, err := profile.Load(name)
 	if err == nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/profile"
 )
 
@@ -17,7 +18,7 @@ func TestLoadProfileInChildProcess(t *testing.T) {
 	if err := os.WriteFile(file, []byte("reader\r\n"), 0o600); err != nil || saved.Save() != nil {
 		t.Fatal("cannot write the files", err)
 	}
-	t.Setenv(profile.Variable, saved.Path)
+	t.Setenv(envvar.Profile, saved.Path)
 	for want, caller := range map[string]profile.Caller{
 		"/root":   {Profile: filepath.Join(dir, "other.json"), Login: &profile.Login{User: "ann"}},
 		"/reader": {Profile: saved.Path, Login: &profile.Login{TokenFile: file}},

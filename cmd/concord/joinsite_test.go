@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
 )
@@ -60,7 +60,7 @@ func (s *site) machine(name string) *siteMachine {
 // command returns the command concord with the profiles of the laptop. Leading words NAME=VALUE are variables.
 func (s *site) command(ctx context.Context, args ...string) *exec.Cmd {
 	env := []string{
-		"PATH=" + os.Getenv("PATH"), raceOptions + "=" + os.Getenv(raceOptions), profile.DirVariable + "=" + filepath.Join(s.dir, "profiles"),
+		"PATH=" + os.Getenv("PATH"), raceOptions + "=" + os.Getenv(raceOptions), envvar.ProfileDir + "=" + filepath.Join(s.dir, "profiles"),
 		"CONCORD_NO_MULTICAST=true", "CONCORD_DNS_ADDR=off", "CONCORD_GOSSIP_ADDR=127.0.0.1:0",
 	}
 	for strings.Contains(args[0], "=") {

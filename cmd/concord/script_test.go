@@ -24,7 +24,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
 )
@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 	}
 	if filepath.Base(os.Args[0]) != "concord" { // not for the scripts
 		// The commands must not find the profiles of this machine. This path is never a directory.
-		if err := os.Setenv(profile.DirVariable, os.DevNull); err != nil {
+		if err := os.Setenv(envvar.ProfileDir, os.DevNull); err != nil {
 			panic(err)
 		}
 		// TestRights runs 'concord edit'. The text must be different each time.
@@ -72,7 +72,7 @@ func TestScripts(t *testing.T) {
 		Setup: func(env *testscript.Env) error {
 			env.Values[processesKey{}] = map[string]*cluster.Process{}
 			env.Setenv(raceOptions, os.Getenv(raceOptions))
-			env.Setenv(profile.DirVariable, filepath.Join(env.WorkDir, "profiles"))
+			env.Setenv(envvar.ProfileDir, filepath.Join(env.WorkDir, "profiles"))
 			env.Setenv("CONCORD_DNS_ADDR", "off") // the default is a fixed port
 			return nil
 		},
@@ -151,7 +151,7 @@ func cmdStart(ts *testscript.TestScript, neg bool, args []string) {
 		args = args[1:]
 	}
 	env := []string{}
-	for _, name := range []string{"PATH", "HOME", "TMPDIR", raceOptions, "CONCORD_ENDPOINTS", "CONCORD_DNS_ADDR", profile.DirVariable} {
+	for _, name := range []string{"PATH", "HOME", "TMPDIR", raceOptions, "CONCORD_ENDPOINTS", "CONCORD_DNS_ADDR", envvar.ProfileDir} {
 		env = append(env, name+"="+ts.Getenv(name))
 	}
 	for len(args) > 0 && strings.Contains(args[0], "=") && !strings.HasPrefix(args[0], "-") {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/spelling"
 )
 
@@ -17,7 +18,7 @@ func checkClientEnv(environ []string) error {
 	clientVariables := cmdutil.ClientVariables()
 	for _, variable := range environ {
 		name, value, _ := strings.Cut(variable, "=")
-		if value == "" || !strings.HasPrefix(name, "CONCORD_") || slices.Contains(clientVariables, name) ||
+		if value == "" || !strings.HasPrefix(name, envvar.Prefix) || slices.Contains(clientVariables, name) ||
 			strings.ContainsAny(name, "0123456789") {
 			continue
 		}

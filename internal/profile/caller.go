@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
-
-// CallerVariable contains a [Caller] as JSON. A command sets it for its child processes.
-const CallerVariable = "CONCORD_PROFILE_CALLER"
 
 // Caller describes the flags with which a command has replaced the credentials of a profile. It contains no secret.
 type Caller struct {
@@ -35,14 +33,14 @@ type Login struct {
 // Variable returns the entry of the environment for c.
 func (c *Caller) Variable() string {
 	data, _ := json.Marshal(c) // the types are valid
-	return CallerVariable + "=" + string(data)
+	return envvar.ProfileCaller + "=" + string(data)
 }
 
 // InheritedCaller returns the replacements that a parent process has made in this profile.
 func (p *Profile) InheritedCaller() (Caller, error) {
 	var c Caller
-	if text := os.Getenv(CallerVariable); text != "" && json.Unmarshal([]byte(text), &c) != nil {
-		return Caller{}, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid value for %s", CallerVariable),
+	if text := os.Getenv(envvar.ProfileCaller); text != "" && json.Unmarshal([]byte(text), &c) != nil {
+		return Caller{}, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid value for %s", envvar.ProfileCaller),
 			"unset the variable; only Concord sets it, for the programs that it starts")
 	}
 	own, _ := os.Stat(p.Path) // SameFile accepts nil

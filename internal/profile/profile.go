@@ -19,15 +19,12 @@ import (
 
 	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
 
 const (
-	// Variable selects a profile.
-	Variable = "CONCORD_PROFILE"
-	// DirVariable replaces the directory of the profiles.
-	DirVariable = "CONCORD_PROFILE_DIR"
 	// SystemDir contains the profiles of root.
 	SystemDir = "/etc/concord/profiles"
 	// FileInDir is the name of the profile in the directory of a member.
@@ -60,7 +57,7 @@ type Profile struct {
 
 // Dir returns the directory with the profiles of this user.
 func Dir() (string, error) {
-	if dir := os.Getenv(DirVariable); dir != "" {
+	if dir := os.Getenv(envvar.ProfileDir); dir != "" {
 		return filepath.Abs(dir)
 	}
 	if os.Geteuid() == 0 {
@@ -70,7 +67,7 @@ func Dir() (string, error) {
 	if !filepath.IsAbs(base) { // the XDG Base Directory Specification declares a relative path invalid
 		home, err := os.UserHomeDir()
 		if err != nil {
-			return "", fmt.Errorf("find the directory of the profiles: %w; set %s", err, DirVariable)
+			return "", fmt.Errorf("find the directory of the profiles: %w; set %s", err, envvar.ProfileDir)
 		}
 		base = filepath.Join(home, ".config")
 	}
@@ -118,16 +115,16 @@ func PathOf(name string) (string, error) {
 	return filepath.Join(dir, name+extension), cmp.Or(CheckName(name), err)
 }
 
-// Default returns the name of the profile to use if the caller names none: that in [Variable], or else the
+// Default returns the name of the profile to use if the caller names none: that in [envvar.Profile], or else the
 // only one. It returns "" if there is no profile, and an error if there are several.
 func Default() (string, error) {
-	if name := os.Getenv(Variable); name != "" {
+	if name := os.Getenv(envvar.Profile); name != "" {
 		return name, nil
 	}
 	names := Names()
 	if len(names) > 1 {
 		return "", kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "there are several profiles: %s; nothing was done", strings.Join(names, ", ")),
-			"select one with --profile NAME or "+Variable)
+			"select one with --profile NAME or "+envvar.Profile)
 	}
 	return strings.Join(names, ""), nil
 }
@@ -148,7 +145,7 @@ func Load(name string) (*Profile, error) {
 	data, err := readFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%w", fmt.Errorf("%w %s: %w", ErrNotFound, name, err)),
-			"check the name, and the variable "+Variable)
+			"check the name, and the variable "+envvar.Profile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the profile %s: %w", name, err)

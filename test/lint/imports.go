@@ -25,6 +25,7 @@ var mayImport = map[string]string{
 	"internal/keyfiles":     "kv internal/atomicfile internal/configfile",
 	"internal/childprocess": "",
 	"internal/spelling":     "",
+	"internal/envvar":       "",
 	"internal/duration":     "",
 	"internal/pasttime":     "internal/duration",
 	"internal/resources":    "",
@@ -102,7 +103,8 @@ var mayImport = map[string]string{
 		"history internal/pasttime internal/spelling internal/textfile internal/strictjson",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
-	"client": "kv internal/certs internal/profile internal/api/extension internal/api/wire internal/filter " +
+	"client": "internal/envvar " +
+		"kv internal/certs internal/profile internal/api/extension internal/api/wire internal/filter " +
 		"internal/keymirror internal/pager internal/retry",
 
 	// The server.
@@ -117,7 +119,7 @@ var mayImport = map[string]string{
 	// Programs. Commands use the HTTP API only through package client.
 	"internal/invitation": "kv",
 	"internal/cmdline":    "kv",
-	"internal/profile":    "kv internal/certs internal/textfile internal/atomicfile",
+	"internal/profile":    "internal/envvar kv internal/certs internal/textfile internal/atomicfile",
 	"internal/setup": "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile " +
 		"internal/storage internal/textfile internal/atomicfile",
 	"internal/certs": "internal/storage/vfs internal/textfile internal/atomicfile",

@@ -23,7 +23,7 @@ func TestDumpPrintsEachKeyOnce(t *testing.T) {
 	const count = 2*dumpPage + 1
 	var txn kv.Txn
 	for i := range count {
-		txn.Success = append(txn.Success, kv.Op{Type: kv.PutOp, Key: fmt.Appendf(nil, "app/%04d", i)})
+		txn.Success = append(txn.Success, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, "app/%04d", i)})
 	}
 	var file, out bytes.Buffer
 	ready := node.Ready(t.Context())

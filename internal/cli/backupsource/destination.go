@@ -16,15 +16,16 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/kv"
 )
 
 func (o *Options) open(location string) (destination.Store, error) {
 	return destination.Open(location, destination.Options{
-		Endpoint:        cmp.Or(o.s3.Endpoint, os.Getenv("CONCORD_BACKUP_S3_ENDPOINT"), o.Settings.Endpoint),
-		Region:          cmp.Or(o.s3.Region, os.Getenv("CONCORD_BACKUP_S3_REGION"), o.Settings.Region),
-		CAFile:          cmp.Or(o.s3.CAFile, os.Getenv("CONCORD_BACKUP_S3_CA"), o.Settings.CAFile),
-		CredentialsFile: cmp.Or(o.s3.CredentialsFile, os.Getenv("CONCORD_BACKUP_S3_CREDENTIALS"), o.Settings.CredentialsFile),
+		Endpoint:        cmp.Or(o.s3.Endpoint, os.Getenv(envvar.BackupS3Endpoint), o.Settings.Endpoint),
+		Region:          cmp.Or(o.s3.Region, os.Getenv(envvar.BackupS3Region), o.Settings.Region),
+		CAFile:          cmp.Or(o.s3.CAFile, os.Getenv(envvar.BackupS3CA), o.Settings.CAFile),
+		CredentialsFile: cmp.Or(o.s3.CredentialsFile, os.Getenv(envvar.BackupS3Credentials), o.Settings.CredentialsFile),
 	})
 }
 

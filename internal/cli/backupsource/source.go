@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/migrate/etcdfile"
 	"github.com/concord-kv/concord/internal/pasttime"
 )
@@ -80,7 +81,7 @@ func (o *Options) Moment() (time.Time, error) {
 
 func (o *Options) readKeys(std cmdutil.Streams, location string) (all archive.Identities, err error) {
 	files := o.identities
-	if file := os.Getenv("CONCORD_BACKUP_IDENTITY"); len(files) == 0 && file != "" {
+	if file := os.Getenv(envvar.BackupIdentity); len(files) == 0 && file != "" {
 		files = []string{file}
 	}
 	for _, file := range files {

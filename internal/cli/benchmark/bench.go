@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -203,7 +204,7 @@ func (o *options) configs(env *cmdutil.Env) ([]client.Config, error) {
 		}
 	}
 	if o.compareUser != "" {
-		second.User, second.Password, err = env.ReadPassword(o.compareUser, "CONCORD_COMPARE_PASSWORD", " in the second cluster")
+		second.User, second.Password, err = env.ReadPassword(o.compareUser, envvar.ComparePassword, " in the second cluster")
 	}
 	return []client.Config{first, second}, err
 }

@@ -13,12 +13,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/kv"
 )
 
 // authorName returns the name that commands state as the author of their changes.
 func authorName() string {
-	if name := os.Getenv("CONCORD_AUTHOR"); name != "" {
+	if name := os.Getenv(envvar.Author); name != "" {
 		return name
 	}
 	name := cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), os.Getenv("USERNAME"))

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/profile"
 )
 
@@ -25,13 +26,13 @@ func (env *Env) ConnectionVariables() (variables []string) {
 				set(name, "")
 			}
 		}
-		set(profile.Variable, p.Path)
+		set(envvar.Profile, p.Path)
 		return append(variables, env.callerVariables(p)...)
 	}
 	// Without any variable, the child would use a profile.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
-	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv("CONCORD_ENDPOINTS"), DefaultEndpoint) {
-		set("CONCORD_ENDPOINTS", env.Endpoints)
+	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
+		set(envvar.Endpoints, env.Endpoints)
 	}
 	for _, f := range env.clientTLS.flags() {
 		switch {
@@ -45,19 +46,19 @@ func (env *Env) ConnectionVariables() (variables []string) {
 	// A variable with a higher priority must not replace the caller that the flags have selected.
 	switch c := env.credentials; {
 	case c.tokenFile != "":
-		set("CONCORD_TOKEN", "")
-		set("CONCORD_TOKEN_FILE", absolute(c.tokenFile))
+		set(envvar.Token, "")
+		set(envvar.TokenFile, absolute(c.tokenFile))
 	case c.user != "" && !strings.Contains(c.user, ":"):
-		set("CONCORD_TOKEN", "")
-		set("CONCORD_TOKEN_FILE", "")
-		set("CONCORD_USER", c.user)
+		set(envvar.Token, "")
+		set(envvar.TokenFile, "")
+		set(envvar.User, c.user)
 	}
 	return variables
 }
 
 // membersVariable has the form ENDPOINTS;LEARNED. The learned addresses are not part of CONCORD_ENDPOINTS, because a command
 // such as defrag acts on each of its endpoints.
-const membersVariable = "CONCORD_LOCK_MEMBERS"
+var membersVariable = envvar.LockMembers
 
 // learnWait limits the delay of a program's start if a member does not respond.
 const learnWait = 300 * time.Millisecond

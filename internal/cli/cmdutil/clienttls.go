@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/envvar"
 )
 
 type clientTLS struct{ ca, cert, key, serverName string }
@@ -22,13 +23,13 @@ type tlsFlag struct {
 func (c *clientTLS) flags() []tlsFlag {
 	return []tlsFlag{
 		{
-			&c.ca, "tls-ca", "CONCORD_CLIENT_TLS_CA",
+			&c.ca, "tls-ca", envvar.ClientTLSCA,
 			"CA certificates to verify the members (default: those of the system); endpoints without a scheme then use https",
 		},
-		{&c.cert, "tls-cert", "CONCORD_CLIENT_TLS_CERT", "client certificate"},
-		{&c.key, "tls-key", "CONCORD_CLIENT_TLS_KEY", "private key of --tls-cert"},
+		{&c.cert, "tls-cert", envvar.ClientTLSCert, "client certificate"},
+		{&c.key, "tls-key", envvar.ClientTLSKey, "private key of --tls-cert"},
 		{
-			&c.serverName, "tls-server-name", "CONCORD_CLIENT_TLS_SERVER_NAME",
+			&c.serverName, "tls-server-name", envvar.ClientTLSServerName,
 			"expected name in the certificates of the members (default: the host name of the endpoint)",
 		},
 	}

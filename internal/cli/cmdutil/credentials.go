@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -36,13 +37,13 @@ func (env *Env) addCredentialFlags(flags *pflag.FlagSet) {
 
 // credentialVariables returns the first of these variables that is set: CONCORD_TOKEN, CONCORD_TOKEN_FILE, CONCORD_USER.
 func credentialVariables() credentials {
-	if token := os.Getenv("CONCORD_TOKEN"); token != "" {
+	if token := os.Getenv(envvar.Token); token != "" {
 		return credentials{token: token}
 	}
-	if file := os.Getenv("CONCORD_TOKEN_FILE"); file != "" {
+	if file := os.Getenv(envvar.TokenFile); file != "" {
 		return credentials{tokenFile: file}
 	}
-	return credentials{user: os.Getenv("CONCORD_USER")}
+	return credentials{user: os.Getenv(envvar.User)}
 }
 
 // resolve returns a user, as NAME or NAME:PASSWORD, or a token, or neither.
@@ -70,7 +71,7 @@ func (env *Env) setCredentials(cfg *client.Config) error {
 	user, token, err := given.resolve()
 	cfg.LoadToken = env.tokenLoader(given.tokenFile)
 	if cfg.Token = token; err == nil && user != "" {
-		cfg.User, cfg.Password, err = env.ReadPassword(user, "CONCORD_PASSWORD", "")
+		cfg.User, cfg.Password, err = env.ReadPassword(user, envvar.Password, "")
 	}
 	return err
 }

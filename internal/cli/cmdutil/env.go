@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -50,7 +51,7 @@ func (env *Env) Command(cmd *cobra.Command, formats []string, run func(ctx conte
 
 // AddConnectionFlags adds the flags for the connection to cmd, and the shell completion of a first argument KEY or [PREFIX].
 func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
-	endpoints := os.Getenv("CONCORD_ENDPOINTS")
+	endpoints := os.Getenv(envvar.Endpoints)
 	if endpoints == "" {
 		endpoints = DefaultEndpoint
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/profile"
 )
 
@@ -20,14 +21,14 @@ var (
 	securityFlags       = append([]string{"tls-ca", "tls-cert", "tls-key", "tls-server-name"}, credentialFlags...)
 	connectionFlags     = append([]string{"endpoints"}, securityFlags...)
 	connectionVariables = []string{
-		"CONCORD_ENDPOINTS", "CONCORD_USER", "CONCORD_TOKEN", "CONCORD_TOKEN_FILE",
-		"CONCORD_CLIENT_TLS_CA", "CONCORD_CLIENT_TLS_CERT", "CONCORD_CLIENT_TLS_KEY", "CONCORD_CLIENT_TLS_SERVER_NAME",
+		envvar.Endpoints, envvar.User, envvar.Token, envvar.TokenFile,
+		envvar.ClientTLSCA, envvar.ClientTLSCert, envvar.ClientTLSKey, envvar.ClientTLSServerName,
 	}
 )
 
 // ClientVariables returns the environment variables of the commands that connect to a cluster.
 func ClientVariables() []string {
-	return append([]string{"CONCORD_PASSWORD", profile.Variable, profile.DirVariable, profile.CallerVariable}, connectionVariables...)
+	return append([]string{envvar.Password, envvar.Profile, envvar.ProfileDir, envvar.ProfileCaller}, connectionVariables...)
 }
 
 // profileChoice is the value of --profile, and the result of [Env.Profile].
@@ -92,10 +93,10 @@ func (env *Env) profileName() (string, error) {
 		return "", clierr.Usagef("invalid value for --profile: it is empty")
 	case env.profile.flag != "":
 		return env.profile.flag, nil
-	case os.Getenv(profile.Variable) != "":
+	case os.Getenv(envvar.Profile) != "":
 		for _, name := range connectionVariables {
 			if os.Getenv(name) != "" {
-				return "", clierr.Usage(fmt.Errorf("both %s and %s are set; nothing was done", profile.Variable, name),
+				return "", clierr.Usage(fmt.Errorf("both %s and %s are set; nothing was done", envvar.Profile, name),
 					"Unset one of the variables, or specify --profile, which ignores both.")
 			}
 		}
@@ -187,7 +188,7 @@ func (env *Env) ProfileConfig(p *profile.Profile, password *string) (cfg client.
 	if password != nil {
 		cfg.Password = *password
 	} else if p.User != "" {
-		if _, cfg.Password, err = env.ReadPassword(p.User, "CONCORD_PASSWORD", ""); err != nil {
+		if _, cfg.Password, err = env.ReadPassword(p.User, envvar.Password, ""); err != nil {
 			return cfg, err
 		}
 	}

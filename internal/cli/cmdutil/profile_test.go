@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/profile"
 )
 
@@ -27,7 +28,7 @@ func TestProfileAndChildVariables(t *testing.T) {
 		{"", "--endpoints " + DefaultEndpoint, DefaultEndpoint, "CONCORD_ENDPOINTS=" + DefaultEndpoint},
 	} {
 		t.Run(c.variable+c.flags, func(t *testing.T) {
-			t.Setenv(profile.DirVariable, dir)
+			t.Setenv(envvar.ProfileDir, dir)
 			if name, value, ok := strings.Cut(c.variable, "="); ok {
 				t.Setenv(name, value)
 			}

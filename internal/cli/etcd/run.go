@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
@@ -100,7 +101,7 @@ func (v etcdValues) memberOptions(log *slog.Logger, started bool) ([]concord.Opt
 // etcdLimits returns Concord's defaults for the limits that have no flag in etcd.
 // CONCORD_MEMORY_LIMIT changes the memory limit.
 func etcdLimits() (l daemon.Limits, err error) {
-	l.Memory = cmp.Or(os.Getenv("CONCORD_MEMORY_LIMIT"), daemon.DefaultMemoryLimit)
+	l.Memory = cmp.Or(os.Getenv(envvar.MemoryLimit), daemon.DefaultMemoryLimit)
 	return l, l.Check()
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -49,7 +50,7 @@ func runForEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.R
 			return fmt.Errorf("write the file for CONCORD_PREV_FILE: %w", err)
 		}
 	}
-	cmd.Env = append(append(os.Environ(), eventEnv(rev, ev)...), "CONCORD_PREV_FILE="+prevFile)
+	cmd.Env = append(append(os.Environ(), eventEnv(rev, ev)...), envvar.PrevFile+"="+prevFile)
 	cmd.Env = append(cmd.Env, env.ProfileVariables()...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(ev.KV.Value), std.Out, std.Err
 	status, err := childprocess.Run(context.WithoutCancel(ctx), cmd, childprocess.Options{Interrupted: ctx})
@@ -78,8 +79,9 @@ func eventEnv(rev kv.Revision, ev *kv.Event) []string {
 		prev = ev.Prev.Value
 	}
 	return []string{
-		"CONCORD_EVENT=" + ev.Type.String(), "CONCORD_CHANGE=" + ev.Match.String(), "CONCORD_KEY=" + string(ev.KV.Key),
-		"CONCORD_REVISION=" + strconv.FormatInt(int64(rev), 10), "CONCORD_VALUE=" + envText(ev.KV.Value), "CONCORD_PREV_VALUE=" + envText(prev),
+		envvar.Event + "=" + ev.Type.String(), envvar.Change + "=" + ev.Match.String(), envvar.Key + "=" + string(ev.KV.Key),
+		envvar.Revision + "=" + strconv.FormatInt(int64(rev), 10), envvar.Value + "=" + envText(ev.KV.Value),
+		envvar.PrevValue + "=" + envText(prev),
 	}
 }
 

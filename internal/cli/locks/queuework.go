@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -164,10 +165,12 @@ func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
 	h := &holder{env: w.env, client: w.client, lock: j.Lock()}
 	h.what, h.kept = "job "+output.Printable([]byte(j.ID)), "the worker keeps the job"
 	cmd := h.command(w.program[0], w.program[1:]...)
-	cmd.Stdin, cmd.Env = input, append(cmd.Env, "CONCORD_JOB_ID="+j.ID, "CONCORD_JOB_ATTEMPT="+strconv.FormatInt(j.Attempt, 10))
+	cmd.Stdin, cmd.Env = input, append(cmd.Env, envvar.JobID+"="+j.ID, envvar.JobAttempt+"="+strconv.FormatInt(j.Attempt, 10))
 	o := childprocess.Options{Interrupted: ctx, BeforeStop: w.stop}
 	if w.finishJob {
-		o.Finish = func() { fmt.Fprintf(w.env.Err, "%s: the worker ends after this job; a second signal stops the job\n", h.what) }
+		o.Finish = func() {
+			fmt.Fprintf(w.env.Err, "%s: the worker ends after this job; a second signal stops the job\n", h.what)
+		}
 	}
 	status, err := h.runCommand(cmd, o)
 	switch {

@@ -16,7 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/kv"
@@ -107,7 +107,7 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *sett
 		}
 		if err := m.await(ctx, state, s, report); err == nil {
 			fmt.Fprintf(m.std.Out, "The member runs until you press Ctrl-C. For commands in another terminal, run: export %s=%s\n",
-				profile.Variable, output.ShellQuote(m.ProfileFile(state.Cluster)))
+				envvar.Profile, output.ShellQuote(m.ProfileFile(state.Cluster)))
 		} else if ctx.Err() == nil {
 			clierr.Report(std.Err, err) // the member continues to wait
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/kv"
@@ -52,7 +53,7 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 	refresh := cmd.Flags().Bool("refresh", false, "update the addresses, the authorities and the cluster ID of an existing profile")
 	cmd.PreRun = nil // the profile may not exist yet
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		name := cmp.Or(cmd.Flags().Lookup("profile").Value.String(), os.Getenv(profile.Variable))
+		name := cmp.Or(cmd.Flags().Lookup("profile").Value.String(), os.Getenv(envvar.Profile))
 		yes, _ := cmd.Flags().GetBool("yes") // the flag exists
 		if *refresh {
 			return runRefresh(cmd.Context(), env, name, yes)
@@ -97,7 +98,7 @@ func runLogin(ctx context.Context, env *cmdutil.Env, name string, yes bool) erro
 	if variable := cmdutil.ConnectionVariable(); variable != "" {
 		fmt.Fprintf(env.Err, "%s is set, so commands in this shell use the profile only with --profile.\n", variable)
 	} else if selected, err := profile.Default(); err != nil || selected != p.Name {
-		fmt.Fprintf(env.Err, "Select it with --profile %s or %s=%[1]s.\n", output.ShellQuote(p.Name), profile.Variable)
+		fmt.Fprintf(env.Err, "Select it with --profile %s or %s=%[1]s.\n", output.ShellQuote(p.Name), envvar.Profile)
 	}
 	return nil
 }

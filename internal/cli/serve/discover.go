@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/envvar"
 )
 
 // NewDiscoverCommand returns the command 'concord cluster discover'.
@@ -35,8 +36,8 @@ func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 		Annotations: cmdutil.Properties(cmdutil.SingleValue("secret-file")),
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&c.Name, "cluster", os.Getenv("CONCORD_CLUSTER"), "cluster name (CONCORD_CLUSTER)")
-	flags.StringVar(&c.SecretFile, "secret-file", os.Getenv("CONCORD_SECRET_FILE"),
+	flags.StringVar(&c.Name, "cluster", os.Getenv(envvar.Cluster), "cluster name (CONCORD_CLUSTER)")
+	flags.StringVar(&c.SecretFile, "secret-file", os.Getenv(envvar.SecretFile),
 		"file with the cluster secret (CONCORD_SECRET_FILE; CONCORD_SECRET can contain the secret itself)")
 	flags.StringSliceVar(&c.Join, "join", nil, "peer addresses of members, as HOST or HOST:PORT")
 	flags.StringSliceVar(&c.JoinDNS, "join-dns", nil, "DNS names that resolve to the addresses of members")
@@ -48,7 +49,7 @@ func NewDiscoverCommand(std cmdutil.Streams) *cobra.Command {
 			return clierr.Usagef("invalid value %v for --timeout: must be positive", timeout)
 		}
 		if c.SecretFile == "" {
-			c.Secret = os.Getenv("CONCORD_SECRET")
+			c.Secret = os.Getenv(envvar.Secret)
 		}
 		return runClusterDiscover(cmd.Context(), printer, &c, timeout)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/settings"
+	"github.com/concord-kv/concord/internal/envvar"
 )
 
 // NewServeCommand returns the command 'concord serve'.
@@ -34,7 +35,7 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 		Annotations: cmdutil.Properties(cmdutil.RunsMembers, cmdutil.SingleValue("config", "backup-to")),
 	}
 	s.AddFlags(cmd.Flags())
-	cmd.Flags().StringVar(&config, "config", os.Getenv("CONCORD_CONFIG"), "settings file (CONCORD_CONFIG)")
+	cmd.Flags().StringVar(&config, "config", os.Getenv(envvar.Config), "settings file (CONCORD_CONFIG)")
 	// A member must still start with the command line of an earlier release.
 	flags := cmd.Flags()
 	flags.VisitAll(func(f *pflag.Flag) { flagvalue.OnEmpty(flags, flagvalue.Warn, f.Name) })

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
@@ -167,8 +168,8 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 func (s *serviceProcess) command(program []string) *exec.Cmd {
 	in := &s.instance
 	cmd := exec.Command(program[0], program[1:]...)
-	cmd.Env = append(os.Environ(), "CONCORD_SERVICE="+in.Service, "CONCORD_SERVICE_ID="+in.ID,
-		"CONCORD_SERVICE_ADDRESS="+in.Address, "CONCORD_SERVICE_PORT="+strconv.Itoa(in.Port))
+	cmd.Env = append(os.Environ(), envvar.Service+"="+in.Service, envvar.ServiceID+"="+in.ID,
+		envvar.ServiceAddress+"="+in.Address, envvar.ServicePort+"="+strconv.Itoa(in.Port))
 	cmd.Env = append(cmd.Env, s.profile...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.std.In, s.std.Out, s.std.Err
 	return cmd

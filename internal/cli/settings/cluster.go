@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
@@ -98,7 +99,7 @@ func (c *Cluster) ReadSecret(env string) error {
 	switch {
 	case c.SecretFile != "" && c.Secret != "":
 		return clierr.Usagef("--secret (or CONCORD_SECRET) and --secret-file cannot be combined")
-	case c.Secret != "" && env == "prod" && os.Getenv("CONCORD_SECRET") != c.Secret:
+	case c.Secret != "" && env == "prod" && os.Getenv(envvar.Secret) != c.Secret:
 		return clierr.Usagef("--secret cannot be used with --env prod, because other users can see it in the process list: " +
 			"use --secret-file or CONCORD_SECRET")
 	case c.SecretFile == "":

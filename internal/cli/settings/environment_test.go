@@ -19,6 +19,9 @@ func TestCheckEnvOfOtherCommands(t *testing.T) {
 	found := map[string]bool{}
 	var visit func(cmd *cobra.Command)
 	visit = func(cmd *cobra.Command) {
+		for _, name := range named.FindAllString(cmd.Long, -1) {
+			found[name] = true
+		}
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			for _, name := range named.FindAllString(f.Usage, -1) {
 				found[name] = true

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/textfile"
 )
 
@@ -58,10 +59,6 @@ func eachSetting(settings any, visit func(name, usage string, field reflect.Valu
 			eachSetting(field.Addr().Interface(), visit)
 		}
 	}
-}
-
-func envName(setting string) string {
-	return "CONCORD_" + strings.ToUpper(strings.ReplaceAll(setting, "-", "_"))
 }
 
 // loadSettings sets the settings that are not specified on the command line. Environment variables
@@ -124,8 +121,8 @@ func settingNames(name string) []string {
 // findSetting returns a setting's value and origin. values contains the parsed settings file.
 func findSetting(name string, values map[string]string, path string) (value, source string) {
 	for _, key := range settingNames(name) {
-		if value := os.Getenv(envName(key)); value != "" {
-			return value, envName(key)
+		if value := os.Getenv(envvar.OfSetting(key)); value != "" {
+			return value, envvar.OfSetting(key)
 		}
 	}
 	for _, key := range settingNames(name) {
@@ -167,18 +164,16 @@ func unknownSetting(text, unknown string, names map[string]bool) error {
 	hint := "'concord serve --help' lists the flags. Each flag is also a setting."
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		if letters(name) == letters(unknown) {
-			hint = "The name of the setting is " + name + ", or " + envName(name) + " in the environment."
+			hint = "The name of the setting is " + name + ", or " + envvar.OfSetting(name) + " in the environment."
 		}
 	}
 	return clierr.Usage(errors.New(text), hint)
 }
 
-// otherVariables matches the environment variables of other concord commands. It also matches the
-// variables that Kubernetes sets for a Service with the name concord; see kubernetes.io, "Service",
-// environment variables.
+// otherVariables matches the names that are reserved for TLS of clients, and the variables that Kubernetes sets for a
+// Service with the name concord; see kubernetes.io, "Service", environment variables.
 var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
-	`AUTHOR|BACKUP_IDENTITY|CONFIG|LOCK|FENCE|SERVICE|SERVICE_ID|SERVICE_ADDRESS|ENDPOINTS|USER|PASSWORD|TOKEN|TOKEN_FILE|SECRET|CLIENT_TLS_[A-Z_]+`,
-	`PROFILE|PROFILE_DIR|PROFILE_CALLER|COMPARE_PASSWORD|JOB_ID|JOB_ATTEMPT|LOCK_MEMBERS`,
+	`CLIENT_TLS_[A-Z_]+`,
 	`([A-Z0-9_]+_)?SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?`,
 	`([A-Z0-9_]+_)?PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?`,
 }, "|") + `)$`)
@@ -187,14 +182,14 @@ var otherVariables = regexp.MustCompile(`^CONCORD_(` + strings.Join([]string{
 func checkEnv(environ []string, names map[string]bool) error {
 	known := map[string]bool{}
 	for name := range names {
-		known[envName(name)] = true
+		known[envvar.OfSetting(name)] = true
 	}
 	for _, variable := range environ {
 		name, value, _ := strings.Cut(variable, "=")
-		if !strings.HasPrefix(name, "CONCORD_") || value == "" || known[name] || otherVariables.MatchString(name) {
+		if !strings.HasPrefix(name, envvar.Prefix) || value == "" || known[name] || envvar.Defined(name) || otherVariables.MatchString(name) {
 			continue
 		}
-		return unknownSetting("unknown environment variable "+name, strings.TrimPrefix(name, "CONCORD_"), names)
+		return unknownSetting("unknown environment variable "+name, strings.TrimPrefix(name, envvar.Prefix), names)
 	}
 	return nil
 }

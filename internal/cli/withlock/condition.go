@@ -15,13 +15,14 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/kv"
 )
 
 // The environment variables that a program receives from 'concord lock' and 'concord elect'.
-const (
-	LockVariable  = "CONCORD_LOCK"  // the key of the lock
-	FenceVariable = "CONCORD_FENCE" // the fencing token, which is the create revision of the key
+var (
+	LockVariable  = envvar.Lock  // the key of the lock
+	FenceVariable = envvar.Fence // the fencing token, which is the create revision of the key
 )
 
 // Condition is the value of the flag --with-lock. Commands that write keys have this flag.
