@@ -30,11 +30,12 @@ func TestInitRestoresChosenState(t *testing.T) {
 	s.check(os.WriteFile(filepath.Join(s.dir, "backup.key"), []byte(key.String()), 0o600))
 	text := fmt.Sprintf("backup-to: %s\nbackup-recipient: %s\nbackup-s3-endpoint: %s\nbackup-s3-region: test\nbackup-s3-credentials: aws\n",
 		bucket, key.Recipient(), fakes3.Start(t, false).URL)
+	credentials := "[default]\naws_access_key_id = " + fakes3.AccessKey + "\naws_secret_access_key = " + fakes3.SecretKey + "\n"
 	old, other, restored := s.machine("old"), s.machine("other"), s.machine("new")
 	for _, m := range []*siteMachine{old, other, restored} {
 		s.check(os.Mkdir(m.home, 0o700))
 		s.check(os.WriteFile(filepath.Join(m.home, "concord.yaml"), []byte(text), 0o600))
-		s.check(os.WriteFile(filepath.Join(m.home, "aws"), []byte(s.read(fakes3.CredentialsFile(t))), 0o600))
+		s.check(os.WriteFile(filepath.Join(m.home, "aws"), []byte(credentials), 0o600))
 	}
 	session := func(m *siteMachine, value string) { // a member uploads its last changes when it stops
 		m.start(m.initArgs()).await("Started " + m.name)

@@ -67,8 +67,8 @@ var inputCommands = map[string]string{
 	"join --dir d -":                      "cmdutil/credentials.go",
 	"token revoke -":                      "auth/token.go",
 	"can - read key":                      "auth/token.go",
-	"backup restore - --data-dir d":       "backup/source.go",
-	"backup verify in.env --identity -":   "backup/source.go",
+	"backup restore - --data-dir d":       "backupsource/source.go",
+	"backup verify in.env --identity -":   "backupsource/source.go",
 	"backup verify in.env":                "backup/backup.go",
 	"backup restore in.env --data-dir d":  "backup/backup.go",
 }

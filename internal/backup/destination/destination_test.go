@@ -304,7 +304,8 @@ func TestConfiguredEndpointIsKept(t *testing.T) {
 		must(t, err)
 		b.credentials.transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 		u, err := b.core.PresignedGetObject(t.Context(), b.name, "a", time.Minute, nil)
-		if must(t, err); u.Host != "backups."+host {
+		must(t, err)
+		if u.Host != "backups."+host {
 			t.Errorf("with the endpoint %s, requests go to %s", host, u.Host)
 		}
 	}

@@ -39,7 +39,8 @@ func (r *Reader) read(o Object, open opener, use func(content io.Reader) error) 
 		return nil
 	case source.err != nil:
 		return fmt.Errorf("%w %v/%s: %w", ErrUnreadable, r.Store, o.Name(), source.err)
-	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity), errors.Is(err, errVersion), errors.Is(err, errMisplaced):
+	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity),
+		errors.Is(err, errVersion), errors.Is(err, errMisplaced):
 		return fmt.Errorf("%v/%s: %w", r.Store, o.Name(), err)
 	}
 	return fmt.Errorf("%v/%s is damaged: %w", r.Store, o.Name(), err)

@@ -86,7 +86,8 @@ func runBackupList(ctx context.Context, printer *cmdutil.Printer, opts *backupso
 	var rows [][]string
 	for _, p := range listed {
 		rows = append(rows, []string{
-			p.label, backupsource.FormatTime(p.From), backupsource.FormatTime(p.To), strconv.Itoa(p.Fulls), output.FormatBytes(p.Bytes), p.encryption,
+			p.label, backupsource.FormatTime(p.From), backupsource.FormatTime(p.To),
+			strconv.Itoa(p.Fulls), output.FormatBytes(p.Bytes), p.encryption,
 		})
 	}
 	return output.PrintTable(printer.Out, []string{"CLUSTER", "FROM", "TO", "FULL BACKUPS", "SIZE", "ENCRYPTED"}, rows)
@@ -99,7 +100,9 @@ func listPeriods(b series.Branches, s *series.Series) (listed []listedPeriod) {
 		if p.Encrypted {
 			encryption = map[bool]string{true: "partly", false: "yes"}[p.Plain]
 		}
-		listed = append(listed, listedPeriod{s.Cluster.String(), s.Branch, p.From, p.To, p.Fulls, p.Size, !p.Plain, backupsource.Label(b, s), encryption})
+		listed = append(listed, listedPeriod{
+			s.Cluster.String(), s.Branch, p.From, p.To, p.Fulls, p.Size, !p.Plain, backupsource.Label(b, s), encryption,
+		})
 	}
 	return listed
 }

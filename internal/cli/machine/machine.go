@@ -199,5 +199,6 @@ func unique(items []string) (out []string) {
 // portsText lists the ports on which a member with these settings listens for other machines.
 func portsText(s *settings.Member) string {
 	gossip := portOf(cmp.Or(s.Cluster.GossipAddr, fmt.Sprint(discovery.DefaultGossipPort)))
-	return fmt.Sprintf("TCP %s, %s and %s, and UDP %[3]s", portOf(s.ClientAddr), portOf(cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)), gossip)
+	return fmt.Sprintf("TCP %s, %s and %s, and UDP %[3]s",
+		portOf(s.ClientAddr), portOf(cmp.Or(s.Peers.Addr, settings.DefaultPeerAddr)), gossip)
 }
