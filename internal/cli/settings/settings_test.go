@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/duration"
 )
 
 // TestSettingFlags loads settings of all types from flags, environment variables and defaults.
@@ -76,7 +77,7 @@ func TestRenamedSettings(t *testing.T) {
 			if _, err := loadSettings(serve.Flags(), &s, path); err != nil {
 				t.Fatal(err)
 			}
-			want := c.want.String()
+			want := (*duration.Value)(&c.want).String()
 			if got := serve.Flags().Lookup("slow-reader-timeout").Value.String(); got != want {
 				t.Errorf("--slow-reader-timeout is %s, want %s", got, want)
 			}
