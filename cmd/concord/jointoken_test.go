@@ -248,7 +248,7 @@ func TestJoinTokenEndsWithItsAuthority(t *testing.T) {
 
 	cfg, err := client.LoadProfile(s.home)
 	s.check(err)
-	c, err := client.New(client.Config{Endpoints: cfg.Endpoints, TLS: cfg.TLS})
+	c, err := client.New(client.Config{Endpoints: cfg.Endpoints, LoadTLS: cfg.LoadTLS})
 	s.check(err)
 	defer c.Close()
 	join := func(text string) error {

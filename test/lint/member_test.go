@@ -6,7 +6,7 @@ import (
 )
 
 // maxNodeMethods can only decrease.
-const maxNodeMethods = 227
+const maxNodeMethods = 212
 
 func TestNodeDoesNotGrow(t *testing.T) {
 	method, count := regexp.MustCompile(`(?m)^func \((\w+ )?\*?Node\) `), 0

@@ -26,7 +26,8 @@ func newBackupDumpCommand(std cmdutil.Streams) *cobra.Command {
 			"'concord dump -o jsonl'. 'concord load' writes these lines to a running cluster.\n\n" +
 			"The command starts no member, but needs as much memory as one. If no key has the prefix,\n" +
 			"the exit code is 3.",
-		Example: "  concord backup dump monday.backup --prefix app/\n  concord backup dump backups --prefix app/ --at 14:05 > app.jsonl",
+		Example:     "  concord backup dump monday.backup --prefix app/\n  concord backup dump backups --prefix app/ --at 14:05 > app.jsonl",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("cluster-id", "prefix", "s3-ca", "s3-credentials")),
 	}
 	prefix := cmd.Flags().String("prefix", "", "print only the keys that start with this prefix")
 	source.AddStateFlags(cmd.Flags())

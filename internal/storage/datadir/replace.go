@@ -92,7 +92,7 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 			return "", err
 		}
 	} else if len(data) == 0 && slices.Contains(names, BuildingDir) {
-		return "", kv.Errorf(kv.FailedPrecondition, "%s has no data, because 'concord backup restore' was interrupted; "+
+		return "", kv.Errorf(kv.FailedPrecondition, "%s has no data, because a backup restore was interrupted; "+
 			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, BuildingDir))
 	}
 	if !slices.Contains(names, replacedDir) {
