@@ -9,6 +9,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -62,22 +63,11 @@ func parseEntry(entry string) (id string, deliveries int64) {
 	return unescapeID.Replace(parts[1]), deliveries
 }
 
-// isEntry reports whether text has the form of a result of newEntry.
-func isEntry(text string) bool {
-	parts := strings.Split(text, "-")
-	if len(parts) != 3 || len(parts[0]) != 16 || strings.Contains(parts[1], "/") {
-		return false
-	}
-	_, badTime := strconv.ParseUint(parts[0], 16, 64)
-	_, badCount := strconv.ParseUint(parts[2], 10, 63)
-	return badTime == nil && badCount == nil
-}
-
 // isJob reports whether k, a key with the prefix NAME/jobs/, is a job of this queue. The prefix also contains the keys of a
 // queue or lock with a name such as NAME/jobs.
 func (q *Queue) isJob(ctx context.Context, k *kv.KeyValue) bool {
 	entry := string(k.Key[len(q.name)+len(jobKeys):])
-	if isEntry(entry) {
+	if keyclass.IsQueueEntry(entry) {
 		return true
 	}
 	if _, isLock := lockOf(k); isLock || strings.Contains(entry, "/") {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
@@ -101,7 +102,7 @@ func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
 	var dead JobInfo // its reason is in the next key
 	err := l.each(ctx, deadKeys, func(entry string, k kv.KeyValue) bool {
-		if !isEntry(entry) {
+		if !keyclass.IsQueueEntry(entry) {
 			if entry == dead.entry+reasonSuffix {
 				dead.Reason = string(k.Value)
 			}
@@ -149,7 +150,7 @@ func newJobInfo(entry string, k kv.KeyValue, state JobState) JobInfo {
 // FailedJob returns the delayed job or the dead letter with a [JobInfo.Entry], without its Reason and Delay. If there is none, the
 // error is [ErrNotFailed].
 func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
-	if !isEntry(entry) {
+	if !keyclass.IsQueueEntry(entry) {
 		return JobInfo{}, ErrNotFailed
 	}
 	res, err := kv.GetKeys(ctx, q.store, 0, []byte(q.name+deadKeys+entry), []byte(q.name+jobKeys+entry), []byte(q.name+claimKeys+entry))

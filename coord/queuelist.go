@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
@@ -47,7 +48,7 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 	key := string(k.Key)
 	end := strings.LastIndexByte(key, '/')
 	start := strings.LastIndexByte(key[:max(end, 0)], '/')
-	if start < 1 || !isEntry(key[end+1:]) {
+	if start < 1 || !keyclass.IsQueueEntry(key[end+1:]) {
 		return
 	}
 	name, kind, entry := key[:start], key[start:end+1], key[end+1:]

@@ -21,6 +21,8 @@ type LastChangeError struct {
 }
 
 func (e *LastChangeError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
 func (e *LastChangeError) Unwrap() error { return e.Err }
 
 func inDoubt(revisions []kv.Revision, format string, args ...any) error {

@@ -32,6 +32,8 @@ type Reader struct {
 type NotRecordedError struct{ Err error }
 
 func (e *NotRecordedError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
 func (e *NotRecordedError) Unwrap() error { return e.Err }
 
 // NewReader returns a Reader for s.

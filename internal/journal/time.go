@@ -58,6 +58,8 @@ type GapError struct {
 }
 
 func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGap, e.Gap) }
+
+// Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
 // checkNext returns a [GapError] if the time of the revision after rev is unknown. It accepts a gap of the series Busy that is

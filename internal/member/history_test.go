@@ -159,6 +159,13 @@ func TestHistoryPermissions(t *testing.T) {
 		t.Errorf("audit %q, want %q", audit, want)
 	}
 
+	ok(n.DeleteUser(ctx, "bob"))
+	ok(n.AddUser(ctx, kv.NewUser{Name: "bob", NoPassword: true}))
+	ok(n.GrantRole(ctx, "bob", "app"))
+	if own := historyOf(as("bob"), t, n, kv.HistoryQuery{Own: true}).Records; len(own) > 0 {
+		t.Errorf("a new user with the name bob owns %+v", own)
+	}
+
 	failure := func(_ any, err error) error { return err }
 	for user, want := range map[string]error{"bob": kv.ErrPermissionDenied, "": kv.ErrUserEmpty} {
 		for name, err := range map[string]error{
@@ -290,6 +297,7 @@ func TestSkippedRevisionsAreAGap(t *testing.T) {
 	time.Sleep(2 * time.Millisecond) // the resolution of the recorded times
 	lost := ok(c.nodes[1].Put(ctx, string(key), "lost")).Revision
 	lostAt := time.Now()
+	followed := succeeds[undo.Batch](t)(undo.NewFollower(c.nodes[1].History(), kv.HistoryQuery{}, undo.Position{}).Next(ctx)).Position
 	c.close(1)
 	c.close(2)
 	time.Sleep(2 * time.Millisecond)
@@ -303,6 +311,14 @@ func TestSkippedRevisionsAreAGap(t *testing.T) {
 		got, err := h.RangeAt(ctx, kv.PastRange{Key: key, Revision: lost})
 		if err != nil || len(got.KVs) > 0 || len(got.Unknown) != 1 || len(got.Gaps) != 1 || got.Gaps[0].Reason != reason {
 			t.Errorf("%v: lost revision: %+v, %v", reason, got, err)
+		}
+		follower, reported := undo.NewFollower(h, kv.HistoryQuery{}, followed), []kv.HistoryGap(nil)
+		for more := true; more; {
+			b := succeeds[undo.Batch](t)(follower.Next(ctx))
+			reported, more = append(reported, b.Gaps...), b.More
+		}
+		if len(reported) != 1 || reported[0].Reason != reason {
+			t.Errorf("%v: a follower from before reports the gaps %v", reason, reported)
 		}
 		if rev, err := h.RevisionAtTime(ctx, lostAt); !errors.Is(err, kv.ErrHistoryGap) {
 			t.Errorf("%v: time of the lost revision: %d, %v", reason, rev, err)

@@ -70,7 +70,7 @@ var mayImport = map[string]string{
 	"internal/filter":    "kv internal/pager internal/spelling",
 	"internal/migrate":   "kv internal/migrate/etcdfile internal/pager internal/retry",
 	"config":             "internal/duration kv internal/keymirror internal/retry internal/textfile",
-	"coord":              "kv internal/lockkey internal/pager internal/retry",
+	"coord":              "kv internal/keyclass internal/lockkey internal/pager internal/retry",
 
 	// History and undo.
 	"internal/member/journaling": "kv internal/wakeup internal/journal internal/member/stats internal/replica " +

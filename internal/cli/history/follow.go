@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/internal/textfile"
@@ -37,6 +38,7 @@ func (o *followOptions) addFlags(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.on, "follow", false, "print the records from old to new as JSON lines, and wait for further records")
 	flags.StringVar(&o.after, "after", "", "with --follow: continue after the record with this position")
 	flags.StringVar(&o.file, "position-file", "", "with --follow: continue at the position in this file, and update the file")
+	flagvalue.WritesPath(flags, "position-file")
 }
 
 func (o *followOptions) check(flags *pflag.FlagSet, format string) error {
