@@ -21,7 +21,7 @@ import (
 
 // Only these parameters and fields accept an empty value or 0, because it has a meaning. Entries are NAME or PATH?NAME.
 var (
-	emptyParams = strings.Fields("prefix start start-after continue reason value keys-only sizes changed initial prev")
+	emptyParams = strings.Fields("prefix start start-after continue reason value keys-only sizes hide-internal changed initial prev")
 	zeroParams  = strings.Fields("min-rev data-bytes")
 	emptyFields = strings.Fields(`/v1/txn?value_base64 mod_revision create_revision version remove_after state reason
 user password token name ttl_ms voters history_ms history_bytes data data_base64`)
