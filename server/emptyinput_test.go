@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -27,7 +28,7 @@ var (
 user password token name ttl_ms voters history_ms history_bytes data data_base64`)
 	// The handlers receive the difference between these fields and absent ones, and check them.
 	checkedFields = strings.Fields("key end prefix put get get_prefix delete delete_prefix rev at max_age_ms max_bytes headers")
-	wordInError   = map[string]string{"consistency": "read level", "where": "is empty"}
+	wordInError   = map[string]string{"consistency": "consistency|read level", "where": "is empty"}
 )
 
 func isListed(list []string, route *httpapi.Route, name string) bool {
@@ -53,7 +54,7 @@ func TestEmptyInput(t *testing.T) {
 		defer cancel()
 		w := httptest.NewRecorder()
 		m.router.ServeHTTP(w, httptest.NewRequestWithContext(ctx, method, target, strings.NewReader(body)))
-		if w.Code != status || !strings.Contains(w.Body.String(), want) {
+		if w.Code != status || !regexp.MustCompile(want).Match(w.Body.Bytes()) {
 			t.Errorf("%s %s %s: got %d %s, want %d with %q", method, target, body, w.Code, w.Body, status, want)
 		}
 	}

@@ -2,8 +2,12 @@ package cli
 
 import (
 	"fmt"
+	"io"
+	"os"
 	"slices"
 	"strings"
+
+	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
@@ -29,4 +33,17 @@ func checkClientEnv(environ []string) error {
 		}
 	}
 	return nil
+}
+
+// warnOfEmptyTarget reports an empty variable that should have selected the cluster, if nothing else selects one.
+func warnOfEmptyTarget(w io.Writer, flags *pflag.FlagSet) {
+	names := []string{"CONCORD_ENDPOINTS", "CONCORD_PROFILE"}
+	if flags.Changed("endpoints") || flags.Changed("profile") || os.Getenv(names[0])+os.Getenv(names[1]) != "" {
+		return
+	}
+	for _, name := range names {
+		if _, set := os.LookupEnv(name); set {
+			fmt.Fprintf(w, "warning: %s is empty, so the command uses the default\n", name)
+		}
+	}
 }

@@ -49,6 +49,7 @@ func NewRootCommand(std cmdutil.Streams) *cobra.Command {
 	root.SetGlobalNormalizationFunc(cmdutil.NormalizeFlagName)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flags().Lookup("endpoints") != nil {
+			warnOfEmptyTarget(std.Err, cmd.Flags())
 			if err := checkClientEnv(os.Environ()); err != nil {
 				return err
 			}

@@ -159,16 +159,6 @@ func CheckNotEmpty(name string, args []string) error {
 	return nil
 }
 
-// CheckFlagsNotEmpty rejects empty flag values, which often come from unset shell variables.
-func CheckFlagsNotEmpty(flags *pflag.FlagSet, names ...string) error {
-	for _, name := range names {
-		if f := flags.Lookup(name); f.Changed && strings.Trim(f.Value.String(), "[]") == "" {
-			return clierr.Usagef("empty value for --%s: a variable in the command line may be unset; omit the flag to use the default", name)
-		}
-	}
-	return nil
-}
-
 // RangeText describes the range from key to end.
 func RangeText(key, end []byte) string {
 	switch {

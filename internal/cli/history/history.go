@@ -108,7 +108,7 @@ func (l *recordList) query(args []string) (q kv.HistoryQuery, err error) {
 			return q, err
 		}
 	}
-	return q, cmdutil.CheckFlagsNotEmpty(l.flags, "author", "series")
+	return q, nil
 }
 
 // selectKeys returns the range that the argument KEY and the flags select.

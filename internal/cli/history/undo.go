@@ -88,7 +88,7 @@ func (o *undoOptions) request(flags *pflag.FlagSet, args []string) (r history.Un
 		}
 		r.Revisions = append(r.Revisions, kv.Revision(rev))
 	}
-	if err := cmp.Or(cmdutil.CheckFlagsNotEmpty(flags, "prefix", "key"), o.to.check("at", "rev")); err != nil {
+	if err := o.to.check("at", "rev"); err != nil {
 		return r, err
 	}
 	switch {

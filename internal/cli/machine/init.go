@@ -97,8 +97,7 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 		case flag != "" && !f.Changed("restore"):
 			return clierr.Usagef("--%s requires --start and --restore", flag)
 		case *start:
-			err := cmp.Or(cmdutil.CheckFlagsNotEmpty(f, "restore", "name", "cluster", "data-dir"), cmdutil.CheckNotEmpty("DIR", args))
-			if err != nil {
+			if err := cmdutil.CheckNotEmpty("DIR", args); err != nil {
 				return err
 			}
 			return runInitStart(cmd.Context(), std, f, strings.Join(args, ""), *restore, source)

@@ -46,9 +46,6 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 	f.String("data-dir", "", "data directory (default: below /var/lib/concord, or in --dir)")
 	flagvalue.WritesPath(f, "dir", "data-dir")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if err := cmdutil.CheckFlagsNotEmpty(f, "dir", "name", "data-dir"); err != nil {
-			return err
-		}
 		text := args[0]
 		if text == "-" {
 			if text, err = std.ReadSecret("Join token"); err != nil {
