@@ -100,6 +100,7 @@ func sendTo[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], na
 	if err := c.CallHTTP(ctx, e.Method, e.Target(name, query), body, &response); err != nil {
 		return zero, err
 	}
+	c.members.observeHTTP()
 	return response, nil
 }
 

@@ -72,6 +72,17 @@ func (f *memberFinder) observe(cluster uint64) {
 		return
 	}
 	f.cluster.Store(cluster)
+	f.wake()
+}
+
+// observeHTTP starts the first search after a response without a cluster ID. f can be nil.
+func (f *memberFinder) observeHTTP() {
+	if f != nil && f.cluster.Load() == 0 && !f.started.Load() {
+		f.wake()
+	}
+}
+
+func (f *memberFinder) wake() {
 	select {
 	case f.changed <- struct{}{}:
 	default:
@@ -116,6 +127,10 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 		func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.MemberListResponse, error) {
 			return pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true}, append(opts, grpc.Peer(&remote))...)
 		})
+	if err == nil && cluster == 0 {
+		f.cluster.CompareAndSwap(0, list.Header.GetClusterId())
+		cluster = f.cluster.Load()
+	}
 	if err != nil || list.Header.GetClusterId() != cluster {
 		return false
 	}

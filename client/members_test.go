@@ -81,6 +81,14 @@ func TestLearnMembers(t *testing.T) {
 			}
 			stopFirst, stopSecond := start(first, 1, 1), start(second, map[bool]kv.ClusterID{false: 1, true: 2}[c.foreign], 2)
 			cl := open(t, cfg)
+			if c.learns {
+				onlyHTTP := open(t, cfg)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				if _, err := onlyHTTP.RequestLimits(ctx); err != nil || len(onlyHTTP.LearnedEndpoints(ctx)) != 1 {
+					t.Errorf("a client that uses only HTTP has not learned the second member; error %v", err)
+				}
+			}
 			read := func(timeout time.Duration) error {
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
