@@ -56,7 +56,7 @@ def watch() -> None:
 def repeat(step: Callable[[int], None]) -> None:
     for number in itertools.takewhile(lambda _: not exists("stop"), itertools.count()):
         step(number)
-        time.sleep(0.1)
+        time.sleep(0.25)
 
 
 def crash(error: threading.ExceptHookArgs) -> None:

@@ -46,7 +46,7 @@ async def watch() -> None:
 async def repeat(step: Callable[[int], Awaitable[None]]) -> None:
     for number in itertools.takewhile(lambda _: not exists("stop"), itertools.count()):
         await step(number)
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(0.25)
 
 
 async def main() -> None:

@@ -40,7 +40,7 @@ async function watch() {
 async function repeat(step: (number: number) => Promise<void>) {
   for (let number = 0; !existsSync('stop'); number++) {
     await step(number);
-    await sleep(100);
+    await sleep(250);
   }
 }
 

@@ -82,7 +82,7 @@ func repeat(ctx context.Context, step func(context.Context) error) error {
 		if err := step(ctx); err != nil {
 			return err
 		}
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(250 * time.Millisecond)
 	}
 }
 

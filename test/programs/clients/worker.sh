@@ -4,19 +4,16 @@ set -euo pipefail
 export name=$1 patient=--timeout=3m
 
 # A command needs longer than the pause between the increments of the other clients. After a conflict, the file "turn" stops them.
-conflicts=0
 count() {
 	local entry next status=0
-	[ $conflicts -lt 1 ] || touch turn
 	entry=$("$CONCORD" get s/counter -o json $patient)
 	[[ $entry =~ \"value\":\ *\"([0-9]+)\" ]]
 	next=$((BASH_REMATCH[1] + 1))
 	[[ $entry =~ \"mod_revision\":\ *([0-9]+) ]]
 	"$CONCORD" put s/counter $next --if-rev "${BASH_REMATCH[1]}" $patient >/dev/null || status=$?
-	rm -f turn
 	case $status in
-	0) conflicts=0 && echo "$name counted $next" ;;
-	4) conflicts=$((conflicts + 1)) ;;
+	0) rm -f turn && echo "$name counted $next" ;;
+	4) touch turn ;;
 	*) return $status ;;
 	esac
 }
@@ -42,7 +39,8 @@ repeat() {
 	done
 }
 
-"$CONCORD" watch s/counter --rev $(($2 + 1)) $patient --exec 'echo "$name saw $CONCORD_VALUE"' &
+"$CONCORD" watch s/counter --rev $(($2 + 1)) $patient -o jsonl | sed -uE 's/.*"value": *"([0-9]+)".*/'"$name"' saw \1/' |
+	while read -r line; do echo "$line"; done & # one write per line
 "$CONCORD" queue work s/jobs --ttl 5s $patient -- sh -c 'echo "$name ran $(cat)"' &
 "$CONCORD" service register "$name" --address 127.0.0.1 --port 1 --ttl 5s --keep-alive $patient >&2 &
 "$CONCORD" service register "$name-orderly" --address 127.0.0.1 --port 1 --ttl 1h --keep-alive $patient >&2 &
