@@ -20,8 +20,7 @@ export interface Attempt {
 
 /** The connections of a client. They use no proxy, and idle ones do not keep the process alive. */
 export class Connections {
-  readonly #plain = new http.Agent({ keepAlive: true });
-  readonly #secure = new https.Agent({ keepAlive: true, maxCachedSessions: 0 });
+  readonly #agents = new Map<URL, http.Agent>();
   readonly #settings: Settings;
   #context: SecureContext;
   #contextReadAt = performance.now();
@@ -44,11 +43,12 @@ export class Connections {
       ...(token && { Authorization: `Bearer ${token}` }),
       ...request.headers,
     };
-    const options = { method, path: target(request), headers };
     const secure = endpoint.protocol === 'https:';
-    const outgoing = secure
-      ? https.request(endpoint, { ...options, ...this.#tlsOptions(), agent: this.#secure })
-      : http.request(endpoint, { ...options, agent: this.#plain });
+    if (!this.#agents.has(endpoint)) {
+      this.#agents.set(endpoint, secure ? new https.Agent({ keepAlive: true, maxCachedSessions: 0 }) : new http.Agent({ keepAlive: true }));
+    }
+    const options = { method, path: target(request), headers, agent: this.#agents.get(endpoint) };
+    const outgoing = secure ? https.request(endpoint, { ...options, ...this.#tlsOptions() }) : http.request(endpoint, options);
     const abort = () => outgoing.destroy();
     signal.addEventListener('abort', abort);
     outgoing.once('close', () => signal.removeEventListener('abort', abort));
@@ -64,11 +64,8 @@ export class Connections {
     return response;
   }
 
-  /** Closes the idle connections. After a failure, each of them could cost another timeout. */
-  closeIdle(): void {
-    for (const agent of [this.#plain, this.#secure]) {
-      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
-    }
+  closeIdle(endpoint: URL): void {
+    for (const socket of Object.values(this.#agents.get(endpoint)?.freeSockets ?? {}).flat()) socket?.destroy();
   }
 
   #tlsOptions(): ConnectionOptions {

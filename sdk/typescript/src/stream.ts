@@ -42,7 +42,7 @@ export class Stream<Data> {
       } catch (error) {
         this.#source = undefined;
         signal.throwIfAborted();
-        if (isTemporary(error)) this.transport.moveOn(endpoint);
+        if (isTemporary(error)) this.transport.recordFailure(endpoint);
         else if (!(error instanceof AccessError || hasReason(error, 'COMPACTED'))) throw error; // a login or a reset can help
       }
       await sleep(50, signal);

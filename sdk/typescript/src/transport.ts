@@ -25,7 +25,8 @@ export class Transport {
 
   readonly #closed = new Scope();
   readonly #settings: Settings;
-  readonly #endpoints: URL[]; // the first one is in use
+  readonly #endpoints: URL[];
+  readonly #failureCounts = new Map<URL, number>(); // since the last success
   readonly #calls = new Semaphore(maxCalls);
   // Members retain only the latest results of each client ID, so each sequence has one open request at most.
   readonly #sequences: { client: string; last: number }[] = [];
@@ -43,7 +44,7 @@ export class Transport {
     this.closing.abort(new ClosedError('the client is closed'));
     await Promise.all([...this.resources].map((resource) => resource.close()));
     this.#closed.abort(this.closing.signal.reason);
-    this.connections.closeIdle();
+    for (const endpoint of this.#endpoints) this.connections.closeIdle(endpoint);
   }
 
   /** Reports an error after which background work continues. */
@@ -88,14 +89,16 @@ export class Transport {
     const leastMs = Math.min(patienceMs, timeoutMs / Math.min(3, this.#endpoints.length));
     const failures = new Map<URL, ConcordError>();
     let [outcomeUnknown, rejections, tries] = [false, 0, 0];
+    let untried = this.#endpoints; // the failures of other calls must not keep this call from a member
     while (elapsed() < timeoutMs && !signal.aborted) {
-      const endpoint = this.#endpoints[0]!;
+      const endpoint = untried.reduce((best, other) => (this.#failuresOf(other) < this.#failuresOf(best) ? other : best));
       const attempt = { endpoint, signal, token: '', patienceMs: Math.min(timeoutMs - elapsed(), Math.max(leastMs, elapsed() / 2)) };
       try {
         if (this.#settings.user) await unlessAborted((this.#login ??= this.#logIn(attempt)), signal);
         attempt.token = this.#token;
         const result = await run(attempt);
         this.lastSuccess = performance.now();
+        this.#failureCounts.delete(endpoint);
         return result;
       } catch (error) {
         if (!(error instanceof ConcordError)) throw error;
@@ -108,20 +111,25 @@ export class Transport {
           throw error;
         }
         if (attempt.patienceMs >= leastMs || !failures.has(endpoint)) failures.set(endpoint, error); // a short attempt hides the cause
-        this.moveOn(endpoint);
+        this.recordFailure(endpoint);
       }
-      if (++tries % this.#endpoints.length === 0) {
+      untried = untried.filter((other) => other !== endpoint);
+      tries++;
+      if (untried.length === 0) {
+        untried = this.#endpoints;
         await sleep(Math.min(20 * tries, patienceMs / 2, timeoutMs - elapsed()) * (0.5 + Math.random() / 2), signal);
       }
     }
     throw signal.aborted ? abortReason(signal, outcomeUnknown) : timeoutError(failures, outcomeUnknown);
   }
 
-  /** Selects the next member, unless another call has done so. */
-  moveOn(failed: URL): void {
-    if (this.#endpoints[0] !== failed) return;
-    this.#endpoints.push(...this.#endpoints.splice(0, 1));
-    this.connections.closeIdle();
+  recordFailure(endpoint: URL): void {
+    this.#failureCounts.set(endpoint, this.#failuresOf(endpoint) + 1);
+    this.connections.closeIdle(endpoint); // each of these connections could cost another timeout
+  }
+
+  #failuresOf(endpoint: URL): number {
+    return this.#failureCounts.get(endpoint) ?? 0;
   }
 
   async #logIn({ endpoint, patienceMs }: Attempt): Promise<void> {

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
+import { unavailable } from '../src/errors.js';
+import { Transport } from '../src/transport.js';
 import { address, open, relayed, until } from './support.js';
 
 const direct = open();
@@ -19,6 +21,21 @@ test('a job with a lost response is done', async (t) => {
   relay.losesResponses = true;
   await job?.done();
   assert.equal(await queue.claim({ waitMs: 0 }), undefined);
+});
+
+test('a call tries each member, although other calls fail', async ({ signal }) => {
+  const transport = new Transport({ endpoints: 'localhost:1,localhost:2,localhost:3' }, 60_000, assert.ifError);
+  const call = async (failures: number, during?: () => Promise<unknown>) => {
+    const ports: string[] = [];
+    await transport.retry({ signal }, async ({ endpoint }) => {
+      if (ports.push(endpoint.port) > failures) return;
+      if (ports.length === 2) await during?.();
+      throw unavailable('no response');
+    });
+    return ports;
+  };
+  assert.deepEqual(await call(2, () => call(2)), ['1', '2', '3']);
+  assert.deepEqual(await call(0), ['3']);
 });
 
 test('outcome', async (t) => {

@@ -93,7 +93,7 @@ class Stream:
                 self._reader = None
                 self._check_open()
                 if is_temporary(error):
-                    self._transport.move_on(reader.connection.endpoint, error)
+                    self._transport.record_failure(reader.connection.endpoint, error)
                 elif not (isinstance(error, AccessError) or error.reason == "COMPACTED"):  # a login or a reset can help
                     raise
             await asyncio.sleep(0.05)

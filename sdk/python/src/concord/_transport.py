@@ -53,14 +53,15 @@ class Transport:
         self.closing = False
         self._closed = False
         self._settings = settings
-        self._endpoints = settings.members()  # the first one is in use
+        self._endpoints = settings.members()
+        self._failure_counts = dict.fromkeys(self._endpoints, 0)  # since the last success
         self._tls = settings.read_tls() if any(endpoint.tls for endpoint in self._endpoints) else None
         self._tls_read_at = now()
         self._token = settings.read_token()
         self._needs_login = bool(settings.user)
         self._login_lock = asyncio.Lock()
         self._connections: WeakSet[Connection] = WeakSet()
-        self._idle: list[Connection] = []
+        self._idle: dict[Endpoint, list[Connection]] = {endpoint: [] for endpoint in self._endpoints}
         # Members retain only the latest results of each client ID, so each sequence has one open request at most.
         self._sequences: list[Iterator[str]] = []
         self._calls = asyncio.Semaphore(_MAX_CALLS)
@@ -113,8 +114,10 @@ class Transport:
         """Call ``attempt`` for one member after another, until it succeeds, fails permanently or times out."""
         started, unknown, rejections, tries = now(), False, 0, 0
         failures: dict[Endpoint, ConcordError] = {}
+        untried: list[Endpoint] = []
         while (left := started + timeout - now()) > 0 and not self._closed:
-            endpoint, token = self._endpoints[0], self._token
+            untried = untried or list(self._endpoints)  # the failures of other calls must not keep this call from a member
+            endpoint, token = min(untried, key=self._failure_counts.__getitem__), self._token
             limit = min(left, max(min(patience, timeout / min(3, len(self._endpoints))), (now() - started) / 2))
             try:
                 token = await self._log_in(endpoint, limit)
@@ -129,11 +132,13 @@ class Transport:
                     raise
                 if limit < left or endpoint not in failures:  # a shortened attempt must not hide the cause
                     failures[endpoint] = error
-                self.move_on(endpoint, error)
+                self.record_failure(endpoint, error)
             else:
-                self.last_success = now()
+                self.last_success, self._failure_counts[endpoint] = now(), 0
                 return result
-            if (tries := tries + 1) % len(self._endpoints) == 0:
+            untried.remove(endpoint)
+            tries += 1
+            if not untried:
                 await asyncio.sleep(min(0.02 * tries, patience / 2, started + timeout - now()) * random.uniform(0.5, 1))
         if self._closed:
             raise ClosedError("the client is closed", outcome_unknown=unknown)
@@ -143,13 +148,11 @@ class Transport:
         timed_out.reason = next((error.reason for error in failures.values() if error.reason != "OTHER"), "OTHER")
         raise timed_out
 
-    def move_on(self, failed: Endpoint, error: ConcordError) -> None:
-        """Select the next member, unless another call has done so."""
-        log.debug("request to %s failed: %s", failed, error)
-        if self._endpoints[0] == failed:
-            self._endpoints.append(self._endpoints.pop(0))
-            while self._idle:
-                self._idle.pop().close()
+    def record_failure(self, endpoint: Endpoint, error: ConcordError) -> None:
+        log.debug("request to %s failed: %s", endpoint, error)
+        self._failure_counts[endpoint] += 1
+        while self._idle[endpoint]:  # each of these connections could cost another timeout
+            self._idle[endpoint].pop().close()
 
     @asynccontextmanager
     async def exchange(self, endpoint: Endpoint, request: Request, patience: float) -> AsyncIterator[tuple[Connection, h11.Response]]:
@@ -181,18 +184,17 @@ class Transport:
         if not isinstance(body, dict) or (status >= 300 and not {"code", "message"} <= body.keys()):
             message = f"unexpected response with the status {status}: {data[:200].decode(errors='replace').strip()!r}"
             raise ConcordError(message) if 300 <= status < 500 and status != 429 else unavailable(message, outcome_unknown=True)
-        if len(self._idle) < 2 * _MAX_CALLS and connection.recycle():
-            self._idle.append(connection)
+        idle = self._idle[connection.endpoint]
+        if len(idle) < 2 * _MAX_CALLS and connection.recycle():
+            idle.append(connection)
         else:
             connection.close()
         return body
 
     async def _connect(self, endpoint: Endpoint, patience: float) -> Connection:
-        while self._idle:
-            connection = self._idle.pop()
-            if connection.endpoint == endpoint and not connection.closed:
+        while self._idle[endpoint]:
+            if not (connection := self._idle[endpoint].pop()).closed:
                 return connection
-            connection.close()
         if (self._settings.tls_ca or self._settings.tls_cert) and now() - self._tls_read_at > _TLS_RELOAD_SECONDS:
             with suppress(SettingsError):  # another program is replacing the files
                 self._tls, self._tls_read_at = self._settings.read_tls(), now()
@@ -205,10 +207,11 @@ class Transport:
 
     async def _log_in(self, endpoint: Endpoint, patience: float) -> str:
         """Return the token, after a login if one is due."""
+        failures = self._failure_counts[endpoint]
         async with self._login_lock:
             if not self._needs_login:
                 return self._token
-            if endpoint != self._endpoints[0]:
+            if self._failure_counts[endpoint] > failures:
                 raise unavailable("the login of another call has failed")
             credentials = {"user": self._settings.user, "password": self._settings.password}
             request = Request("POST", "/v1/login", body=credentials, headers={"Concord-Cookie": "true"})
