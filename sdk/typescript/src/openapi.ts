@@ -765,7 +765,11 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        get?: never;
+        /**
+         * Get the data that a login page shows.
+         * @description The member reads its local state, and needs no quorum. Without the web console, all fields are empty.
+         */
+        get: operations["getLogin"];
         put?: never;
         /**
          * Check a password or a token, and store the token in a cookie.
@@ -1106,6 +1110,8 @@ export interface components {
             more?: boolean;
             /** @description The query of the request for the next page, as in ?prefix=…. All pages have the same revision. */
             next_page?: string;
+            /** @description The number of keys that hide-internal has omitted before the first key of the next page. */
+            hidden?: number;
             /** @description The number of keys whose value is not a JSON object and which where therefore cannot select. */
             skipped?: number;
             /** @description Describes a name in where that no value has. */
@@ -2056,6 +2062,10 @@ export interface components {
              * @description The latest revision.
              */
             revision: number;
+            /** @description The number of changes of keys that hide-routine has omitted on this page. */
+            hidden?: number;
+            /** @description The caller may not read all keys, so the list can omit changes. */
+            restricted?: boolean;
         };
         HistoryRecord: {
             /** Format: int64 */
@@ -2110,7 +2120,16 @@ export interface components {
              * @description The reason why the history has no values.
              * @enum {string}
              */
-            omitted?: "excluded" | "purged";
+            omitted?: "excluded" | "purged" | "too_large";
+            /** @description lock, queue, service or internal; missing for the keys of users. */
+            class?: string;
+            /**
+             * Format: int64
+             * @description In a record: the TTL with which the key was written.
+             */
+            ttl_ms?: number;
+            /** @description In a record: the key was deleted because its TTL or lease had run out. */
+            expired?: boolean;
         };
         /** @description A state of a key. It has no value if values were not requested or are not recorded. */
         KeyVersion: {
@@ -2160,6 +2179,10 @@ export interface components {
             reason: "disabled" | "expired" | "missing" | "lost";
             /** @description A description for people. */
             text: string;
+            /** @description Another member that has records of this gap. */
+            holder?: string;
+            /** @description The client address of that member. */
+            holder_addr?: string;
         };
         PastKeys: {
             keys: components["schemas"]["PastKey"][];
@@ -2212,7 +2235,7 @@ export interface components {
             key?: string;
             /** @description Replaces key if the key is not valid UTF-8. */
             key_base64?: string;
-            /** @description excluded, purged or gap. For an undo also changed, lease_ended, ttl_ended or temporary. */
+            /** @description excluded, purged, too_large or gap. For an undo also changed, unverified, lease_ended, ttl_ended, temporary or coordination. */
             reason: string;
         };
         Difference: {
@@ -2233,6 +2256,8 @@ export interface components {
             gaps: components["schemas"]["HistoryGap"][];
             /** @description Missing on the last page. Request further pages with the parameters rev and to-rev. */
             next?: string;
+            /** @description The number of omitted keys below _concord/. A prefix that starts with _concord/ selects them. */
+            hidden?: number;
         };
         Blame: {
             keys: components["schemas"]["LastChange"][];
@@ -2241,6 +2266,8 @@ export interface components {
             next?: string;
             /** Format: int64 */
             revision: number;
+            /** @description The number of omitted keys below _concord/. A prefix that starts with _concord/ selects them. */
+            hidden?: number;
         };
         LastChange: {
             key?: string;
@@ -2305,6 +2332,8 @@ export interface components {
             /** @description The revisions that the undo has written. To revert the undo, undo these. */
             revisions: number[];
             warning?: string;
+            /** @description Effects that the changes do not show, such as jobs that run again. */
+            cautions?: string[];
         };
         KeySelection: {
             /** @description One key, or the first key of a range. */
@@ -2343,7 +2372,7 @@ export interface components {
              * @description The maximum size of the journal on each member.
              */
             max_bytes: number;
-            /** @description The prefixes of the keys whose values are never recorded. */
+            /** @description The prefixes of the keys whose values are never recorded, as far as they concern the caller. */
             exclude: components["schemas"]["KeyName"][];
             /**
              * Format: int64
@@ -2354,7 +2383,7 @@ export interface components {
             started?: string;
             /**
              * Format: date-time
-             * @description The time of the oldest change on this member, without heartbeats and locks.
+             * @description The time of the oldest change on this member, in the series main.
              */
             oldest?: string;
             gaps: components["schemas"]["HistoryGap"][];
@@ -2493,6 +2522,8 @@ export interface components {
             key_count: number;
             /** @description The first ten keys. */
             keys: components["schemas"]["LeaseKey"][];
+            /** @description All keys belong to queues or are below _concord/, as those of services. */
+            internal?: boolean;
         };
         LeaseKey: {
             key?: string;
@@ -2511,6 +2542,10 @@ export interface components {
             reads_per_s: number;
             /** @description Writes of the clients of this member. */
             writes_per_s: number;
+            /** @description The part of reads_per_s that has failed or was rejected. */
+            failed_reads_per_s: number;
+            /** @description The part of writes_per_s that has failed or was rejected. */
+            failed_writes_per_s: number;
             /**
              * Format: int64
              * @description 99th percentile of the read latency; 0 without reads.
@@ -2594,6 +2629,12 @@ export interface components {
             settings: {
                 [key: string]: string;
             };
+        };
+        LoginPage: {
+            /** @description The name of the cluster; may be empty. */
+            cluster: string;
+            /** @description At least one user has a password. */
+            passwords: boolean;
         };
         /** @description A key or, with delimiter, several keys with the same prefix. */
         ListItem: {
@@ -4154,8 +4195,12 @@ export interface operations {
                 author?: string;
                 /** @description Only records with the user of this request and its header Concord-Author. */
                 own?: "" | "true" | "false";
-                /** @description main, busy (heartbeats and locks) or admin, separated by commas; default: all. */
+                /** @description Parts of the journal: main, busy or admin, separated by commas; default: all. */
                 series?: string;
+                /** @description Omit and count the traffic of locks, queues and services, and renewals of a TTL. */
+                "hide-routine"?: "" | "true" | "false";
+                /** @description Only changes that have deleted a key. */
+                "only-deletions"?: "" | "true" | "false";
                 /** @description Omit the values. */
                 "no-values"?: "" | "true" | "false";
                 /** @description Omit the keys and the values. */
@@ -4209,8 +4254,12 @@ export interface operations {
                 author?: string;
                 /** @description Only records with the user of this request and its header Concord-Author. */
                 own?: "" | "true" | "false";
-                /** @description main, busy (heartbeats and locks) or admin, separated by commas; default: all. */
+                /** @description Parts of the journal: main, busy or admin, separated by commas; default: all. */
                 series?: string;
+                /** @description Omit and count the traffic of locks, queues and services, and renewals of a TTL. */
+                "hide-routine"?: "" | "true" | "false";
+                /** @description Only changes that have deleted a key. */
+                "only-deletions"?: "" | "true" | "false";
                 /** @description Omit the values. */
                 "no-values"?: "" | "true" | "false";
                 /** @description Omit the keys and the values. */
@@ -4515,6 +4564,28 @@ export interface operations {
             "4XX": components["responses"]["Error"];
         };
     };
+    getLogin: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LoginPage"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
     postLogin: {
         parameters: {
             query?: never;
@@ -4665,6 +4736,8 @@ export interface operations {
             query?: {
                 /** @description List only leases with a higher ID than this hexadecimal ID. */
                 "start-after"?: string;
+                /** @description Only leases with this text in their ID or in a key, in any letter case. A page can then be empty. */
+                contains?: string;
             };
             header?: never;
             path?: never;
@@ -5044,6 +5117,8 @@ export interface operations {
                 "start-after"?: string;
                 /** @description List keys without their values. */
                 "keys-only"?: "" | "true" | "false";
+                /** @description Omit the keys of locks and queues, and those below _concord/. Not with delimiter. */
+                "hide-internal"?: "" | "true" | "false";
                 /** @description Add the field value_bytes to keys and levels. The member reads at most about 20,000 keys and 16 MiB for it; the field is missing in the other items, and with where and keys-only. */
                 sizes?: "" | "true" | "false";
                 /** @description List only keys that match this expression, as in role == "web" && weight > 0. */
