@@ -35,7 +35,7 @@ test('a call tries each member, although other calls fail', async ({ signal }) =
     return ports;
   };
   assert.deepEqual(await call(2, () => call(2)), ['1', '2', '3']);
-  assert.deepEqual(await call(0), ['3']);
+  assert.deepEqual(await call(1), ['1', '3']); // only member 2 has not responded since its failure
 });
 
 test('outcome', async (t) => {
