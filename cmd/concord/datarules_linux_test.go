@@ -57,7 +57,7 @@ var ownershipCases = map[string][]ownershipCase{
 	},
 	"import consul": {
 		{"concord apply -f n.yaml", "import consul $CONSUL", "a/x"},
-		{"concord lease grant 1h --id 7; concord put a/lock 1 --lease 7", "import consul $CONSUL --prefix a/ --delete", "a/x a/y"},
+		{"concord lease grant 1h --id 8; concord put a/lock 1 --lease 8", "import consul $CONSUL --prefix a/ --delete", "a/x a/y"},
 		{"concord apply -f n.yaml", "import consul $CONSUL --delete", "a a/x a/y a0 ab/x n"},
 		{"", "import consul $CONSUL --prefix '' --delete", ""}, {"", "import consul $CONSUL --prefix / --delete", ""},
 	},

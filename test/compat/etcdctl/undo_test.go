@@ -60,7 +60,7 @@ func TestUndo(t *testing.T) {
 	before := time.Now().Format(time.RFC3339Nano)
 	p.must(p.etcdctl, "--endpoints", p.members[1], "del", "--prefix", "db/")
 	apply("app/", "port: 8000\ndebug: true\n")
-	concord(0, "compact", "5")
+	p.must(p.etcdctl, "--endpoints", p.members[0], "compact", "5") // by another author, or it would be the last change
 
 	for i := range 3 {
 		processes[i].Kill()
@@ -75,6 +75,7 @@ func TestUndo(t *testing.T) {
 	await(2, "3 of 3 voters", "cluster", "status")
 	await(2, "(anonymous)  grpc from 127.0.0.1\n  - db/pool: 10", "history", "--prefix", "db/")
 
+	await(2, "app/port", "undo", "--dry-run") // needs the administrative records too
 	concord(2, "undo")
 	concord(2, "undo", "--prefix", "db/", "--at", before)
 	for i := range 3 {
