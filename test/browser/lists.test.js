@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { click, logInWithToken, onScreen, openPage, see, startCluster, visit } from './browser.js';
-import { eventually } from './cluster.js';
+import { eventually, freePorts } from './cluster.js';
 import { addJob, addSampleData } from './sample.js';
 
 test('each list shows the keys of the user first, and internal keys on demand', async (t) => {
@@ -44,7 +44,8 @@ test('each list shows the keys of the user first, and internal keys on demand', 
 test('permanent registrations and waiting clients take only a few lines', async (t) => {
   const cluster = await startCluster(t);
   await cluster.put('team/own', '1');
-  for (let i = 0; i < 60; i++) await cluster.api('PUT', `services/web/i${i}`, { address: '127.0.0.1', port: 1 });
+  const instance = { address: '127.0.0.1', port: (await freePorts(1))[0], check: { url: '/', interval: '1m' } };
+  for (let i = 0; i < 60; i++) await cluster.api('PUT', `services/web/i${i}`, instance);
   for (let i = 0; i < 6; i++) cluster.api('POST', 'locks/a?ttl=1h&wait=1h').catch(() => {}); // waits until the cluster stops
   const page = await openPage(t, `${cluster.url}/ui/#/history`);
   await onScreen(page.getByText('team/own'));

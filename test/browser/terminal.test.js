@@ -28,7 +28,7 @@ test('after concord login, the commands of each view work as copied', async (t) 
     [`keys?key=app/a&tab=history&from=${revisions[0]}&to=${revisions[1]}`, 'diff app/a', 'one'],
     ['keys?key=app/a&tab=access', 'can', 'root'], ['history?prefix=app/', 'history --prefix', 'two'],
     [`history?tab=compare&at=${new Date().toISOString()}`, 'diff', ''], ['services', 'service ls', ''], ['locks', 'lock ls', ''],
-    ['queues?name=mail', 'queue ls', ''], ['history?author=nobody&since=1d12h&until=1s', '--author nobody', ''],
+    ['queues?name=mail', 'queue ls', ''], ['history?since=1d12h&until=1ms', 'history --since 1d12h --until 1ms', 'two'],
     ['leases', 'lease ls', ''], ['permissions', 'token ls', 'alice'], ['permissions?tab=users', 'user ls', 'deployer'],
     ['permissions?tab=roles', 'role ls', ''], ['permissions?tab=self', 'auth status', ''],
   ];
