@@ -460,7 +460,7 @@ func TestKeyboardEndsWorker(t *testing.T) {
 	}
 }
 
-// TestLostPlaceOfWaiter checks that a client which never held the lock does not report its loss.
+// TestLostPlaceOfWaiter checks that a client which never held the lock waits again, and does not report its loss.
 func TestLostPlaceOfWaiter(t *testing.T) {
 	t.Parallel()
 	c := startSignalServer(t).command(t, "lock NAME -- true")
@@ -480,10 +480,10 @@ func TestLostPlaceOfWaiter(t *testing.T) {
 		}
 	}
 	c.check(held.Release(t.Context()))
-	c.wantEnd(4)
-	c.awaitOutput("concord: lock " + c.name + ": ")
-	if output := c.output.Output(); !strings.Contains(output, "not acquired") || strings.Contains(output, coord.ErrLost.Message) {
-		t.Errorf("output = %q; want that the lock was not acquired", output)
+	c.wantEnd(0)
+	c.awaitOutput("waiting again")
+	if output := c.output.Output(); strings.Contains(output, coord.ErrLost.Message) {
+		t.Errorf("output = %q; want no report of a lost lock", output)
 	}
 }
 

@@ -26,7 +26,8 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 			visit(sub)
 		}
 	}
-	if visit(NewRootCommand(cmdutil.Streams{})); found < 50 {
+	visit(NewRootCommand(cmdutil.Streams{}))
+	if found < 50 {
 		t.Errorf("found %d flags with a duration, want at least 50", found)
 	}
 }

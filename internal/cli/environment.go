@@ -37,7 +37,7 @@ func checkClientEnv(environ []string) error {
 
 // warnOfEmptyTarget reports an empty variable that should have selected the cluster, if nothing else selects one.
 func warnOfEmptyTarget(w io.Writer, flags *pflag.FlagSet) {
-	names := []string{"CONCORD_ENDPOINTS", "CONCORD_PROFILE"}
+	names := []string{envvar.Endpoints, envvar.Profile}
 	if flags.Changed("endpoints") || flags.Changed("profile") || os.Getenv(names[0])+os.Getenv(names[1]) != "" {
 		return
 	}

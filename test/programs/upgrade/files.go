@@ -57,7 +57,10 @@ func (t *upgradeTest) withMember(ctx context.Context, program, start string, com
 		cmd := exec.CommandContext(ctx, program, strings.Fields(args)...)
 		cmd.Dir, cmd.Env = t.Dir, os.Environ()
 		if t.hasHistory { // earlier releases reject unknown variables
-			cmd.Env = append(cmd.Env, "CONCORD_PROFILE_DIR="+filepath.Join(t.Dir, "profiles"), "CONCORD_DNS_ADDR=off", "CONCORD_NO_MULTICAST=true")
+			cmd.Env = append(cmd.Env, "CONCORD_PROFILE_DIR="+filepath.Join(t.Dir, "profiles"), "CONCORD_DNS_ADDR=off")
+		}
+		if strings.HasPrefix(args, "init ") {
+			cmd.Env = append(cmd.Env, "CONCORD_NO_MULTICAST=true")
 		}
 		return cmd
 	}
