@@ -118,7 +118,7 @@ func TestHistoryPermissions(t *testing.T) {
 	t.Parallel()
 	n := open(t, t.TempDir(), withHistory())
 	waitPublished(t, n)
-	ctx, ok, h := t.Context(), succeeds[kv.Header](t), n.History()
+	ctx, ok := t.Context(), succeeds[kv.Header](t)
 	ok(n.AddUser(ctx, kv.NewUser{Name: "root", NoPassword: true}))
 	ok(n.GrantRole(ctx, "root", "root"))
 	ok(n.AddUser(ctx, kv.NewUser{Name: "bob", NoPassword: true}))
@@ -165,7 +165,12 @@ func TestHistoryPermissions(t *testing.T) {
 	if own := historyOf(as("bob"), t, n, kv.HistoryQuery{Own: true}).Records; len(own) > 0 {
 		t.Errorf("a new user with the name bob owns %+v", own)
 	}
+	checkHistoryDenied(t, n, as)
+}
 
+func checkHistoryDenied(t *testing.T, n *Node, as func(user string) context.Context) {
+	t.Helper()
+	h := n.History()
 	failure := func(_ any, err error) error { return err }
 	for user, want := range map[string]error{"bob": kv.ErrPermissionDenied, "": kv.ErrUserEmpty} {
 		for name, err := range map[string]error{
