@@ -37,7 +37,7 @@ func (t *upgradeTest) openFiles(ctx context.Context) error {
 		machine := "init machine --start --host 127.0.0.1 --data-dir secure --client-addr " + addr + " --peer-addr " + peer
 		sessions = append(sessions,
 			session{t.released, serve + "from-file --backup-to scheduled", "backup verify scheduled"},
-			session{t.Program, serve + "plain", "backup restore scheduled --data-dir from-schedule"},
+			session{t.Program, serve + "plain", "get k" + at + ";backup restore scheduled --data-dir from-schedule"},
 			session{t.Program, serve + "from-schedule", "get k" + at},
 			session{t.released, machine, "put k v"},
 			session{t.Program, machine, "get k;history k;cluster invite"})
