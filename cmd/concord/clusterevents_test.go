@@ -131,7 +131,7 @@ func (w *eventWorld) command(args ...string) {
 // write stores a value in all places that the clients show.
 func (w *eventWorld) write(value string) {
 	ctx := w.t.Context()
-	w.must(kv.Put(ctx, w.node, "app/k", value))
+	w.must(kv.Put(kv.WithAuthor(ctx, kv.Author{Message: value}), w.node, "app/k", value)) // the audit shows no values
 	_, _ = w.node.Grant(ctx, kv.Grant{ID: 1, TTL: time.Hour}) // it can exist; the put fails otherwise
 	w.must(kv.Put(ctx, w.node, "leader/1", value, kv.WithLease(1)))
 	w.must(coord.NewQueue(w.node, "jobs").Add(ctx, []byte(value)))
@@ -257,6 +257,9 @@ func newEventWorld(t *testing.T, three bool) *eventWorld {
 	} else {
 		w.open("data")
 	}
+	w.until("history is enabled", func() bool {
+		return kv.CapabilitiesOf(w.node, w.node).History.ChangeHistory(ctx, kv.HistoryChange{Enabled: new(true)}) == nil
+	})
 	w.must(w.node.AddUser(ctx, kv.NewUser{Name: "root", NoPassword: true}))
 	w.must(w.node.AddRole(ctx, "root"))
 	w.must(w.node.GrantRole(ctx, "root", "root"))

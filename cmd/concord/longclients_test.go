@@ -97,6 +97,8 @@ var longClients = []longClient{
 	{name: "service register", kind: ownsKey, args: "service register NAME --address 127.0.0.1 --port PORT --ttl 3s --keep-alive"},
 	{name: "lease keep-alive", kind: showsStatus, args: "lease keep-alive 77"},
 	{name: "top", kind: showsStatus, args: "top --interval 300ms -o json"},
+	{name: "audit", kind: showsChanges, args: "audit --follow --since 1h"},
+	{name: "GET /v1/locks/{name...}", args: "/v1/locks/leader?watch"},
 	{name: "GET /v1/watch", args: "/v1/watch?key=app/k&initial"},
 	{name: "GET /v1/services/{instance...}", args: "/v1/services/web?watch"},
 	{name: "config.Follow", run: func(ctx context.Context, c *client.Client, _ string, out io.Writer) error {
@@ -168,12 +170,13 @@ var longClients = []longClient{
 var (
 	shortCommands = strings.Split("alarm ,apply,auth ,backup ,can,cluster ,compact,del,du,dump,edit,find,get,import ,lease grant,"+
 		"lease ls,lease revoke,lease ttl,load,lock break,lock ls,log-level,ls,put,role ,service deregister,service disable,service enable,"+
-		"service ls,token ,txn,user ,audit,bench,blame,diff,history,login,purge,queue add,queue ls,queue retry,undo", ",")
+		"service ls,token ,txn,user ,bench,blame,diff,history,login,purge,queue add,queue ls,queue retry,undo", ",")
 	shortFunctions = strings.Fields(`coord.Barrier.Hold coord.Barrier.Release coord.Counter. coord.FromContext coord.Election.Proclaim
 		coord.Election.Resign coord.Election.Leader coord.Queue.Add coord.Queue.Len coord.Queue.Jobs coord.Queue.Retry coord.Job. coord.Lease.Close coord.List coord.Break
 		coord.Queue.IsEmpty coord.LockInfo.Break coord.Lock.Release config.Update service.Lookup service.List service.Disable service.Enable service.Put
 		service.DryRun service.Deregister service.Registration. history.Blame history.Diff history.Pages history.PlanUndo history.Plan.
-		history.Reader.`)
+		history.Reader. history.Follower.Next coord.Queue.JobsAfter coord.Queue.FailedJob coord.Queue.Discard coord.Queue.AddWithID
+		coord.Proxy. coord.ListQueues service.PutWithLease service.DeregisterWithLease`)
 )
 
 func (l *longClient) isStream() bool { return strings.HasPrefix(l.name, "GET ") }

@@ -272,7 +272,7 @@ func TestInvalidOptions(t *testing.T) {
 		{Limits(kv.Limits{KeyBytes: 1 << 20}), "1 to 65536"},
 		{Limits(kv.Limits{Depth: -1}), "nesting depth -1"},
 		{Limits(kv.Limits{Depth: 1 << 20}), "nesting"},
-		{Rejoin(), "backup restore"},
+		{Rejoin(), "restore a backup"},
 		{Peers("127.0.0.1:1", map[string]string{"n2": "127.0.0.1:2"}), "missing in the list of peers"},
 		{Peers("127.0.0.1:1", map[string]string{"n1": "nonsense"}), "HOST:PORT"},
 		{Peers("127.0.0.1:1", map[string]string{"n1": "127.0.0.1:1", "n2": "127.0.0.1:1"}), "the same address"},

@@ -77,7 +77,11 @@ func (t *upgradeTest) run(ctx context.Context, release string) error {
 				return err
 			}
 		}
-		one.hasHistory = exec.CommandContext(ctx, one.released, "undo", "--help").Run() == nil
+		surface, err := os.ReadFile(list)
+		if err != nil {
+			return err
+		}
+		one.hasHistory = strings.Contains(string(surface), "\ncommand concord undo\n")
 		if err := one.test(ctx); err != nil {
 			return fmt.Errorf("%w (data and logs are in %s)", err, one.Dir)
 		}
