@@ -69,7 +69,13 @@ type advertising struct {
 	addrs map[kv.MemberID]string
 }
 
-func (a advertising) Members(ctx context.Context) ([]kv.Member, error) {
+func (a *advertising) Capabilities() kv.Capabilities {
+	c := a.Node.Capabilities()
+	c.Owner = a
+	return c
+}
+
+func (a *advertising) Members(ctx context.Context) ([]kv.Member, error) {
 	all, err := a.Node.Members(ctx)
 	for i := range all {
 		all[i].ClientAddrs = []string{a.addrs[all[i].ID]}
@@ -96,7 +102,7 @@ func (w *eventWorld) listen(nodes ...*concord.Node) {
 	}
 	w.stop = nil
 	for i, node := range nodes {
-		s, err := server.New(node, advertising{node, addrs}, server.Config{Listeners: listeners[i : i+1], Drain: time.Millisecond})
+		s, err := server.New(node, &advertising{node, addrs}, server.Config{Listeners: listeners[i : i+1], Drain: time.Millisecond})
 		w.must(nil, err)
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup

@@ -35,12 +35,13 @@ func (t *upgradeTest) openFiles(ctx context.Context) error {
 	}
 	if t.hasHistory {
 		machine := "init machine --start --host 127.0.0.1 --data-dir secure --client-addr " + addr + " --peer-addr " + peer
+		const profile = " --profile ./machine"
 		sessions = append(sessions,
 			session{t.released, serve + "from-file --backup-to scheduled", "backup verify scheduled"},
 			session{t.Program, serve + "plain", "get k" + at + ";backup restore scheduled --data-dir from-schedule"},
 			session{t.Program, serve + "from-schedule", "get k" + at},
-			session{t.released, machine, "put k v"},
-			session{t.Program, machine, "get k;history k;cluster invite"})
+			session{t.released, machine, "put k v" + profile},
+			session{t.Program, machine, "get k" + profile + ";history k" + profile + ";cluster invite" + profile})
 	}
 	for _, s := range sessions {
 		if err := t.withMember(ctx, s.program, s.start, strings.Split(s.commands, ";")); err != nil {
