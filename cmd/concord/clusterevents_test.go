@@ -150,6 +150,12 @@ func (w *eventWorld) write(value string) {
 	}
 }
 
+func (w *eventWorld) enableHistory() {
+	w.until("history is enabled", func() bool {
+		return w.node.Capabilities().History.ChangeHistory(w.t.Context(), kv.HistoryChange{Enabled: new(true)}) == nil
+	})
+}
+
 func (w *eventWorld) addRevisions(n int) {
 	for range n {
 		w.must(kv.Put(w.t.Context(), w.node, "other", ""))
@@ -188,6 +194,7 @@ var clusterEvents = map[string]clusterEvent{
 	}},
 	"created again": {happen: func(w *eventWorld) {
 		w.open("new")
+		w.enableHistory()
 		w.write(nextValue)
 		w.listen(w.node)
 	}},
@@ -263,9 +270,7 @@ func newEventWorld(t *testing.T, three bool) *eventWorld {
 	} else {
 		w.open("data")
 	}
-	w.until("history is enabled", func() bool {
-		return kv.CapabilitiesOf(w.node, w.node).History.ChangeHistory(ctx, kv.HistoryChange{Enabled: new(true)}) == nil
-	})
+	w.enableHistory()
 	w.must(w.node.AddUser(ctx, kv.NewUser{Name: "root", NoPassword: true}))
 	w.must(w.node.AddRole(ctx, "root"))
 	w.must(w.node.GrantRole(ctx, "root", "root"))
