@@ -138,7 +138,7 @@ func (w *eventWorld) command(args ...string) {
 func (w *eventWorld) write(value string) {
 	ctx := w.t.Context()
 	w.must(kv.Put(kv.WithAuthor(ctx, kv.Author{Message: value}), w.node, "app/k", value)) // the audit shows no values
-	_, _ = w.node.Grant(ctx, kv.Grant{ID: 1, TTL: time.Hour}) // it can exist; the put fails otherwise
+	_, _ = w.node.Grant(ctx, kv.Grant{ID: 1, TTL: time.Hour})                             // it can exist; the put fails otherwise
 	w.must(kv.Put(ctx, w.node, "leader/1", value, kv.WithLease(1)))
 	w.must(coord.NewQueue(w.node, "jobs").Add(ctx, []byte(value)))
 	w.must(service.Put(ctx, w.node, service.Instance{Service: "web", ID: "a", Address: value, Port: 80}, time.Hour))
