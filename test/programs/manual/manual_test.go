@@ -34,6 +34,8 @@ func TestMatches(t *testing.T) {
 	}{
 		{"revision 7  2026-01-31 14:06:12 UTC", "revision 12 2027-02-01 09:00:00 UTC", true},
 		{strings.Repeat("13:", 31) + "A4", strings.Repeat("0E:", 31) + "62", true},
+		{"token b7994cdddd3956b4: role root", "token 55f4a0be4de2a433: role root", true},
+		{"token b7994cdddd3956b4: role root", "token 5504102046228433: role root", true},
 		{"ready after 1.2s", "ready after 870ms", true},
 		{"a\n...\nd", "a\nb\nc\nd", true},
 		{"a\n...\nd", "a\nb", false},

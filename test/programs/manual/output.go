@@ -16,9 +16,10 @@ var (
 	lineEnd = regexp.MustCompile(`\r+\n`)
 	// controls matches colours, and text that a terminal overwrites.
 	controls = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r`)
-	// varying matches the parts of an output that differ between two runs.
+	// ids matches IDs, keys and fingerprints. They are replaced first, because their start can look like a number.
+	ids = regexp.MustCompile(`\b([0-9a-f]{8,}|[A-Z2-7]{26}|age1\w+|[0-9A-F:]{95})\b`)
+	// varying matches the other parts of an output that differ between two runs.
 	varying = regexp.MustCompile(strings.Join([]string{
-		`\b([0-9a-f]{8,}|[A-Z2-7]{26}|age1\w+|[0-9A-F:]{95})\b`,          // IDs, keys and fingerprints
 		`\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:[\d.]+)?Z?)?|\b\d\d:\d\d:\d\d\b`, // times
 		`\b(\d[\d.]* ?([nµm]?s|[mhd]|[KMGT]i?B|[BKMGT]|bytes))+\b`,       // durations and sizes
 		`(?i:revisions?|index|term|pid|etag|token)"?:? ?"?\d+( to \d+)?|(undo|--rev|id:) \d+`,
@@ -54,7 +55,7 @@ func matches(shown, got []string) bool {
 
 func normalized(lines []string) (out []string) {
 	for _, line := range lines {
-		line = varying.ReplaceAllString(strings.ToValidUTF8(line, "?"), " * ")
+		line = varying.ReplaceAllString(ids.ReplaceAllString(strings.ToValidUTF8(line, "?"), " * "), " * ")
 		out = append(out, strings.Join(strings.Fields(line), " ")+"\n")
 	}
 	return slices.DeleteFunc(out, func(line string) bool { return line == "\n" })
