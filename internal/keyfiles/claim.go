@@ -55,18 +55,36 @@ func Marker(path, kind string) string {
 	return filepath.Join(filepath.Dir(path), fmt.Sprintf(".concord-%x.%s", name[:8], kind))
 }
 
-// ClaimFile is like [Files.Claim] for a single file. path must contain no symbolic links.
-func ClaimFile(path, source string) (release func(), err error) {
-	marker, err := claim(Marker(path, "lock"), fmt.Sprintf("%x\n", sha256.Sum256([]byte(source))))
-	if err != nil {
-		return nil, err
+// FileClaim is like [Files.Claim] for a single file. The zero value reserves no file.
+type FileClaim struct{ marker *os.File }
+
+// Hold reserves the file at path, which must contain no symbolic links. Call it before each write, because the
+// directory can have been deleted, or a link can have a new target.
+func (c *FileClaim) Hold(path, source string) error {
+	if path = Marker(path, "lock"); holds(c.marker, path) {
+		return nil
 	}
-	return func() {
-		if lockAlone(marker) && atomicfile.HasName(marker) {
-			_ = os.Remove(marker.Name()) // a marker without a lock has no effect
-		}
-		_ = marker.Close()
-	}, nil
+	marker, err := claim(path, fmt.Sprintf("%x\n", sha256.Sum256([]byte(source))))
+	c.Release()
+	c.marker = marker
+	return err
+}
+
+// Release ends the reservation, if there is one.
+func (c *FileClaim) Release() {
+	if c.marker == nil {
+		return
+	}
+	if lockAlone(c.marker) && atomicfile.HasName(c.marker) {
+		_ = os.Remove(c.marker.Name()) // a marker without a lock has no effect
+	}
+	_ = c.marker.Close()
+	c.marker = nil
+}
+
+// holds reports whether marker, a result of [claim] or nil, is still the file at path.
+func holds(marker *os.File, path string) bool {
+	return marker != nil && marker.Name() == path && atomicfile.HasName(marker)
 }
 
 // claim returns the file at path with a shared lock. The first process writes text to it. While it is locked, a process with

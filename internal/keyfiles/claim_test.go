@@ -78,22 +78,46 @@ func TestSecondSwitchKeepsPreviousFiles(t *testing.T) {
 	}
 }
 
+func TestClaimAfterDeletedDirectory(t *testing.T) {
+	for name, write := range writers {
+		dir := filepath.Join(t.TempDir(), "files")
+		first, second := &Files{Dir: dir}, &Files{Dir: dir}
+		releaseFirst, err := first.Claim("a")
+		if err := errors.Join(err, os.RemoveAll(dir), write(first, version(1, 1), 1)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := second.Claim("b"); !errors.Is(err, ErrInUse) {
+			t.Fatalf("%s: the first process has written the directory again: got %v, want ErrInUse", name, err)
+		}
+		err = os.RemoveAll(dir)
+		releaseSecond, refused := second.Claim("b")
+		if err := errors.Join(err, refused); err != nil {
+			t.Fatal(err)
+		}
+		if err := write(first, version(2, 1), 2); !errors.Is(err, ErrInUse) {
+			t.Errorf("%s: the second process has the new directory: got %v, want ErrInUse", name, err)
+		}
+		if err := errors.Join(releaseFirst(), releaseSecond()); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 func TestClaimFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
-	first, err1 := ClaimFile(path, "a")
-	second, err2 := ClaimFile(path, "a")
-	if err := errors.Join(err1, err2); err != nil {
+	var first, second FileClaim
+	if err := errors.Join(first.Hold(path, "a"), second.Hold(path, "a")); err != nil {
 		t.Fatal(err)
 	}
-	first()
-	if _, err := ClaimFile(path, "b"); !errors.Is(err, ErrInUse) {
+	first.Release()
+	if err := first.Hold(path, "b"); !errors.Is(err, ErrInUse) {
 		t.Errorf("got %v, want ErrInUse", err)
 	}
-	second()
+	second.Release()
 	if err := errors.Join(create(path), os.Symlink(path, Marker(path, "lock"))); err != nil {
 		t.Fatal(err)
 	}
-	_, err := ClaimFile(path, "a")
+	err := first.Hold(path, "a")
 	if data, _ := os.ReadFile(path); err == nil || len(data) > 0 {
 		t.Errorf("a link in the place of the marker: got the error %v and the content %q", err, data)
 	}

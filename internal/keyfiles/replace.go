@@ -38,7 +38,9 @@ type Files struct {
 	// Access defaults to files that only the current user can read.
 	Access atomicfile.Access
 
-	seen string // the content of revisionFile before the last read
+	seen   string   // the content of revisionFile before the last read
+	source string   // the argument of Claim
+	marker *os.File // the locked ownerFile; nil without a claim
 }
 
 // Names returns the path of the file for each entry, with slashes, or a [configfile.KeyError].
@@ -53,14 +55,31 @@ func (f *Files) Claim(source string) (release func() error, err error) {
 	if err != nil {
 		return nil, err
 	}
-	marker, err := claim(filepath.Join(dir, ownerFile), ownerText+source+"\n")
+	f.source = source
+	if err := f.hold(dir); err != nil {
+		return nil, err
+	}
+	return func() error {
+		marker := f.marker
+		f.marker = nil
+		return marker.Close()
+	}, nil
+}
+
+// hold locks the marker of dir, and releases the previous marker.
+func (f *Files) hold(dir string) error {
+	marker, err := claim(filepath.Join(dir, ownerFile), ownerText+f.source+"\n")
 	if errors.Is(err, ErrInUse) {
 		err = fmt.Errorf("%s is %w: another 'concord run' writes it with other prefixes, other flags or another cluster", f.Dir, err)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return marker.Close, nil
+	if f.marker != nil {
+		_ = f.marker.Close() // only its lock was in use
+	}
+	f.marker = marker
+	return nil
 }
 
 // BeforeRead must be called before the keys for the next write are read. If another process writes a later revision after this
@@ -77,6 +96,9 @@ func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write 
 		return err
 	}
 	dir, err := f.own()
+	if err == nil && f.marker != nil && !holds(f.marker, filepath.Join(dir, ownerFile)) { // the directory was deleted or replaced
+		err = f.hold(dir)
+	}
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/keyfiles"
 	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/render"
 	"github.com/concord-kv/concord/internal/textfile"
@@ -91,11 +92,7 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 				return clierr.Usage(err, "Specify another FILE, or stop the other command.")
 			}
 		}
-		defer func() {
-			if r.release != nil {
-				r.release()
-			}
-		}()
+		defer r.reserved.Release()
 		return env.WithStore(cmd.Context(), r.run)
 	}
 	return cmd
@@ -106,8 +103,9 @@ type renderer struct {
 	*templateOptions
 	env      *cmdutil.Env
 	template *render.Template
-	text     []byte            // of the template
-	release  func()            // ends the claim of the file; nil without one
+	text     []byte // of the template
+	source   string // describes all inputs of the file
+	reserved keyfiles.FileClaim
 	file     atomicfile.Output // without a path for --dry-run without FILE
 	rendered bool
 	replaced bool     // by this process, since the last successful reload

@@ -25,18 +25,23 @@ func (r *renderer) reloadMarker() (string, error) {
 	return keyfiles.Marker(target, "reload"), err
 }
 
-// claim reserves the file, unless this process has already done so. Commands can share it if they write and reload in the same way.
+// claim reserves the file. Commands can share it if they write and reload in the same way.
 func (r *renderer) claim() error {
 	target, _, err := r.file.Target()
 	if err == nil {
 		err = keyfiles.CheckOutside(target)
 	}
-	if err != nil || r.release != nil {
+	if err != nil {
 		return err
 	}
-	source := fmt.Sprintf("%q", []any{r.text, r.delimiters, r.check, r.reload, r.access, r.env.Endpoints, r.env.ProfileVariables()})
-	if r.release, err = keyfiles.ClaimFile(target, source); errors.Is(err, keyfiles.ErrInUse) {
-		return fmt.Errorf("%s is %w: a running 'concord template' writes it with another template or other flags", r.file.Path, err)
+	if r.source == "" {
+		r.source = fmt.Sprintf("%q", []any{
+			r.text, r.template.Environment(), r.delimiters, r.datacenter, r.check, r.reload, r.access, r.env.Endpoints, r.env.ProfileVariables(),
+		})
+	}
+	if err := r.reserved.Hold(target, r.source); errors.Is(err, keyfiles.ErrInUse) {
+		return fmt.Errorf("%s is %w: a running 'concord template' writes it with another template, other flags or other environment variables",
+			r.file.Path, err)
 	}
 	return nil // without a marker, the file can still be up to date; otherwise its replacement reports the cause
 }
