@@ -2198,12 +2198,12 @@ components:
         port: {type: integer, minimum: 1, maximum: 65535}
         tags: {type: array, items: {type: string}}
         meta: {type: object, additionalProperties: {type: string}}
-        weight: {type: integer, minimum: 0, maximum: 65535, description: '0 means the default, 1.'}
+        weight: {type: integer, minimum: 1, maximum: 65535, description: The default is 1.}
         check: {$ref: '#/components/schemas/Check'}
         state: {type: string, enum: [up, down, unknown], description: Only in the response to a read.}
         reason: {type: string, description: The reason for a state other than up.}
         retained: {type: boolean, description: 'The instance has failed, but remains in the list because of a mass failure.'}
-        disabled: {type: boolean, description: The instance is disabled for maintenance. Its state is down.}
+        disabled: {type: boolean, description: The instance is disabled for maintenance. Its state is down. A registration cannot set this field.}
     Check:
       type: object
       additionalProperties: false
@@ -2243,12 +2243,12 @@ components:
         port: {type: integer, minimum: 1, maximum: 65535}
         tags: {type: array, items: {type: string}}
         meta: {type: object, additionalProperties: {type: string}}
-        weight: {type: integer, minimum: 0, maximum: 65535, description: '0 means the default, 1.'}
+        weight: {type: integer, minimum: 1, maximum: 65535, description: The default is 1.}
         check: {$ref: '#/components/schemas/Check'}
         state: {type: string, enum: [up, down, unknown], description: Only in the response to a read.}
         reason: {type: string, description: The reason for a state other than up.}
         retained: {type: boolean, description: 'The instance has failed, but remains in the list because of a mass failure.'}
-        disabled: {type: boolean, description: The instance is disabled for maintenance. Its state is down.}
+        disabled: {type: boolean, description: The instance is disabled for maintenance. Its state is down. A registration cannot set this field.}
         ttl_ms: {type: integer, format: int64, description: Missing for an instance without a lease.}
         lease: {type: string, description: This field and disabled are missing if the caller may not read the instance.}
     Deregistered:

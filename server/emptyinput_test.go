@@ -79,6 +79,8 @@ func TestEmptyInput(t *testing.T) {
 	for _, c := range [][4]string{
 		{"PUT", "/v1/keys/k?ttl=0", "", "ttl"}, {"PUT", "/v1/services/s?ttl=0s", "", "ttl"}, {"POST", "/v1/locks/l?wait=0", "", "wait"},
 		{"PUT", "/v1/services/s", `{"check":{"interval":"0s"}}`, "interval"}, {"PUT", "/v1/services/s", `{"meta":{"a":null}}`, "null"},
+		{"PUT", "/v1/services/s", `{"address":"a","port":1,"disabled":true}`, "service-maintenance"},
+		{"PUT", "/v1/services/s", `{"address":"a","port":1,"state":"down"}`, "service-maintenance"},
 		{"POST", "/v1/txn", `{"if":[{"key":"k","exists":true,"mod_revision":null}]}`, "null"},
 		{"POST", "/v1/txn", `{"then":[{"put":"k","value":1,"ttl":""}]}`, "ttl"}, {"POST", "/v1/txn", `{"then":[{"put":"k","value":1,"ttl":0}]}`, "ttl"},
 		{"POST", wire.Undo.Path, `{"rev":1,"prefix":null}`, "null"}, {"POST", wire.Undo.Path, `{"revisions":null}`, "null"},

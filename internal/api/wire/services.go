@@ -140,11 +140,11 @@ var serviceTags = map[string]reflect.StructTag{
 	"service.Instance._":        `schema:"additionalProperties: false"`,
 	"service.Instance.Address":  `doc:"An IP address or a host name."`,
 	"service.Instance.Port":     `schema:"minimum: 1, maximum: 65535"`,
-	"service.Instance.Weight":   `doc:"0 means the default, 1." schema:"minimum: 0, maximum: 65535"`,
+	"service.Instance.Weight":   `doc:"The default is 1." schema:"minimum: 1, maximum: 65535"`,
 	"service.Instance.State":    `doc:"Only in the response to a read." schema:"enum: [up, down, unknown]"`,
 	"service.Instance.Reason":   `doc:"The reason for a state other than up."`,
 	"service.Instance.Retained": `doc:"The instance has failed, but remains in the list because of a mass failure."`,
-	"service.Instance.Disabled": `doc:"The instance is disabled for maintenance. Its state is down."`,
+	"service.Instance.Disabled": `doc:"The instance is disabled for maintenance. Its state is down. A registration cannot set this field."`,
 
 	// Check has its own JSON encoding, with durations as text.
 	"service.Check._":           `schema:"additionalProperties: false"`,

@@ -29,7 +29,15 @@ func etag(rev kv.Revision) string {
 	return string(append(strconv.AppendInt([]byte{'"'}, int64(rev), 10), '"'))
 }
 
-func conditionsOf(h http.Header) (c conditions, err error) {
+func conditionsOf(r *httpapi.Request) (c conditions, err error) {
+	h := r.Header
+	if r.Method != http.MethodGet && r.Method != http.MethodHead { // a cache without an ETag can send an empty list in a read
+		for _, name := range []string{"If-Match", "If-None-Match"} {
+			if len(h[name]) > 0 && strings.Trim(strings.Join(h[name], ""), ", \t") == "" {
+				return c, httpapi.Invalid("the header "+name+" is empty", "set an ETag or *, or omit the header")
+			}
+		}
+	}
 	if lines := h["If-Match"]; len(lines) > 0 {
 		if c.ifMatch, err = parseETags("If-Match", lines); err != nil {
 			return c, err

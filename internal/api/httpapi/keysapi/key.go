@@ -33,7 +33,7 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	conditions, err := conditionsOf(r.Header)
+	conditions, err := conditionsOf(r)
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (a *api) put(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	conditions, err := conditionsOf(r.Header)
+	conditions, err := conditionsOf(r)
 	if err != nil {
 		return err
 	}
@@ -182,7 +182,7 @@ func (a *api) delete(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	conditions, err := conditionsOf(r.Header)
+	conditions, err := conditionsOf(r)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func (a *api) patch(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	conditions, err := conditionsOf(r.Header)
+	conditions, err := conditionsOf(r)
 	if err != nil {
 		return err
 	}

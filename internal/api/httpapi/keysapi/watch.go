@@ -2,6 +2,7 @@ package keysapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -64,7 +65,7 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 	initial := p.Flag("initial")
 	after, resumed, err := r.LastPosition()
-	if err = errors.Join(err, p.Err()); err != nil {
+	if err = cmp.Or(p.Err(), err); err != nil {
 		return err
 	}
 	if p.Has("where") {

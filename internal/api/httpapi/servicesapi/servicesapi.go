@@ -186,6 +186,10 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	if in.Service != "" && !strings.EqualFold(in.Service, name) || in.ID != "" && id != "" && in.ID != id {
 		return out, httpapi.Invalid("the body contains another instance than the path", `remove the fields "service" and "id" from the body`)
 	}
+	if in.Disabled || in.State == service.Down { // the instance would receive requests
+		return out, httpapi.Invalid("a registration cannot set the state of an instance",
+			`remove the fields "disabled" and "state"; to disable an instance, use PUT /v1/service-maintenance/NAME/ID`)
+	}
 	if in.Service = name; id != "" {
 		in.ID = id
 	}
