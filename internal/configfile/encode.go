@@ -110,7 +110,8 @@ func (t yamlText) MarshalYAML() (any, error) {
 	text := string(t)
 	special := func(r rune) bool { return r != '\n' && r != '\t' && !unicode.IsGraphic(r) }
 	indented := strings.Contains(text, "\n") && strings.ContainsAny(text[:1], " \t\n")
-	if utf8.ValidString(text) && (text == "<<" || indented || strings.ContainsFunc(text, special) || checkUnquoted(text, 0) != nil) {
+	reserved := text == "<<" || text == "=" // by YAML 1.1
+	if utf8.ValidString(text) && (reserved || indented || strings.ContainsFunc(text, special) || checkUnquoted(text, 0) != nil) {
 		return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: text}, nil
 	}
 	return text, nil

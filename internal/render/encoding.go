@@ -214,7 +214,7 @@ func (t quotedText) MarshalYAML() (any, error) {
 }
 
 // quoteTexts returns a copy of value with [quotedText] for each text that would not survive the style of the encoder's
-// choice: several lines that start with white space, the merge key, and characters that only YAML 1.1 treats as line ends.
+// choice: several lines that start with white space, << and =, and characters that only YAML 1.1 treats as line ends.
 func quoteTexts(value any) any {
 	if p, ok := value.(*pair); ok && p != nil {
 		return struct {
@@ -227,7 +227,7 @@ func quoteTexts(value any) any {
 	case reflect.String:
 		text := v.String()
 		indented := strings.Contains(text, "\n") && strings.ContainsAny(text[:1], " \t\n")
-		if utf8.ValidString(text) && (indented || text == "<<" || strings.ContainsAny(text, "\u0085\u2028\u2029")) {
+		if utf8.ValidString(text) && (indented || text == "<<" || text == "=" || strings.ContainsAny(text, "\u0085\u2028\u2029")) {
 			return quotedText(text)
 		}
 	case reflect.Slice:

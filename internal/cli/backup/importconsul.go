@@ -58,10 +58,13 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckKey("value of --prefix", opts.prefix); err != nil {
 			return err
 		}
-		if opts.delete && opts.prefix == "/" { // as in --prefix "$APP/"
-			return clierr.Usage(errors.New("--prefix / selects all keys; nothing was done"), "To use --delete for all keys, omit --prefix.")
+		if prefix, slash := strings.CutPrefix(opts.prefix, "/"); slash && opts.delete { // as in --prefix "$APP/web/"
+			return clierr.Usage(fmt.Errorf("--prefix is %q, but the keys of Consul do not start with /; nothing was done", opts.prefix),
+				"Check that the variable in the command is set, or omit the slash. To use --delete for all keys, omit --prefix.")
+		} else if slash { // as the program consul does
+			fmt.Fprintf(env.Err, "note: the keys of Consul do not start with /, so the command uses --prefix %q\n", prefix)
+			opts.prefix = prefix
 		}
-		opts.prefix = strings.TrimPrefix(opts.prefix, "/") // as the program consul does
 		source, err := readConsul(ctx, args[0], opts.prefix)
 		if err != nil {
 			return err
