@@ -167,6 +167,7 @@ func TestRegistrationWithLease(t *testing.T) {
 	b.expect("DELETE /v1/services/web/a?lease=1", "", "", 200, `"deregistered":false`)
 	b.expect("PUT /v1/service-maintenance/web/a", "", "", 200, "")
 	b.expect("PUT /v1/services/web/a?lease=2", "", instance, 200, `"disabled":true`)
+	b.expect("PUT /v1/services/web/a?lease=2", "", `{"address":"10.0.0.1","port":80,"state":"down","disabled":true}`, 200, `"disabled":true`)
 	for range 2 {
 		b.expect("DELETE /v1/services/web/a?lease=2", requestID(1), "", 200, `"deregistered":true`)
 	}

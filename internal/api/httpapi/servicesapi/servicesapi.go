@@ -5,6 +5,7 @@ package servicesapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -186,10 +187,6 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	if in.Service != "" && !strings.EqualFold(in.Service, name) || in.ID != "" && id != "" && in.ID != id {
 		return out, httpapi.Invalid("the body contains another instance than the path", `remove the fields "service" and "id" from the body`)
 	}
-	if in.Disabled || in.State == service.Down { // the instance would receive requests
-		return out, httpapi.Invalid("a registration cannot set the state of an instance",
-			`remove the fields "disabled" and "state"; to disable an instance, use PUT /v1/service-maintenance/NAME/ID`)
-	}
 	if in.Service = name; id != "" {
 		in.ID = id
 	}
@@ -197,6 +194,9 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 		ttl = service.DefaultTTL
 	}
 	ctx, s := r.Context(), storeWithMembers{r.Store, a.Members}
+	if err := checkState(ctx, s, &in); err != nil {
+		return out, err
+	}
 	if lease == 0 {
 		in, err = service.Put(ctx, s, in, ttl)
 	} else if ttl, err = renew(ctx, s, lease); err == nil {
@@ -211,6 +211,21 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	out = wire.Registered{Instance: in, TTLMillis: ttl.Milliseconds()}
 	addStoredState(ctx, s, &out)
 	return out, nil
+}
+
+// checkState rejects a registration that says "down" about an instance that would receive requests. A client can still send
+// back an instance that it has read.
+func checkState(ctx context.Context, s kv.KV, in *service.Instance) error {
+	if in.Disabled {
+		ref := layout.Ref{Service: strings.ToLower(in.Service), ID: in.ID}
+		if _, err := kv.Get(ctx, s, ref.MaintenanceKey(), kv.Strong); !errors.Is(err, kv.ErrKeyNotFound) {
+			return err
+		}
+	} else if in.State != service.Down || in.Check != nil {
+		return nil
+	}
+	return httpapi.Invalid("a registration cannot set the state of an instance",
+		`remove the fields "disabled" and "state"; to disable an instance, use PUT /v1/service-maintenance/NAME/ID`)
 }
 
 func renew(ctx context.Context, s kv.Leaser, lease kv.LeaseID) (ttl time.Duration, _ error) {
