@@ -3,7 +3,7 @@ import { ConcordError, ConditionFailedError, LockHeldError } from './errors.js';
 import { acquire, Keeper, type LeaseOptions, type WaitOptions } from './keeper.js';
 import { encodeTransaction, Entry, writeHeaders } from './keys.js';
 import type { DeleteOptions, PutOptions, Transaction, TxnResult, WriteOptions } from './keys.js';
-import { configState, decoder, Live, type ConfigValues } from './live.js';
+import { configState, decoder, Live, type ConfigValues, type Decoder } from './live.js';
 import { decodeLeader, Leadership, Lease, Lock, type Leader, type LockOptions } from './locks.js';
 import { Queue, type QueueOptions } from './queues.js';
 import { decodeInstances, Registration, type Instance, type LookupOptions, type NewInstance } from './services.js';
@@ -105,9 +105,11 @@ export class Client implements AsyncDisposable {
   }
 
   /** Starts a watch of a key or a prefix. It delivers each later change once and in order, also if members fail. */
-  async watch({ key, prefix, initial, after, ...options }: WatchOptions): Promise<Watch> {
+  async watch({ key, prefix, initial, after, signal, ...rest }: WatchOptions): Promise<Watch> {
+    rejectUnknown(rest);
     if (key === undefined && prefix === undefined) throw new TypeError('watch needs the option key or prefix');
-    return Watch.start(this.#stream('/v1/watch', { key, prefix, initial }, options, after?.toString()));
+    const request: Request = { method: 'GET', path: '/v1/watch', query: { key, prefix, initial } };
+    return Watch.start(new Stream(this.#transport, request, signal, after?.toString()));
   }
 
   /**
@@ -117,8 +119,8 @@ export class Client implements AsyncDisposable {
   config(prefix: string, parse?: undefined, options?: Abortable): Promise<Live<ConfigValues>>;
   config<T>(prefix: string, parse: (values: ConfigValues) => T | Promise<T>, options?: Abortable): Promise<Live<T>>;
   async config(prefix: string, parse: (values: ConfigValues) => unknown = identity, options: Abortable = {}): Promise<Live<unknown>> {
-    const stream = this.#stream<Schemas['Changes']>('/v1/watch', { prefix: toBuffer(prefix), initial: true }, options);
-    return Live.start(`the configuration ${JSON.stringify(prefix)}`, stream, decoder(configState(prefix), parse));
+    const query = { prefix: toBuffer(prefix), initial: true };
+    return this.#follow(`the configuration ${JSON.stringify(prefix)}`, '/v1/watch', query, decoder(configState(prefix), parse), options);
   }
 
   /** Creates a lease, and renews it until it is released. */
@@ -127,8 +129,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Acquires the lock that `concord lock NAME` uses. Clients receive it in the order of their calls. It is not reentrant.
-   * Rejects with `LockHeldError` after `waitMs`. The signal ends only the wait.
+   * Acquires the lock that `concord lock NAME` uses. Clients receive it in the order in which their requests arrive.
+   * It is not reentrant. Rejects with `LockHeldError` after `waitMs`. The signal ends only the wait.
    */
   async lock(name: string, { shared, slots, ...options }: LockOptions = {}): Promise<Lock> {
     return new Lock(...(await this.#acquire(name, { shared, slots, owner: `node on ${hostname()}, pid ${process.pid}` }, options)));
@@ -156,8 +158,8 @@ export class Client implements AsyncDisposable {
 
   /** Follows the result of `leader`. */
   async followLeader(name: string, options: Abortable = {}): Promise<Live<Leader | undefined>> {
-    const stream = this.#stream<Schemas['Locks']>(route('locks', name), { watch: true }, options);
-    return Live.start(`the election ${JSON.stringify(name)}`, stream, decoder(decodeLeader, identity));
+    const what = `the election ${JSON.stringify(name)}`;
+    return this.#follow(what, route('locks', name), { watch: true }, decoder(decodeLeader, identity), options);
   }
 
   /** Returns a queue. The call sends no request. */
@@ -177,8 +179,8 @@ export class Client implements AsyncDisposable {
 
   /** Follows the result of `instances`. */
   async followInstances(service: string, { tags, ...options }: LookupOptions = {}): Promise<Live<Instance[]>> {
-    const stream = this.#stream<Schemas['Service']>(route('services', service), { tag: tags, watch: true }, options);
-    return Live.start(`the service ${JSON.stringify(service)}`, stream, decoder(decodeInstances, identity));
+    const what = `the service ${JSON.stringify(service)}`;
+    return this.#follow(what, route('services', service), { tag: tags, watch: true }, decoder(decodeInstances, identity), options);
   }
 
   #read<T>(path: string, query: Query, { signal, ...rest }: Abortable): Promise<T> {
@@ -194,9 +196,9 @@ export class Client implements AsyncDisposable {
     return (await this.#write<{ deleted: number }>({ method: 'DELETE', path: '/v1/keys', query }, options)).deleted;
   }
 
-  #stream<Data>(path: string, query: Query, { signal, ...rest }: Abortable, position?: string): Stream<Data> {
+  #follow<Data, T>(what: string, path: string, query: Query, decode: Decoder<Data, T>, { signal, ...rest }: Abortable): Promise<Live<T>> {
     rejectUnknown(rest);
-    return new Stream(this.#transport, { method: 'GET', path, query }, signal, position);
+    return Live.start(what, new Stream<Data>(this.#transport, { method: 'GET', path, query }), decode, signal);
   }
 
   async #acquire(name: string, query: Query, options: WaitOptions): Promise<[Keeper, Schemas['Lock']]> {

@@ -1,3 +1,4 @@
+import { inspect, types } from 'node:util';
 import type { Schemas } from './wire.js';
 
 interface Details {
@@ -78,5 +79,6 @@ export function hasReason(error: unknown, ...reasons: Schemas['Error']['reason']
 }
 
 export function toError(thrown: unknown): Error {
-  return thrown instanceof Error ? thrown : new Error(String(thrown));
+  if (thrown instanceof Error || types.isNativeError(thrown)) return thrown;
+  return new Error(typeof thrown === 'string' ? thrown : inspect(thrown, { breakLength: Infinity }));
 }

@@ -97,7 +97,10 @@ export function encodeTransaction({ if: conditions = [], then = [], else: otherw
   return { if: conditions.map(encodeCondition), then: then.map(encodeOperation), else: otherwise.map(encodeOperation) };
 }
 
-function encodeCondition({ key, value, modRevision, createRevision, ...rest }: Condition): Schemas['Condition'] {
+function encodeCondition(condition: Condition): Schemas['Condition'] {
+  const [missing] = Object.entries(condition).find(([, operand]) => operand === undefined) ?? [];
+  if (missing) throw new TypeError(`${missing} is undefined in a condition; to require a missing key, use exists: false`);
+  const { key, value, modRevision, createRevision, ...rest } = condition;
   const revisions = { mod_revision: modRevision, create_revision: createRevision };
   return { ...revisions, ...rest, ...encodeField('key', key), ...(value !== undefined && encodeField('value', value)) };
 }

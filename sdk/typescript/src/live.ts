@@ -3,7 +3,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { ClosedError, toError } from './errors.js';
 import { Entry } from './keys.js';
-import { sleep } from './signals.js';
+import { sleep, unlessAborted } from './signals.js';
 import type { Stream } from './stream.js';
 import { decodeText, type Schemas } from './wire.js';
 
@@ -11,11 +11,11 @@ import { decodeText, type Schemas } from './wire.js';
 export type ConfigValues = Record<string, string | undefined>;
 
 /** Converts an event to the new value. It returns undefined if nothing has changed. */
-type Decoder<Data, T> = (data: Data) => Promise<{ value: T } | undefined>;
+export type Decoder<Data, T> = (data: Data) => Promise<{ value: T } | undefined>;
 
 /**
  * A value that is updated in the background. Iteration yields the current value, and then the latest value after each change.
- * A slow reader skips values.
+ * A slow reader skips values. The `signal` of the call ends only the wait for the first value; `close` stops the updates.
  */
 export class Live<T> implements AsyncIterable<T>, Disposable {
   readonly #scope: AbortController;
@@ -30,11 +30,11 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
   }
 
   /** @internal */
-  static async start<Data, T>(what: string, stream: Stream<Data>, decode: Decoder<Data, T>): Promise<Live<T>> {
+  static async start<Data, T>(what: string, stream: Stream<Data>, decode: Decoder<Data, T>, signal?: AbortSignal): Promise<Live<T>> {
     try {
       for (;;) {
-        const data = await stream.read();
-        const first = data && (await decode(data));
+        const next = stream.read().then((data) => data && decode(data));
+        const first = await (signal ? unlessAborted(next, signal) : next);
         if (!first) continue;
         const live = new Live(stream.scope, first);
         void live.#follow(what, stream, decode);
@@ -71,7 +71,6 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
       if (seen === this.#current) await new Promise<void>((resolve) => this.#readers.push(resolve));
       else yield (seen = this.#current).value;
     }
-    if (!(signal.reason instanceof ClosedError)) signal.throwIfAborted();
   }
 
   async #follow<Data>(what: string, stream: Stream<Data>, decode: Decoder<Data, T>): Promise<void> {

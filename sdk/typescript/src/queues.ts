@@ -1,4 +1,4 @@
-import { ClosedError } from './errors.js';
+import { ClosedError, toError } from './errors.js';
 import { acquire, type Keeper, type WaitOptions } from './keeper.js';
 import { writeHeaders, type WriteOptions } from './keys.js';
 import { Lock } from './locks.js';
@@ -61,7 +61,8 @@ export class Job extends Lock {
 
   /** Returns the job for a later attempt. After its last attempt, it becomes a dead letter. */
   async fail(reason: unknown = ''): Promise<void> {
-    const body: Schemas['JobFailure'] = { reason: Buffer.from(String(reason).slice(0, 1000)).toString() || undefined };
+    const text = reason instanceof Error ? String(reason) : toError(reason).message;
+    const body: Schemas['JobFailure'] = { reason: Buffer.from(text.slice(0, 1000)).toString() || undefined };
     await this.#report({ method: 'PATCH', query: this.#retries, body });
   }
 

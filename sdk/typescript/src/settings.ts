@@ -176,6 +176,7 @@ function parseObject(text: string, what: string): unknown {
 }
 
 function readText(path: string, { secret = false } = {}): string {
+  if (/-----BEGIN |^sk_concord_/.test(path)) throw new SettingsError('a setting contains the content of a file instead of its path');
   try {
     const info = statSync(path);
     const forbidden = info.uid === 0 ? 0o037 : 0o077; // root can share a secret with a group

@@ -173,7 +173,12 @@ function abortReason(signal: AbortSignal, outcomeUnknown: boolean): unknown {
 
 function timeoutError(failures: Map<URL, ConcordError>, outcomeUnknown: boolean): ConcordError {
   const outcome = outcomeUnknown ? '; the write may or may not have happened' : '';
-  const causes = [...failures].map(([endpoint, error]) => `; ${endpoint.host}: ${error.message}`).join('');
+  const causes = [...failures].map(([endpoint, error]) => `; ${endpoint.host}: ${error.message}${tlsHint(endpoint, error)}`).join('');
   const reason = [...failures.values()].find((error) => error.reason !== 'OTHER')?.reason;
   return unavailable(`no member has completed the request in time${outcome}${causes}`, { outcomeUnknown, reason });
+}
+
+function tlsHint({ protocol }: URL, { cause }: Error): string {
+  const reset = (cause as NodeJS.ErrnoException | undefined)?.code === 'ECONNRESET';
+  return protocol === 'http:' && reset ? ' (if the member uses TLS, set tlsCa or CONCORD_CLIENT_TLS_CA)' : '';
 }

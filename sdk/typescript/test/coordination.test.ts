@@ -83,3 +83,34 @@ test('close', async ({ name }) => {
   assert.deepEqual([lock.held, (await next).done], [false, true]);
   await assert.rejects(other.get(name), ClosedError);
 });
+
+test('the signal of a followed value ends only its start', async ({ name }) => {
+  await assert.rejects(client.config('limited/', undefined, { signal: AbortSignal.abort() }), { name: 'AbortError' });
+  await using other = open();
+  const stop = new AbortController();
+  const options = { signal: stop.signal };
+  const config = await other.config('limited/', undefined, options);
+  const [leader, instances] = [await other.followLeader(name, options), await other.followInstances('limited', options)];
+  stop.abort();
+  await other.put('limited/port', '80');
+  await other.elect(name, 'first', hour);
+  await other.register('limited', { address: '127.0.0.1', port: 80 }, hour);
+  const errors = () => [config, leader, instances].flatMap(({ error }) => error ?? []);
+  await until(() => errors().length > 0 || (config.value.port && leader.value && instances.value.length > 0));
+  assert.deepEqual(errors(), []);
+});
+
+test('a handler throws an object that is no Error', async ({ name }) => {
+  const errors: string[] = [];
+  await using other = open({ onError: ({ message }) => errors.push(message) });
+  const queue = other.queue(name, { ...hour, maxAttempts: 1 });
+  await queue.add('bad');
+  await queue.add('good');
+  const stop = new AbortController();
+  await queue.work((job) => {
+    if (job.text === 'bad') throw Object.assign(Object.create(null), { status: 502 });
+    stop.abort();
+  }, { signal: stop.signal });
+  assert.match(errors.join(), /status: 502/);
+  assert.match(await command('queue', 'ls', name), /dead.*status: 502/);
+});

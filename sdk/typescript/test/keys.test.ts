@@ -32,6 +32,9 @@ test('conditions', async ({ name: key }) => {
 test('invalid input', async ({ name }) => {
   await assert.rejects(client.put(name, '\ud800'), TypeError);
   await assert.rejects(client.put(name, '', { ifRevision: undefined }), TypeError);
+  for (const field of ['exists', 'value', 'modRevision', 'createRevision']) {
+    await assert.rejects(client.txn({ if: [{ key: name, version: 0, [field]: undefined }], then: [{ put: name, value: '' }] }), TypeError);
+  }
   await assert.rejects(client.put(name, '', { ttl: 5 } as object), /unknown option ttl/);
   await assert.rejects(client.deletePrefix(''), ConcordError);
   await assert.rejects(client.register('large', { address: 'x'.repeat(8 << 20), port: 80 }), { reason: 'REQUEST_TOO_LARGE' });

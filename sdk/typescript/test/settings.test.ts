@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { inspect } from 'node:util';
 import { AccessError, Client, SettingsError } from '../src/index.js';
 import { address, command, keys, open } from './support.js';
 
@@ -40,6 +41,18 @@ test('invalid settings', () => {
   const file = tokenFile('x');
   chmodSync(file, 0o644);
   assert.throws(() => open({ tokenFile: file }), /chmod/);
+});
+
+test('a secret instead of its path stays out of the error', () => {
+  const key = '-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----\n';
+  const tlsCert = `${keys}/ca.pem`;
+  for (const options of [{ tlsCert, tlsKey: key }, { tlsCert, tlsKey: Buffer.from(key) as never }, { tokenFile: 'sk_concord_hidden' }]) {
+    assert.throws(() => open(options), (error) => error instanceof SettingsError && !inspect(error).includes('hidden'));
+  }
+});
+
+test('missing TLS setting', async ({ name }) => {
+  await assert.rejects(new Client({ endpoints: address, timeoutMs: 2000 }).get(name), /TLS/);
 });
 
 test('wrong server name', async ({ name }) => {
