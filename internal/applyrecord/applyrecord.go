@@ -33,6 +33,9 @@ type Entry struct {
 	Version
 	// PrefixBytes is the length of the request's prefix at the start of the key. It is optional.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
+	// Released is true if the configuration has dropped the key while another configuration contained it. The entry then
+	// only shows that no other client has changed the key, so that the other configuration can prune it.
+	Released bool `json:"released,omitempty"`
 }
 
 // record is the stored format: JSON.

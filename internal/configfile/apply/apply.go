@@ -122,13 +122,17 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 // current is the key in the store, or nil if the key does not exist.
 func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
 	change := Change{Key: key, New: append([]byte{}, value...)}
+	listed := p.record.keys[key]
+	if listed.Released { // the key returns, as if from another configuration
+		delete(p.record.keys, key)
+	}
 	owned, adopted := current == nil || p.record.claim(key, current), false
 	if !owned && !p.NoRecord {
-		versions, err := p.others.versions(ctx, key)
+		others, err := p.others.entries(ctx, key)
 		if err != nil {
 			return err
 		}
-		adopted = slices.Contains(versions, applyrecord.VersionOf(current))
+		adopted = describes(others, current) || listed.Version == applyrecord.VersionOf(current)
 	}
 	takenOver := p.adopt && current != nil && !adopted && p.record.keys[key].Version != applyrecord.VersionOf(current)
 	if takenOver {
@@ -164,19 +168,24 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 		return err
 	}
 	for i, key := range keys {
-		found := current.KVs[i]
-		if found == nil { // another client has deleted it
+		found, own := current.KVs[i], p.record.keys[key]
+		wroteLast := own.Version == applyrecord.VersionOf(found)
+		if found == nil || own.Released && !wroteLast { // the entry has no further use
 			delete(p.record.keys, key)
 			continue
 		}
-		versions, err := p.others.versions(ctx, key)
+		others, err := p.others.entries(ctx, key)
 		switch {
 		case err != nil:
 			return err
-		case slices.ContainsFunc(versions, func(v applyrecord.Version) bool { return v.Created == found.CreateRevision }):
-			delete(p.record.keys, key)
+		case own.Released: // the configuration that contains the key deletes it
+		case slices.ContainsFunc(others, func(e applyrecord.Entry) bool { return !e.Released && e.Created == found.CreateRevision }):
+			own.Released = true
+			if p.record.keys[key] = own; !wroteLast {
+				delete(p.record.keys, key)
+			}
 			p.Released, p.record.moved = append(p.Released, key), true
-		case p.record.keys[key].Version != applyrecord.VersionOf(found):
+		case !wroteLast && !describes(others, found):
 			p.Retained = append(p.Retained, key)
 		default:
 			delete(p.record.keys, key)

@@ -58,6 +58,10 @@ func TestPruneDeletesOnlyOwnKeys(t *testing.T) {
 		{"a key moves to a nested configuration", "p/ p/ a=1 db/k=1; p/db/ p/db/ k=1; p/ p/ a=1", "p/a p/db/k"},
 		{"the new owner prunes", "one p/ a=1 k=1; two p/ k=1; one p/ a=1; two p/ b=1", "p/a p/b"},
 		{"the first owner still has the key", "one p/ k=1; two p/ k=1; two p/ b=1", "p/b p/k"},
+		{"the last writer drops the key first", "one p/ k=1; two p/ k=1; two p/ b=1; one p/ a=1", "p/a p/b"},
+		{"a key moves back, and is dropped", "one p/ k=1; two p/ k=2; two p/ b=1; one p/ k=2; one p/ a=1", "p/a p/b"},
+		{"a dropped key returns", "one p/ k=1; two p/ k=1; two p/ b=1; two p/ k=1; one p/ a=1", "p/a p/k"},
+		{"three configurations drop a key", "one p/ k=1; two p/ k=1; three p/ k=1; three p/ a=1; two p/ a=1; one p/ a=1", "p/a"},
 		{"both change the key", "one p/ k=1; two p/ k=2; one p/ k=3; one p/ a=1", "p/a p/k"},
 		{"three configurations", "one p/ k=1; two p/ k=1; three p/ k=1; one p/ a=1; three p/ a=1", "p/a p/k"},
 	} {
@@ -81,6 +85,20 @@ func TestSharedKeyIsStable(t *testing.T) {
 		if p := pruning(t, store, name+" p/ k=1"); p.Empty() != (i >= 3) || i > 0 && len(p.Changes) > 0 {
 			t.Errorf("step %d: got %+v", i, p)
 		}
+	}
+}
+
+func TestReleasedKeyKeepsAForeignChange(t *testing.T) {
+	store := kvtest.NewModel(kv.Limits{})
+	for _, step := range []string{"one p/ k=1", "two p/ k=1", "two p/ b=1"} {
+		pruning(t, store, step)
+	}
+	if _, err := store.Txn(t.Context(), kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte("p/k"), Value: []byte("1")}}}); err != nil {
+		t.Fatal(err)
+	}
+	one, two := pruning(t, store, "one p/ a=1"), pruning(t, store, "two p/ b=1")
+	if got := keysOf(t, store); got != "p/a p/b p/k" || len(one.Retained) != 1 || len(two.Retained)+len(two.Released) != 0 {
+		t.Errorf("got the keys %q after %+v and %+v, want p/k, which only the first plan reports", got, one, two)
 	}
 }
 

@@ -86,20 +86,25 @@ func (r *record) op() kv.Op {
 	return applyrecord.Op([]byte(r.key), entries)
 }
 
+// describes reports whether one of the entries has the current version of a key, so no other client has changed the key.
+func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
+	return slices.ContainsFunc(entries, func(e applyrecord.Entry) bool { return e.Version == applyrecord.VersionOf(k) })
+}
+
 // otherRecords reads the records of all other configurations when they are first needed.
 type otherRecords struct {
 	store  kv.KV
 	except string // the key of the configuration's own record
-	keys   map[string][]applyrecord.Version
+	keys   map[string][]applyrecord.Entry
 	denied bool // the caller has no permission for all records
 }
 
-// versions returns the version of key in each record that lists it.
-func (o *otherRecords) versions(ctx context.Context, key string) ([]applyrecord.Version, error) {
+// entries returns the entry of key in each record that lists it.
+func (o *otherRecords) entries(ctx context.Context, key string) ([]applyrecord.Entry, error) {
 	if o.keys != nil {
 		return o.keys[key], nil
 	}
-	o.keys = map[string][]applyrecord.Version{}
+	o.keys = map[string][]applyrecord.Entry{}
 	for page, err := range pager.Pages(ctx, o.store, pager.Prefix(applyrecord.Prefix)) {
 		o.denied = err != nil && kv.CodeOf(err) == kv.PermissionDenied
 		if err != nil && !o.denied {
@@ -111,7 +116,7 @@ func (o *otherRecords) versions(ctx context.Context, key string) ([]applyrecord.
 			}
 			keys, _ := applyrecord.Decode(&page.KVs[i]) // a configuration with an invalid record cannot prune
 			for _, k := range keys {
-				o.keys[string(k.Key)] = append(o.keys[string(k.Key)], k.Version)
+				o.keys[string(k.Key)] = append(o.keys[string(k.Key)], k)
 			}
 		}
 	}
