@@ -1,6 +1,7 @@
 package keyfiles
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -8,8 +9,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/concord-kv/concord/internal/atomicfile"
+	"github.com/concord-kv/concord/internal/retry"
 )
 
 // ErrInUse means that another command would delete or replace a file.
@@ -70,12 +73,31 @@ func (c *FileClaim) Hold(path, source string) error {
 	return err
 }
 
+// turnSuffix follows the name of the marker in the name of the file that [FileClaim.AwaitTurn] locks.
+const turnSuffix = "-turn"
+
+// AwaitTurn waits until no other process that shares the file has its turn, or until ctx ends. A process reads the keys and
+// writes the file in one turn, so it cannot replace the result of a later read. Without a reservation, AwaitTurn does not wait.
+func (c *FileClaim) AwaitTurn(ctx context.Context) (end func()) {
+	if c.marker == nil || touch(c.marker.Name()+turnSuffix) != nil { // the write reports the cause
+		return func() {}
+	}
+	f, err := os.OpenFile(c.marker.Name()+turnSuffix, os.O_RDWR, 0)
+	if err != nil {
+		return func() {}
+	}
+	for !lockAlone(f) && retry.Sleep(ctx, 20*time.Millisecond) { // a blocking call could not be interrupted
+	}
+	return func() { _ = f.Close() }
+}
+
 // Release ends the reservation, if there is one.
 func (c *FileClaim) Release() {
 	if c.marker == nil {
 		return
 	}
 	if lockAlone(c.marker) && atomicfile.HasName(c.marker) {
+		_ = os.Remove(c.marker.Name() + turnSuffix)
 		_ = os.Remove(c.marker.Name()) // a marker without a lock has no effect
 	}
 	_ = c.marker.Close()

@@ -122,3 +122,20 @@ func TestClaimFile(t *testing.T) {
 		t.Errorf("a link in the place of the marker: got the error %v and the content %q", err, data)
 	}
 }
+
+func TestOutdated(t *testing.T) {
+	for name, write := range writers {
+		dir := t.TempDir()
+		own, other, old := &Files{Dir: dir}, &Files{Dir: dir}, version(1, 1)
+		if err := errors.Join(write(own, old, 1), write(other, old, 2)); err != nil || own.Outdated(old, 3) {
+			t.Errorf("%s: got the error %v, or equal files of another process count as outdated", name, err)
+		}
+		// The other process has read revision 2, and the key has its old value again at revision 3.
+		if err := write(other, version(2, 1), 2); err != nil || sortedText(visibleFiles(t, dir, "")) != sortedText(old) {
+			t.Errorf("%s: got the error %v, or an earlier revision has replaced the files", name, err)
+		}
+		if err := write(other, version(1, 2), 4); err != nil || !own.Outdated(old, 5) {
+			t.Errorf("%s: got the error %v, or an additional file is not detected", name, err)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package keyfiles
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -21,7 +22,7 @@ import (
 // ownerFile marks a directory whose content [Files.Replace] may delete.
 const ownerFile, ownerText = ".concord-run", "'concord run --files' replaces all files in this directory.\n"
 
-// revisionFile contains the revision of the files. A process locks it while it writes them.
+// revisionFile contains the revision of the files and a hash of their entries. A process locks it while it writes them.
 const revisionFile = ".concord-revision"
 
 // ownName reports whether [Files] uses a name in its directory for itself.
@@ -89,7 +90,24 @@ func (f *Files) BeforeRead() {
 	f.seen = string(data)
 }
 
-// publish calls write while no other process writes the directory.
+// errOutdated means that the directory was last written with other entries.
+var errOutdated = errors.New("the files have other entries")
+
+// Outdated is for entries that are the same as those of the last write. It reports whether they must be written again, because
+// another process has replaced them. Otherwise it records the revision, so that a slower process does not write an earlier one.
+func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
+	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
+}
+
+func hashOf(entries []configfile.Entry) string {
+	h := sha256.New()
+	for _, e := range entries {
+		fmt.Fprintf(h, "%q %d %s", e.Key, len(e.Value), e.Value)
+	}
+	return fmt.Sprintf("%x\n", h.Sum(nil))
+}
+
+// publish calls write while no other process writes the directory. If write is nil, the directory must have the entries already.
 func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write func(string, []string, []configfile.Entry) error) error {
 	names, err := f.Names(entries)
 	if err != nil {
@@ -109,15 +127,21 @@ func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write 
 	defer lock.Close()
 	lockExclusive(lock)
 	current, err := io.ReadAll(lock)
-	mine := fmt.Sprintf("%020d\n", revision) // sorts like the number
-	if err != nil || string(current) != f.seen && string(current) > mine {
+	currentRevision, currentHash, _ := strings.Cut(string(current), "\n")
+	mine, hash := fmt.Sprintf("%020d", revision), hashOf(entries) // mine sorts like the number
+	switch {
+	case err != nil || string(current) != f.seen && currentRevision > mine:
+		return err
+	case write != nil:
+		err = write(dir, names, entries)
+	case currentHash != hash:
+		err = errOutdated
+	}
+	if err != nil {
 		return err
 	}
-	if err := write(dir, names, entries); err != nil {
-		return err
-	}
-	f.seen = mine
-	_, err = lock.WriteAt([]byte(mine), 0)
+	f.seen = mine + "\n" + hash
+	_, err = lock.WriteAt([]byte(f.seen), 0)
 	return err
 }
 

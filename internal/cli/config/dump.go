@@ -53,6 +53,9 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmp.Or(cmdutil.CheckKey("value of --prefix", prefix), cmdutil.CheckNotEmpty("DIR", args)); err != nil {
 			return err
 		}
+		if len(args) == 1 && args[0] == "-" {
+			return clierr.Usage(errors.New("DIR cannot be standard output"), "To print the keys, omit DIR.")
+		}
 		if len(args) == 1 && flags.Changed("output") {
 			return clierr.Usagef("DIR and --output cannot be combined")
 		}
@@ -137,7 +140,7 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		return &kv.Error{Code: kv.NotFound, Message: "no keys start with " + output.Printable(r.Prefix), Err: kv.ErrKeyNotFound}
 	}
 	if temporary > 0 {
-		fmt.Fprintf(printer.Err, "warning: %d keys have a lease or a TTL, which the files do not contain\n", temporary)
+		fmt.Fprintf(printer.Err, "warning: the files do not contain the lease or TTL of %s\n", output.Count(temporary, "key"))
 	}
 	if dir == "" {
 		return printFile(printer, entries, typed)

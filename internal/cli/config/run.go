@@ -268,7 +268,7 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 			problems.printf("concord run: the program continues with the old configuration: %v", err)
 			continue
 		}
-		if maps.Equal(r.received(entries), r.received(r.entries)) {
+		if maps.Equal(r.received(entries), r.received(r.entries)) && (r.files == "" || !r.dir.Outdated(r.entries, revision)) {
 			continue
 		}
 		old := r.entries

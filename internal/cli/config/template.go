@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -189,14 +190,19 @@ func (r *renderer) run(ctx context.Context, s kv.Store) error {
 		return r.follow(ctx, s)
 	}
 	snapshot := keymirror.NewSnapshot(s)
-	output, err := r.render(ctx, snapshot)
-	switch {
-	case err != nil:
-		return err
-	case r.dryRun:
+	if r.dryRun {
+		output, err := r.render(ctx, snapshot)
+		if err != nil {
+			return err
+		}
 		return r.preview(ctx, output)
 	}
-	if err := r.install(ctx, output, snapshot.Revision()); err != nil {
+	endTurn := r.awaitTurn(ctx)
+	output, err := r.render(ctx, snapshot)
+	if err = cmp.Or(err, ctx.Err()); err == nil {
+		err = r.install(ctx, output, snapshot.Revision())
+	}
+	if endTurn(); err != nil {
 		return err
 	}
 	return r.reloadIfPending(ctx)
@@ -220,6 +226,7 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 	for first, pause := true, time.Duration(0); ; first = false {
 		var output []byte
 		var revision kv.Revision
+		endTurn := r.awaitTurn(ctx)
 		err := keys.Read(ctx, func(snapshot *keymirror.Snapshot) (err error) {
 			output, err = r.render(ctx, snapshot)
 			if revision = snapshot.Revision(); revision != 0 && stopReports == nil { // before that, each read reports its error
@@ -232,19 +239,18 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 			again = time.After(r.template.NextLookup())
 		}
 		repeat := false
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case err != nil && first && clierr.ExitCode(err) == clierr.ExitDenied:
-			return err
-		case err != nil:
-			err = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
-		default:
+		if err = cmp.Or(err, ctx.Err()); err == nil {
 			err = r.install(ctx, output, revision)
 			repeat = err != nil
 		}
-		if err != nil && ctx.Err() != nil {
+		switch endTurn(); {
+		case err == nil:
+		case ctx.Err() != nil:
 			return nil
+		case !repeat && first && clierr.ExitCode(err) == clierr.ExitDenied:
+			return err
+		case !repeat:
+			err = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 		}
 		// Also after an error: the program may not have loaded the last good file yet.
 		if failure := r.reloadIfPending(ctx); failure != nil {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
@@ -44,6 +45,19 @@ func (r *renderer) claim() error {
 			r.file.Path, err)
 	}
 	return nil // without a marker, the file can still be up to date; otherwise its replacement reports the cause
+}
+
+// awaitTurn must be called before the keys for [renderer.install] are read, see [keyfiles.FileClaim.AwaitTurn].
+func (r *renderer) awaitTurn(ctx context.Context) (end func()) {
+	_ = r.claim() // the directory can be new; install reports an error
+	limited, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if end = r.reserved.AwaitTurn(limited); limited.Err() == nil || ctx.Err() != nil {
+		return end
+	}
+	end()
+	fmt.Fprintf(r.env.Err, "note: the command waits for another 'concord template' that writes %s\n", r.file.Path)
+	return r.reserved.AwaitTurn(ctx)
 }
 
 // install checks and writes the output of the template if it differs from the file.
