@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/atomicfile"
-	"github.com/concord-kv/concord/internal/retry"
 )
 
 // ErrInUse means that another command would delete or replace a file.
@@ -86,7 +85,8 @@ func (c *FileClaim) AwaitTurn(ctx context.Context) (end func()) {
 	if err != nil {
 		return func() {}
 	}
-	for !lockAlone(f) && retry.Sleep(ctx, 20*time.Millisecond) { // a blocking call could not be interrupted
+	for !lockAlone(f) && ctx.Err() == nil { // a blocking call could not be interrupted
+		time.Sleep(20 * time.Millisecond)
 	}
 	return func() { _ = f.Close() }
 }

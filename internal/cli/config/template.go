@@ -202,7 +202,8 @@ func (r *renderer) run(ctx context.Context, s kv.Store) error {
 	if err = cmp.Or(err, ctx.Err()); err == nil {
 		err = r.install(ctx, output, snapshot.Revision())
 	}
-	if endTurn(); err != nil {
+	endTurn()
+	if err != nil {
 		return err
 	}
 	return r.reloadIfPending(ctx)
@@ -243,7 +244,8 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 			err = r.install(ctx, output, revision)
 			repeat = err != nil
 		}
-		switch endTurn(); {
+		endTurn()
+		switch {
 		case err == nil:
 		case ctx.Err() != nil:
 			return nil
