@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"iter"
 	"net/url"
 	"strconv"
 	"strings"
@@ -46,6 +47,22 @@ func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage
 		return c.Records(ctx, q)
 	}
 	return wire.ToHistoryPage(&page), err
+}
+
+// onlyEndpoint is the key of the context value with which [Client.EachJournal] selects an endpoint.
+type onlyEndpoint struct{ client *Client }
+
+// EachJournal yields a context for each configured or learned endpoint. With this context, the methods of [kv.History] use only
+// that endpoint. The journals of members can have different gaps.
+func (c *Client) EachJournal(ctx context.Context) iter.Seq[context.Context] {
+	return func(yield func(context.Context) bool) {
+		c.LearnedEndpoints(ctx) // waits for the first search
+		for _, e := range c.endpoints() {
+			if !yield(context.WithValue(ctx, onlyEndpoint{c}, e)) {
+				return
+			}
+		}
+	}
 }
 
 func (c *Client) RangeAt(ctx context.Context, r kv.PastRange) (kv.PastRangeResult, error) {

@@ -109,6 +109,9 @@ func sendTo[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], na
 func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[*endpoint] {
 	return func(yield func(*endpoint) bool) {
 		all := c.endpoints()
+		if e, ok := ctx.Value(onlyEndpoint{c}).(*endpoint); ok {
+			all = []*endpoint{e}
+		}
 		start := max(0, slices.Index(all, c.current.Load()))
 		var silent []*endpoint
 		for k := range all {

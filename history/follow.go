@@ -3,7 +3,9 @@ package history
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -72,6 +74,7 @@ const followItems = 20_000
 
 // NewFollower returns a Follower for the records that q selects after a position. It ignores the revisions and the limit of q.
 // If the history has started again since the position, the follower reports a gap and continues with the first record.
+// If h is a client, the follower reads records that have expired only on one member from the other endpoints of the client.
 func NewFollower(h kv.History, q kv.HistoryQuery, after Position) *Follower {
 	q.Revisions, q.Limit, q.Continue, q.Level = nil, kv.MaxHistoryLimit, "", kv.Strong
 	return &Follower{journal: h, query: q, at: after, span: 1000}
@@ -160,7 +163,7 @@ func (b *Batch) add(records []kv.HistoryRecord) {
 func (f *Follower) read(
 	ctx context.Context, from, latest kv.Revision,
 ) (last kv.Revision, records []kv.HistoryRecord, gaps []kv.HistoryGap, _ error) {
-	q, items, span := f.query, 0, min(f.span, latest-from)
+	q, span := f.query, min(f.span, latest-from)
 	q.MinRevision, q.MaxRevision = from, from+span
 	if span == 0 { // only administrative changes can be new
 		if q.Series != 0 && q.Series&kv.SeriesAdmin == 0 {
@@ -168,25 +171,82 @@ func (f *Follower) read(
 		}
 		q.Series = kv.SeriesAdmin
 	}
-	for page, err := range Pages(ctx, f.journal, q) {
-		if err != nil {
-			return 0, nil, nil, err
-		}
-		gaps = addGaps(gaps, page.Gaps)
-		for _, r := range page.Records {
-			items += 1 + len(r.Changes)
-			if n := len(records) - 1; n >= 0 && records[n].Partial {
-				r.Changes, records = append(records[n].Changes, r.Changes...), records[:n]
-			}
-			records = append(records, r)
-		}
-		if items > followItems && span > 1 {
-			f.span = max(1, span/8)
-			return f.read(ctx, from, latest)
-		}
+	p, err := f.collect(ctx, q)
+	if err == nil {
+		err = f.fill(ctx, q, &p)
 	}
-	if items < followItems/4 && span == f.span {
+	if errors.Is(err, errLargeBatch) {
+		f.span = max(1, span/8)
+		return f.read(ctx, from, latest)
+	}
+	if err == nil && p.items < followItems/4 && span == f.span {
 		f.span += min(span, latest-span)
 	}
-	return q.MaxRevision, records, gaps, nil
+	return q.MaxRevision, p.records, p.gaps, err
+}
+
+// part is the result of a query. items is the number of its records and changes.
+type part struct {
+	records []kv.HistoryRecord
+	gaps    []kv.HistoryGap
+	items   int
+}
+
+var errLargeBatch = errors.New("the batch must be split")
+
+func (f *Follower) collect(ctx context.Context, q kv.HistoryQuery) (p part, _ error) {
+	for page, err := range Pages(ctx, f.journal, q) {
+		if err != nil {
+			return p, err
+		}
+		p.gaps = addGaps(p.gaps, page.Gaps)
+		for _, r := range page.Records {
+			p.items += 1 + len(r.Changes)
+			if n := len(p.records) - 1; n >= 0 && p.records[n].Partial {
+				r.Changes, p.records = append(p.records[n].Changes, r.Changes...), p.records[:n]
+			}
+			p.records = append(p.records, r)
+		}
+		if p.items > followItems && q.MaxRevision-q.MinRevision > 1 {
+			return p, errLargeBatch
+		}
+	}
+	return p, nil
+}
+
+// journals is a client that can select the member for a query.
+type journals interface {
+	EachJournal(context.Context) iter.Seq[context.Context]
+}
+
+// fill replaces each series of p whose records have expired only on its member with that of the member that has retained most.
+// If the client cannot reach this member, the gap remains, and names it.
+func (f *Follower) fill(ctx context.Context, q kv.HistoryQuery, p *part) error {
+	others, ok := f.journal.(journals)
+	hasHolder := func(g kv.HistoryGap) bool { return g.Holder != "" }
+	for _, g := range slices.Clone(p.gaps) {
+		if !ok || g.Reason != kv.GapExpired || !hasHolder(g) {
+			continue
+		}
+		q.Series = g.Series
+		for ctx := range others.EachJournal(ctx) {
+			other, err := f.collect(ctx, q)
+			if err != nil && (errors.Is(err, errLargeBatch) || ctx.Err() != nil) {
+				return err
+			} else if err == nil && !slices.ContainsFunc(other.gaps, hasHolder) {
+				p.replace(g.Series, &other)
+				break
+			}
+		}
+	}
+	return nil
+}
+
+func (p *part) replace(series kv.Series, with *part) {
+	p.gaps = addGaps(slices.DeleteFunc(p.gaps, func(g kv.HistoryGap) bool { return g.Series == series }), with.gaps)
+	p.records = append(slices.DeleteFunc(p.records, func(r kv.HistoryRecord) bool { return r.Series == series }), with.records...)
+	p.items += with.items
+	slices.SortStableFunc(p.records, func(a, b kv.HistoryRecord) int { // administrative changes follow the keys of their revision
+		return cmp.Or(cmp.Compare(b.Revision, a.Revision), cmp.Compare(b.Series, a.Series))
+	})
 }

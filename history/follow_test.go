@@ -1,10 +1,16 @@
 package history_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"iter"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/kv"
 )
@@ -62,6 +68,60 @@ func TestFollowSplitsBatchesButNotRecords(t *testing.T) {
 	f.equal(all, "[10000 1 10001]")
 }
 
+// smallJournal is a client whose first member has lost the series main up to a revision. others are the results of further members:
+// nil for one that has all records.
+type smallJournal struct {
+	kv.History
+	expired kv.Revision
+	others  []error
+}
+
+type otherMember struct{}
+
+func (s *smallJournal) EachJournal(ctx context.Context) iter.Seq[context.Context] {
+	all := []context.Context{ctx}
+	for i := range s.others {
+		all = append(all, context.WithValue(ctx, otherMember{}, i))
+	}
+	return slices.Values(all)
+}
+
+func (s *smallJournal) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
+	page, err := s.History.Records(ctx, q)
+	if i, ok := ctx.Value(otherMember{}).(int); ok {
+		return page, errors.Join(err, s.others[i])
+	}
+	page.Records = slices.DeleteFunc(page.Records, func(r kv.HistoryRecord) bool { return r.Admin == nil && r.Revision <= s.expired })
+	page.Gaps = append(page.Gaps, kv.HistoryGap{Series: kv.SeriesMain, From: 2, To: s.expired, Reason: kv.GapExpired, Holder: "n2"})
+	return page, err
+}
+
+func TestFollowReadsExpiredRecordsFromAnotherMember(t *testing.T) {
+	f := start(t)
+	f.write("a=1")
+	f.ok(f.AddRole(f.ctx, "a"))
+	f.ok(f.AddRole(f.ctx, "b"))
+	expired := f.write("a=2")
+	f.write("a=3")
+	for want, others := range map[string][]error{
+		"[2 a b 3 4] 0": {kv.ErrUnavailable, nil},
+		"[a b 4] 1":     {kv.ErrUnavailable},
+	} {
+		h := &smallJournal{f.Client, expired, others}
+		b, err := history.NewFollower(h, kv.HistoryQuery{Audit: true, Author: "alice"}, history.Position{}).Next(f.ctx)
+		f.check(err)
+		var got []any
+		for _, e := range b.Entries {
+			if e.Admin != nil {
+				got = append(got, e.Admin.Target)
+			} else {
+				got = append(got, e.Revision)
+			}
+		}
+		f.equal(fmt.Sprint(got, len(b.Gaps)), want)
+	}
+}
+
 func FuzzPosition(f *testing.F) {
 	f.Add("17-40-0-1700000000000")
 	f.Add("17--4-0-0")
@@ -70,4 +130,19 @@ func FuzzPosition(f *testing.F) {
 			t.Errorf("%q was read as %v", text, p)
 		}
 	})
+}
+
+func TestEachJournalSelectsOneEndpoint(t *testing.T) {
+	a, b := start(t), start(t)
+	b.write("a=1")
+	c, err := client.New(client.Config{Endpoints: []string{a.addr, b.addr}, Timeout: time.Minute})
+	a.check(err)
+	defer c.Close()
+	var records []int
+	for ctx := range c.EachJournal(a.ctx) {
+		page, err := c.Records(ctx, kv.HistoryQuery{})
+		a.check(err)
+		records = append(records, len(page.Records))
+	}
+	a.equal(records, "[0 1]")
 }
