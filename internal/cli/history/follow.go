@@ -64,6 +64,9 @@ func (o *followOptions) start() (p history.Position, _ error) {
 	text, err := os.ReadFile(o.file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, o.save(p) // a wrong path must fail before the first record
+	} else if err == nil && len(text) == 0 { // it can have lost its content, so to start again would be a guess
+		return p, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the position file %s is empty", o.file),
+			"to start with the oldest record or at --since, delete the file")
 	} else if err == nil {
 		p, err = history.ParsePosition(strings.TrimSpace(textfile.Decode(text)))
 	}
@@ -77,7 +80,10 @@ func (o *followOptions) save(p history.Position) error {
 	if o.file == "" {
 		return nil
 	}
-	return atomicfile.Replace(o.file, []byte(p.String()+"\n"))
+	if err := atomicfile.Replace(o.file, []byte(p.String()+"\n")); err != nil {
+		return fmt.Errorf("store the position in %s: %w", o.file, err)
+	}
+	return nil
 }
 
 func (o *followOptions) run(ctx context.Context, env *cmdutil.Env, q kv.HistoryQuery) error {
