@@ -181,7 +181,7 @@ func (q *Queue) Retry(ctx context.Context, j JobInfo) error {
 	default:
 		return ErrNotFailed
 	}
-	return q.changeFailed(ctx, t)
+	return q.changeFailed(keyclass.Intervention(ctx, "queue retry"), t)
 }
 
 // Discard deletes a dead letter. j must come from [Queue.Jobs] or [Queue.FailedJob]. For a job in another state, the error

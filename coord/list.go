@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
@@ -132,7 +133,7 @@ func Break(ctx context.Context, s kv.KV, name string) error {
 // released the lock, Break changes nothing and returns [ErrNotHeld].
 func (l *LockInfo) Break(ctx context.Context, s kv.KV) error {
 	key := []byte(l.Key)
-	res, err := s.Txn(ctx, kv.Txn{
+	res, err := s.Txn(keyclass.Intervention(ctx, "lock break"), kv.Txn{
 		Compare: []kv.Compare{{Key: key, Target: kv.CompareCreate, Number: int64(l.Token)}},
 		Success: []kv.Op{{Kind: kv.OpDelete, Key: key}},
 	})

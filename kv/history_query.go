@@ -76,8 +76,8 @@ type HistoryQuery struct {
 	// records of keys that the caller may not read, without their messages. It omits the records of an earlier user or
 	// token with the same name.
 	Own bool
-	// HideRoutine omits the changes of keys with a [KeyClass], and puts that only renew a TTL or lease with the same value. It
-	// retains changes with a message, disabled instances, and registrations without a lease. See [HistoryPage.Hidden].
+	// HideRoutine omits the changes that programs make to keys with a [KeyClass], and puts that only renew a TTL or lease with
+	// the same value. It retains changes with a message, and those that people make, such as deleted jobs. See [HistoryPage.Hidden].
 	HideRoutine bool
 	// OnlyDeletions selects the changes that have deleted a key.
 	OnlyDeletions bool

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/kv"
@@ -272,7 +273,7 @@ func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 	if err != nil {
 		return err
 	}
-	res, err := s.Txn(ctx, kv.Txn{Success: deleteOps(ref)})
+	res, err := s.Txn(keyclass.Intervention(ctx, "service deregister"), kv.Txn{Success: deleteOps(ref)})
 	if err == nil && res.Ops[0].Deleted+res.Ops[1].Deleted == 0 {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}

@@ -202,13 +202,13 @@ func (q *query) add(s *scanner, from int) (next int, err error) {
 	if matches {
 		out.Admin = machine.DecodeAdmin(r.Admin)
 	} else {
-		err = s.changes(from, func(b *block, _, position int, c *change) error {
+		err = s.changes(from, func(b *block, i, position int, c *change) error {
 			mayRead := q.viewer.MayRead == nil || q.viewer.MayRead(c.key)
 			if !mayRead && !(q.Own && q.NoChanges) || q.OnlyDeletions && c.now.Version != 0 {
 				return nil
 			}
 			q.decodeAuthor(r.Author)
-			if hidden, err := q.hide(s, b, c); hidden || err != nil {
+			if hidden, err := q.hide(s, b, i, position, c); hidden || err != nil {
 				return err
 			}
 			matches, readable = true, readable || mayRead

@@ -8,13 +8,27 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// hide reports whether [kv.HistoryQuery.HideRoutine] omits a change of the current record of s, and counts it.
-func (q *query) hide(s *scanner, b *block, c *change) (routine bool, err error) {
+// hide reports whether [kv.HistoryQuery.HideRoutine] omits a change of the current record of s, and counts it. The arguments
+// are those that [scanner.changes] yields.
+func (q *query) hide(s *scanner, b *block, i, position int, c *change) (routine bool, err error) {
 	if !q.HideRoutine || q.author.Message != "" {
 		return false, nil
 	}
-	if routine = keyclass.Routine(c.prev.existing(), c.now.existing()); !routine {
+	isClaim := func(position int) (bool, error) {
+		key, err := s.keyAt(b, i, position)
+		return string(key) == keyclass.ClaimOf(c.key), err
+	}
+	switch keyclass.Routine(c.prev.existing(), c.now.existing(), &q.author) {
+	case keyclass.Never:
 		routine, err = q.renews(s, b, c)
+	case keyclass.Always:
+		routine = true
+	case keyclass.IfSameValue:
+		routine, err = q.sameValue(s, b, c)
+	case keyclass.IfAfterClaim:
+		routine, err = isClaim(position - 1)
+	case keyclass.IfBeforeClaim:
+		routine, err = isClaim(position + 1)
 	}
 	if routine {
 		q.page.Hidden++
@@ -22,14 +36,22 @@ func (q *query) hide(s *scanner, b *block, c *change) (routine bool, err error) 
 	return routine, err
 }
 
+// sameValue reports whether the update c is known to keep the value.
+func (q *query) sameValue(s *scanner, b *block, c *change) (bool, error) {
+	if c.prev.size != c.now.size || omission(q.purges, s.record.Mark.Revision, c) != 0 {
+		return false, nil
+	}
+	err := s.reader.loadValues(b)
+	return err == nil && bytes.Equal(b.value(&c.prev), b.value(&c.now)), err
+}
+
 // renews reports whether c is known to repeat the previous put of a temporary key, with the same value, lease and TTL.
 func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 	prev, now, at := &c.prev, &c.now, &s.record.Mark
-	if now.Lease == 0 && now.Expires == 0 || prev.Lease != now.Lease || (prev.Expires == 0) != (now.Expires == 0) ||
-		prev.size != now.size || omission(q.purges, at.Revision, c) != 0 {
+	if now.Lease == 0 && now.Expires == 0 || prev.Lease != now.Lease || (prev.Expires == 0) != (now.Expires == 0) {
 		return false, nil
 	}
-	if err := s.reader.loadValues(b); err != nil || !bytes.Equal(b.value(prev), b.value(now)) {
+	if same, err := q.sameValue(s, b, c); !same {
 		return false, err
 	}
 	if prev.Expires == now.Expires {

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -187,6 +188,27 @@ func (s *scanner) changes(from int, yield func(b *block, i, position int, c *cha
 		}
 	}
 	return nil
+}
+
+// keyAt returns the key of a change of the current record, or nil if there is none. The change must be in b, which is the
+// block i, or in a block next to it.
+func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
+	table, seq := s.reader.table, s.record.Mark.Seq
+	r := &b.records[seq-table[i].prev.Seq-1]
+	if step := cmp.Compare(position, r.before); step < 0 || position >= r.before+len(r.changes) {
+		if i += step; position < 0 || position >= s.record.total || i < 0 || i >= len(table) || !table[i].contains(seq) {
+			return nil, nil
+		}
+		b = new(block)
+		if err := s.read(b, i); err != nil {
+			return nil, err
+		}
+		r = &b.records[seq-table[i].prev.Seq-1]
+	}
+	if k := position - r.before; k >= 0 && k < len(r.changes) {
+		return r.changes[k].key, nil
+	}
+	return nil, nil
 }
 
 // maxRepairs limits how often a query starts again because a file was damaged or replaced.

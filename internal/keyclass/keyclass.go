@@ -41,16 +41,6 @@ func OfChange(before, after *kv.KeyValue) kv.KeyClass {
 	return Of(cmp.Or(after, before))
 }
 
-// Routine reports whether programs make such a change by themselves. This applies to all classes, except that people disable
-// instances and register them without a lease.
-func Routine(before, after *kv.KeyValue) bool {
-	if class := OfChange(before, after); class != kv.ClassService {
-		return class != ""
-	}
-	kind, _ := layout.Parse(string(cmp.Or(after, before).Key))
-	return kind == layout.Health || kind == layout.Retained || (before == nil || before.Lease != 0) && (after == nil || after.Lease != 0)
-}
-
 // inQueue recognizes the layout that coord/jobkeys.go describes.
 func inQueue(key string, k *kv.KeyValue) bool {
 	dir, name := path.Split(key)

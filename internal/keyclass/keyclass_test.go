@@ -34,9 +34,15 @@ func TestClasses(t *testing.T) {
 	} {
 		k := &kv.KeyValue{Key: []byte(c.key), Lease: c.lease}
 		for _, s := range [][2]*kv.KeyValue{{nil, k}, {k, k}, {k, nil}} {
-			if class, routine := OfChange(s[0], s[1]), Routine(s[0], s[1]); class != c.class || routine != c.routine {
-				t.Errorf("got %q and %t, want %+v", class, routine, c)
+			if class := OfChange(s[0], s[1]); class != c.class {
+				t.Errorf("got %q, want %+v", class, c)
 			}
+		}
+		if got := Routine(nil, k, new(kv.Author)); (got == Always) != c.routine {
+			t.Errorf("the creation has the condition %d, want %+v", got, c)
+		}
+		if got := Routine(k, nil, &kv.Author{Interface: kv.InterfaceConsole}); got != Never && c.class != kv.ClassInternal {
+			t.Errorf("the deletion of %s in the console has the condition %d", c.key, got)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/withlock"
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -60,6 +62,9 @@ func runDel(ctx context.Context, env *cmdutil.Env, opts *delOptions, args []stri
 	compare, err := writeConditions(op.Key, false, opts.ifRev)
 	if err != nil {
 		return err
+	}
+	if bytes.HasPrefix(op.Key, []byte(kv.ReservedPrefix)) {
+		ctx = keyclass.Intervention(ctx, "deletion of reserved keys")
 	}
 	return runWrite(ctx, env, &opts.lock, "delete", kv.Txn{Compare: compare, Success: []kv.Op{op}}, func(res kv.TxnResult) error {
 		return printDel(&env.Printer, res)

@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -139,7 +140,7 @@ func newLeaseRevokeCommand(std cmdutil.Streams) *cobra.Command {
 			fmt.Fprintf(env.Err, "keys to delete: %d, from %s to %s\n", len(res.Keys), output.Printable(res.Keys[0]),
 				output.Printable(res.Keys[len(res.Keys)-1]))
 		}
-		if _, err := c.Revoke(ctx, id); err != nil {
+		if _, err := c.Revoke(keyclass.Intervention(ctx, "lease revoke"), id); err != nil {
 			return err
 		}
 		return printLease(&env.Printer, kv.LeaseResult{ID: id}, fmt.Sprintf("lease %s revoked", id))

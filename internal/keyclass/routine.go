@@ -1,0 +1,88 @@
+package keyclass
+
+import (
+	"cmp"
+	"context"
+	"path"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Condition tells when a change is routine traffic, which programs cause by themselves.
+type Condition uint8
+
+// The conditions.
+const (
+	Never Condition = iota
+	Always
+	// IfSameValue: a program registers its instance again.
+	IfSameValue
+	// IfAfterClaim and IfBeforeClaim: the change follows or precedes that of the key [ClaimOf] in its transaction. Workers use
+	// these orders to claim and to end a job. The deletion of a prefix has the order of the keys, in which claims are first.
+	IfAfterClaim
+	IfBeforeClaim
+)
+
+// Routine returns the condition under which a change by the author a is routine traffic.
+func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
+	switch class := OfChange(before, after); {
+	case class == "" || a.Message != "":
+		return Never
+	case class == kv.ClassInternal:
+		return Always
+	case a.Interface == kv.InterfaceConsole || a.Reverts != 0 || a.Restores != 0:
+		return Never
+	case class == kv.ClassService:
+		return routineOfService(before, after)
+	case class == kv.ClassQueue && before != nil:
+		return routineOfQueue(before, after)
+	}
+	return Always
+}
+
+// People disable instances, and register them without a lease.
+func routineOfService(before, after *kv.KeyValue) Condition {
+	switch kind, _ := layout.Parse(string(cmp.Or(after, before).Key)); {
+	case kind == layout.Health || kind == layout.Retained:
+		return Always
+	case before != nil && before.Lease == 0 || after != nil && after.Lease == 0:
+		return Never
+	case before != nil && after != nil:
+		return IfSameValue
+	}
+	return Always
+}
+
+// Workers change only the jobs that they claim, and no dead letters.
+func routineOfQueue(before, after *kv.KeyValue) Condition {
+	switch dir, name := path.Split(string(before.Key)); {
+	case strings.HasSuffix(dir, "/jobs/") && after == nil:
+		return IfBeforeClaim
+	case strings.HasSuffix(dir, "/jobs/"):
+		return IfAfterClaim
+	case strings.HasSuffix(dir, "/dead/"), name == "reason" && before.Expires == 0:
+		return Never
+	}
+	return Always
+}
+
+// ClaimOf returns the key with which a worker claims a job.
+func ClaimOf(job []byte) string {
+	dir, entry := path.Split(string(job))
+	return strings.TrimSuffix(dir, "jobs/") + "claims/" + entry
+}
+
+// Intervention returns a context whose changes are not routine traffic: if ctx has no message, it adds this one. It is for
+// operations of people that write the same keys as the program that owns them.
+func Intervention(ctx context.Context, message string) context.Context {
+	var author kv.Author
+	if known := kv.AuthorOf(ctx); known != nil {
+		author = *known
+	} else if kv.CallerOf(ctx) == nil {
+		author.Interface = kv.InterfaceEmbedded
+	}
+	author.Message = cmp.Or(author.Message, message)
+	return kv.WithAuthor(ctx, author)
+}
