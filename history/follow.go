@@ -185,7 +185,7 @@ func (f *Follower) read(
 	return q.MaxRevision, p.records, p.gaps, err
 }
 
-// part is the result of a query. items is the number of its records and changes.
+// part contains all pages of one history query. items counts its records plus their key changes, to limit the memory.
 type part struct {
 	records []kv.HistoryRecord
 	gaps    []kv.HistoryGap

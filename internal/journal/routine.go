@@ -64,7 +64,8 @@ func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 // A query runs from new to old, so timeOf also reads the timesAhead revisions before the requested one. It retains about maxTimes.
 const timesAhead, maxTimes = 1000, 32_000
 
-// timeOf returns the cluster time of a revision, if the journal has its record. The blocks that it reads count as work of owner.
+// timeOf returns the cluster time at which a revision was written. known is false if the journal lacks that revision.
+// The journal blocks that it reads are charged to the scan owner.
 func (q *query) timeOf(owner *scanner, rev kv.Revision) (_ kv.Time, known bool, _ error) {
 	if t, ok := q.times[rev]; ok {
 		return t, true, nil

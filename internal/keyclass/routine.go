@@ -55,7 +55,8 @@ func routineOfService(before, after *kv.KeyValue) Condition {
 	return Always
 }
 
-// Workers change only the jobs that they claim, and no dead letters.
+// A worker changes a job only in a transaction that also changes its claim, and never changes a dead letter. Any other
+// change of these keys is therefore not routine.
 func routineOfQueue(before, after *kv.KeyValue) Condition {
 	switch dir, name := path.Split(string(before.Key)); {
 	case strings.HasSuffix(dir, "/jobs/") && after == nil:
@@ -68,7 +69,7 @@ func routineOfQueue(before, after *kv.KeyValue) Condition {
 	return Always
 }
 
-// ClaimOf returns the key with which a worker claims a job.
+// ClaimOf returns the key that a worker holds while it runs the job with the given key.
 func ClaimOf(job []byte) string {
 	dir, entry := path.Split(string(job))
 	return strings.TrimSuffix(dir, "jobs/") + "claims/" + entry

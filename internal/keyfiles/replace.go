@@ -93,8 +93,8 @@ func (f *Files) BeforeRead() {
 // errOutdated means that the directory was last written with other entries.
 var errOutdated = errors.New("the files have other entries")
 
-// Outdated is for entries that are the same as those of the last write. It reports whether they must be written again, because
-// another process has replaced them. Otherwise it records the revision, so that a slower process does not write an earlier one.
+// Outdated reports whether another process has written other entries to the directory since this process wrote these ones.
+// If not, it stores the revision in the directory, so that a slower process does not write files of an earlier revision.
 func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
 	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
 }

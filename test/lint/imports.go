@@ -82,8 +82,8 @@ var mayImport = map[string]string{
 	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
 	"internal/registry/target": "kv",
-	"service": "internal/duration kv service internal/keymirror internal/pager internal/registry/layout internal/registry/target internal/retry " +
-		"internal/keyclass",
+	"service": "internal/duration kv service internal/keymirror internal/pager internal/registry/layout " +
+		"internal/registry/target internal/retry internal/keyclass",
 	"internal/registry": "kv service internal/api/dnsapi internal/resources internal/keymirror internal/registry internal/retry",
 
 	// Templates.
