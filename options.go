@@ -84,6 +84,11 @@ func AutoCompaction(how Compaction) Option {
 // enable history there, and to change the limits.
 func EnableHistory() Option { return func(c *config) { c.History = true } }
 
+// InitialLevel limits the feature level of a new cluster, so that older programs can join it. The default is
+// [FeatureLevel], and [EnableHistory] needs at least 2. It has no effect on a cluster that exists; use
+// [kv.Capabilities.Level] to raise the level there.
+func InitialLevel(level uint32) Option { return func(c *config) { c.InitialLevel = level } }
+
 // Observe registers functions that the member calls for its events. It can be used
 // several times. The functions are called synchronously and must return immediately;
 // see package observe. Use [Node.Subscribe] for functions that need more time.

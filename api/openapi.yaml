@@ -110,6 +110,35 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: putClusterReads
+  /v1/cluster/level:
+    get:
+      summary: Get the feature level of the cluster (linearizable read).
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Level'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterLevel
+    put:
+      summary: Raise the feature level of the cluster.
+      description: |-
+        Programs with a lower level can then no longer be members. The change cannot be undone.
+
+        Requires the role root or concord:cluster.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/LevelChange'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Level'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putClusterLevel
   /v1/cluster/add:
     post:
       summary: Add a member as a learner, before it is started.
@@ -1719,6 +1748,17 @@ components:
         leader_reads: {type: boolean}
         history_ms: {type: integer, format: int64}
         history_bytes: {type: integer, format: int64}
+    Level:
+      type: object
+      required: [level, supported]
+      properties:
+        level: {type: integer, description: The feature level that the cluster uses.}
+        supported: {type: integer, description: The highest feature level that the programs of all members support.}
+    LevelChange:
+      type: object
+      required: [level]
+      properties:
+        level: {type: integer}
     NewMember:
       type: object
       required: [peer_addrs]
@@ -1980,6 +2020,7 @@ components:
             - TOKEN_NOT_FOUND
             - TOO_MANY_TOKENS
             - LAST_ROOT
+            - LEVEL_TOO_LOW
             - HISTORY_DISABLED
             - HISTORY_GAP
             - UNDO_CONFLICT

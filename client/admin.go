@@ -89,6 +89,18 @@ func (c *Client) ChangeReadRules(ctx context.Context, change kv.ReadChange) erro
 	return err
 }
 
+// Level returns the feature level of the cluster.
+func (c *Client) Level(ctx context.Context) (kv.ClusterLevel, error) {
+	l, err := send(ctx, c, &wire.GetLevel, wire.None{})
+	return kv.ClusterLevel(l), err
+}
+
+// RaiseLevel raises the feature level of the cluster. See [kv.LevelAdmin].
+func (c *Client) RaiseLevel(ctx context.Context, level uint32) error {
+	_, err := send(ctx, c, &wire.RaiseLevel, wire.LevelChange{Level: level})
+	return err
+}
+
 // LogLevel returns the log level of the first endpoint that responds.
 func (c *Client) LogLevel(ctx context.Context) (slog.Level, error) {
 	l, err := send(ctx, c, &wire.GetLogLevel, wire.None{})

@@ -76,6 +76,8 @@ type Capabilities struct {
 	// MemberLevel returns the lowest [Member.Level] of all members that have started, according to the local
 	// state. Unlike [Status.ClusterLevel], it rises with the last upgrade, and falls with a downgrade.
 	MemberLevel func() uint32
+	// Level reads and raises the feature level of the cluster.
+	Level LevelAdmin
 }
 
 // CapabilitiesOf returns the capabilities of the member that a server uses through

@@ -213,6 +213,8 @@ var pageRows = map[string]page{
 	"PUT /v1/cluster/autopilot":    {need: cluster, body: invalidBody},
 	"GET /v1/cluster/reads":        {need: anyUser},
 	"PUT /v1/cluster/reads":        {need: cluster, body: invalidBody},
+	"GET /v1/cluster/level":        {need: anyUser},
+	"PUT /v1/cluster/level":        {need: cluster, body: invalidBody},
 	"POST /v1/cluster/add":         {need: cluster, body: invalidBody},
 	"POST /v1/cluster/promote":     {need: cluster, body: invalidBody},
 	"POST /v1/cluster/remove":      {need: cluster, body: invalidBody},

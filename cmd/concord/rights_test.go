@@ -65,7 +65,7 @@ func commandCases(etcd, consul string) []commandCase {
 	}{
 		{noLogin, []string{"auth status"}},
 		{anyCaller, []string{
-			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "cluster retention", "cluster history", "top --once --interval 100ms", "alarm ls",
+			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "cluster retention", "cluster level", "cluster history", "top --once --interval 100ms", "alarm ls",
 			"alarm clear", "login --tls-ca= --profile PROFILE", // without an alarm, the command only reads
 		}},
 		{anyAccessToken, []string{"token ls"}},

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -83,6 +84,7 @@ func (n *Node) newBootstrapper(
 	}
 	set := bootstrap.Settings{ClusterName: n.cfg.Token, Name: n.cfg.Name, ClientAddrs: n.cfg.ClientAddrs, Keep: n.cfg.KeepData}
 	set.History = n.cfg.History && n.cfg.level() >= machine.HistoryLevel
+	set.Level = min(cmp.Or(n.cfg.InitialLevel, n.cfg.level()), n.cfg.level())
 	if g := &n.cfg.Cluster; g.Name != "" {
 		set.ClusterName, set.Expect, set.Addrs = g.Name, g.Size, g.Advertise
 		set.Search, set.JoinOnly = g.ListenFirst, g.JoinOnly
@@ -123,6 +125,7 @@ func (n *Node) writeInitialState(p *bootstrap.Proposal) error {
 	}
 	m := machine.New(machine.Options{})
 	defer m.Close()
+	m.SetInitialLevel(p.Level)
 	if p.History {
 		m.EnableHistory()
 	}

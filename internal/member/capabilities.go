@@ -1,6 +1,11 @@
 package member
 
-import "github.com/concord-kv/concord/kv"
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/member/levels"
+	"github.com/concord-kv/concord/kv"
+)
 
 // Capabilities returns the interfaces that a member supports in addition to [kv.Store] and [kv.Cluster].
 func (n *Node) Capabilities() kv.Capabilities {
@@ -11,5 +16,15 @@ func (n *Node) Capabilities() kv.Capabilities {
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,
 		CallerPermissions: n.callerPermissions,
 		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel, History: n.History(),
+		Level: levelAdmin(n),
+	}
+}
+
+func levelAdmin(n *Node) *levels.Admin {
+	return &levels.Admin{
+		Machine: n.machine, Barrier: n.barrier, Authorize: n.Authorize,
+		Propose: func(ctx context.Context, encode func([]byte) []byte) (kv.Header, error) {
+			return n.proposeHeader(ctx, nil, encode)
+		},
 	}
 }

@@ -32,6 +32,7 @@ type Config struct {
 	KeepData        bool
 	ServeConflict   bool
 	History         bool
+	InitialLevel    uint32
 	Compaction      *Compaction // nil: the cluster settings apply
 	PeerTLS         TLSConfig
 	RegistryPrefix  string // see [RegistryHost.HasRegistryKeys]

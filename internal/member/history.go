@@ -15,6 +15,7 @@ func journalHost(n *Node) journaling.Host {
 	return journaling.Host{
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,
 		Barrier: n.barrier, Caller: n.caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,
+		RaiseLevel:  func(ctx context.Context, level uint32) error { return levelAdmin(n).RaiseLevel(ctx, level) },
 		Quarantined: n.service.quarantined.Load,
 		CaughtUp:    func() bool { return n.timeline.caughtUp.Load() },
 		Leader:      func() kv.MemberID { return kv.MemberID(n.replica.Status().Leader) },

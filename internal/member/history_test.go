@@ -200,7 +200,7 @@ func checkHistoryDenied(t *testing.T, n *Node, as func(user string) context.Cont
 func TestHistoryIsOffUntilEnabled(t *testing.T) {
 	t.Parallel()
 	ctx, dir := t.Context(), t.TempDir()
-	if err := open(t, dir).Close(); err != nil {
+	if err := open(t, dir, func(c *Config) { c.InitialLevel = 1 }).Close(); err != nil {
 		t.Fatal(err)
 	}
 	n := open(t, dir, withHistory()) // the cluster exists already

@@ -54,6 +54,7 @@ var mayImport = map[string]string{
 		"internal/registry/layout internal/replica internal/state internal/storage internal/testhooks internal/textfile",
 	"internal/member/events":   "kv observe internal/replica internal/state/machine internal/storage",
 	"internal/member/backups":  "kv observe internal/member/events internal/member/stats internal/replica internal/state internal/storage",
+	"internal/member/levels":   "kv internal/state/machine",
 	"internal/member/memlimit": "kv internal/resources",
 	"internal/member/password": "kv",
 	"internal/member/peertls":  "",

@@ -223,6 +223,7 @@ var errorTable = []errorRow{
 	},
 	{err: kv.ErrTooManyTokens, reason: "TOO_MANY_TOKENS"},
 	{err: kv.ErrLastRoot, reason: "LAST_ROOT"},
+	{err: kv.ErrLevelTooLow, reason: "LEVEL_TOO_LOW", advice: "upgrade all members, and raise the level with PUT /v1/cluster/level"},
 	{
 		err: kv.ErrHistoryDisabled, reason: "HISTORY_DISABLED",
 		advice: "enable the history to record changes; earlier changes cannot be shown",

@@ -81,6 +81,7 @@ var hints = []hint{
 	{is: kv.ErrTokenExists, text: "Choose another name; 'concord token ls' lists the existing ones."},
 	{is: kv.ErrTokenNotFound, text: "'concord token ls' lists the access tokens."},
 	{is: kv.ErrHistoryDisabled, text: "'concord cluster history --enable' starts to record changes; earlier changes cannot be shown."},
+	{is: kv.ErrLevelTooLow, text: "Upgrade all members, and then run 'concord cluster level --raise'."},
 	{
 		is: kv.ErrHistoryGap,
 		text: "If the output names another member, repeat the command with its address in --endpoints. " +

@@ -19,7 +19,8 @@ func NewClusterCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("cluster", "Show the state of a cluster and change its members", "",
 		newClusterStatusCommand(std), newClusterMembersCommand(std), newClusterAddCommand(std),
 		newClusterPromoteCommand(std), newClusterRemoveCommand(std), newClusterMoveLeaderCommand(std), newClusterLeaveCommand(std),
-		newClusterAutopilotCommand(std), newClusterReadsCommand(std), newClusterRetentionCommand(std), newClusterRecoverCommand(std))
+		newClusterAutopilotCommand(std), newClusterReadsCommand(std), newClusterRetentionCommand(std), newClusterRecoverCommand(std),
+		newClusterLevelCommand(std))
 }
 
 func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {

@@ -31,7 +31,7 @@ type Member struct {
 	ClientAddr string   `set:"client-addr" usage:"address on which the member listens for clients (default 127.0.0.1:2379)"`
 	Advertise  []string `set:"client-advertise" usage:"addresses at which clients connect to this member, as HOST:PORT (default: the address of --client-addr, or the addresses of this machine; if --tls-cert does not contain them, its name for this machine)"`
 	Insecure   bool     `set:"insecure" usage:"permit connections without TLS on addresses other than loopback; others in the network can then read all data, including tokens"`
-	NoHistory  bool     `set:"no-history" usage:"form a new cluster without history; 'concord cluster history' changes the history of a cluster that exists"`
+	NoHistory  bool     `set:"no-history" usage:"form a new cluster without history, at feature level 1; 'concord cluster history' changes the history of a cluster that exists"`
 	Peers      peerSettings
 	Timing     timingSettings
 	Requests   requestSettings
@@ -249,7 +249,9 @@ func (s *Member) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 		concord.Name(s.Name), concord.Logger(log), concord.Limits(s.limits()),
 		concord.Timing(s.Timing.Heartbeat, s.Timing.ElectionTimeout), concord.SlowRequests(s.Log.Slow), concord.ServeConflict(),
 	}
-	if !s.NoHistory {
+	if s.NoHistory {
+		opts = append(opts, concord.InitialLevel(1))
+	} else {
 		opts = append(opts, concord.EnableHistory())
 	}
 	if s.Peers.Rejoin {

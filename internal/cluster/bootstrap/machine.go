@@ -31,6 +31,8 @@ type Settings struct {
 	Keep bool
 	// History is true if this process wants a new cluster to record its history; see [Proposal.History].
 	History bool
+	// Level is the highest feature level that this process accepts for a new cluster; see [Proposal.Level].
+	Level uint32
 	// JoinOnly is true if this process neither makes nor accepts proposals. It waits for an existing cluster.
 	JoinOnly bool
 	Timeouts
@@ -213,7 +215,7 @@ func (m *Machine) Status() *Status {
 	s := &Status{
 		Version: version, ClusterName: m.settings.ClusterName, Name: m.settings.Name, Names: m.names, Expect: m.settings.Expect,
 		PeerAddrs: m.settings.ownAddrs(), ClientAddrs: m.settings.ClientAddrs, Record: m.rec, Keep: m.settings.Keep,
-		History: m.settings.History,
+		History: m.settings.History, Level: m.settings.Level,
 	}
 	var exists *ClusterExistsError
 	if errors.As(m.lastErr, &exists) {

@@ -98,13 +98,13 @@ func (m *Machine) propose() bool {
 		free = free[:m.settings.Expect-1]
 	}
 	members := []Member{{ID: m.rec.ID, Name: m.settings.Name, PeerAddrs: m.settings.ownAddrs(), ClientAddrs: m.settings.ClientAddrs}}
-	included, history := map[string]bool{m.settings.Name: true}, m.settings.History
+	included, history, level := map[string]bool{m.settings.Name: true}, m.settings.History, m.settings.Level
 	for _, s := range free {
 		x := Member{ID: s.Record.ID, Name: s.Name, PeerAddrs: s.PeerAddrs, ClientAddrs: s.ClientAddrs}
 		if m.names != nil {
 			x.PeerAddrs = m.settings.Peers[s.Name]
 		}
-		included[s.Name], history = true, history && s.History
+		included[s.Name], history, level = true, history && s.History, min(level, s.Level)
 		members = append(members, x)
 	}
 	for _, name := range m.names {
@@ -113,7 +113,7 @@ func (m *Machine) propose() bool {
 		}
 	}
 	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
-	p := &Proposal{Cluster: max(m.random(), 1), Proposer: m.rec.ID, Seq: m.rec.Seq + 1, Members: members, History: history}
+	p := &Proposal{Cluster: max(m.random(), 1), Proposer: m.rec.ID, Seq: m.rec.Seq + 1, Members: members, History: history, Level: level}
 	m.rec.Phase, m.rec.Proposal, m.proposedAt = Proposed, p, m.now
 	if len(members) == 1 {
 		m.rec.Phase = Formed

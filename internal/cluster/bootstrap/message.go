@@ -36,6 +36,9 @@ type Proposal struct {
 	// History is true if the cluster records its history from the start. All members that have responded must
 	// want it. Programs of feature level 1 never do.
 	History bool `json:"history,omitempty"`
+	// Level is the lowest [Status.Level] of the members that have responded. The cluster starts with this feature
+	// level, or with the level that History needs.
+	Level uint32 `json:"level,omitempty"`
 }
 
 func (p *Proposal) member(id uint64) *Member {
@@ -75,7 +78,8 @@ func (p *Proposal) memberAddrs() []string {
 }
 
 func (p *Proposal) equal(q *Proposal) bool {
-	return p != nil && q != nil && p.Cluster == q.Cluster && p.Proposer == q.Proposer && p.Seq == q.Seq && p.History == q.History
+	return p != nil && q != nil && p.Cluster == q.Cluster && p.Proposer == q.Proposer && p.Seq == q.Seq &&
+		p.History == q.History && p.Level == q.Level
 }
 
 // Phase is the state of a process in the protocol.
@@ -137,6 +141,8 @@ type Status struct {
 	Keep bool `json:"keep,omitempty"`
 	// History is true if the sender wants a new cluster to record its history.
 	History bool `json:"history,omitempty"`
+	// Level is the highest feature level that the sender accepts for a new cluster. Programs below level 3 send none.
+	Level uint32 `json:"level,omitempty"`
 	// Leaderless is true if the cluster of the sender cannot accept writes, because it has no leader.
 	Leaderless bool `json:"leaderless,omitempty"`
 	// Record is the durable record of the sender.

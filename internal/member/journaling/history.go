@@ -179,7 +179,7 @@ func (s *Service) ChangeHistory(ctx context.Context, c kv.HistoryChange) error {
 		default:
 			return kv.ErrHistoryDisabled
 		}
-		if err := s.raiseClusterLevel(ctx, machine.HistoryLevel); err != nil {
+		if err := s.host.RaiseLevel(ctx, machine.HistoryLevel); err != nil {
 			return err
 		}
 	}
@@ -190,39 +190,6 @@ func (s *Service) ChangeHistory(ctx context.Context, c kv.HistoryChange) error {
 			"user", cmp.Or(s.host.Caller(ctx), new(kv.Caller)).User, "author", author.Name, "reason", author.Message)
 	}
 	return err
-}
-
-// levelWait is how long raiseClusterLevel waits for members that have just started to report their level.
-const levelWait = 2 * time.Second
-
-// raiseClusterLevel raises the cluster level, or returns an error that names the members with an older program.
-func (s *Service) raiseClusterLevel(ctx context.Context, level uint32) error {
-	timeout := time.After(levelWait)
-	for waiting := true; waiting; {
-		changed := s.machine.ConfigChanged()
-		if s.machine.LowestMemberLevel() >= level {
-			_, err := s.host.Propose(ctx, func(dst []byte) []byte { return machine.EncodeSettings(dst, machine.SettingsChange{Level: &level}) })
-			if err != nil || s.machine.ClusterLevel() >= level {
-				return err
-			}
-		}
-		select {
-		case <-changed:
-		case <-timeout:
-			waiting = false
-		case <-ctx.Done():
-			waiting = false
-		}
-	}
-	var old []string
-	for _, m := range s.machine.Members() {
-		if m.Level < level && (m.Level != 0 || m.Name != "") {
-			old = append(old, fmt.Sprintf("%q", m.Name))
-		}
-	}
-	err := kv.Errorf(kv.FailedPrecondition, "history needs feature level %d, but these members run an older program: %s: %w",
-		level, strings.Join(old, ", "), kv.ErrUnsupported)
-	return kv.WithNextStep(err, "upgrade these members or remove them")
 }
 
 func (s *Service) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, error) {

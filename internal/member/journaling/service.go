@@ -34,8 +34,9 @@ type Host struct {
 	Done <-chan struct{}
 
 	// Barrier waits until the state is recent enough for a read.
-	Barrier func(context.Context, kv.ReadLevel) error
-	Propose func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
+	Barrier    func(context.Context, kv.ReadLevel) error
+	Propose    func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
+	RaiseLevel func(ctx context.Context, level uint32) error
 	// Leader returns 0 if no leader is known.
 	Leader                func() kv.MemberID
 	CaughtUp, Quarantined func() bool

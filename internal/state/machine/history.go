@@ -99,7 +99,7 @@ func (m *Machine) History() *History { return m.config.Load().history }
 // EnableHistory makes history a part of the initial state of a new cluster. Call it before [Machine.Bootstrap].
 func (m *Machine) EnableHistory() {
 	c := *m.config.Load()
-	c.settings.Level, c.history = HistoryLevel, defaultHistory()
+	c.settings.Level, c.history = max(c.settings.Level, HistoryLevel), defaultHistory()
 	c.history.Enabled = true
 	m.setConfig(&c)
 }

@@ -14,7 +14,10 @@ import (
 
 // ProgramLevel is the highest feature level that this program supports. Increment it for each new
 // command or field of a command, and set the level of the command in kindLevels.
-const ProgramLevel = 2
+const ProgramLevel = Level3
+
+// Level3 is the cluster level that writes snapshot format 7.
+const Level3 = 3
 
 // kindLevels maps each kind of command to the cluster level that it needs. 0 means an unknown kind.
 var kindLevels = [256]uint8{
@@ -37,6 +40,22 @@ func (e *LevelError) Unwrap() error { return kv.ErrUnsupported }
 
 // ClusterLevel returns the cluster level.
 func (m *Machine) ClusterLevel() uint32 { return m.config.Load().settings.Level }
+
+// SetInitialLevel raises the cluster level in the initial state of a new cluster. Call it before [Machine.Bootstrap].
+func (m *Machine) SetInitialLevel(level uint32) {
+	c := *m.config.Load()
+	c.settings.Level = max(c.settings.Level, level)
+	m.setConfig(&c)
+}
+
+// RequireLevel returns [kv.ErrLevelTooLow] unless the cluster has the level. feature is the subject of the message.
+func (m *Machine) RequireLevel(level uint32, feature string) error {
+	if has := m.ClusterLevel(); has < level {
+		return kv.Errorf(kv.FailedPrecondition, "%s needs feature level %d, but the cluster has level %d: %w",
+			feature, level, has, kv.ErrLevelTooLow)
+	}
+	return nil
+}
 
 // CheckProposable returns an error unless the cluster level guarantees that all members
 // support the command. Call it before each proposal.

@@ -17,9 +17,10 @@ import (
 // sectionWriter writes all sections of a snapshot except the keys. After the first
 // error, its methods do nothing.
 type sectionWriter struct {
-	w   *bufio.Writer
-	buf [binary.MaxVarintLen64]byte
-	err error
+	w       *bufio.Writer
+	version byte // format version of the snapshot
+	buf     [binary.MaxVarintLen64]byte
+	err     error
 }
 
 func (s *sectionWriter) raw(b string) {

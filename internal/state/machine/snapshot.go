@@ -34,13 +34,15 @@ import (
 //	           with access tokens since format version 5
 //	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history.go
 //
-// A cluster of level 1 writes format version 5, which the programs of that level can read.
+// A cluster writes the newest format that the programs of its level can read: version 5 at level 1, 6 at level 2,
+// and 7 at level 3.
 //
 // Everything before the keys is logical state in a defined order. Therefore, members at the
 // same index write the same bytes.
 const (
 	snapshotMagic   = "CONCORDM"
-	snapshotVersion = 6
+	snapshotVersion = 7
+	level2Snapshot  = 6
 	level1Snapshot  = 5
 	oldestSnapshot  = 2 // the oldest version that Restore reads
 )
@@ -94,15 +96,21 @@ func (m *Machine) Snapshot() (write func(io.Writer) error, release func()) {
 	return c.write, c.keys.Close
 }
 
+func snapshotVersionAt(level uint32) byte {
+	switch {
+	case level < HistoryLevel:
+		return level1Snapshot
+	case level < Level3:
+		return level2Snapshot
+	}
+	return snapshotVersion
+}
+
 func (c *stateSnapshot) write(w io.Writer) error {
 	buffered := bufio.NewWriterSize(w, 64<<10)
-	s := sectionWriter{w: buffered}
+	s := sectionWriter{w: buffered, version: snapshotVersionAt(c.config.settings.Level)}
 	s.raw(snapshotMagic)
-	version := byte(snapshotVersion)
-	if c.config.settings.Level < HistoryLevel {
-		version = level1Snapshot
-	}
-	s.byte(version)
+	s.byte(s.version)
 	s.byte(tagPosition)
 	c.applied.write(&s)
 	s.byte(tagConfig)
@@ -119,7 +127,7 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	c.writeUploads(&s)
 	s.byte(tagAuth)
 	s.bytes(c.access.tokens.Append(c.access.tables.Append(nil)))
-	if version > level1Snapshot {
+	if s.version > level1Snapshot {
 		s.byte(tagJournal)
 		c.writeJournal(&s)
 	}

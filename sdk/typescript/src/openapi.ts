@@ -84,6 +84,29 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/level": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the feature level of the cluster (linearizable read). */
+        get: operations["getClusterLevel"];
+        /**
+         * Raise the feature level of the cluster.
+         * @description Programs with a lower level can then no longer be members. The change cannot be undone.
+         *
+         *     Requires the role root or concord:cluster.
+         */
+        put: operations["putClusterLevel"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/add": {
         parameters: {
             query?: never;
@@ -1438,6 +1461,15 @@ export interface components {
             /** Format: int64 */
             history_bytes?: number;
         };
+        Level: {
+            /** @description The feature level that the cluster uses. */
+            level: number;
+            /** @description The highest feature level that the programs of all members support. */
+            supported: number;
+        };
+        LevelChange: {
+            level: number;
+        };
         NewMember: {
             name?: string;
             /** @description HOST:PORT for other members. */
@@ -1764,6 +1796,7 @@ export interface components {
              * @example TOKEN_NOT_FOUND
              * @example TOO_MANY_TOKENS
              * @example LAST_ROOT
+             * @example LEVEL_TOO_LOW
              * @example HISTORY_DISABLED
              * @example HISTORY_GAP
              * @example UNDO_CONFLICT
@@ -2947,6 +2980,54 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Reads"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getClusterLevel: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Level"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    putClusterLevel: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["LevelChange"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Level"];
                 };
             };
             default: components["responses"]["Error"];

@@ -66,6 +66,8 @@ var requests = []request{
 	{"PUT /v1/cluster/autopilot", jsonBody, `{"enabled":false}`, 200, ""},
 	{"GET /v1/cluster/reads", "", "", 200, ""},
 	{"PUT /v1/cluster/reads", jsonBody, `{"leader_reads":false}`, 200, ""},
+	{"GET /v1/cluster/level", "", "", 200, ""},
+	{"PUT /v1/cluster/level", jsonBody, `{"level":3}`, 200, ""},
 	{"POST /v1/cluster/leave", jsonBody, `{}`, 409, ""},
 	{"POST /v1/cluster/promote", jsonBody, `{"member":"nobody"}`, 404, ""},
 	{"POST /v1/auth/tokens", jsonBody, `{"name":"ci","roles":["root"]}`, 200, ""},

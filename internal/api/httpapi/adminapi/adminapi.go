@@ -31,6 +31,8 @@ func Routes(c kv.Cluster, caps kv.Capabilities) []httpapi.Route {
 		httpapi.Bind(&wire.ChangeAutopilot, a.setAutopilot),
 		httpapi.Bind(&wire.GetReads, a.reads),
 		httpapi.Bind(&wire.ChangeReads, a.setReads),
+		httpapi.Bind(&wire.GetLevel, a.level),
+		httpapi.Bind(&wire.RaiseLevel, a.raiseLevel),
 		httpapi.Bind(&wire.AddMember, a.add),
 		httpapi.Bind(&wire.PromoteMember, a.promote),
 		httpapi.Bind(&wire.RemoveMember, a.remove),

@@ -1,0 +1,81 @@
+// Package levels reports and raises the feature level of a cluster.
+package levels
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Admin implements [kv.LevelAdmin] with the parts of a member.
+type Admin struct {
+	Machine *machine.Machine
+	// Barrier waits until the state is recent enough for a read.
+	Barrier   func(context.Context, kv.ReadLevel) error
+	Authorize func(context.Context, kv.Right) error
+	Propose   func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
+}
+
+func (a *Admin) Level(ctx context.Context) (kv.ClusterLevel, error) {
+	if err := a.admit(ctx, kv.AnyUser); err != nil {
+		return kv.ClusterLevel{}, err
+	}
+	return kv.ClusterLevel{Current: a.Machine.ClusterLevel(), Supported: a.Machine.LowestMemberLevel()}, nil
+}
+
+func (a *Admin) admit(ctx context.Context, right kv.Right) error {
+	if err := a.Barrier(ctx, kv.Strong); err != nil {
+		return err
+	}
+	return a.Authorize(ctx, right)
+}
+
+// reportWait is how long RaiseLevel waits for members that have just started to report their level.
+const reportWait = 2 * time.Second
+
+func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
+	if err := a.admit(ctx, kv.ManageCluster); err != nil {
+		return err
+	}
+	if current := a.Machine.ClusterLevel(); level < current {
+		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
+	}
+	timeout := time.After(reportWait)
+	for a.Machine.ClusterLevel() < level {
+		changed := a.Machine.ConfigChanged()
+		if a.Machine.LowestMemberLevel() >= level {
+			_, err := a.Propose(ctx, func(dst []byte) []byte { return machine.EncodeSettings(dst, machine.SettingsChange{Level: &level}) })
+			if err != nil {
+				return err
+			}
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			return a.olderMembers(level)
+		case <-ctx.Done():
+			return a.olderMembers(level)
+		}
+	}
+	return nil
+}
+
+// olderMembers returns an error that names the members that prevent the level, or nil if the cluster has the level.
+func (a *Admin) olderMembers(level uint32) error {
+	if a.Machine.ClusterLevel() >= level {
+		return nil
+	}
+	var old []string
+	for _, m := range a.Machine.Members() {
+		if m.Level < level && (m.Level != 0 || m.Name != "") {
+			old = append(old, fmt.Sprintf("%q", m.Name))
+		}
+	}
+	err := kv.Errorf(kv.FailedPrecondition, "this change needs feature level %d, but these members run an older program: %s: %w",
+		level, strings.Join(old, ", "), kv.ErrUnsupported)
+	return kv.WithNextStep(err, "upgrade these members or remove them")
+}

@@ -1,0 +1,23 @@
+package kv
+
+import "context"
+
+// ClusterLevel describes the feature level of a cluster: the generation of commands and file formats that it uses.
+type ClusterLevel struct {
+	// Current is the level in use. Programs with a lower level cannot be members.
+	Current uint32
+	// Supported is the highest level that the programs of all members support.
+	Supported uint32
+}
+
+// LevelAdmin reads and raises the feature level of a cluster. An upgrade of the members does not raise it.
+type LevelAdmin interface {
+	// Level is a linearizable read. The caller needs the right [AnyUser].
+	Level(ctx context.Context) (ClusterLevel, error)
+	// RaiseLevel cannot be undone. The caller needs the right [ManageCluster]. If a member runs an older
+	// program, the error matches [ErrUnsupported] and names the member.
+	RaiseLevel(ctx context.Context, level uint32) error
+}
+
+// ErrLevelTooLow means that a function needs a higher feature level; see [LevelAdmin].
+var ErrLevelTooLow = &Error{Code: FailedPrecondition, Message: "the feature level of the cluster is too low"}
