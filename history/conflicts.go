@@ -86,13 +86,17 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 				return s.origin
 			}
 		}
-	} else if s := states[len(states)-1]; restores(s) && sameAuthor(e.author, s.origin.author) { // a repeated command
+	} else if s := states[len(states)-1]; restores(s) && repeats(e.author, s.origin.author) {
 		return s.origin
 	}
 	return e
 }
 
-func sameAuthor(a, b *kv.Author) bool { return a.User == b.User && a.Name == b.Name && !isAnonymous(a) }
+// repeats reports whether a write of the same value only repeats a command. A new message makes it a decision of its own.
+func repeats(later, first *kv.Author) bool {
+	return later.User == first.User && later.Name == first.Name && !isAnonymous(later) &&
+		(later.Message == "" || later.Message == first.Message)
+}
 
 // indexedKeys is the number of keys up to which one query per key, which uses the index, replaces a query for their range.
 const indexedKeys = 16

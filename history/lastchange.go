@@ -44,6 +44,8 @@ type lastChange struct {
 	open []*ownChange
 	// seen contains the first revision of each change so far.
 	seen map[kv.Revision]bool
+	// undone contains the changes of the undos so far, newest first.
+	undone []kv.KeyChange
 }
 
 // forLastChange returns the plan for the newest change of the caller that is not reverted yet.
@@ -63,6 +65,9 @@ func (p Plan) forLastChange(ctx context.Context) (*Plan, error) {
 			if found, err := l.examine(ctx, record); err != nil {
 				return nil, err
 			} else if found != nil {
+				if err := l.checkStillUndone(ctx); err != nil {
+					return nil, err
+				}
 				return p.forRevisions(ctx, found...)
 			}
 		}
@@ -105,7 +110,7 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]k
 			l.open = l.open[:n-1]
 			return nil, undo.checkReverts(c)
 		case record.Author.Reverts == undo.last.Author.Reverts: // an earlier part of a resumed undo
-			undo.keys = append(undo.keys, c.keys...)
+			undo.keys, l.undone = append(undo.keys, c.keys...), append(l.undone, c.keys...)
 			return nil, nil
 		}
 	}
@@ -113,7 +118,7 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]k
 	case err != nil:
 		return nil, err
 	case own:
-		l.open = append(l.open, c)
+		l.open, l.undone = append(l.open, c), append(l.undone, c.keys...)
 		return nil, nil
 	case len(l.seen) > 1 && !slices.ContainsFunc(c.keys, hasEffect):
 		return nil, nil
@@ -121,6 +126,28 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]k
 		return nil, inDoubt(undo.revisions, "revision %d is an undo, but not of the caller's change before it", undo.revisions[0])
 	}
 	return c.revisions, c.checkIntended()
+}
+
+// checkStillUndone returns an error if a key has changed since the caller's last undo of it. A change that the search has
+// passed over can then be in effect again.
+func (l *lastChange) checkStillUndone(ctx context.Context) error {
+	var names [][]byte
+	newest := map[string]*kv.KeyChange{}
+	for i, k := range l.undone {
+		if newest[string(k.Key)] == nil && !isRecord(k.Key) {
+			newest[string(k.Key)], names = &l.undone[i], append(names, k.Key)
+		}
+	}
+	current, err := l.empty.readKeys(ctx, l.empty.Request.Base, names)
+	if err != nil {
+		return err
+	}
+	for i, now := range current.KVs {
+		if k := newest[string(names[i])]; modRevision(now) != modRevision(k.New) && (k.Omitted != 0 || !equal(now, k.New)) {
+			return inDoubt(nil, "the caller's last change is an undo, and %.80q has changed since then", k.Key)
+		}
+	}
+	return nil
 }
 
 func hasEffect(c kv.KeyChange) bool { return c.Omitted != 0 || !equal(c.Prev, c.New) }
