@@ -3,6 +3,7 @@ package history_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -49,6 +50,22 @@ func TestEqualValuesDoNotHideConflicts(t *testing.T) {
 	}
 }
 
+func TestOnlyARepeatedCommandIsNoConflict(t *testing.T) {
+	for message, conflict := range map[string]bool{"": false, "trial": false, "approved": true} {
+		f := start(t)
+		put := func(message string) kv.Revision {
+			res, err := f.Put(kv.WithAuthor(f.ctx, kv.Author{Message: message}), "flag", "on")
+			f.check(err)
+			return res.Revision
+		}
+		rev := put("trial")
+		put(message)
+		if err := f.plan(revisions(rev)).Check(); errors.Is(err, history.ErrConflict) != conflict {
+			t.Errorf("second put with the message %q: got %v, want conflict=%t", message, err, conflict)
+		}
+	}
+}
+
 func TestRevertedChangesAreNoConflict(t *testing.T) {
 	f := start(t)
 	bob, rev := f.as(client.Config{Author: "bob"}), f.write("p/a=1")
@@ -71,6 +88,21 @@ func TestLastChangeInDoubt(t *testing.T) {
 			rev := f.write("a=1")
 			f.write("b=1")
 			f.undo(revisions(rev))
+		},
+		"undo that a colleague has reverted": func(f *fixture) {
+			f.write("a=1")
+			f.as(client.Config{Author: "bob"}).undo(revisions(f.undo(last)...))
+		},
+		"undo that a colleague has reverted in part": func(f *fixture) {
+			f.write("a=1 b=1")
+			f.as(client.Config{Author: "bob"}).undo(history.UndoRequest{Revisions: f.undo(last), Key: []byte("b")})
+		},
+		"two undos before a restored state": func(f *fixture) {
+			f.write("a=1")
+			rev := f.write("a=2")
+			f.undo(last)
+			f.undo(last)
+			f.as(client.Config{Author: "bob"}).undo(prefixTo("a", rev))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -177,6 +209,40 @@ func TestRoutesSayWhatTheyOmit(t *testing.T) {
 		if status, got := f.http(c.request, c.body); status != 200 || !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %d %s, want %s", c.request, status, got, c.want)
 		}
+	}
+}
+
+func TestAnotherTTLIsNoRenewal(t *testing.T) {
+	f := start(t)
+	lease, err := f.Grant(f.ctx, kv.Grant{TTL: time.Hour})
+	f.check(err)
+	var want []kv.Revision
+	for _, c := range []struct {
+		ttl    time.Duration
+		lease  kv.LeaseID
+		listed bool
+	}{
+		{time.Hour, 0, true}, {time.Hour, 0, false}, {72 * time.Hour, 0, true}, {72 * time.Hour, 0, false}, {time.Hour, 0, true},
+		{0, lease.ID, true}, {0, lease.ID, false}, {time.Minute, lease.ID, true}, {time.Minute, lease.ID, false}, {0, lease.ID, true},
+	} {
+		for range 300 { // the previous put is in another block of the journal
+			f.write("_concord/x=1")
+		}
+		res, err := f.Txn(f.ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte("maintenance"), TTL: c.ttl, Lease: c.lease}}})
+		if f.check(err); c.listed {
+			want = slices.Insert(want, 0, res.Revision)
+		}
+	}
+	for _, q := range []kv.HistoryQuery{{}, {Audit: true}, {Limit: 1}, {Author: "alice", NoChanges: true}, {Key: []byte("maintenance")}} {
+		var got []kv.Revision
+		q.HideRoutine, q.Series = true, kv.SeriesBusy
+		for page, err := range history.Pages(f.ctx, f.Client, q) {
+			f.check(err)
+			for _, r := range page.Records {
+				got = append(got, r.Revision)
+			}
+		}
+		f.equal(got, want)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/keyclass"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -64,6 +63,8 @@ type query struct {
 	page    kv.HistoryPage
 	changes int
 	memory  reservation
+	// times is the cache of [query.timeOf].
+	times map[kv.Revision]kv.Time
 
 	// The last author that was decoded.
 	rawAuthor     []byte
@@ -238,26 +239,6 @@ func (q *query) add(s *scanner, from int) (next int, err error) {
 	}
 	q.page.Records = append(q.page.Records, out)
 	return next, q.memory.add(len(r.Author) + len(r.Admin))
-}
-
-// hide reports whether [kv.HistoryQuery.HideRoutine] omits a change of the current record of s, and counts it.
-func (q *query) hide(s *scanner, b *block, c *change) (bool, error) {
-	if !q.HideRoutine || q.author.Message != "" {
-		return false, nil
-	}
-	prev, now := &c.prev, &c.now
-	routine := keyclass.Routine(prev.existing(), now.existing())
-	renewed := prev.Lease == now.Lease && (now.Lease != 0 || prev.Expires != 0 && now.Expires >= prev.Expires)
-	if !routine && renewed && prev.size == now.size && omission(q.purges, s.record.Mark.Revision, c) == 0 {
-		if err := s.reader.loadValues(b); err != nil {
-			return false, err
-		}
-		routine = bytes.Equal(b.value(prev), b.value(now))
-	}
-	if routine {
-		q.page.Hidden++
-	}
-	return routine, nil
 }
 
 func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv.KeyChange, error) {
