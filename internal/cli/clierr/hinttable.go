@@ -82,7 +82,11 @@ var hints = []hint{
 	{is: kv.ErrTokenNotFound, text: "'concord token ls' lists the access tokens."},
 	{is: kv.ErrHistoryDisabled, text: "'concord cluster history --enable' starts to record changes; earlier changes cannot be shown."},
 	{is: kv.ErrLevelTooLow, text: "Upgrade all members, and then run 'concord cluster level --raise'."},
-	{is: kv.ErrHistoryGap, text: "Use a later time or revision, or a backup; 'concord cluster history' shows what the history contains."},
+	{
+		is: kv.ErrHistoryGap,
+		text: "If the output names another member, repeat the command with its address in --endpoints. " +
+			"Otherwise use a later time or revision, or a backup; 'concord cluster history' shows what the history contains.",
+	},
 	{is: kv.ErrUnsupported, code: kv.FailedPrecondition, always: true, text: "'concord cluster status' lists the versions."},
 	// gRPC does not distinguish old members from other causes.
 	{is: kv.ErrUnsupported, code: kv.Unsupported, text: "If an old member is the cause, 'concord cluster status' lists the versions."},

@@ -47,6 +47,9 @@ func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if q.Series == kv.SeriesAdmin {
+			return clierr.Usagef("the history of keys has no administrative changes; 'concord audit --admin' lists them")
+		}
 		list.omitted = func(_ *kv.HistoryRecord, text string) { fmt.Fprintln(env.Out, "  "+text) }
 		return list.print(ctx, q, func(r *kv.HistoryRecord, continued bool) error { return printRecord(env.Out, r, continued) })
 	})

@@ -35,11 +35,14 @@ func OneLine[T string | []byte](text T) string {
 
 // Printable returns b for display, shortened to 80 bytes. It quotes text with
 // unprintable characters.
-func Printable(b []byte) string {
+func Printable(b []byte) string { return printablePart(b, len(b)) }
+
+// printablePart is like Printable, for a part of a value that has the given size.
+func printablePart(b []byte, size int) string {
 	const limit = 80
 	text, suffix := string(b), ""
 	if len(text) > limit {
-		text, suffix = text[:limit], fmt.Sprintf("… (%d bytes)", len(b))
+		text, suffix = text[:limit], fmt.Sprintf("… (%d bytes)", size)
 		for len(text) > 0 && !utf8.ValidString(text) && len(text) > limit-utf8.UTFMax {
 			text = text[:len(text)-1]
 		}

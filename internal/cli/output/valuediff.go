@@ -33,11 +33,12 @@ func ValueDiff(key string, before, after []byte) string {
 	case !isText(before) || !isText(after):
 		return head + " " + change(sign, sizeText(before), sizeText(after)) + "\n"
 	case !hasLines(before) && !hasLines(after):
+		sizeBefore, sizeAfter := len(before), len(after)
 		if end := []byte("\n"); bytes.HasSuffix(before, end) && bytes.HasSuffix(after, end) {
 			before, after = before[:len(before)-1], after[:len(after)-1]
 		}
 		before, after = differentPart(before, after)
-		return head + " " + change(sign, orQuotes(before), orQuotes(after)) + "\n"
+		return head + " " + change(sign, orQuotes(before, sizeBefore), orQuotes(after, sizeAfter)) + "\n"
 	case sign == "- ":
 		return head + " " + sizeText(before) + "\n"
 	}
@@ -55,9 +56,9 @@ func ValueDiff(key string, before, after []byte) string {
 	return b.String()
 }
 
-// orQuotes is like Printable, and also quotes a value that is empty, looks empty, or starts or ends with a space.
-func orQuotes(value []byte) string {
-	text := Printable(value)
+// orQuotes is like printablePart, and also quotes a value that is empty, looks empty, or starts or ends with a space.
+func orQuotes(value []byte, size int) string {
+	text := printablePart(value, size)
 	if text == string(value) && (text == "" || text == `""` || text != strings.TrimSpace(text)) {
 		return strconv.Quote(text)
 	}

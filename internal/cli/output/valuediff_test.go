@@ -23,6 +23,7 @@ func TestValueDiff(t *testing.T) {
 		{[]byte("\xff"), []byte("x"), "~ k: 1 byte -> 1 line, 1 byte\n"},
 		{[]byte("\xff"), []byte{}, "~ k: 1 byte -> 0 bytes\n"},
 		{[]byte(long + "a"), []byte(long + "b"), "~ k: …" + long[:20] + "a -> …" + long[:20] + "b\n"},
+		{[]byte(long + "a" + long), []byte(long + "b"), "~ k: …" + long[:20] + "a" + long[:56] + "… (401 bytes) -> …" + long[:20] + "b\n"},
 		// The escape sequence would change the terminal of the user.
 		{nil, []byte("\x1b[2J\nx\n"), "+ k:\n    @@ -0,0 +1,2 @@\n    +?[2J\n    +x\n"},
 	} {
