@@ -229,7 +229,8 @@ func TestAnotherTTLIsNoRenewal(t *testing.T) {
 			f.write("_concord/x=1")
 		}
 		res, err := f.Txn(f.ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte("maintenance"), TTL: c.ttl, Lease: c.lease}}})
-		if f.check(err); c.listed {
+		f.check(err)
+		if c.listed {
 			want = slices.Insert(want, 0, res.Revision)
 		}
 	}

@@ -200,15 +200,20 @@ func (m *historyModel) checkAudit(n *Node, complete bool, author string) {
 			listed[r.Revision] += len(r.Changes)
 		}
 	}
+	inGap := func(rev kv.Revision) bool {
+		return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.From <= rev && rev <= g.To })
+	}
 	for i, r := range m.log {
 		rev, want := kv.Revision(i), 0
+		if r.routine && listed[rev] > 0 && inGap(m.log[rev-1].state["heartbeat"].edit) { // the previous TTL is unknown
+			r.routine = false
+		}
 		if r.author == author && r.routine {
 			hidden--
 		} else if r.author == author {
 			want = len(r.keys)
 		}
-		inGap := slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.From <= rev && rev <= g.To })
-		if listed[rev] != want && (listed[rev] != 0 || complete || !inGap) {
+		if listed[rev] != want && (listed[rev] != 0 || complete || !inGap(rev)) {
 			m.Fatalf("the audit of %s has %d changes at revision %d, want %d; gaps %v", author, listed[rev], rev, want, gaps)
 		}
 	}
