@@ -52,7 +52,8 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	var none R
-	var unknown error // the last error after which the outcome is unknown
+	var unknown error  // the last error after which the outcome is unknown
+	var noLeader error // the response of a member without a leader, which explains more than the members that are down
 	pause, started, connected := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, time.Now(), false
 	for tries := 1; ; tries++ {
 		e := c.current.Load()
@@ -61,6 +62,11 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 			return res, nil
 		}
 		connected = connected || sent
+		if errors.Is(err, kv.ErrNoLeader) {
+			noLeader = err
+		} else if noLeader != nil && errors.Is(err, errNotSent) {
+			err = noLeader
+		}
 		lost := sent && c.outcomeUnknown(err)
 		if lost {
 			unknown = err
