@@ -159,7 +159,10 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 	if err != nil {
 		return j.fail(ending, err, ctx.Err() != nil)
 	}
-	return j.Done(ending)
+	if err = j.Done(ending); err != nil && ctx.Err() != nil { // otherwise Work logs the error
+		j.queue.opts.log.WarnContext(ctx, "cannot delete a finished job; it can run again", "queue", j.queue.name, "job", j.ID, "err", err)
+	}
+	return err
 }
 
 // Next waits for a job. ctx limits only the wait.

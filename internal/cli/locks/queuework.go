@@ -60,8 +60,13 @@ type worker struct {
 	untilEmpty      bool
 	finishJob       bool
 
-	client  *client.Client
-	stop    context.CancelFunc
+	client *client.Client
+	// stopping ends with a signal or a call of stop. The worker then starts no further program.
+	stopping context.Context
+	stop     context.CancelFunc
+	// endWork ends [coord.Queue.Work], which then does not count a failed attempt, and waits only briefly for the cluster.
+	endWork context.CancelFunc
+	lastJob atomic.Pointer[coord.Job]
 	emptied atomic.Bool // --until-empty has stopped the worker
 	// status and startErr are the result of the program during which the worker was stopped.
 	status   childprocess.Status
@@ -114,13 +119,22 @@ func (w *worker) run(ctx context.Context, s *client.Client) error {
 	childprocess.Prepare()
 	q := newQueue(w.env.Streams, s, w.name, coord.TTL(time.Duration(w.ttl)),
 		coord.RetryDelay(w.delay, w.maxDelay), coord.MaxAttempts(int(w.maxAttempts)))
-	defer cmdutil.ReportOutages(ctx, w.env.Err, s, []byte(w.name+"/"))()
-	var polling sync.WaitGroup
-	defer polling.Wait()
-	working, stop := context.WithCancel(ctx)
-	defer stop()
-	if w.stop = stop; w.untilEmpty {
-		polling.Go(func() { w.stopWhenEmpty(working, q) })
+	var running sync.WaitGroup
+	defer running.Wait()
+	w.stopping, w.stop = context.WithCancel(ctx)
+	defer w.stop()
+	working, endWork := context.WithCancel(context.WithoutCancel(ctx))
+	w.endWork = endWork
+	defer cmdutil.ReportOutages(working, w.env.Err, s, []byte(w.name+"/"))()
+	running.Go(func() {
+		defer endWork()
+		<-w.stopping.Done()
+		if j := w.lastJob.Load(); j != nil && w.finishJob {
+			<-j.Lock().Context().Done() // the result is stored, or the job is lost
+		}
+	})
+	if w.untilEmpty {
+		running.Go(func() { w.stopWhenEmpty(w.stopping, q) })
 	}
 	if err := q.Work(working, w.runJob); working.Err() == nil {
 		return fmt.Errorf("queue %s: %w", output.Printable([]byte(w.name)), err)
@@ -149,7 +163,8 @@ func (w *worker) isDenied(ctx context.Context) bool {
 	return errors.Is(err, kv.ErrPermissionDenied)
 }
 
-func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
+func (w *worker) runJob(_ context.Context, j *coord.Job) error {
+	w.lastJob.Store(j)
 	input, feed, err := os.Pipe()
 	if err != nil {
 		return w.stopWith(childprocess.Status{Code: exitCannotExecute}, err)
@@ -166,16 +181,24 @@ func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
 	h.what, h.kept = "job "+output.Printable([]byte(j.ID)), "the worker keeps the job"
 	cmd := h.command(w.program[0], w.program[1:]...)
 	cmd.Stdin, cmd.Env = input, append(cmd.Env, envvar.JobID+"="+j.ID, envvar.JobAttempt+"="+strconv.FormatInt(j.Attempt, 10))
-	o := childprocess.Options{Interrupted: ctx, BeforeStop: w.stop}
+	var withheld atomic.Bool // the first signal was not forwarded
+	var signals atomic.Int32
+	o := childprocess.Options{Interrupted: w.stopping, BeforeStop: func() { signals.Add(1); w.stop() }}
 	if w.finishJob {
 		o.Finish = func() {
+			withheld.Store(true)
 			fmt.Fprintf(w.env.Err, "%s: the worker ends after this job; a second signal stops the job\n", h.what)
 		}
 	}
 	status, err := h.runCommand(cmd, o)
 	switch {
 	case j.Lock().Context().Err() != nil:
-		return fmt.Errorf("%s: this worker has lost the job, so another worker can receive it", h.what)
+		lost := fmt.Errorf("%s: this worker has lost the job, so another worker can receive it", h.what)
+		if w.stopping.Err() == nil {
+			return lost
+		}
+		fmt.Fprintln(w.env.Err, lost)
+		return w.stopWith(status, nil)
 	case err != nil: // the next job would have the same result
 		return w.stopWith(status, err)
 	case status.KeyPressed:
@@ -185,9 +208,10 @@ func (w *worker) runJob(ctx context.Context, j *coord.Job) error {
 	case output.IsBrokenPipe(w.env.Out), output.IsBrokenPipe(w.env.Err):
 		return w.stopWith(childprocess.Status{Code: 128 + int(syscall.SIGPIPE)}, nil)
 	case status.Code > 128:
-		retry.Sleep(ctx, signalWait)
+		retry.Sleep(w.stopping, signalWait)
 	}
-	if ctx.Err() != nil {
+	finished := withheld.Load() && signals.Load() == 1 && status.Code <= 128
+	if w.stopping.Err() != nil && !finished {
 		return w.stopWith(status, nil)
 	}
 	return fmt.Errorf("exit code %d", status.Code)
@@ -203,6 +227,7 @@ const exitCannotExecute = 126
 // attempt does not count.
 func (w *worker) stopWith(status childprocess.Status, startErr error) error {
 	w.stop()
+	w.endWork()
 	w.status, w.startErr = status, startErr
 	return errors.New("the worker stops")
 }
