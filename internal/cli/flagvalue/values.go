@@ -15,7 +15,7 @@ import (
 // Errors for invalid flag values. Each completes the message "invalid value X for Y: ".
 var (
 	errNonNegative = errors.New("must be 0 or a positive whole number")
-	ErrTTL         = errors.New("must be a duration from 1ms to 9223372036s, for example 30s or 5m")
+	ErrTTL         = errors.New("must be a duration from 1ms to 292 years, for example 30s, 5m or 7d")
 	errByteSize    = errors.New("must be a number of bytes, for example 67108864, 64MiB or 1GiB")
 )
 
