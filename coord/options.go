@@ -67,9 +67,9 @@ func TTL(d time.Duration) Option { return func(o *options) { o.ttl = d } }
 // Try makes [Acquire] and [Do] return [ErrHeld] instead of waiting for the lock.
 func Try() Option { return func(o *options) { o.try = true } }
 
-// KeepWaiting lets a client that only waits survive outages of any length. If its lease expires, it waits again at the end of the
-// queue instead of returning [ErrLost]. The option applies to locks, elections, [Queue.Next] and [DoubleBarrier.Enter], but not
-// together with [Try] or [WithLeaseOf].
+// KeepWaiting lets a client that only waits survive outages of any length, including one that began before the call. If its lease
+// expires, it waits again at the end of the queue instead of returning [ErrLost]. The option applies to locks, elections,
+// [Queue.Next] and [DoubleBarrier.Enter], but not together with [Try] or [WithLeaseOf].
 func KeepWaiting() Option { return func(o *options) { o.keepWaiting = true } }
 
 // WithLeaseOf attaches the lock to the lease l instead of a new lease. [Lock.Release] then deletes

@@ -7,11 +7,14 @@ import (
 	"github.com/concord-kv/concord/internal/retry"
 )
 
-// throughOutages calls wait, and repeats it as [KeepWaiting] describes. A store that is unavailable from the start is an error.
+// throughOutages calls wait, and repeats it as [KeepWaiting] describes. A store that is full from the start is an error.
 func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
-	if !o.keepWaiting || o.try || o.lease != nil || !errors.Is(err, ErrLost) {
+	if !o.keepWaiting || o.try || o.lease != nil || !errors.Is(err, ErrLost) && !retry.Temporary(err) || ctx.Err() != nil {
 		return result, err
+	}
+	if !errors.Is(err, ErrLost) {
+		o.log.WarnContext(ctx, "the cluster is unavailable; this client keeps waiting", "name", name, "err", err)
 	}
 	for pause := backoff(); errors.Is(err, ErrLost) || retry.TemporaryOrFull(err); result, err = wait() {
 		if errors.Is(err, ErrLost) {

@@ -13,6 +13,11 @@ import (
 
 // Each client waits at a member that is cut off for many TTLs, and succeeds afterwards.
 func TestWaitersSurviveOutage(t *testing.T) {
+	t.Run("started before", func(t *testing.T) { testWaitersSurviveOutage(t, false) })
+	t.Run("started during", func(t *testing.T) { testWaitersSurviveOutage(t, true) })
+}
+
+func testWaitersSurviveOutage(t *testing.T, late bool) {
 	onCluster(t, 3, func(t *testing.T, c *concordtest.Cluster) {
 		ctx, s, other := t.Context(), c.Node(0), c.Node(1)
 		opts := []Option{KeepWaiting(), TTL(2 * time.Second), Logger(slog.New(slog.DiscardHandler))}
@@ -46,6 +51,10 @@ func TestWaitersSurviveOutage(t *testing.T) {
 		}
 		held := mustAcquire(t, other, "lock")
 		wantError(t, "close the barrier", NewBarrier(other, "barrier").Hold(ctx), nil)
+		if late {
+			c.Partition([]int{0}, []int{1, 2})
+			time.Sleep(10 * time.Second)
+		}
 		ended := make(chan string, len(waiters))
 		for name, wait := range waiters {
 			go func() {
@@ -53,8 +62,10 @@ func TestWaitersSurviveOutage(t *testing.T) {
 				ended <- name
 			}()
 		}
-		time.Sleep(time.Second)
-		c.Partition([]int{0}, []int{1, 2})
+		if !late {
+			time.Sleep(time.Second)
+			c.Partition([]int{0}, []int{1, 2})
+		}
 		time.Sleep(time.Minute)
 		c.Heal()
 		if len(ended) > 0 {

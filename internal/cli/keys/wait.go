@@ -87,9 +87,9 @@ func runWait(ctx context.Context, env *cmdutil.Env, opts *waitOptions, key []byt
 }
 
 func awaitKey(ctx context.Context, c *client.Client, opts *waitOptions, key []byte) (kv.KeyValue, error) {
+	w := client.FilteredWatch{WatchRequest: kv.WatchRequest{Key: key}, Where: opts.until, Initial: true}
 	exists := false
-	for batch, err := range c.WatchFiltered(ctx,
-		client.FilteredWatch{WatchRequest: kv.WatchRequest{Key: key}, Where: opts.until, Initial: true}) {
+	for batch, err := range watchFiltered(ctx, c, w) {
 		if err != nil {
 			return kv.KeyValue{}, err
 		}

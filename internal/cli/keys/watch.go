@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -92,7 +94,7 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 	remaining := opts.limit
 	changes := c.Watch(ctx, w)
 	if opts.where != "" || opts.changed || opts.initial {
-		changes = c.WatchFiltered(ctx, client.FilteredWatch{WatchRequest: w, Where: opts.where, Changed: opts.changed, Initial: opts.initial})
+		changes = watchFiltered(ctx, c, client.FilteredWatch{WatchRequest: w, Where: opts.where, Changed: opts.changed, Initial: opts.initial})
 	}
 	for batch, err := range changes {
 		switch {
@@ -117,6 +119,26 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 		}
 	}
 	return nil
+}
+
+// watchFiltered is like [client.Client.WatchFiltered], but also waits for a cluster that is unavailable at the start.
+func watchFiltered(ctx context.Context, c *client.Client, w client.FilteredWatch) iter.Seq2[kv.WatchBatch, error] {
+	return func(yield func(kv.WatchBatch, error) bool) {
+		var pause retry.Backoff
+		for started := false; ; {
+			for batch, err := range c.WatchFiltered(ctx, w) {
+				if !started && kv.CodeOf(err) == kv.Unavailable {
+					break
+				}
+				if started = true; !yield(batch, err) {
+					return
+				}
+			}
+			if started || !pause.Wait(ctx) {
+				return
+			}
+		}
+	}
 }
 
 func handleEvent(ctx context.Context, env *cmdutil.Env, command string, rev kv.Revision, ev *kv.Event) error {

@@ -46,7 +46,7 @@ program also receives the connection flags as variables, except for passwords an
 
 Additional exit codes:
   4    the lock was not acquired (--try, --wait), or it was lost
-  5    no member responds, or the cluster has no leader
+  5    no member responds at the start, or the cluster has no leader (--try, --wait)
   126  the program cannot be executed
   127  the program was not found
   130  interrupted before the program was started`

@@ -128,7 +128,7 @@ func (s schedule) acquireWhileDue(
 // runIfDue runs the program unless it has run in the current period. The function acquire sets h.lock.
 func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquire func(context.Context) error, program []string) error {
 	last, due, err := plan.mayBeDue(ctx, s) // does not wait for the machine that runs the program
-	if due {
+	if due || retry.Temporary(err) {
 		last, due, err = plan.acquireWhileDue(ctx, s, acquire)
 	}
 	if due && err == nil {
