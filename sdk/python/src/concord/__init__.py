@@ -13,7 +13,7 @@ from ._errors import (
     SettingsError,
     UnavailableError,
 )
-from ._keys import Condition, Delete, Entry, Get, Operation, OperationResult, Put, TxnResult
+from ._keys import Condition, Delete, Entry, Fence, Get, Operation, OperationResult, Put, TxnResult
 from ._live import AsyncLive
 from ._locks import AsyncLeadership, AsyncLease, AsyncLock, Leader
 from ._queues import AsyncJob, AsyncQueue
@@ -40,6 +40,7 @@ __all__ = [
     "ConditionFailedError",
     "Delete",
     "Entry",
+    "Fence",
     "Get",
     "Instance",
     "Job",

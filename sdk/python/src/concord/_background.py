@@ -5,14 +5,18 @@ import os
 import selectors
 import sys
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
+from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
 from ._resource import Resource
 
 T = TypeVar("T")
+
+_CLEANUP_SECONDS = 1
+"""An interrupted call waits this long for its operation to end, because the program often exits next."""
 
 _lock = threading.Lock()
 _loop: asyncio.AbstractEventLoop | None = None
@@ -69,13 +73,17 @@ def _spawn(awaitable: Awaitable[T]) -> asyncio.Task[T]:
 def run(awaitable: Awaitable[T]) -> T:
     """Wait for the result. An exception of a signal handler, such as KeyboardInterrupt, cancels the operation."""
     loop = _running_loop()
-    result: Future[T] = Future()
+    if asyncio._get_running_loop() is loop:
+        if isinstance(awaitable, Coroutine):
+            awaitable.close()
+        raise RuntimeError("a log handler or a finalizer has called the client in its background thread, which cannot wait for itself")
+    ended: SimpleQueue[asyncio.Task[T]] = SimpleQueue()  # unlike a Future, it has no lock that an interruption could leave acquired
     task: asyncio.Task[T] | None = None
 
     def start() -> None:
         nonlocal task
         task = _spawn(awaitable)
-        task.add_done_callback(lambda task: _settle(result, task.result))
+        task.add_done_callback(ended.put)
 
     def abandon() -> None:
         if task and not task.cancel() and not task.cancelled() and not task.exception() and isinstance(opened := task.result(), Resource):
@@ -83,9 +91,13 @@ def run(awaitable: Awaitable[T]) -> T:
 
     try:
         loop.call_soon_threadsafe(start)
-        return result.result()
+        return ended.get().result()
     except BaseException:
-        loop.call_soon_threadsafe(abandon)
+        # The additional step lets the task start. A release that is cancelled before its start would release nothing.
+        loop.call_soon_threadsafe(loop.call_soon, abandon)
+        if not (task and task.done()):
+            with suppress(Empty):
+                ended.get(timeout=_CLEANUP_SECONDS)
         raise
 
 

@@ -1,6 +1,5 @@
 """The blocking interface. Each method runs its counterpart for asyncio in the background thread."""
 
-import asyncio
 import functools
 import inspect
 import os
@@ -79,13 +78,22 @@ class _Handle(Generic[R]):
 class Watch(_Handle[AsyncWatch]):
     """An iterator over batches of changes, for one reader. It waits while the cluster is unavailable, and ends when it is closed."""
 
-    next = _blocking(AsyncWatch.next)
+    def next(self, timeout: float | None = None) -> Batch:
+        """Return the next batch. After ``timeout`` seconds, raise TimeoutError. The watch remains usable, also after KeyboardInterrupt."""
+        while not (batch := self._async._take()):
+            run(self._async._receive(timeout))
+        return batch
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Batch:
-        return next(iterate(self._async))
+        try:
+            return self.next()
+        except ClosedError:
+            if self._inherited:
+                raise
+            raise StopIteration from None
 
 
 class Live(_Handle[AsyncLive[T]]):
@@ -254,8 +262,14 @@ class Client:
             yield from page
 
     def update(self, key: str, change: Callable[[Entry | None], V], *, fence: Fence | None = None) -> V:
-        """Replace a value with the result of ``change``, which runs in another thread. See AsyncClient.update."""
-        return run(self._async.update(key, lambda entry: asyncio.to_thread(change, entry), fence=fence))
+        """Replace a value with the result of ``change``, which runs again after a conflict. See AsyncClient.update."""
+        conflicts = 0
+        while True:
+            old = self.get(key)
+            value = change(old)
+            if run(self._async._replace(key, old, value, fence, conflicts)):
+                return value
+            conflicts += 1
 
     @overload
     def config(self, prefix: str) -> Live[dict[str, str]]: ...

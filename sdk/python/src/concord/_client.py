@@ -106,17 +106,14 @@ class AsyncClient(Resource):
 
         If another client writes the key in the meantime, ``change`` is called again with the new entry.
         """
-        pause = 0.002
+        conflicts = 0
         while True:
             old = await self.get(key)
             result = change(old)
             value: V = await result if inspect.isawaitable(result) else result
-            revision, lease, ttl = (old.mod_revision, old.lease, old.ttl) if old else (0, None, None)
-            try:
-                await self.put(key, value, if_revision=revision, lease=lease, ttl=ttl, fence=fence)
+            if await self._replace(key, old, value, fence, conflicts):
                 return value
-            except ConditionFailedError:
-                await asyncio.sleep(random.uniform(0, pause := min(2 * pause, 0.25)))
+            conflicts += 1
 
     async def txn(
         self,
@@ -262,7 +259,7 @@ class AsyncClient(Resource):
             for other in list(self._transports):
                 if other.is_closed():
                     self._transports.pop(other, None)
-            self._transports[loop] = self._unused.pop() if self._unused else Transport(self._settings, self._timeout)
+            self._transports[loop] = (self._unused.pop() if self._unused else Transport(self._settings, self._timeout)).bind()
         return self._transports[loop]
 
     async def _call(self, request: Request) -> Any:
@@ -275,6 +272,16 @@ class AsyncClient(Resource):
             if error.code != "not_found":
                 raise
             return None
+
+    async def _replace(self, key: str, old: Entry | None, value: Value, fence: Fence | None, conflicts: int) -> bool:
+        """Write the key if it is unchanged. Otherwise, return False after a pause that grows with the earlier conflicts."""
+        revision, lease, ttl = (old.mod_revision, old.lease, old.ttl) if old else (0, None, None)
+        try:
+            await self.put(key, value, if_revision=revision, lease=lease, ttl=ttl, fence=fence)
+        except ConditionFailedError:
+            await asyncio.sleep(random.uniform(0, 0.004 * 2 ** min(conflicts, 6)))
+            return False
+        return True
 
     async def _pages(self, prefix: str) -> AsyncIterator[list[Entry]]:
         body = await self._call(Request("GET", "/v1/keys", {"prefix": to_bytes(prefix), "limit": _PAGE_KEYS}))

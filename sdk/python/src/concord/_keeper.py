@@ -92,6 +92,8 @@ class Keeper(Resource):
                 self._renewed_at = sent
         except (TimeoutError, UnavailableError):
             pass
+        except LostError:
+            cause = "it has expired, or another client has ended it"
         except ConcordError as error:
             cause = str(error)
         finally:

@@ -99,8 +99,8 @@ class AsyncLive(Resource, Generic[T]):
                 self._changed = asyncio.Event()
             self._invalid = None
         except Exception as error:
-            log.warning("%s is invalid; the last valid value remains in use: %r", self._what, error)
             self._invalid = error
+            log.warning("%s is invalid; the last valid value remains in use: %r", self._what, error)
 
 
 def config_decoder(prefix: str, parse: Callable[[dict[str, str]], T]) -> Callable[[Any], Awaitable[T]]:
@@ -116,6 +116,14 @@ def config_decoder(prefix: str, parse: Callable[[dict[str, str]], T]) -> Callabl
                 values.pop(name, None)
             else:
                 values[name] = entry["value"].decode("utf-8-sig", "surrogateescape")
-        return await asyncio.to_thread(parse, dict(values))  # a slow function must not delay the renewal of locks
+        return await asyncio.to_thread(_call, parse, dict(values))  # a slow function must not delay the renewal of locks
 
     return decode
+
+
+def _call(parse: Callable[[dict[str, str]], T], values: dict[str, str]) -> T:
+    """Convert the exceptions that asyncio cannot deliver: StopIteration never completes a future, and SystemExit stops the loop."""
+    try:
+        return parse(values)
+    except (StopIteration, SystemExit, KeyboardInterrupt) as error:
+        raise RuntimeError(f"the function of the configuration has raised {error!r}") from error

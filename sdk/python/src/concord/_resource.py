@@ -1,8 +1,11 @@
 """Objects that work in the background until they are closed."""
 
+import asyncio
 import functools
+import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Generator
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, ParamSpec, Self, TypeVar
 
@@ -17,6 +20,18 @@ class Resource(ABC):
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         await self.close()
+
+
+def close_after(owner: object, close: Callable[[], None]) -> None:
+    """Call ``close`` in the current event loop when ``owner`` is garbage collected."""
+    loop = asyncio.get_running_loop()
+
+    def finalize() -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(close)
+
+    # A handler of atexit may still use the owner. The stub of finalize does not declare atexit as a property.
+    weakref.finalize(owner, finalize).atexit = False  # type: ignore[misc]
 
 
 P = ParamSpec("P")

@@ -11,14 +11,15 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any, Self, TypeVar
 from weakref import WeakSet
 
 import h11
 
 from ._connection import Connection
 from ._errors import AccessError, ClosedError, ConcordError, SettingsError, from_json, is_temporary, unavailable
-from ._resource import Resource
+from ._resource import Resource, close_after
 from ._settings import Endpoint, Settings
 from ._wire import Request
 
@@ -41,6 +42,11 @@ def now() -> float:
 def _request_ids() -> Iterator[str]:
     client = secrets.token_hex(16)
     return (f"{client}:{sequence}" for sequence in itertools.count(1))
+
+
+def _close_all(connections: WeakSet[Connection]) -> None:
+    for connection in connections:
+        connection.close()
 
 
 class Transport:
@@ -66,6 +72,11 @@ class Transport:
         self._sequences: list[Iterator[str]] = []
         self._calls = asyncio.Semaphore(_MAX_CALLS)
 
+    def bind(self) -> Self:
+        """Use the current event loop. The loop would otherwise retain the connections of a client that was never closed."""
+        close_after(self, partial(_close_all, self._connections))
+        return self
+
     def check_open(self) -> None:
         if self.closing:
             raise ClosedError("the client is closed")
@@ -76,8 +87,7 @@ class Transport:
             await asyncio.gather(*(resource.close() for resource in self.resources))
         finally:
             self._closed = True
-            for connection in self._connections:
-                connection.close()
+            _close_all(self._connections)
         await asyncio.sleep(0)  # the loop closes the sockets
 
     async def call(self, request: Request) -> Any:

@@ -1,14 +1,12 @@
 """The changes of keys."""
 
 import asyncio
-import weakref
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Self
 
 from ._errors import ClosedError, ConcordError, PositionLostError, UnavailableError
 from ._keys import Entry, entry_fields
-from ._resource import Resource
+from ._resource import Resource, close_after
 from ._stream import Stream
 from ._transport import log
 
@@ -39,7 +37,8 @@ class AsyncWatch(Resource):
         self._stream = stream
         self._pending: asyncio.Task[Batch | None] | None = None
         self._reading = asyncio.Lock()
-        weakref.finalize(self, _close_later, asyncio.get_running_loop(), stream)
+        self._batch: Batch | None = None
+        close_after(self, stream.close)
 
     async def _start(self) -> Self:
         self._pending = _start_read(self._stream)
@@ -48,16 +47,25 @@ class AsyncWatch(Resource):
 
     async def next(self, timeout: float | None = None) -> Batch:
         """Return the next batch. After ``timeout`` seconds, raise TimeoutError; the watch remains usable."""
+        while not (batch := self._take()):
+            await self._receive(timeout)
+        return batch
+
+    def _take(self) -> Batch | None:
+        """Remove the received batch. The reader's own thread does this, so that an interrupted wait loses no batch."""
+        batch, self._batch = self._batch, None
+        return batch
+
+    async def _receive(self, timeout: float | None) -> None:
         async with asyncio.timeout(timeout), self._reading:
-            while True:
+            while not self._batch:
                 # The read outlives a timeout. Otherwise, a caller with short timeouts would never notice a paused member.
                 read = self._pending = self._pending or _start_read(self._stream)
                 if not read.done():
                     await asyncio.wait([read])
                 self._pending = None
                 try:
-                    if batch := read.result():
-                        return batch
+                    self._batch = read.result()
                 except UnavailableError as error:
                     log.warning("a watch waits for the cluster: %s", error)
 
@@ -92,8 +100,3 @@ async def _read(stream: Stream) -> Batch | None:
         return None
     changes = [Change(**entry_fields(event), deleted=event["type"] == "delete") for event in data["events"]]
     return Batch(changes, data["revision"], data.get("reset", False), stream.position or "")
-
-
-def _close_later(loop: asyncio.AbstractEventLoop, stream: Stream) -> None:
-    with suppress(RuntimeError):  # the loop is closed
-        loop.call_soon_threadsafe(stream.close)
