@@ -53,6 +53,11 @@ type Autopilot struct {
 	Voters int
 	// DeadAfter is the time without contact after which the leader replaces a member.
 	DeadAfter time.Duration
+	// RemoveAfter is the time without contact after which the leader removes a learner; 0 means 72 hours.
+	// DeadAfter applies instead if it is longer. Below feature level 3, RemoveAfter is 0 and has no effect.
+	RemoveAfter time.Duration
+	// LeaderZone is the zone to which the leader transfers the leadership, or empty. It needs feature level 3.
+	LeaderZone string
 }
 
 // AutopilotStatus contains the settings of the autopilot and the next change that it plans.

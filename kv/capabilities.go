@@ -78,6 +78,9 @@ type Capabilities struct {
 	MemberLevel func() uint32
 	// Level reads and raises the feature level of the cluster.
 	Level LevelAdmin
+	// DemoteMember takes the vote of a member until [Cluster.PromoteMember] is called for it. It needs
+	// feature level 3, and fails if the other voters would have no majority.
+	DemoteMember func(ctx context.Context, id MemberID) error
 }
 
 // CapabilitiesOf returns the capabilities of the member that a server uses through

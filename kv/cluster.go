@@ -16,6 +16,13 @@ type Member struct {
 	// has reported both, Version is empty and Level is 0, which has the same meaning as 1.
 	Version string
 	Level   uint32
+	// Zone is the failure domain of the member, such as a data center, or empty. NeverVote is true if
+	// the member was started with the option that excludes it from voting. Demoted is true if an
+	// operator has taken its vote. The autopilot promotes no member with NeverVote or Demoted.
+	// These fields need feature level 3.
+	Zone      string `json:",omitempty"`
+	NeverVote bool   `json:",omitempty"`
+	Demoted   bool   `json:",omitempty"`
 }
 
 // Role is the Raft role of a member.

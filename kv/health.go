@@ -167,7 +167,12 @@ func (o *Overview) label(id MemberID) string {
 // MayRemove returns nil if the cluster would still have a majority after the removal of
 // the member id. Otherwise it returns an error with the reason and a [NextStep], or
 // [ErrMemberNotFound] if there is no such member.
-func (o *Overview) MayRemove(id MemberID) error {
+func (o *Overview) MayRemove(id MemberID) error { return o.mayLoseVote(id, "removed", "removal") }
+
+// MayDemote is like [Overview.MayRemove], for a member that remains as a learner.
+func (o *Overview) MayDemote(id MemberID) error { return o.mayLoseVote(id, "demoted", "demotion") }
+
+func (o *Overview) mayLoseVote(id MemberID, done, change string) error {
 	var removed *MemberOverview
 	var silent []*MemberOverview
 	voters, up := 0, 0
@@ -190,12 +195,12 @@ func (o *Overview) MayRemove(id MemberID) error {
 	case removed.Learner:
 		return nil
 	case voters == 0:
-		return WithNextStep(Errorf(FailedPrecondition, "%s is the only voter and cannot be removed; nothing was done", removed.Label()),
+		return WithNextStep(Errorf(FailedPrecondition, "%s is the only voter and cannot be %s; nothing was done", removed.Label(), done),
 			"promote another member first; to delete the cluster, stop the member and delete its data directory")
 	case up < voters/2+1:
 		return WithNextStep(Errorf(FailedPrecondition,
-			"after the removal of %s, only %d of the remaining %d voters would respond, but a majority needs %d: %s; nothing was done",
-			removed.Label(), up, voters, voters/2+1, absence(silent)),
+			"after the %s of %s, only %d of the remaining %d voters would respond, but a majority needs %d: %s; nothing was done",
+			change, removed.Label(), up, voters, voters/2+1, absence(silent)),
 			fmt.Sprintf("start %s again, or remove %s first", join(names(silent), "and"), silent[0].Label()))
 	}
 	return nil

@@ -15,7 +15,8 @@ type LevelAdmin interface {
 	// Level is a linearizable read. The caller needs the right [AnyUser].
 	Level(ctx context.Context) (ClusterLevel, error)
 	// RaiseLevel cannot be undone. The caller needs the right [ManageCluster]. If a member runs an older
-	// program, the error matches [ErrUnsupported] and names the member.
+	// program, the error matches [ErrUnsupported] and names the member. If only learners that do not
+	// respond have an older program, RaiseLevel removes them. They join again when they return with a new program.
 	RaiseLevel(ctx context.Context, level uint32) error
 }
 

@@ -52,6 +52,8 @@ func (m *MemberOverview) Label() string {
 // MemberReport is the report of a member about itself.
 type MemberReport struct {
 	Status
+	// Zone is the zone with which the member was started. Below feature level 3, the member list has no zones.
+	Zone string `json:",omitempty"`
 	// UpTime is the time since the start of the member.
 	UpTime time.Duration
 	// LogWrite is the 99th percentile of the log write latency in the last minute, or 0

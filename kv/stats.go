@@ -144,6 +144,9 @@ type MembershipStats struct {
 	// Voters and Learners are the numbers of members with and without a vote. Reached is
 	// the number of voters to which this member is connected, including itself.
 	Voters, Learners, Reached int64
+	// Zones is the number of zones that have a member which may vote, or 0 if no member has a zone.
+	// CriticalZones is the number of zones without which the connected voters are no majority.
+	Zones, CriticalZones int64
 	// Known is the number of Concord processes that peer discovery has found for this cluster.
 	// Strangers is the number of discovered processes that belong to other clusters. Problems is
 	// the number of discovery methods that currently fail.

@@ -193,9 +193,10 @@ const (
 	MemberPromoted
 	MemberRemoved
 	MemberUpdated
+	MemberDemoted
 )
 
-var membershipNames = [...]string{"", "member.added", "member.promoted", "member.removed", "member.updated"}
+var membershipNames = [...]string{"", "member.added", "member.promoted", "member.removed", "member.updated", "member.demoted"}
 
 // Membership is an applied change of the members.
 type Membership struct {

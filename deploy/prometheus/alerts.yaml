@@ -44,6 +44,14 @@ groups:
         annotations:
           summary: 'The leader is not connected to {{ $labels.peer }}.'
           next: 'Restart {{ $labels.peer }}. If it is permanently lost, run ''concord cluster remove {{ $labels.peer }}''.'
+      - alert: ConcordZoneCritical
+        expr: 'concord_zones_critical > 0 and concord_zones > 2 and on (job, instance) concord_role{role="leader"} == 1'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The cluster has three or more zones, but the loss of one zone would stop it.'
+          next: 'Run concord cluster status to find the zone, and start the missing members of the other zones.'
       - alert: ConcordMemberBehind
         expr: 'concord_peer_lag_entries > 10000'
         for: 1m

@@ -566,3 +566,19 @@ tests:
             exp_annotations:
               summary: "The last verified backup is too old, or none exists."
               next: "'concord cluster status' shows the cause. Check the destination and the log output of the leader."
+  - interval: 1m
+    input_series:
+      - {series: 'concord_zones{job="concord", instance="n1"}', values: '3x30'}
+      - {series: 'concord_zones_critical{job="concord", instance="n1"}', values: '0x4 1x25'}
+      - {series: 'concord_role{job="concord", instance="n1", role="leader"}', values: '1x30'}
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: ConcordZoneCritical
+        exp_alerts: []
+      - eval_time: 22m
+        alertname: ConcordZoneCritical
+        exp_alerts:
+          - exp_labels: {"job": "concord", "instance": "n1", "severity": "warning"}
+            exp_annotations:
+              summary: "The cluster has three or more zones, but the loss of one zone would stop it."
+              next: "Run concord cluster status to find the zone, and start the missing members of the other zones."

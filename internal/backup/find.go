@@ -30,7 +30,7 @@ func FindMembers(parent, cluster string) (found []FoundMember, err error) {
 	for _, name := range names {
 		dir := filepath.Join(parent, name)
 		f, err := memberfile.Load(fsys, dir)
-		if err != nil || f.Left || f.ClusterName != cluster || strings.Contains(name, ".aside-") {
+		if err != nil || f.Left && len(f.RejoinAt) == 0 || f.ClusterName != cluster || strings.Contains(name, ".aside-") {
 			continue
 		}
 		found = append(found, FoundMember{dir, f.Name, InUse(dir)})

@@ -250,7 +250,10 @@ func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) e
 			changes = append(changes, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: member.ID}})
 			continue
 		case member.Learner:
-			first = []machine.MemberChange{{Op: machine.PromoteMember, Member: kv.Member{ID: self}}}
+			if member.NeverVote { // the member sets it again at its start, and votes until another member can take the vote
+				first = []machine.MemberChange{{Op: machine.PlaceMember, Member: kv.Member{ID: self, Zone: member.Zone}}}
+			}
+			first = append(first, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: self, Demoted: member.Demoted}})
 		}
 		found = true
 	}

@@ -126,6 +126,7 @@ func (m *observedMachine) reportMembers(o *observe.Observer, index uint64, chang
 var membershipKinds = map[machine.MemberOp]observe.MembershipKind{
 	machine.AddMember: observe.MemberAdded, machine.PromoteMember: observe.MemberPromoted,
 	machine.RemoveMember: observe.MemberRemoved, machine.UpdateMember: observe.MemberUpdated,
+	machine.DemoteMember: observe.MemberDemoted, machine.PlaceMember: observe.MemberUpdated, machine.RemoveAbsentMember: observe.MemberRemoved,
 }
 
 // entryApplied records that the log entry with this index was applied. If it is the last entry that

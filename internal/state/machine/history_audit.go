@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/state/auth"
@@ -117,7 +118,13 @@ func (m *Machine) auditMembers(changes []MemberChange, before, after *membership
 		if c.Op == UpdateMember {
 			details += fmt.Sprintf(", client addresses %q, version %q", now.ClientAddrs, now.Version)
 		}
-		verb := [...]string{AddMember: "add", PromoteMember: "promote", RemoveMember: "remove", UpdateMember: "update"}[c.Op]
+		if c.Op == PlaceMember {
+			details += fmt.Sprintf(", zone %q, never vote %v", now.Zone, now.NeverVote)
+		}
+		verb := [...]string{
+			AddMember: "add", PromoteMember: "promote", RemoveMember: "remove", UpdateMember: "update",
+			DemoteMember: "demote", PlaceMember: "update", RemoveAbsentMember: "remove",
+		}[c.Op]
 		m.audit("member "+verb, cmp.Or(now.Name, old.Name, c.Member.ID.String()), details)
 	}
 }
@@ -131,6 +138,8 @@ func (m *Machine) auditSettings(old, now Settings) {
 		{"leader reads", old.LeaderReads, now.LeaderReads}, {"retention", old.Retention, now.Retention},
 		{"retained bytes", old.HistoryBytes, now.HistoryBytes}, {"autopilot", old.Autopilot, now.Autopilot},
 		{"voters", old.Voters, now.Voters}, {"dead after", old.DeadAfter, now.DeadAfter}, {"cluster level", old.Level, now.Level},
+		{"remove after", cmp.Or(old.RemoveAfter, DefaultRemoveAfter), cmp.Or(now.RemoveAfter, DefaultRemoveAfter)},
+		{"leader zone", strconv.Quote(old.LeaderZone), strconv.Quote(now.LeaderZone)},
 	} {
 		if s.old != s.now {
 			details = append(details, fmt.Sprintf("%s from %v to %v", s.name, s.old, s.now))

@@ -50,7 +50,11 @@ func (m *Machine) SetInitialLevel(level uint32) {
 
 // RequireLevel returns [kv.ErrLevelTooLow] unless the cluster has the level. feature is the subject of the message.
 func (m *Machine) RequireLevel(level uint32, feature string) error {
-	if has := m.ClusterLevel(); has < level {
+	return requireLevel(m.ClusterLevel(), level, feature)
+}
+
+func requireLevel(has, level uint32, feature string) error {
+	if has < level {
 		return kv.Errorf(kv.FailedPrecondition, "%s needs feature level %d, but the cluster has level %d: %w",
 			feature, level, has, kv.ErrLevelTooLow)
 	}

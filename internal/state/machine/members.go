@@ -17,7 +17,8 @@ type MemberOp uint8
 const (
 	// AddMember adds a member with a new ID.
 	AddMember MemberOp = iota + 1
-	// PromoteMember makes a learner a voter. It uses only the field Member.ID.
+	// PromoteMember makes a learner a voter. It uses the field Member.ID. If an operator has demoted the
+	// learner, Member.Demoted must be true, so that a late change of the autopilot cannot reverse this.
 	PromoteMember
 	// RemoveMember removes a member. It uses only the field Member.ID. A new member can
 	// never have the ID of a removed one.
@@ -26,6 +27,15 @@ const (
 	// fields mean no change. UpdateMember does not change the voters, so it does not need
 	// a Raft configuration change: it can be an ordinary log entry.
 	UpdateMember
+
+	// The following types need [Level3].
+
+	// DemoteMember makes the member Member.ID a learner. Member.Demoted is true if an operator requests this.
+	DemoteMember
+	// PlaceMember sets the fields Zone and NeverVote of the member Member.ID. It can be an ordinary log entry.
+	PlaceMember
+	// RemoveAbsentMember is a RemoveMember that no operator has requested; see [Machine.RemovalOf].
+	RemoveAbsentMember
 )
 
 // MemberChange is one change of the member table. Members send it to each other as
@@ -46,7 +56,7 @@ const (
 //
 //	context = changes [flags (1 byte) [caller trailer] [author trailer]]    see caller.go and author.go
 //	changes = n (op (1 byte) member)…
-//	member  = bits (1 byte) id (8 bytes, little endian) name, n peer, n client addresses [level version]
+//	member  = bits (1 byte) id (8 bytes, little endian) name, n peer, n client addresses [level version] [zone]
 func EncodeMembers(dst []byte, changes ...MemberChange) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(changes)))
 	for i := range changes {
@@ -63,14 +73,33 @@ func EncodeUpdateMember(dst []byte, member kv.Member) []byte {
 	return EncodeMembers(dst, MemberChange{Op: UpdateMember, Member: member})
 }
 
-// Bits of an encoded member.
+// EncodePlaceMember encodes a [PlaceMember] as an ordinary command.
+func EncodePlaceMember(dst []byte, id kv.MemberID, zone string, neverVote bool) []byte {
+	dst = append(dst, byte(kindMembers), 0)
+	return EncodeMembers(dst, MemberChange{Op: PlaceMember, Member: kv.Member{ID: id, Zone: zone, NeverVote: neverVote}})
+}
+
+// Level returns the cluster level that all members need to decode the change.
+func (c *MemberChange) Level() uint32 {
+	if m := &c.Member; c.Op > UpdateMember || m.Zone != "" || m.NeverVote || m.Demoted {
+		return Level3
+	}
+	return 1
+}
+
+// Bits of an encoded member. Those after memberHasVersion need [Level3].
 const (
 	memberIsLearner = 1 << iota
 	memberHasVersion
+	memberHasZone
+	memberNeverVotes
+	memberIsDemoted
+	memberNewer // the first unknown bit
 )
 
 func appendMember(dst []byte, m *kv.Member) []byte {
-	bits := boolByte(m.Learner)
+	bits := boolByte(m.Learner) | memberHasZone*boolByte(m.Zone != "") | memberNeverVotes*boolByte(m.NeverVote) |
+		memberIsDemoted*boolByte(m.Demoted)
 	hasVersion := m.Level != 0 || m.Version != ""
 	if hasVersion {
 		bits |= memberHasVersion
@@ -87,6 +116,9 @@ func appendMember(dst []byte, m *kv.Member) []byte {
 	if hasVersion {
 		dst = appendBytes(binary.AppendUvarint(dst, uint64(m.Level)), m.Version)
 	}
+	if m.Zone != "" {
+		dst = appendBytes(dst, m.Zone)
+	}
 	return dst
 }
 
@@ -94,7 +126,7 @@ func (d *decoder) memberChanges() []MemberChange {
 	var changes []MemberChange
 	for n := d.count(13); n > 0 && d.err == nil; n-- {
 		c := MemberChange{Op: MemberOp(d.byte())}
-		if c.Op < AddMember || c.Op > UpdateMember {
+		if c.Op < AddMember || c.Op > RemoveAbsentMember {
 			d.fail(errUnknown)
 		}
 		c.Member = d.member()
@@ -105,10 +137,10 @@ func (d *decoder) memberChanges() []MemberChange {
 
 func (d *decoder) member() kv.Member {
 	bits := d.byte()
-	if bits&^(memberIsLearner|memberHasVersion) != 0 {
+	if bits >= memberNewer {
 		d.fail(errUnknown)
 	}
-	m := kv.Member{Learner: bits&memberIsLearner != 0}
+	m := kv.Member{Learner: bits&memberIsLearner != 0, NeverVote: bits&memberNeverVotes != 0, Demoted: bits&memberIsDemoted != 0}
 	if id := d.take(8); id != nil {
 		m.ID = kv.MemberID(binary.LittleEndian.Uint64(id))
 	}
@@ -120,6 +152,9 @@ func (d *decoder) member() kv.Member {
 	}
 	if bits&memberHasVersion != 0 {
 		m.Level, m.Version = uint32(d.atMost(math.MaxUint32, errRange)), string(d.bytes())
+	}
+	if bits&memberHasZone != 0 {
+		m.Zone = string(d.bytes())
 	}
 	return m
 }
@@ -141,6 +176,7 @@ type membership struct {
 	removed []kv.MemberID // sorted; these IDs can never be used again
 	// initialSize is the number of members at bootstrap, or 0 if unknown.
 	initialSize int
+	log         memberLog
 }
 
 func newMembership(cluster kv.ClusterID, members []kv.Member) membership {
@@ -165,17 +201,20 @@ func (s *membership) find(id kv.MemberID) (int, bool) {
 }
 
 // apply applies changes to the member table; after an error, the table is invalid. level is the
-// cluster level. If updatesOnly is true, only UpdateMember changes are allowed.
+// cluster level. If updatesOnly is true, only UpdateMember and PlaceMember are allowed.
 func (s *membership) apply(changes []MemberChange, level uint32, updatesOnly bool) error {
 	s.members, s.removed = slices.Clone(s.members), slices.Clone(s.removed)
 	for i := range changes {
 		c := &changes[i]
-		if updatesOnly && c.Op != UpdateMember {
+		if updatesOnly && c.Op != UpdateMember && c.Op != PlaceMember {
 			return kv.Errorf(kv.InvalidArgument, "invalid kind %d of a member change: "+
 				"members are added, promoted and removed only by Raft configuration changes", c.Op)
 		}
-		if err := cmp.Or(checkLevel(&c.Member, level), s.change(c)); err != nil {
+		if err := cmp.Or(requireLevel(level, c.Level(), "this change of a member"), checkLevel(&c.Member, level), s.change(c)); err != nil {
 			return err
+		}
+		if level >= Level3 {
+			s.log.record(c)
 		}
 	}
 	for i := range changes {
@@ -201,11 +240,13 @@ func (s *membership) change(c *MemberChange) error {
 	m := &s.members[at]
 	switch c.Op {
 	case PromoteMember:
-		if !m.Learner {
-			return kv.ErrNotLearner
-		}
-		m.Learner = false
-	case RemoveMember:
+		return promote(m, c.Member.Demoted)
+	case DemoteMember:
+		m.Learner, m.Demoted = true, m.Demoted || c.Member.Demoted
+	case PlaceMember:
+		m.Zone, m.NeverVote = c.Member.Zone, c.Member.NeverVote
+		return checkMemberSize(m)
+	case RemoveMember, RemoveAbsentMember:
 		s.members = slices.Delete(s.members, at, at+1)
 		removedAt, _ := slices.BinarySearch(s.removed, id)
 		s.removed = slices.Insert(s.removed, removedAt, id)
@@ -224,6 +265,20 @@ func (s *membership) change(c *MemberChange) error {
 		}
 		return checkMemberSize(m)
 	}
+	return nil
+}
+
+func promote(m *kv.Member, evenIfDemoted bool) error {
+	switch {
+	case !m.Learner:
+		return kv.ErrNotLearner
+	case m.NeverVote:
+		return kv.Errorf(kv.FailedPrecondition, "member %q never votes: to promote it, first restart it without --never-vote (option NeverVote)",
+			m.Name)
+	case m.Demoted && !evenIfDemoted:
+		return kv.Errorf(kv.FailedPrecondition, "an operator has just demoted member %q", m.Name)
+	}
+	m.Learner, m.Demoted = false, false
 	return nil
 }
 
@@ -291,6 +346,7 @@ func (s *membership) hash(h *runningHash) {
 	for _, id := range s.removed {
 		h.mix(uint64(id), uint64(kindMembers))
 	}
+	s.log.hash(h)
 }
 
 func (m *Machine) runUpdateMember(d *decoder) any {

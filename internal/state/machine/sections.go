@@ -166,6 +166,11 @@ func (c *config) write(s *sectionWriter) {
 	s.uint(uint64(c.settings.Voters))
 	s.uint(uint64(c.settings.DeadAfter.Milliseconds()))
 	s.uint(uint64(c.settings.Level))
+	if s.version > level2Snapshot {
+		s.uint(uint64(c.settings.RemoveAfter.Milliseconds()))
+		s.string(c.settings.LeaderZone)
+		c.membership.log.write(s)
+	}
 }
 
 func (c *config) read(s *sectionReader) {
@@ -195,6 +200,10 @@ func (c *config) read(s *sectionReader) {
 		c.settings.Voters = int(s.atMost(MaxVoters))
 		c.settings.DeadAfter = s.duration()
 		c.settings.Level = uint32(s.atMost(math.MaxUint32))
+	}
+	if s.version > level2Snapshot {
+		c.settings.RemoveAfter, c.settings.LeaderZone = s.duration(), string(s.bytes(kv.MaxZoneBytes))
+		c.membership.log.read(s)
 	}
 	if !slices.IsSortedFunc(c.members, compareMembers) || !slices.IsSorted(c.removed) {
 		s.failf("members are not sorted")

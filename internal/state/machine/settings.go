@@ -21,7 +21,7 @@ type Settings struct {
 	// Autopilot lets the leader promote, replace and remove members automatically. Default: true.
 	Autopilot bool
 	// Voters is the odd number of voters that the autopilot tries to reach. Default: 3,
-	// or 5 if the cluster was bootstrapped with 5 or more members.
+	// or 5 if the cluster was bootstrapped with 5 or more members; see [Machine.VoterTarget].
 	Voters int
 	// DeadAfter is how long a member must be unreachable before the autopilot
 	// replaces it. Default: 5 minutes.
@@ -29,7 +29,15 @@ type Settings struct {
 	// Level is the cluster level: a feature level that all members support. It never
 	// decreases. Default: 1.
 	Level uint32
+	// RemoveAfter is how long a learner must be unreachable before the autopilot removes it.
+	// 0 means [DefaultRemoveAfter]. It needs [Level3].
+	RemoveAfter time.Duration
+	// LeaderZone is the zone in which the autopilot keeps the leader, or empty. It needs [Level3].
+	LeaderZone string
 }
+
+// DefaultRemoveAfter is longer than a weekend, so that an operator sees the absent member.
+const DefaultRemoveAfter = 72 * time.Hour
 
 // DefaultSettings returns the settings of a new cluster.
 func DefaultSettings() Settings {
@@ -51,6 +59,9 @@ type SettingsChange struct {
 	// Level is the requested cluster level. If a member does not support it, the cluster uses the
 	// highest level that all members support.
 	Level *uint32
+	// These fields need [Level3].
+	RemoveAfter *time.Duration
+	LeaderZone  *string
 }
 
 // Bits in a command that changes settings. Each set bit means that the command contains this setting.
@@ -63,6 +74,8 @@ const (
 	settingVoters
 	settingDeadAfter
 	settingLevel
+	settingRemoveAfter
+	settingLeaderZone
 	settingNewer // the first unknown bit
 )
 
@@ -75,9 +88,9 @@ var errInvalidVoters = kv.Errorf(kv.InvalidArgument, "invalid number of voters: 
 func EncodeSettings(dst []byte, c SettingsChange) []byte {
 	bits := uint64(0)
 	for i, set := range [...]bool{c.LeaderReads != nil, c.Retention != nil, c.HistoryBytes != nil, false,
-		c.Autopilot != nil, c.Voters != nil, c.DeadAfter != nil, c.Level != nil} {
+		c.Autopilot != nil, c.Voters != nil, c.DeadAfter != nil, c.Level != nil, c.RemoveAfter != nil, c.LeaderZone != nil} {
 		if set {
-			bits |= 1 << i // in the order of settingLeaderReads to settingLevel
+			bits |= 1 << i // in the order of settingLeaderReads to settingLeaderZone
 		}
 	}
 	dst = binary.AppendUvarint(append(dst, byte(kindSettings), 0), bits)
@@ -102,6 +115,12 @@ func EncodeSettings(dst []byte, c SettingsChange) []byte {
 	if c.Level != nil {
 		dst = binary.AppendUvarint(dst, uint64(*c.Level))
 	}
+	if c.RemoveAfter != nil {
+		dst = binary.AppendUvarint(dst, milliseconds(*c.RemoveAfter))
+	}
+	if c.LeaderZone != nil {
+		dst = appendBytes(dst, *c.LeaderZone)
+	}
 	return dst
 }
 
@@ -110,6 +129,9 @@ func (d *decoder) settings(s *Settings) {
 	bits := d.uint()
 	if bits&(settingHistoryBytes<<1) != 0 || bits >= settingNewer {
 		d.fail(errUnknown)
+	}
+	if bits&(settingRemoveAfter|settingLeaderZone) != 0 && s.Level < Level3 {
+		d.reject(kv.ErrLevelTooLow)
 	}
 	if bits&settingLeaderReads != 0 {
 		s.LeaderReads = d.byte() == 1
@@ -134,6 +156,14 @@ func (d *decoder) settings(s *Settings) {
 	}
 	if bits&settingLevel != 0 {
 		s.Level = uint32(d.atMost(math.MaxUint32, errRange))
+	}
+	if bits&settingRemoveAfter != 0 {
+		s.RemoveAfter = d.ttl()
+	}
+	if bits&settingLeaderZone != 0 {
+		if s.LeaderZone = string(d.bytes()); len(s.LeaderZone) > kv.MaxZoneBytes {
+			d.reject(errRange)
+		}
 	}
 }
 
@@ -167,6 +197,9 @@ func (s *Settings) hash(h *runningHash) {
 		h.mix(uint64(s.Voters)<<1|uint64(boolByte(s.Autopilot)), uint64(s.DeadAfter))
 		h.mix(uint64(s.Level), uint64(kindSettings))
 	}
+	if s.RemoveAfter != 0 || s.LeaderZone != "" {
+		h.mix(uint64(s.RemoveAfter), hashBytes([]byte(s.LeaderZone)))
+	}
 }
 
 // Settings returns the current settings.
@@ -179,6 +212,8 @@ func (m *Machine) VoterTarget() int {
 	switch {
 	case c.settings.Voters != 0:
 		return c.settings.Voters
+	case c.initialSize >= 7 && c.settings.Level >= Level3: // the autopilot would demote the other voters
+		return (c.initialSize - 1) | 1
 	case c.initialSize >= 5:
 		return 5
 	}

@@ -33,6 +33,9 @@ var dashboard = []row{
 		}},
 		{"Uptime", "Time since each member started.", "s", []series{{`concord_up_seconds$S`, legendInstance}}},
 		{"Versions and learners", "", "none", []series{{`max(concord_learners$S)`, "learners"}, {`concord_info$S`, "{{name}} {{version}}"}}},
+		{"Zones", "The loss of a critical zone would stop the cluster.", "none", []series{
+			{`max(concord_zones$S)`, "zones"}, {`max(concord_zones_critical$S)`, "critical"},
+		}},
 		{"Membership changes per hour", "", "none", []series{
 			{`sum by (change) (increase(concord_membership_changes_total$S[1h]))`, "{{change}}"},
 		}},

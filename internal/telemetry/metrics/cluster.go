@@ -94,9 +94,19 @@ var clusterFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Members.Learners) },
 	},
 	{
+		Name: "concord_zones", Kind: Gauge, Topic: topicCluster,
+		Help:  "Number of zones with a voter or with a learner that can become one. 0 if no member has a zone.",
+		value: func(s *sample) float64 { return float64(s.member.Members.Zones) },
+	},
+	{
+		Name: "concord_zones_critical", Kind: Gauge, Topic: topicCluster,
+		Help:  "Number of zones without which the voters that this member is connected to are no majority.",
+		value: func(s *sample) float64 { return float64(s.member.Members.CriticalZones) },
+	},
+	{
 		Name: "concord_membership_changes_total", Topic: topicCluster, Labels: []string{"change"},
 		Help:   "Membership changes that this member applied, by type.",
-		values: labeledCounters(membersAdded, "added", "promoted", "removed", "updated"),
+		values: labeledCounters(membersAdded, "added", "promoted", "removed", "updated", "demoted"),
 	},
 	{
 		Name: "concord_alarm", Kind: Gauge, Topic: topicCluster, Labels: []string{"alarm"},

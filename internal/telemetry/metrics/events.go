@@ -62,6 +62,7 @@ const (
 	membersPromoted
 	membersRemoved
 	membersUpdated
+	membersDemoted
 	watchesCreated
 	watchesCancelled
 	watchEvents
@@ -175,7 +176,7 @@ func (e *Events) transport(t observe.Transport) {
 }
 
 func (e *Events) membership(m observe.Membership) {
-	e.countKind(membersAdded, int(m.Kind), int(observe.MemberUpdated))
+	e.countKind(membersAdded, int(m.Kind), int(observe.MemberDemoted))
 }
 
 // countKind increments the counter for one kind of event. The argument first is the index of the

@@ -1,0 +1,90 @@
+package machine
+
+import (
+	"math"
+	"slices"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Removal is the cause of the removal of a member. Members send it to each other, so the numbers cannot change.
+type Removal uint8
+
+const (
+	// NotRemoved means that the ID belongs to a member, or is unknown.
+	NotRemoved Removal = iota
+	// RemovedForUnknownCause means that the cluster level was below [Level3].
+	RemovedForUnknownCause
+	// RemovedPermanently is the result of [RemoveMember].
+	RemovedPermanently
+	// RemovedWhileAbsent is the result of [RemoveAbsentMember]. The member joins again when it returns.
+	RemovedWhileAbsent
+)
+
+// memberLog contains facts about the member changes since the cluster has reached [Level3]. It is immutable.
+type memberLog struct {
+	lastPromoted      kv.MemberID
+	permanent, absent []kv.MemberID // removed members
+}
+
+func (l *memberLog) record(c *MemberChange) {
+	switch id := c.Member.ID; c.Op {
+	case PromoteMember:
+		l.lastPromoted = id
+	case RemoveMember:
+		l.permanent = append(slices.Clip(l.permanent), id)
+	case RemoveAbsentMember:
+		l.absent = append(slices.Clip(l.absent), id)
+	}
+}
+
+// hash does not change h if the log is empty.
+func (l *memberLog) hash(h *runningHash) {
+	if l.lastPromoted != 0 {
+		h.mix(uint64(l.lastPromoted), uint64(PromoteMember))
+	}
+	for _, id := range l.absent {
+		h.mix(uint64(id), uint64(RemoveAbsentMember))
+	}
+}
+
+func (l *memberLog) write(s *sectionWriter) {
+	s.uint(uint64(l.lastPromoted))
+	for _, ids := range [...][]kv.MemberID{l.permanent, l.absent} {
+		s.uint(uint64(len(ids)))
+		for _, id := range ids {
+			s.uint(uint64(id))
+		}
+	}
+}
+
+func (l *memberLog) read(s *sectionReader) {
+	l.lastPromoted = kv.MemberID(s.uint())
+	for _, ids := range [...]*[]kv.MemberID{&l.permanent, &l.absent} {
+		s.repeat(math.MaxInt32, func() { *ids = append(*ids, kv.MemberID(s.uint())) })
+	}
+}
+
+// RemovalOf returns whether and why the member with this ID was removed.
+func (m *Machine) RemovalOf(id kv.MemberID) Removal {
+	switch s := &m.config.Load().membership; {
+	case !slices.Contains(s.removed, id):
+		return NotRemoved
+	case slices.Contains(s.log.permanent, id):
+		return RemovedPermanently
+	case slices.Contains(s.log.absent, id):
+		return RemovedWhileAbsent
+	}
+	return RemovedForUnknownCause
+}
+
+// LastPromoted returns the member that was promoted last, or 0. It is 0 below [Level3].
+func (m *Machine) LastPromoted() kv.MemberID { return m.config.Load().membership.log.lastPromoted }
+
+// AbsentRemoval returns the change that removes an absent member at the current cluster level.
+func (m *Machine) AbsentRemoval(id kv.MemberID) MemberChange {
+	if m.ClusterLevel() < Level3 {
+		return MemberChange{Op: RemoveMember, Member: kv.Member{ID: id}}
+	}
+	return MemberChange{Op: RemoveAbsentMember, Member: kv.Member{ID: id}}
+}
