@@ -21,6 +21,11 @@ const Version = member.Version
 // and joins the cluster with a new member ID.
 var ErrRemoved = member.ErrRemoved
 
+// ErrRemovedWhileAbsent is an [ErrRemoved] that no operator has requested: the autopilot has removed this member
+// after a long time without contact. Call [Node.Close], and [Open] with the same arguments. Open then renames
+// the old directory, and joins the cluster with a new member ID.
+var ErrRemovedWhileAbsent = member.ErrRemovedWhileAbsent
+
 // ErrClusterConflict means that another cluster has the same name and secret as this one, but
 // different data. If this member is the only voter of its cluster, [Open], [Node.Ready] and writes
 // then return this error. To resolve the conflict, select one of the clusters with [KeepData], and

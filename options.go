@@ -37,6 +37,15 @@ func newConfig(dir string, opts []Option) config {
 // it was chosen.
 func Name(name string) Option { return func(c *config) { c.Name = name } }
 
+// Zone sets the failure domain of the member, such as a data center; see [kv.CheckZone]. At feature level 3, the
+// autopilot spreads the voters over the zones. The zone can change at each start.
+func Zone(name string) Option { return func(c *config) { c.Zone = name } }
+
+// NeverVote keeps the member a learner, for example in a distant region. The member only joins an existing
+// cluster. If it is a voter, the autopilot gives its vote to a learner. Below feature level 3, [Open] or
+// [Node.Err] returns [kv.ErrLevelTooLow].
+func NeverVote() Option { return func(c *config) { c.NeverVote = true } }
+
 // ClientAddrs sets the addresses at which this program serves clients. They are
 // published in the member list. An address without a specific host, such as ":2379", is
 // replaced by the addresses of this machine.

@@ -18,11 +18,17 @@ type Settings struct {
 	// replaces dead members. Default: on. It has no effect with [OperatorManaged].
 	Autopilot bool
 	// Voters is the number of voters that autopilot maintains, an odd number. 0, the
-	// default, means 5 if the cluster was formed by 5 or more members, otherwise 3.
+	// default, means 5 if the cluster was formed by 5 or more members, otherwise 3. At feature
+	// level 3, a cluster that was formed by 7 or more members keeps the largest odd number of them.
 	Voters int
 	// DeadAfter is how long a member must be unreachable before autopilot may replace it. The
 	// value must be in whole milliseconds and at least 1s. 0 means the default, 5 minutes.
 	DeadAfter time.Duration
+	// RemoveAfter is how long a learner must be unreachable before autopilot removes it, at least 1s.
+	// 0 means the default, 72 hours. It needs feature level 3; at lower levels, DeadAfter applies.
+	RemoveAfter time.Duration
+	// LeaderZone is the [Zone] to which autopilot transfers the leadership. It needs feature level 3.
+	LeaderZone string
 }
 
 // Compaction defines how many old revisions this member retains while it is the leader, as

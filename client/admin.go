@@ -34,6 +34,12 @@ func (c *Client) ClusterPromote(ctx context.Context, member string) (kv.Member, 
 	return changedMember(send(ctx, c, &wire.PromoteMember, wire.MemberRef{Member: member}))
 }
 
+// ClusterDemote makes the member with a name or hexadecimal ID a learner, and returns it. The autopilot does not
+// promote it; [Client.ClusterPromote] does. The cluster needs feature level 3.
+func (c *Client) ClusterDemote(ctx context.Context, member string) (kv.Member, error) {
+	return changedMember(send(ctx, c, &wire.DemoteMember, wire.MemberRef{Member: member}))
+}
+
 // ClusterRemove removes the member with a name or hexadecimal ID, and returns it. A leader first transfers its
 // leadership. The request is rejected if the remaining members would have no majority.
 func (c *Client) ClusterRemove(ctx context.Context, member string) (kv.Member, error) {
@@ -67,13 +73,21 @@ type AutopilotChange struct {
 	Enabled   *bool
 	Voters    *int
 	DeadAfter *time.Duration
+	// These fields need feature level 3. An empty LeaderZone removes the setting.
+	RemoveAfter *time.Duration
+	LeaderZone  *string
 }
 
 // ChangeAutopilot changes settings of the autopilot, and returns its new status.
 func (c *Client) ChangeAutopilot(ctx context.Context, change AutopilotChange) (kv.AutopilotStatus, error) {
 	a, err := send(ctx, c, &wire.ChangeAutopilot, wire.AutopilotChange{
 		Enabled: change.Enabled, Voters: change.Voters, DeadAfterMillis: wire.OptionalMillis(change.DeadAfter),
+		RemoveAfterMillis: wire.OptionalMillis(change.RemoveAfter), LeaderZone: change.LeaderZone,
 	})
+	ignored := a.RemoveAfterMillis == 0 && (change.RemoveAfter != nil || change.LeaderZone != nil && *change.LeaderZone != "")
+	if err == nil && ignored { // by a member with an older program
+		err = kv.Errorf(kv.FailedPrecondition, "the member has ignored the leader zone and the time for removals: %w", kv.ErrLevelTooLow)
+	}
 	return wire.ToAutopilot(&a), err
 }
 

@@ -18,6 +18,10 @@ type (
 	ClusterAlarm = wire.Alarm
 	// ClusterBackups is the state of the scheduled backups.
 	ClusterBackups = wire.Backups
+	// ClusterZones describes how the voters are spread over the zones.
+	ClusterZones = wire.Zones
+	// ClusterZone is one zone of ClusterZones.
+	ClusterZone = wire.Zone
 	// MemberStatus is the status of one member. Report is nil if the member did not respond.
 	MemberStatus = wire.MemberStatus
 	// MemberInfo contains the ID, the name and the addresses of a member.

@@ -216,6 +216,7 @@ var pageRows = map[string]page{
 	"GET /v1/cluster/level":        {need: anyUser},
 	"PUT /v1/cluster/level":        {need: cluster, body: invalidBody},
 	"POST /v1/cluster/add":         {need: cluster, body: invalidBody},
+	"POST /v1/cluster/demote":      {need: cluster, body: invalidBody},
 	"POST /v1/cluster/promote":     {need: cluster, body: invalidBody},
 	"POST /v1/cluster/remove":      {need: cluster, body: invalidBody},
 	"POST /v1/cluster/move-leader": {need: cluster, body: invalidBody},

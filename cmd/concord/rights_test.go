@@ -79,7 +79,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{otherKeys, []string{"get out/key", "put out/new x"}},
 		{clusterAdmin, []string{
 			"purge in/nothing", "cluster history --max-age 1d",
-			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster retention --time=-1s", "cluster add nowhere", "cluster promote nosuch",
+			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster retention --time=-1s", "cluster add nowhere", "cluster promote nosuch", "cluster demote nosuch",
 			"cluster remove nosuch", "cluster move-leader nosuch", "cluster leave nosuch", "compact 1",
 		}},
 		{authAdmin, []string{

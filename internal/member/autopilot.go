@@ -1,7 +1,10 @@
 package member
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"sync"
 
 	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/replica"
@@ -21,11 +24,8 @@ func (c managedCluster) View(ctx context.Context) (v autopilot.View, leads bool)
 	for _, p := range peers.List {
 		inRaft[kv.MemberID(p.ID)] = p
 	}
-	s := c.machine.Settings()
-	v = autopilot.View{
-		Term: kv.Term(peers.Term), Self: c.id, Enabled: s.Autopilot, TargetVoters: c.machine.VoterTarget(),
-		ContactTimeout: c.cfg.ElectionTimeout, DeadAfter: s.DeadAfter, ChangePending: peers.ChangePending,
-	}
+	v = autopilot.View{Term: kv.Term(peers.Term), Self: c.id, ContactTimeout: c.cfg.ElectionTimeout, ChangePending: peers.ChangePending}
+	v.ReadSettings(c.machine)
 	for _, m := range c.machine.Members() {
 		p, ok := inRaft[m.ID]
 		if !ok && m.ID != c.id {
@@ -35,18 +35,57 @@ func (c managedCluster) View(ctx context.Context) (v autopilot.View, leads bool)
 		v.Members = append(v.Members, autopilot.Member{Member: m, SilentFor: p.SilentFor, CaughtUp: p.CaughtUp, Lag: p.Lag})
 	}
 	v.ChangePending = v.ChangePending || len(inRaft) > 0
+	c.addRoundTrips(&v)
+	c.askSuccessors(ctx, &v)
 	return v, true
 }
 
+func (c managedCluster) addRoundTrips(v *autopilot.View) {
+	for _, p := range c.transport.Peers() {
+		for i := range v.Members {
+			if v.Members[i].ID == kv.MemberID(p.ID) {
+				v.Members[i].RoundTrip = p.RoundTrip
+			}
+		}
+	}
+}
+
+// askSuccessors asks each voter that may get the leadership whether it can lead.
+func (c managedCluster) askSuccessors(ctx context.Context, v *autopilot.View) {
+	var group sync.WaitGroup
+	for _, m := range v.Successors() {
+		group.Go(func() {
+			r, err := callMember(ctx, c.Node, m.Member, leadRequest{true}, func(r *leadResponse) kv.MemberID { return r.Member })
+			m.CannotLead = err != nil || !r.CanLead
+		})
+	}
+	group.Wait()
+}
+
+// canLead is false for some time after a handover because of the disk. Otherwise the leadership would move
+// between this member and a faster one again and again.
+func (c managedCluster) canLead() bool {
+	hinders := func(c kv.Condition) bool {
+		return c.Reason != "" && (!c.Minor || c.Name == "disk_latency" || c.Name == "disk_space")
+	}
+	return !c.replica.HadSlowDisk() && !c.service.quarantined.Load() && !slices.ContainsFunc(c.Conditions(), hinders)
+}
+
+// rank implements [replica.Config.Rank].
+func (c managedCluster) rank(voter uint64) int {
+	v := autopilot.View{LeaderZone: c.machine.Settings().LeaderZone}
+	for _, m := range c.machine.Members() {
+		v.Members = append(v.Members, autopilot.Member{Member: m})
+	}
+	c.addRoundTrips(&v)
+	return v.Rank(kv.MemberID(voter))
+}
+
 func (c managedCluster) Change(ctx context.Context, term kv.Term, a autopilot.Action) error {
-	var changes []machine.MemberChange
-	for _, id := range a.Promote {
-		changes = append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: id}})
+	if a.Leader != 0 {
+		return mapError(c.replica.TransferLeader(ctx, uint64(a.Leader)))
 	}
-	for _, id := range a.Remove {
-		changes = append(changes, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: id}})
-	}
-	return c.changeAsLeader(ctx, term, changes)
+	return c.changeAsLeader(ctx, term, a.Changes(c.machine))
 }
 
 var _ kv.AutopilotAdmin = (*Node)(nil)
@@ -59,6 +98,9 @@ func (n *Node) Autopilot(ctx context.Context) (kv.AutopilotStatus, error) {
 	out := kv.AutopilotStatus{Autopilot: kv.Autopilot{
 		Enabled: s.Autopilot && !n.cfg.OperatorManaged, Voters: n.machine.VoterTarget(), DeadAfter: s.DeadAfter,
 	}}
+	if s.Level >= machine.Level3 {
+		out.RemoveAfter, out.LeaderZone = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter), s.LeaderZone
+	}
 	if leader, r := n.autopilotReport(ctx); r.Term != 0 {
 		out.Leader, out.Judgement = leader, r.Explanation
 	}
@@ -95,6 +137,9 @@ func (n *Node) SetAutopilot(ctx context.Context, a kv.Autopilot) error {
 	change := machine.SettingsChange{Autopilot: &a.Enabled, DeadAfter: &a.DeadAfter}
 	if a.Voters != n.machine.VoterTarget() { // an unchanged value is not saved, so that the default remains in effect
 		change.Voters = &a.Voters
+	}
+	if err := addPlacement(n.machine, &change, a.RemoveAfter, a.LeaderZone); err != nil {
+		return err
 	}
 	return n.changeSettings(ctx, change)
 }

@@ -146,6 +146,13 @@ func TestDeadMemberIsReplaced(t *testing.T) {
 	c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Second })
 	c.close(1)
 	c.waitVoters(0, 2, 3)
+	c.open(1) // it was demoted, and continues with its data
+	c.waitLearner(1)
+	if err := c.nodes[0].Capabilities().DemoteMember(t.Context(), c.nodes[3].id); err != nil {
+		t.Fatal(err)
+	}
+	c.waitVoters(0, 1, 2)
+	c.waitEntry(c.nodes[3].id, func(m kv.Member) bool { return m.Demoted })
 }
 
 // TestAutopilotOff checks that the autopilot reports its next action but changes no votes while it is off. An

@@ -16,13 +16,13 @@ func (n *Node) Capabilities() kv.Capabilities {
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,
 		CallerPermissions: n.callerPermissions,
 		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel, History: n.History(),
-		Level: levelAdmin(n),
+		Level: levelAdmin(n), DemoteMember: placement{n}.demote,
 	}
 }
 
 func levelAdmin(n *Node) *levels.Admin {
 	return &levels.Admin{
-		Machine: n.machine, Barrier: n.barrier, Authorize: n.Authorize,
+		Machine: n.machine, Barrier: n.barrier, Authorize: n.Authorize, RemoveIfAbsent: placement{n}.removeIfAbsent,
 		Propose: func(ctx context.Context, encode func([]byte) []byte) (kv.Header, error) {
 			return n.proposeHeader(ctx, nil, encode)
 		},

@@ -37,6 +37,10 @@ type Config struct {
 	PeerTLS         TLSConfig
 	RegistryPrefix  string // see [RegistryHost.HasRegistryKeys]
 
+	// The place of the member in its cluster.
+	Zone      string
+	NeverVote bool
+
 	// Observability.
 	Logger       *slog.Logger
 	Observers    []observe.Observer
@@ -143,6 +147,9 @@ func (c *Config) validate() error {
 	}
 	if c.Ballast < 0 {
 		return kv.Errorf(kv.InvalidArgument, "invalid ballast of %d bytes: must not be negative", c.Ballast)
+	}
+	if err := validatePlacement(c); err != nil {
+		return err
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

@@ -28,6 +28,8 @@ func (n *Node) loadIdentity() (memberfile.File, error) {
 		return f, kv.Errorf(kv.DataLoss, "the data in %s differs from the data of the other members", n.cfg.Dir)
 	case f.LogLost && n.cfg.Rejoin:
 		return f, kv.Errorf(kv.DataLoss, "the log in %s has lost entries, so the member cannot continue with this data", n.cfg.Dir)
+	case f.Left && len(f.RejoinAt) > 0:
+		return f, ErrRemovedWhileAbsent
 	case f.Left:
 		return f, n.removedError()
 	}

@@ -16,13 +16,20 @@ import (
 // processes and to those at addrs. After an error, join can be called again.
 func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (memberfile.File, error) {
 	self := n.memberEntry()
-	self.ID = kv.MemberID(id.ID)
+	self.ID, self.Zone, self.NeverVote = kv.MemberID(id.ID), n.cfg.Zone, n.cfg.NeverVote
+	var request any = joinRequest{self}
+	if self.NeverVote {
+		request = neverVoteRequest{self}
+	}
 	var response membersResponse
-	err := n.callAny(ctx, joinRequest{self}, &response, addrs, kv.Unsupported)
+	err := n.callAny(ctx, request, &response, append(addrs, id.RejoinAt...), kv.Unsupported)
+	if self.NeverVote && kv.CodeOf(err) == kv.Unsupported {
+		return id, kv.Errorf(kv.FailedPrecondition, "cannot join as %s: %v: %w", neverVoteFeature, err, kv.ErrLevelTooLow)
+	}
 	if err != nil {
 		return id, fmt.Errorf("join the cluster: %w", err)
 	}
-	id.ClusterID, id.Bootstrap = uint64(response.Cluster), nil
+	id.ClusterID, id.Bootstrap, id.RejoinAt = uint64(response.Cluster), nil, nil
 	if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil {
 		return id, err
 	}
@@ -64,6 +71,7 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 // admitMember adds a new member as a learner. If an existing member has the same address:
 //   - It is replaced if it was added but never started.
 //   - It is replaced if it is a learner with the same name, because it cannot be running any more.
+//   - It is removed if it is a dead learner. It would otherwise occupy the address for days.
 //   - If it is a voter with the same name, it remains until the autopilot promotes the new member.
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
@@ -71,7 +79,10 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong)); err != nil {
 		return membersResponse{}, err
 	}
-	m.Learner = true
+	m, err := placement{n}.admit(m)
+	if err != nil {
+		return membersResponse{}, err
+	}
 	changes := []machine.MemberChange{{Op: machine.AddMember, Member: m}}
 	for _, other := range n.machine.Members() {
 		switch {
@@ -80,6 +91,8 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 		case !sharesAddr(other, m):
 		case other.Name == "", other.Name == m.Name && other.Learner:
 			changes = append([]machine.MemberChange{{Op: machine.RemoveMember, Member: kv.Member{ID: other.ID}}}, changes...)
+		case other.Learner && (placement{n}).isDead(other.ID):
+			changes = append([]machine.MemberChange{n.machine.AbsentRemoval(other.ID)}, changes...)
 		}
 	}
 	if len(changes) > 0 {

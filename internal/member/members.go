@@ -52,6 +52,10 @@ func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 }
 
 func (n *Node) AddMember(ctx context.Context, m kv.Member) (kv.Member, error) {
+	if err := kv.CheckZone(m.Zone); err != nil {
+		return m, err
+	}
+	m.Learner = m.Learner || m.NeverVote || m.Demoted
 	if m.ID == 0 {
 		m.ID = kv.MemberID(randomID())
 	}
@@ -69,7 +73,8 @@ func (n *Node) PromoteMember(ctx context.Context, id kv.MemberID) error {
 			changes = append(changes, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: old.ID}})
 		}
 	}
-	return n.changeMembers(ctx, append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: id}})...)
+	promoted := kv.Member{ID: id, Demoted: slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == id && m.Demoted })}
+	return n.changeMembers(ctx, append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: promoted})...)
 }
 
 func (n *Node) RemoveMember(ctx context.Context, id kv.MemberID) error {
@@ -92,6 +97,7 @@ func (n *Node) RemoveMember(ctx context.Context, id kv.MemberID) error {
 }
 
 func (n *Node) UpdateMember(ctx context.Context, m kv.Member) error {
+	m.Zone, m.NeverVote, m.Demoted = "", false, false // an update ignores them, and older programs cannot decode them
 	_, err := n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, m) })
 	return err
 }
@@ -161,11 +167,14 @@ func (n *Node) changeAsLeader(ctx context.Context, term kv.Term, changes []machi
 	encoded := n.machine.AppendMembersAuthor(machine.EncodeMembers(nil, changes...), n.caller(ctx), kv.AuthorOf(ctx))
 	conf := replica.ConfChange{Term: uint64(term), Context: encoded}
 	for _, c := range changes {
+		if err := n.machine.RequireLevel(c.Level(), "this change of a member"); err != nil {
+			return err
+		}
 		kind := replica.AddVoter
 		switch {
-		case c.Op == machine.RemoveMember:
+		case c.Op == machine.RemoveMember, c.Op == machine.RemoveAbsentMember:
 			kind = replica.RemoveMember
-		case c.Op == machine.AddMember && c.Member.Learner:
+		case c.Op == machine.AddMember && c.Member.Learner, c.Op == machine.DemoteMember:
 			kind = replica.AddLearner
 		case c.Op != machine.AddMember && c.Op != machine.PromoteMember:
 			return kv.Errorf(kv.InvalidArgument, "invalid kind %d for a change of the Raft configuration", c.Op)

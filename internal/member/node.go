@@ -131,7 +131,9 @@ func (n *Node) start(loops ...func(context.Context) error) {
 			if err != nil && !errors.Is(err, context.Canceled) && !(n.closing.left.Load() && errors.Is(err, ErrRemoved)) {
 				once.Do(func() { n.closing.failed = err })
 				n.events.MemberFailed(err)
-				n.log.Error("member failed", "error", err)
+				if !errors.Is(err, ErrRemovedWhileAbsent) {
+					n.log.Error("member failed", "error", err)
+				}
 				cancel()
 			}
 		})

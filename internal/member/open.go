@@ -48,6 +48,10 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		switch exists := (*bootstrap.ClusterExistsError)(nil); {
 		case err == nil:
 			return n, nil
+		case errors.Is(err, ErrRemovedWhileAbsent):
+			if err := prepareRejoin(&cfg); err != nil {
+				return nil, err
+			}
 		case errors.Is(err, ErrRemoved) && (cfg.Cluster.Name != "" || cfg.Rejoin), cfg.Rejoin && kv.CodeOf(err) == kv.DataLoss:
 			cfg.Logger.Warn("the data directory cannot be used; renaming it", "error", err)
 			renamed, err := datadir.SetAside(cfg.Hooks.Files, cfg.Dir)
@@ -115,7 +119,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}
 	loops := append(n.leaderTasks(), n.runReplica, n.sampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
-		n.publishMember, n.followSettings, n.journal.Write, n.journal.Maintain,
+		n.publishMember, placement{n}.publish, n.followSettings, n.journal.Write, n.journal.Maintain,
 		n.watchAlarms, n.reportStatus, n.watches.Run)
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
@@ -150,7 +154,7 @@ func (n *Node) logStart(id memberfile.File) {
 	slices.Sort(others)
 	message, size := "member starts", n.cfg.Cluster.Size
 	switch {
-	case id.ClusterID == 0 && n.cfg.Cluster.JoinOnly:
+	case id.ClusterID == 0 && (n.cfg.Cluster.JoinOnly || n.cfg.NeverVote || len(id.RejoinAt) > 0):
 		message = "member starts; it searches for its cluster, and never forms a new one"
 	case id.ClusterID == 0 && size > 1:
 		message = fmt.Sprintf("member starts; it searches for its cluster, or for %d other members to form one", size-1)
@@ -262,6 +266,9 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	}
 	if n.transport != nil {
 		cfg.Transport = n.transport
+	}
+	if n.transport != nil && !n.cfg.OperatorManaged {
+		cfg.Rank = managedCluster{n}.rank
 	}
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.corruptionError(fmt.Errorf("cannot restore the state from disk: %w", err))

@@ -24,7 +24,7 @@ func (n *Node) memberStatus() *memberStatus {
 	now := time.Now()
 	writes := n.history.RecentWrites(&n.counters.LogWrites, stats.LastMinute)
 	r := kv.MemberReport{
-		Status: n.Status(), UpTime: n.history.Uptime(now), LogWrite: writes.Quantile(0.99),
+		Status: n.Status(), Zone: n.cfg.Zone, UpTime: n.history.Uptime(now), LogWrite: writes.Quantile(0.99),
 		Resident: stats.ResidentMemory(), DiskFree: stats.DiskFree(n.cfg.Dir),
 		DiskFull: n.wal.DiskFull(), DiskStalled: n.replica.Status().DiskStalled,
 		Processor: stats.CPUTime(), Figures: n.Figures(), Served: n.loadServerStats(),
@@ -185,6 +185,7 @@ func equalViews(a, b *kv.MembershipView) bool {
 	return a.Leader == b.Leader && a.Term == b.Term && a.Role == b.Role &&
 		slices.EqualFunc(a.Members, b.Members, func(a, b kv.Member) bool {
 			return a.ID == b.ID && a.Name == b.Name && a.Learner == b.Learner &&
+				a.Zone == b.Zone && a.NeverVote == b.NeverVote && a.Demoted == b.Demoted &&
 				slices.Equal(a.PeerAddrs, b.PeerAddrs) && slices.Equal(a.ClientAddrs, b.ClientAddrs)
 		})
 }

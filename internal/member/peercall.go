@@ -32,6 +32,11 @@ type (
 	joinRequest struct {
 		Member kv.Member `json:"join"`
 	}
+	// neverVoteRequest is the joinRequest of a member that never votes. An older program rejects it, whereas
+	// it would ignore the field NeverVote of a joinRequest.
+	neverVoteRequest struct {
+		Member kv.Member `json:"join-never-vote"`
+	}
 	// claimRequest asks for the ID of the member that an operator has added with the sender's peer
 	// address. The field Member contains that address.
 	claimRequest struct {
@@ -60,6 +65,24 @@ type (
 	}
 	autopilotResponse struct {
 		Report *autopilot.Report `json:"judgement,omitempty"`
+	}
+
+	// leadRequest asks whether the receiver can take over the leadership.
+	leadRequest struct {
+		Lead bool `json:"lead"`
+	}
+	leadResponse struct {
+		Member  kv.MemberID `json:"member,string"`
+		CanLead bool        `json:"can_lead"`
+	}
+
+	// removalRequest asks why a member was removed.
+	removalRequest struct {
+		Member kv.MemberID `json:"removal,string"`
+	}
+	removalResponse struct {
+		Cause     machine.Removal `json:"cause"`
+		DeadAfter time.Duration   `json:"dead_after"`
 	}
 
 	// memoryRequest reports to another member whether the sender has reached its memory limit.
@@ -102,6 +125,15 @@ var peerMethods = []struct {
 	handle func(ctx context.Context, n *Node, request []byte) (any, error)
 }{
 	{"join", handler((*Node).admitMember)},
+	{"join-never-vote", handler(func(n *Node, ctx context.Context, r neverVoteRequest) (membersResponse, error) {
+		return n.admitMember(ctx, joinRequest(r))
+	})},
+	{"lead", handler(func(n *Node, _ context.Context, _ leadRequest) (leadResponse, error) {
+		return leadResponse{n.id, managedCluster{n}.canLead()}, nil
+	})},
+	{"removal", handler(func(n *Node, _ context.Context, r removalRequest) (removalResponse, error) {
+		return removalResponse{n.machine.RemovalOf(r.Member), n.machine.Settings().DeadAfter}, nil
+	})},
 	{"claim", handler((*Node).confirmClaim)},
 	{"meet", handler(func(n *Node, _ context.Context, _ membersRequest) (membersResponse, error) {
 		return membersResponse{n.machine.Cluster(), n.machine.Members()}, nil

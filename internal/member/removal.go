@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -18,21 +16,24 @@ var ErrRemoved = kv.Errorf(kv.FailedPrecondition, "this member was permanently r
 // endWhenRemoved returns an error when this member has been removed. A removed member may never receive the
 // log entry about its removal. It then detects the removal when other members reject its connections.
 func (n *Node) endWhenRemoved(ctx context.Context) error {
+	away := absence{node: n}
 	for {
+		changed := n.replica.Changed()
+		away.observe(time.Now(), away.inContact())
 		switch {
-		case !n.isRemoved():
+		case !n.machine.Removed(n.id) && len(away.rejections()) == 0:
 		case n.cfg.OperatorManaged:
 			return kv.Errorf(kv.FailedPrecondition, "%w; the old data directory of this member cannot be used any more: "+
 				"to add the member again, start it with an empty data directory", ErrRemoved)
 		default:
-			if err := n.updateMemberFile(func(f *memberfile.File) { f.Left = true }); err != nil {
+			if err := away.end(ctx); err != nil {
 				return err
 			}
-			return n.removedError()
 		}
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-changed:
 		case <-time.After(n.cfg.ElectionTimeout):
 		}
 	}
@@ -44,13 +45,6 @@ func (n *Node) removedError() error {
 		next = "if it is started again, it renames its data directory and joins with a new member ID"
 	}
 	return kv.Errorf(kv.FailedPrecondition, "%w; %s", ErrRemoved, next)
-}
-
-func (n *Node) isRemoved() bool {
-	return n.machine.Removed(n.id) || slices.ContainsFunc(n.transport.Peers(), func(p transport.PeerStatus) bool {
-		var rejected *transport.RejectedError
-		return errors.As(p.Err, &rejected) && rejected.Reason == transport.Removed
-	})
 }
 
 // Leave implements [kv.ClusterAdmin]. After the member has left the cluster, [Node.Err] returns

@@ -20,6 +20,8 @@ type Settings struct {
 	Autopilot    bool
 	Voters       int
 	DeadAfter    time.Duration
+	RemoveAfter  time.Duration
+	LeaderZone   string
 }
 
 // Settings returns the settings that this member has applied.
@@ -27,7 +29,7 @@ func (n *Node) Settings() Settings {
 	s := n.machine.Settings()
 	return Settings{
 		LeaderReads: s.LeaderReads, Retention: s.Retention, HistoryBytes: s.HistoryBytes,
-		Autopilot: s.Autopilot, Voters: s.Voters, DeadAfter: s.DeadAfter,
+		Autopilot: s.Autopilot, Voters: s.Voters, DeadAfter: s.DeadAfter, RemoveAfter: s.RemoveAfter, LeaderZone: s.LeaderZone,
 	}
 }
 
@@ -39,10 +41,32 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 	if err := validateAutopilot(s.Voters, &s.DeadAfter); err != nil {
 		return err
 	}
-	return n.changeSettings(ctx, machine.SettingsChange{
+	change := machine.SettingsChange{
 		LeaderReads: &s.LeaderReads, Retention: &s.Retention, HistoryBytes: &s.HistoryBytes,
 		Autopilot: &s.Autopilot, Voters: &s.Voters, DeadAfter: &s.DeadAfter,
-	})
+	}
+	if err := addPlacement(n.machine, &change, s.RemoveAfter, s.LeaderZone); err != nil {
+		return err
+	}
+	return n.changeSettings(ctx, change)
+}
+
+// addPlacement checks the settings of the autopilot that need feature level 3, and adds them to c.
+func addPlacement(m *machine.Machine, c *machine.SettingsChange, removeAfter time.Duration, leaderZone string) error {
+	if removeAfter != 0 && (removeAfter < time.Second || removeAfter > kv.MaxTTL) {
+		return kv.Errorf(kv.InvalidArgument, "invalid setting RemoveAfter %v: must be 1s to %v", removeAfter, kv.MaxTTL)
+	}
+	switch err := kv.CheckZone(leaderZone); {
+	case err != nil:
+		return err
+	case m.ClusterLevel() >= machine.Level3:
+		c.RemoveAfter, c.LeaderZone = &removeAfter, &leaderZone
+	case leaderZone != "":
+		return m.RequireLevel(machine.Level3, "a leader zone")
+	case removeAfter != 0:
+		return m.RequireLevel(machine.Level3, "a separate time for the removal of members")
+	}
+	return nil
 }
 
 // changeSettings changes only the settings in c, so that concurrent changes of other settings are not lost.

@@ -119,6 +119,15 @@ func (n *Node) membershipStats(s *replica.Status, peers []kv.PeerStats) kv.Membe
 			out.Reached++
 		}
 	}
+	members := n.machine.Members()
+	for _, z := range kv.ZonesOf(members, func(i int) bool { return connected[uint64(members[i].ID)] }) {
+		if z.Voters+z.Spares > 0 {
+			out.Zones++
+		}
+		if z.Critical {
+			out.CriticalZones++
+		}
+	}
 	if d := n.discovery; d != nil {
 		out.Known, out.Strangers, out.Problems = int64(len(d.Processes())), int64(len(d.Foreign())), int64(len(d.Problems()))
 	}

@@ -26,6 +26,8 @@ type CoreConfig struct {
 	// Log contains the log entries after Snapshot, and may contain earlier ones.
 	Log     LogReader
 	Options Options
+	// Rank is the same as in [Config].
+	Rank func(voter uint64) int
 	// Logger receives the messages of raft. It may be nil.
 	Logger *slog.Logger
 }
@@ -36,6 +38,7 @@ type CoreConfig struct {
 type Core struct {
 	id, incarnation uint64
 	options         Options
+	rank            func(voter uint64) int // may be nil
 	node            *raft.RawNode
 	storage         *raftStorage
 
@@ -81,7 +84,7 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	if cfg.ID == raft.None || raft.IsLocalMsgTarget(cfg.ID) {
 		return nil, fmt.Errorf("replica: invalid member ID %x: 0 and the largest IDs are reserved", cfg.ID)
 	}
-	c := &Core{id: cfg.ID, incarnation: cfg.Incarnation, now: cfg.Now, lastTick: cfg.Now, options: opt, termStart: noIndex}
+	c := &Core{id: cfg.ID, incarnation: cfg.Incarnation, now: cfg.Now, lastTick: cfg.Now, options: opt, rank: cfg.Rank, termStart: noIndex}
 	if c.storage, err = newStorage(cfg.Log, cfg.Snapshot, opt.CacheBytes); err != nil {
 		return nil, err
 	}

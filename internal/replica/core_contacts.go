@@ -124,17 +124,25 @@ func (c *Core) learnerReady(id uint64) (ready bool) {
 	return ready
 }
 
-// mostUpToDateVoter returns the voter with the longest log, other than this member. It
-// prefers voters that have sent a message within the last election timeout.
-func (c *Core) mostUpToDateVoter() uint64 {
-	best, bestInContact, bestMatch := raft.None, false, uint64(0)
+// successor returns the voter that is the best next leader, other than this member. These criteria
+// apply in order: a message within the last election timeout, replication without delay, the lowest
+// rank, and the longest log.
+func (c *Core) successor() uint64 {
+	const maxLag = 1024 // the transfer must end within an election timeout
+	best, bestScore := raft.None, [4]int64{}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id == c.id || pr.IsLearner || !c.conf.isVoter(id) {
 			return
 		}
-		inContact := c.silentFor(id) < c.options.ElectionTimeout
-		if best == raft.None || inContact && !bestInContact || inContact == bestInContact && pr.Match > bestMatch {
-			best, bestInContact, bestMatch = id, inContact, pr.Match
+		score := [4]int64{3: int64(pr.Match)}
+		if c.silentFor(id) < c.options.ElectionTimeout {
+			score[0] = 1
+		}
+		if c.rank != nil && pr.State == tracker.StateReplicate && pr.Match+maxLag >= c.state.Commit {
+			score[1], score[2] = 1, -int64(c.rank(id))
+		}
+		if best == raft.None || slices.Compare(score[:], bestScore[:]) > 0 {
+			best, bestScore = id, score
 		}
 	})
 	return best

@@ -199,7 +199,7 @@ func (c *Core) checkLeaderless() {
 	c.failPendingChange(ErrNoLeader)
 }
 
-// transferLeader transfers leadership to peer, or to the most up-to-date voter if peer is 0. A
+// transferLeader transfers leadership to peer, or to the best successor if peer is 0. A
 // follower forwards the request to the leader.
 //
 // The leader gives up its read lease for the rest of the term, even if the transfer seems to fail.
@@ -214,7 +214,7 @@ func (c *Core) transferLeader(peer uint64) {
 		return
 	}
 	if peer == raft.None {
-		peer = c.mostUpToDateVoter()
+		peer = c.successor()
 	}
 	if peer == c.id || !c.conf.isVoter(peer) {
 		return

@@ -242,6 +242,9 @@ type State struct {
 	// has a faster disk. It is the duration of the log write that caused the transfer. Otherwise it
 	// is 0.
 	SlowWrite time.Duration
+	// DiskHandover is when this member last gave up leadership because of its slow or stalled disk, on the
+	// clock of Input.Now, or 0.
+	DiskHandover int64
 
 	minTime    int64 // greatest cluster time in the log, in milliseconds
 	timeOffset int64 // cluster time minus Input.Now on a leader, in nanoseconds
@@ -251,6 +254,15 @@ type State struct {
 // ClusterTime returns the cluster time of a leader in milliseconds. now is the current time
 // on the clock of Input.Now. The next log entry gets the returned time or a later one.
 func (s *State) ClusterTime(now int64) int64 { return max(s.minTime, (now+s.timeOffset)/1e6) }
+
+// diskHandoverPause is the number of election timeouts for which [State.HadSlowDisk] is true.
+const diskHandoverPause = 600
+
+// HadSlowDisk reports whether the disk is stalled, or has recently made this member give up leadership.
+// now is the current time on the clock of Input.Now.
+func (s *State) HadSlowDisk(now int64, electionTimeout time.Duration) bool {
+	return s.DiskStalled || s.DiskHandover != 0 && now-s.DiskHandover < diskHandoverPause*int64(electionTimeout)
+}
 
 // Role is a member's role in Raft.
 type Role uint8

@@ -183,6 +183,7 @@ func (c *Core) checkDisk() {
 	if !c.state.DiskStalled || !c.isLeader() || other == raft.None {
 		return
 	}
+	c.state.DiskHandover = c.now
 	if duration > 2*c.options.ElectionTimeout {
 		// Step down by passing raft an artificial message with a higher term. The new term is not
 		// written to disk now; it becomes durable before this member votes.

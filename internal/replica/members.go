@@ -19,7 +19,7 @@ func (r *Replica) ProposeConfChange(ctx context.Context, change ConfChange) (any
 }
 
 // TransferLeader transfers leadership to a voter. The argument to is the ID of this
-// voter; 0 selects the most up-to-date one. TransferLeader returns when this member knows
+// voter; 0 selects one by its log and [Config.Rank]. TransferLeader returns when this member knows
 // the new leader. It returns ErrTransferFailed if another voter becomes leader, or if
 // there is no new leader after two election timeouts.
 func (r *Replica) TransferLeader(ctx context.Context, to uint64) error {
@@ -67,6 +67,11 @@ func (r *Replica) Status() Status {
 	s.Applied = r.progress.applied.Load()
 	s.Voters, s.Learners = s.confState.GetVoters(), s.confState.GetLearners()
 	return s
+}
+
+// HadSlowDisk returns [State.HadSlowDisk].
+func (r *Replica) HadSlowDisk() bool {
+	return r.state.Load().HadSlowDisk(r.cfg.Now(), r.cfg.Options.ElectionTimeout)
 }
 
 // Term returns the current term. It is faster than Status.

@@ -35,6 +35,9 @@ type Config struct {
 	Now func() int64
 	// Wall returns the value of [Input.Wall]. The default returns 0.
 	Wall func() int64
+	// Rank orders the voters for a leadership transfer without a target. Among the voters that are up to date,
+	// the one with the lowest rank becomes the leader. Rank may be nil, and must not block.
+	Rank func(voter uint64) int
 	// Logger may be nil.
 	Logger *slog.Logger
 	// Observer may be the zero value.
@@ -115,7 +118,7 @@ func New(cfg Config) (*Replica, error) {
 	incarnation := binary.LittleEndian.Uint64(random[:])
 	core, err := NewCore(CoreConfig{
 		ID: cfg.ID, Incarnation: incarnation, Seed: binary.LittleEndian.Uint64(random[8:]), Now: cfg.Now(),
-		Snapshot: snapshot, Log: cfg.Log, Options: opt, Logger: cfg.Logger,
+		Snapshot: snapshot, Log: cfg.Log, Options: opt, Rank: cfg.Rank, Logger: cfg.Logger,
 	})
 	if err != nil {
 		return nil, err

@@ -87,6 +87,13 @@ initContainers: []
 # DoNotSchedule: the numbers of members on any two nodes differ by at most one. ScheduleAnyway: the
 # scheduler can ignore this rule. The scheduler also prefers different zones.
 spreadOverNodes: DoNotSchedule
+# The zone of each member, only in the mode serve. The autopilot spreads the voters over the zones. Set one of:
+zones:
+  # The label of a pod that contains its zone, for example topology.kubernetes.io/zone.
+  podLabel: ""
+  # The zones of the pods 0, 1 and so on; the list is repeated for more pods. It must match the zones of the volumes.
+  list: []
+
 nodeSelector: {}
 tolerations: []
 affinity: {}

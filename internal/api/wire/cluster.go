@@ -24,6 +24,11 @@ var (
 		Method: http.MethodPost, Path: "/v1/cluster/promote", Right: kv.ManageCluster, Lenient: true,
 		Summary: "Promote a learner to a voter. It must have caught up with the leader.",
 	}
+	DemoteMember = Endpoint[MemberRef, MemberChange]{
+		Method: http.MethodPost, Path: "/v1/cluster/demote", Right: kv.ManageCluster,
+		Summary:     "Make a member a learner that the autopilot does not promote.",
+		Description: "Needs feature level 3. Rejected if the remaining voters would have no quorum.",
+	}
 	RemoveMember = Endpoint[MemberRef, MemberChange]{
 		Method: http.MethodPost, Path: "/v1/cluster/remove", Right: kv.ManageCluster, Lenient: true,
 		Summary: "Remove a member permanently. Rejected if the remaining members would have no quorum.",
@@ -31,7 +36,7 @@ var (
 	MoveLeader = Endpoint[MemberRef, MemberChange]{
 		Method: http.MethodPost, Path: "/v1/cluster/move-leader", Right: kv.ManageCluster, Lenient: true,
 		Summary:     "Transfer leadership to a voter. Returns the new leader.",
-		Description: "If member is missing, the leader selects the most up-to-date voter.",
+		Description: "If member is missing, the leader selects a voter that is up to date and near.",
 	}
 	Leave = Endpoint[MemberRef, MemberChange]{
 		Method: http.MethodPost, Path: "/v1/cluster/leave", Right: kv.ManageCluster, Lenient: true,
@@ -72,19 +77,25 @@ type Member struct {
 	Learner     bool     `json:"learner" doc:"Whether the member is a learner."`
 	PeerAddrs   []string `json:"peer_addrs"`
 	ClientAddrs []string `json:"client_addrs"`
+	Zone        string   `json:"zone,omitempty" doc:"The failure domain of the member; missing if it has none."`
+	NeverVote   bool     `json:"never_vote,omitempty" doc:"Whether the member was started with --never-vote."`
+	Demoted     bool     `json:"demoted,omitempty" doc:"Whether an operator has demoted the member."`
 }
 
 // FromMember returns the JSON form of a member.
 func FromMember(m *kv.Member) Member {
 	return Member{
-		ID: m.ID.String(), Name: m.Name, Learner: m.Learner,
+		ID: m.ID.String(), Name: m.Name, Learner: m.Learner, Zone: m.Zone, NeverVote: m.NeverVote, Demoted: m.Demoted,
 		PeerAddrs: append([]string{}, m.PeerAddrs...), ClientAddrs: append([]string{}, m.ClientAddrs...),
 	}
 }
 
 // ToMember is the inverse of [FromMember].
 func ToMember(m *Member) kv.Member {
-	return kv.Member{ID: toID(m.ID), Name: m.Name, Learner: m.Learner, PeerAddrs: m.PeerAddrs, ClientAddrs: m.ClientAddrs}
+	return kv.Member{
+		ID: toID(m.ID), Name: m.Name, Learner: m.Learner, PeerAddrs: m.PeerAddrs, ClientAddrs: m.ClientAddrs,
+		Zone: m.Zone, NeverVote: m.NeverVote, Demoted: m.Demoted,
+	}
 }
 
 // fromID returns the text of an ID; empty for 0.
@@ -132,17 +143,20 @@ type MemberChange struct {
 
 // Autopilot contains the settings of the autopilot and its next action.
 type Autopilot struct {
-	Enabled         bool     `json:"enabled"`
-	Voters          int      `json:"voters" doc:"The target number of voters."`
-	DeadAfterMillis int64    `json:"dead_after_ms" doc:"How long a member may be unreachable before it is replaced."`
-	Leader          string   `json:"leader" doc:"The ID of the leader; empty without one."`
-	Judgement       []string `json:"judgement" doc:"The next action and its reason, or the reason why it is not possible."`
+	Enabled           bool     `json:"enabled"`
+	Voters            int      `json:"voters" doc:"The target number of voters."`
+	DeadAfterMillis   int64    `json:"dead_after_ms" doc:"How long a member may be unreachable before it is replaced."`
+	RemoveAfterMillis int64    `json:"remove_after_ms,omitempty" doc:"How long a learner may be unreachable before it is removed; missing below feature level 3."`
+	LeaderZone        string   `json:"leader_zone,omitempty" doc:"The zone to which the leadership is transferred."`
+	Leader            string   `json:"leader" doc:"The ID of the leader; empty without one."`
+	Judgement         []string `json:"judgement" doc:"The next action and its reason, or the reason why it is not possible."`
 }
 
 // FromAutopilot returns the JSON form of the autopilot's status.
 func FromAutopilot(a *kv.AutopilotStatus) Autopilot {
 	return Autopilot{
 		Enabled: a.Enabled, Voters: a.Voters, DeadAfterMillis: a.DeadAfter.Milliseconds(),
+		RemoveAfterMillis: a.RemoveAfter.Milliseconds(), LeaderZone: a.LeaderZone,
 		Leader: fromID(a.Leader), Judgement: append([]string{}, a.Judgement...),
 	}
 }
@@ -150,16 +164,21 @@ func FromAutopilot(a *kv.AutopilotStatus) Autopilot {
 // ToAutopilot is the inverse of [FromAutopilot].
 func ToAutopilot(a *Autopilot) kv.AutopilotStatus {
 	return kv.AutopilotStatus{
-		Autopilot: kv.Autopilot{Enabled: a.Enabled, Voters: a.Voters, DeadAfter: duration(a.DeadAfterMillis)},
-		Leader:    toID(a.Leader), Judgement: a.Judgement,
+		Autopilot: kv.Autopilot{
+			Enabled: a.Enabled, Voters: a.Voters, DeadAfter: duration(a.DeadAfterMillis),
+			RemoveAfter: duration(a.RemoveAfterMillis), LeaderZone: a.LeaderZone,
+		},
+		Leader: toID(a.Leader), Judgement: a.Judgement,
 	}
 }
 
 // AutopilotChange contains new settings of the autopilot. Nil fields change nothing.
 type AutopilotChange struct {
-	Enabled         *bool  `json:"enabled,omitempty"`
-	Voters          *int   `json:"voters,omitempty" doc:"An odd number; 0 means 3, or 5 if the cluster was formed with 5 or more members."`
-	DeadAfterMillis *int64 `json:"dead_after_ms,omitempty" input:"nonzero" doc:"How long a member may be unreachable before it is replaced."`
+	Enabled           *bool   `json:"enabled,omitempty"`
+	Voters            *int    `json:"voters,omitempty" doc:"An odd number; 0 means 3, or 5 if the cluster was formed with 5 or more members."`
+	DeadAfterMillis   *int64  `json:"dead_after_ms,omitempty" input:"nonzero" doc:"How long a member may be unreachable before it is replaced."`
+	RemoveAfterMillis *int64  `json:"remove_after_ms,omitempty" input:"nonzero" doc:"How long a learner may be unreachable before it is removed. Needs feature level 3."`
+	LeaderZone        *string `json:"leader_zone,omitempty" doc:"The zone to which the leadership is transferred; empty for none. Needs feature level 3."`
 }
 
 // Apply copies the fields that c contains to a.
@@ -172,6 +191,12 @@ func (c *AutopilotChange) Apply(a *kv.Autopilot) {
 	}
 	if c.DeadAfterMillis != nil {
 		a.DeadAfter = duration(*c.DeadAfterMillis)
+	}
+	if c.RemoveAfterMillis != nil {
+		a.RemoveAfter = duration(*c.RemoveAfterMillis)
+	}
+	if c.LeaderZone != nil {
+		a.LeaderZone = *c.LeaderZone
 	}
 }
 

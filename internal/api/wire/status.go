@@ -26,6 +26,7 @@ type Status struct {
 	Alarms  []Alarm        `json:"alarms"`
 	Members []MemberStatus `json:"members"`
 	Backups *Backups       `json:"backups,omitempty" doc:"Missing if no member has scheduled backups."`
+	Zones   *Zones         `json:"zones,omitempty" doc:"Missing if no member has a zone."`
 }
 
 // Health summarizes a Status.
@@ -111,7 +112,7 @@ func FromOverview(o *kv.Overview) Status {
 			Summary: h.Summary, Next: h.Next, Notes: append([]string{}, h.Notes...),
 			Voters: h.Voters, VotersUp: h.Up, Survives: h.Survives, Serving: h.Serving(),
 		},
-		Alarms: []Alarm{}, Members: []MemberStatus{}, Backups: fromBackups(o, time.Now()),
+		Alarms: []Alarm{}, Members: []MemberStatus{}, Backups: fromBackups(o, time.Now()), Zones: fromZones(o),
 	}
 	if s.Backups != nil && s.Backups.Problem != "" {
 		s.Health.Notes = append(s.Health.Notes, s.Backups.Problem)
@@ -131,6 +132,7 @@ func fromMemberOverview(m *kv.MemberOverview) MemberStatus {
 		Answered: m.Report != nil, Error: m.Err, SilentMillis: m.Silent.Milliseconds(), Connected: m.Connected,
 		LagEntries: uint64(m.Lag), LagMillis: m.Behind.Milliseconds(), RoundTripMicros: m.RoundTrip.Microseconds(),
 	}
+	f.Zone = m.CurrentZone()
 	if r := m.Report; r != nil {
 		f.Report = &Report{
 			Role: r.Role.String(), Term: uint64(r.Term), Committed: uint64(r.Committed), Applied: uint64(r.Applied),

@@ -64,12 +64,30 @@ func newClusterPromoteCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(&cobra.Command{
 		Use: "promote MEMBER", Short: "Make a learner a voter",
 		Long: "Make a learner a voter. MEMBER is its name or ID. The request is rejected until the\n" +
-			"learner has caught up with the leader.",
+			"learner has caught up with the leader. If the cluster then has more voters than 'concord\n" +
+			"cluster autopilot' maintains, the autopilot demotes another voter.",
 		Example:     "  concord cluster promote n4",
 		Args:        cobra.ExactArgs(1),
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return changeMember(ctx, env, (*client.Client).ClusterPromote, args[0], "%s is a voter")
+	})
+}
+
+func newClusterDemoteCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "demote MEMBER", Short: "Take the vote of a member",
+		Long: "Make a member a learner until you run 'concord cluster promote'. MEMBER is its name or ID.\n" +
+			"A leader transfers the leadership first. The autopilot gives the vote to another learner.\n" +
+			"Without one, the cluster has fewer voters, and can survive fewer failures.\n\n" +
+			"The request is rejected if the remaining voters would have no quorum. It needs feature\n" +
+			"level 3.",
+		Example:     "  concord cluster demote n3",
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return changeMember(ctx, env, (*client.Client).ClusterDemote, args[0], "%s is a learner")
 	})
 }
 
@@ -93,8 +111,8 @@ func newClusterMoveLeaderCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	return env.Command(&cobra.Command{
 		Use: "move-leader [MEMBER]", Short: "Transfer the leadership to another voter",
-		Long: "Transfer the leadership to MEMBER, a name or ID. Without MEMBER the new leader is the\n" +
-			"voter with the most complete log.",
+		Long: "Transfer the leadership to MEMBER, a name or ID. Without MEMBER the new leader is a near\n" +
+			"voter that is up to date. If the autopilot has a leader zone, the leadership returns to it.",
 		Example: "  concord cluster move-leader\n  concord cluster move-leader n2",
 		Args:    cobra.MaximumNArgs(1),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {

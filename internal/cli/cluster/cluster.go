@@ -18,7 +18,8 @@ import (
 func NewClusterCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("cluster", "Show the state of a cluster and change its members", "",
 		newClusterStatusCommand(std), newClusterMembersCommand(std), newClusterAddCommand(std),
-		newClusterPromoteCommand(std), newClusterRemoveCommand(std), newClusterMoveLeaderCommand(std), newClusterLeaveCommand(std),
+		newClusterPromoteCommand(std), newClusterDemoteCommand(std),
+		newClusterRemoveCommand(std), newClusterMoveLeaderCommand(std), newClusterLeaveCommand(std),
 		newClusterAutopilotCommand(std), newClusterReadsCommand(std), newClusterRetentionCommand(std), newClusterRecoverCommand(std),
 		newClusterLevelCommand(std))
 }
@@ -55,6 +56,7 @@ func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {
 				m.ID, output.OrDash(m.Name), role, output.OrDash(strings.Join(m.PeerAddrs, ",")), output.OrDash(strings.Join(m.ClientAddrs, ",")),
 			}
 		}
-		return output.PrintTable(env.Out, []string{"ID", "NAME", "ROLE", "PEER ADDRESSES", "CLIENT ADDRESSES"}, rows)
+		header := addPlacement([]string{"ID", "NAME", "ROLE", "PEER ADDRESSES", "CLIENT ADDRESSES"}, rows, all.Members)
+		return output.PrintTable(env.Out, header, rows)
 	})
 }

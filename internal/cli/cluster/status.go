@@ -72,6 +72,7 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus, upgrade bool
 		return err
 	}
 	fmt.Fprintln(printer.Out, s.Health.Summary)
+	printZones(printer.Out, s.Zones)
 	for _, note := range s.Health.Notes {
 		fmt.Fprintf(printer.Out, "  %s\n", note)
 	}
@@ -79,12 +80,12 @@ func printStatus(printer *cmdutil.Printer, s *client.ClusterStatus, upgrade bool
 		fmt.Fprintf(printer.Out, "  next: %s\n", s.Health.Next)
 	}
 	fmt.Fprintln(printer.Out)
-	rows := make([][]string, len(s.Members))
+	rows, members := make([][]string, len(s.Members)), make([]client.MemberInfo, len(s.Members))
 	for i := range s.Members {
-		rows[i] = statusRow(s, &s.Members[i])
+		rows[i], members[i] = statusRow(s, &s.Members[i]), s.Members[i].Member
 	}
-	if err := output.PrintTable(printer.Out, []string{"NAME", "ROLE", "LAG", "RTT", "LOG P99", "MEMORY", "FREE", "VERSION", "UP"},
-		rows); err != nil {
+	header := addPlacement([]string{"NAME", "ROLE", "LAG", "RTT", "LOG P99", "MEMORY", "FREE", "VERSION", "UP"}, rows, members)
+	if err := output.PrintTable(printer.Out, header, rows); err != nil {
 		return err
 	}
 	if b := s.Backups; b != nil {

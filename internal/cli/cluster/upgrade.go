@@ -51,7 +51,7 @@ func hasOtherVersion(s *client.ClusterStatus, version string) bool {
 	return slices.ContainsFunc(s.Members, func(m client.MemberStatus) bool { return m.Report != nil && m.Version != version })
 }
 
-// reasonNotToReplace returns the reason why stopping a member is unsafe now, or "". All members
+// reasonNotToReplace returns the reason why stopping a member is unsafe now, or "". All voters and running learners
 // must be healthy, even if the cluster tolerates two failures: an unhealthy member may be the first
 // sign of a fault in the new version.
 func reasonNotToReplace(s *client.ClusterStatus) string {
@@ -60,8 +60,8 @@ func reasonNotToReplace(s *client.ClusterStatus) string {
 	}
 	for i := range s.Members {
 		m := &s.Members[i]
-		if m.Learner && m.Name == "" {
-			continue // was added, but has never started
+		if m.Learner && (m.Name == "" || m.Report == nil && !m.Connected) {
+			continue // has never started, or is absent, which can last for days
 		}
 		if problem := memberProblem(s, m); problem != "" {
 			return cmp.Or(m.Name, m.ID) + " " + problem

@@ -16,14 +16,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// addressFlags are the flags that a repeated command can change.
-var addressFlags = []string{"client-addr", "host", "peer-addr"}
+// changeableFlags are the flags that a repeated command can change.
+var changeableFlags = []string{"client-addr", "host", "peer-addr", "zone", "never-vote"}
 
 // saveChangedAddrs saves the addresses of a repeated command. undo is nil if they are those of the settings.
 func (m *machine) saveChangedAddrs(cluster string) (undo func() error, err error) {
 	saved := m.settings.File
 	var changes setup.Settings
-	for _, flag := range addressFlags {
+	for _, flag := range changeableFlags {
 		if name := machineFlags[flag]; m.flags.Changed(flag) && m.flagText(flag) != saved[name] {
 			changes = changes.Set(name, strings.FieldsFunc(m.flagText(flag), func(r rune) bool { return r == ',' })...)
 		}
@@ -76,6 +76,9 @@ func (m *machine) checkAddressFlags() error {
 		if err := certs.CheckHost(host); err != nil {
 			return clierr.Usagef("--host: %w", err)
 		}
+	}
+	if err := kv.CheckZone(m.flagText("zone")); err != nil {
+		return clierr.Usagef("--zone: %w", err)
 	}
 	for _, flag := range []string{"client-addr", "peer-addr"} {
 		_, port, err := net.SplitHostPort(m.flagText(flag))

@@ -83,6 +83,7 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 	start := f.Bool("start", false, "start the first member of the cluster")
 	restore := f.String("restore", "", "with --start: backup file or destination to restore; keys that were put back are used again")
 	f.String("name", "", "with --start: name of this member (default: the host name)")
+	f.String("zone", "", "with --start: "+zoneUsage)
 	source, restoreFlags := new(backupsource.Options), pflag.NewFlagSet("", pflag.ContinueOnError)
 	source.AddRestoreFlags(restoreFlags)
 	restoreFlags.VisitAll(func(flag *pflag.Flag) { cmdutil.SetFlagGroup(cmdutil.BackupFlags, flag) })
@@ -103,6 +104,8 @@ func NewInitCommand(std cmdutil.Streams) *cobra.Command {
 			return runInitStart(cmd.Context(), std, f, strings.Join(args, ""), *restore, source)
 		case f.Changed("restore") || f.Changed("name"):
 			return clierr.Usagef("--restore and --name require --start")
+		case f.Changed("zone"):
+			return clierr.Usagef("--zone requires --start; without it, add --zone to the 'concord serve' command of each member")
 		case len(args) > 0:
 			return runInit(std, &opts, args[0])
 		}

@@ -32,8 +32,9 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 			"a profile for root, and starts the service. With --dir, all files are in that directory,\n" +
 			"and the member runs in the foreground.\n\n" +
 			"The command can be repeated, also after the token has expired. It then starts the member,\n" +
-			"and saves new values of --peer-addr, --client-addr and --host. With a new token, a machine\n" +
-			"that is stopped or was removed also receives the current keys and a new root token.",
+			"and saves new values of --peer-addr, --client-addr, --host, --zone and --never-vote. With\n" +
+			"a new token, a machine that is stopped or was removed also receives the current keys and a\n" +
+			"new root token.",
 		Example:     "  sudo concord join " + invitation.JoinPrefix + "…\n  concord join --dir member - < token",
 		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir", "dir")),
 	}
@@ -44,6 +45,8 @@ func NewJoinCommand(std cmdutil.Streams) *cobra.Command {
 	f.String("client-addr", defaultClientAddr, "address on which the member listens for clients")
 	f.String("peer-addr", settings.DefaultPeerAddr, "address on which the member listens for other members")
 	f.String("data-dir", "", "data directory (default: below /var/lib/concord, or in --dir)")
+	f.String("zone", "", zoneUsage)
+	f.Bool("never-vote", false, "remain a learner, for example in a distant region")
 	flagvalue.WritesPath(f, "dir", "data-dir")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		text := args[0]
@@ -75,6 +78,8 @@ func (m *machine) join(ctx context.Context, token *invitation.Token) error {
 		switch health := member.status.Health; {
 		case !member.self.Learner:
 			text += ": " + health.Summary + "."
+		case member.self.NeverVote:
+			text += " as a member that never votes: " + health.Summary + "."
 		case health.Voters == 1 && len(member.status.Members) == 2:
 			text += ". It gets a vote when a third member joins."
 		default:

@@ -22,7 +22,10 @@ import (
 	"github.com/concord-kv/concord/internal/setup"
 )
 
-const defaultClientAddr = "0.0.0.0:2379"
+const (
+	defaultClientAddr = "0.0.0.0:2379"
+	zoneUsage         = "failure domain of this member, such as a data center; the autopilot spreads the voters over the zones"
+)
 
 // machine is the machine that 'concord init --start' or 'concord join' makes a member.
 type machine struct {
@@ -38,7 +41,7 @@ type machine struct {
 // machineFlags maps flags to the settings in which they are saved.
 var machineFlags = map[string]string{
 	"name": "name", "host": "tls-hosts", "cluster": "cluster",
-	"client-addr": "client-addr", "peer-addr": "peer-addr", "data-dir": "data-dir",
+	"client-addr": "client-addr", "peer-addr": "peer-addr", "data-dir": "data-dir", "zone": "zone", "never-vote": "never-vote",
 }
 
 // newMachine returns the machine with the service, or that in dir if it is not empty. withDir is the command
@@ -161,6 +164,12 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.
 	}
 	if p.DataDir != "" {
 		changes = changes.Set("data-dir", p.DataDir)
+	}
+	if p.Placement.Zone != "" {
+		changes = changes.Set("zone", p.Placement.Zone)
+	}
+	if p.Placement.NeverVote {
+		changes = changes.Set("never-vote", "true")
 	}
 	// With root-token-file, a restore would revive a revoked token.
 	for _, name := range []string{"root-token-file", "tls-cert", "tls-key", "tls-client-ca", "bootstrap-expect", "expect"} {

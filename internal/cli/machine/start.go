@@ -214,13 +214,13 @@ func statusError(reason string, members ...client.MemberStatus) error {
 
 // getsVote reports whether the member is a learner that the autopilot promotes without further members.
 func (m *started) getsVote(ctx context.Context) bool {
-	if !m.self.Learner {
+	if !m.self.Learner || m.self.NeverVote || m.self.Demoted {
 		return false
 	}
 	pilot, err := m.client.Autopilot(ctx)
 	learners, replaces := 0, false
 	for _, o := range m.status.Members {
-		if o.Learner && o.Answered {
+		if o.Learner && o.Answered && !o.NeverVote && !o.Demoted {
 			learners++
 		}
 		sharesAddr := slices.ContainsFunc(o.PeerAddrs, func(addr string) bool { return slices.Contains(m.self.PeerAddrs, addr) })

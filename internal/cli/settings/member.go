@@ -32,6 +32,7 @@ type Member struct {
 	Advertise  []string `set:"client-advertise" usage:"addresses at which clients connect to this member, as HOST:PORT (default: the address of --client-addr, or the addresses of this machine; if --tls-cert does not contain them, its name for this machine)"`
 	Insecure   bool     `set:"insecure" usage:"permit connections without TLS on addresses other than loopback; others in the network can then read all data, including tokens"`
 	NoHistory  bool     `set:"no-history" usage:"form a new cluster without history, at feature level 1; 'concord cluster history' changes the history of a cluster that exists"`
+	Placement  Placement
 	Peers      peerSettings
 	Timing     timingSettings
 	Requests   requestSettings
@@ -111,7 +112,7 @@ func Default() Member {
 // AddFlags adds a flag for each setting.
 func (s *Member) AddFlags(flags *pflag.FlagSet) {
 	addSettingFlags(flags, s)
-	setSettingsGroup(flags, cmdutil.ClusterFlags, &s.Cluster, &s.Peers, &s.Timing)
+	setSettingsGroup(flags, cmdutil.ClusterFlags, &s.Cluster, &s.Placement, &s.Peers, &s.Timing)
 	setSettingsGroup(flags, cmdutil.AccessFlags, &s.TLS, &s.Auth, &s.Web)
 	setSettingsGroup(flags, cmdutil.ServiceFlags, &s.Services)
 	setSettingsGroup(flags, cmdutil.BackupFlags, &s.Backups)
@@ -146,6 +147,9 @@ func (s *Member) Check() error {
 		return clierr.Usagef("invalid value %q for --env: must be dev or prod", s.Env)
 	}
 	if err := s.Cluster.check(s); err != nil {
+		return err
+	}
+	if err := s.Placement.check(s); err != nil {
 		return err
 	}
 	s.Log.Level = cmp.Or(s.Log.Level, "info")
@@ -264,7 +268,7 @@ func (s *Member) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 	if err != nil {
 		return nil, err
 	}
-	opts = slices.Concat(opts, peers, s.ClusterOptions(), s.Services.Options())
+	opts = slices.Concat(opts, peers, s.ClusterOptions(), s.Placement.options(), s.Services.Options())
 	if len(s.Peers.All) == 0 {
 		return opts, nil
 	}

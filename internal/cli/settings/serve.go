@@ -44,7 +44,7 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 		if !again {
 			return p.waitAfterRemoval(ctx, s, err)
 		}
-		if errors.Is(err, concord.ErrRemoved) {
+		if errors.Is(err, concord.ErrRemoved) && !errors.Is(err, concord.ErrRemovedWhileAbsent) { // Open logs the other case
 			log.Warn("the cluster removed this member while it was stopped; joining as a new member", "error", err)
 		}
 	}
@@ -103,6 +103,9 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	wasReady, err := m.Run(ctx, p.systemd)
 	if !opened {
 		return s.Cluster.findPorts && errors.Is(err, backup.ErrInUse), err
+	}
+	if errors.Is(err, concord.ErrRemovedWhileAbsent) {
+		return true, err
 	}
 	return s.Cluster.Name != "" && !wasReady && errors.Is(err, concord.ErrRemoved), err
 }

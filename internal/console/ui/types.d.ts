@@ -27,6 +27,7 @@ interface Status {
   health: { summary: string; next: string; notes: string[]; voters: number; voters_up: number; survives: number; serving: boolean };
   alarms: Alarm[];
   members: Member[];
+  zones?: { summary: string; list: { name: string; critical: boolean }[] };
   backups?: { destination: string; verified_age_ms: number; upload_age_ms: number; problem: string };
 }
 interface Identity { name: string; authorities?: string }
@@ -36,6 +37,7 @@ interface Member {
   id: string; name: string; learner: boolean; client_addrs: string[]; peer_addrs: string[];
   answered: boolean; connected: boolean; error?: string; silent_ms: number; lag_entries: number;
   role?: string; revision?: number; version?: string; up_ms?: number;
+  zone?: string; never_vote?: boolean; demoted?: boolean; cluster_level?: number;
   disk?: { free_bytes: number };
   memory?: { state_bytes: number; resident_bytes: number; limit_bytes: number };
   load?: { keys: number; leases: number; watches: number; connections: number };

@@ -1,5 +1,5 @@
 // Package autopilot manages the membership of a cluster: it promotes learners, restores
-// the vote of members that have lost their data, and replaces dead members.
+// the vote of members that have lost their data, replaces dead members, and spreads the voters over the zones.
 //
 // [Decide] returns the next change as a function of the cluster's state. [Autopilot] runs on every
 // member and acts only on the leader. It makes one change at a time, and only in the term in which
@@ -21,6 +21,7 @@ type Cluster interface {
 	View(ctx context.Context) (v View, ok bool)
 	// Change makes a membership change as the leader of the given term, completely or not at all.
 	// It returns when this member has applied the change, and never forwards it to another leader.
+	// For a leadership transfer, it returns when the new leader is known.
 	Change(ctx context.Context, term kv.Term, a Action) error
 }
 
@@ -55,6 +56,8 @@ type Autopilot struct {
 	// Owned by Run.
 	failures int     // consecutive failed changes
 	lastTerm kv.Term // term of the last decision
+	contacts Contacts
+	started  time.Time
 
 	report atomic.Pointer[Report] // written by Run
 }
@@ -67,7 +70,7 @@ func New(cfg Config) *Autopilot {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	a := &Autopilot{cfg: cfg}
+	a := &Autopilot{cfg: cfg, started: time.Now()}
 	a.report.Store(&Report{})
 	return a
 }
@@ -101,6 +104,7 @@ func (a *Autopilot) step(ctx context.Context) time.Duration {
 	if v.Term != a.lastTerm {
 		a.failures, a.lastTerm = 0, v.Term
 	}
+	a.contacts.Update(&v, time.Since(a.started))
 	decision := Decide(v)
 	a.report.Store(&Report{Term: v.Term, Explanation: decision.Explanation})
 	action := decision.Action
@@ -119,6 +123,11 @@ func (a *Autopilot) step(ctx context.Context) time.Duration {
 		return wait
 	}
 	a.failures = 0
-	a.cfg.Logger.Info("membership changed", "reason", action.Reason, "promoted", action.Promote, "removed", action.Remove, "term", v.Term)
+	if action.Leader != 0 {
+		a.cfg.Logger.Info("leadership transferred", "reason", action.Reason, "term", v.Term)
+	} else {
+		a.cfg.Logger.Info("membership changed", "reason", action.Reason,
+			"promoted", action.Promote, "demoted", action.Demote, "removed", action.Remove, "term", v.Term)
+	}
 	return a.cfg.Interval
 }

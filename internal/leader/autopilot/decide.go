@@ -25,6 +25,14 @@ type View struct {
 	ContactTimeout time.Duration
 	// DeadAfter is the time without a message after which a member counts as dead.
 	DeadAfter time.Duration
+	// RemoveAfter is the time without a message after which a dead learner is removed.
+	RemoveAfter time.Duration
+	// CanDemote is true if the cluster level permits demotions. Otherwise a voter loses its vote only by its removal.
+	CanDemote bool
+	// LeaderZone is the zone in which the leader should be, or empty.
+	LeaderZone string
+	// LastPromoted is the newest voter, or 0. An operator may have just promoted it, so it is demoted last.
+	LastPromoted kv.MemberID
 	// ChangePending means that an earlier membership change is still in progress.
 	ChangePending bool
 	Members       []Member
@@ -40,12 +48,23 @@ type Member struct {
 	CaughtUp bool
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64
+	// RoundTrip is the round-trip time from the leader, or 0 if it is unknown.
+	RoundTrip time.Duration
+	// Steady means that the member has been in contact for some time; see [Contacts].
+	Steady bool
+	// CannotLead means that the member has a problem, such as a slow disk. Only [View.Successors] need it.
+	CannotLead bool
 }
 
-// Action is a single membership change, which is made completely or not at all.
+// Action is a single membership change, which is made completely or not at all, or a leadership transfer.
 type Action struct {
-	// Promote lists the learners that become voters. Remove lists the members that leave the cluster.
-	Promote, Remove []kv.MemberID
+	// Promote lists the learners that become voters, and Demote the voters that become learners. Remove lists
+	// the members that leave the cluster.
+	Promote, Demote, Remove []kv.MemberID
+	// Superseded is true if the removed members continue with new IDs. Otherwise they join again if they return.
+	Superseded bool
+	// Leader is the next leader, or 0. If it is set, the lists are empty.
+	Leader kv.MemberID
 	// Reason explains the change to operators.
 	Reason string
 }
@@ -64,15 +83,19 @@ type Decision struct {
 //
 //   - Without a majority of voters in contact, there is no change. No change reduces
 //     the number of failures that the cluster tolerates, also not while the
-//     configuration is joint.
+//     configuration is joint. The only exception is a lower target.
 //   - A learner with the name and address of a voter is a member that has lost its
 //     data. When it has caught up, it replaces its old identity immediately.
-//   - Another learner replaces a voter only if the voter is dead.
+//   - Another learner replaces a voter if the voter is dead. The dead voter becomes a learner.
 //   - One or two learners are promoted at a time, up to the target, so that the number
 //     of voters is odd.
-//   - A dead voter without a replacement remains a voter. It is removed only if there
-//     are more voters than the target, and their number is odd afterwards.
-//   - Dead learners are removed.
+//   - A dead voter without a replacement remains a voter.
+//   - Voters above the target are demoted, so that the number of voters is odd.
+//   - While all voters are in contact, votes move to spread them over the zones.
+//   - Dead learners are removed after RemoveAfter.
+//   - The leadership moves to the leader zone.
+//
+// Without CanDemote, dead voters are removed instead of demoted, and no other voter loses its vote.
 func Decide(v View) Decision {
 	var d Decision
 	c := newCluster(&v)
@@ -84,7 +107,9 @@ func Decide(v View) Decision {
 		d.explain("only %d of %d voters respond: without a majority, no change is possible", c.votersInContact, len(c.voters))
 		return d
 	}
-	rules := [...]func(*Decision) *Action{c.restoreVote, c.removeExtraVoters, c.replaceDeadVoter, c.promoteLearners, c.removeDeadLearner}
+	rules := [...]func(*Decision) *Action{
+		c.restoreVote, c.reduceVoters, c.replaceDeadVoter, c.promoteLearners, c.moveVote, c.removeDeadLearner, c.moveLeader,
+	}
 	for _, rule := range rules {
 		if action := rule(&d); action != nil && c.keepsFaultTolerance(action) {
 			d.Action = action
@@ -128,7 +153,7 @@ func newCluster(v *View) *cluster {
 		}
 	}
 	for _, m := range c.learners {
-		if v.inContact(m) && m.CaughtUp && c.oldIdentity(m) == nil {
+		if v.inContact(m) && m.CaughtUp && mayVote(m) && c.oldIdentity(m) == nil {
 			c.promotable = append(c.promotable, m)
 		}
 	}
@@ -148,6 +173,8 @@ func (v *View) outOfContact(m *Member) bool {
 
 func (v *View) isDead(m *Member) bool { return v.outOfContact(m) && m.SilentFor >= v.DeadAfter }
 
+func mayVote(m *Member) bool { return !m.NeverVote && !m.Demoted }
+
 func quorum(voters int) int { return voters/2 + 1 }
 
 // oldIdentity returns the voter with the same name and address as the learner, or nil. The learner
@@ -166,9 +193,24 @@ func shareAddr(a, b *Member) bool {
 }
 
 // isRejoining reports whether the voter has lost its data and rejoined as a learner with a new ID.
-// Only learners that are in contact with the leader count.
+// Only learners that are in contact with the leader and may vote count.
 func (c *cluster) isRejoining(voter *Member) bool {
-	return slices.ContainsFunc(c.learners, func(m *Member) bool { return c.inContact(m) && c.oldIdentity(m) == voter })
+	return slices.ContainsFunc(c.learners, func(m *Member) bool { return c.inContact(m) && mayVote(m) && c.oldIdentity(m) == voter })
+}
+
+// canStay reports whether the voter can remain as a learner. It cannot if it has never started, or if a learner
+// has its address.
+func (c *cluster) canStay(voter *Member) bool {
+	return c.CanDemote && voter.Name != "" && !slices.ContainsFunc(c.learners, func(m *Member) bool { return shareAddr(m, voter) })
+}
+
+// takeVote adds the demotion of the voter to a, or else its removal.
+func (c *cluster) takeVote(a *Action, voter *Member) {
+	if c.canStay(voter) {
+		a.Demote = append(a.Demote, voter.ID)
+	} else {
+		a.Remove = append(a.Remove, voter.ID)
+	}
 }
 
 // restoreVote handles a voter that has lost its data and rejoined as a learner with a new ID. The
@@ -177,14 +219,14 @@ func (c *cluster) restoreVote(d *Decision) (action *Action) {
 	for _, m := range c.learners {
 		old := c.oldIdentity(m)
 		switch {
-		case old == nil || !c.inContact(m):
+		case old == nil || !c.inContact(m) || !mayVote(m):
 		case !c.outOfContact(old):
 			d.explain("%s is running, and another process has the same name and address: stop one of them, or change its name", label(old))
 		case !m.CaughtUp:
 			d.explain("%s has rejoined without its data, and gets its vote back when it has caught up: %s", label(m), formatLag(m))
 		case action == nil:
 			action = &Action{
-				Promote: ids(m), Remove: ids(old),
+				Promote: ids(m), Remove: ids(old), Superseded: true,
 				Reason: fmt.Sprintf("%s has rejoined without its data and has caught up: %v takes the vote of %v", label(m), m.ID, old.ID),
 			}
 		}
@@ -192,14 +234,40 @@ func (c *cluster) restoreVote(d *Decision) (action *Action) {
 	return action
 }
 
+// reduceVoters demotes one or two voters if there are more than TargetVoters. With such small steps, the
+// remaining voters are usually also a majority of the old ones.
+func (c *cluster) reduceVoters(d *Decision) *Action {
+	n := len(c.voters)
+	if n <= c.TargetVoters {
+		return nil
+	}
+	if !c.CanDemote {
+		return c.removeExtraVoters(d)
+	}
+	action, remaining := &Action{}, c.voters
+	var demoted []*Member
+	for range 1 + n%2 {
+		m := c.leastUseful(remaining, func(*Member) bool { return true })
+		if m == nil {
+			return nil
+		}
+		c.takeVote(action, m)
+		demoted, remaining = append(demoted, m), without(remaining, m)
+	}
+	action.Reason = fmt.Sprintf("%s the vote, because the cluster has %d voters and needs %d", labels(demoted, "loses", "lose"), n, c.TargetVoters)
+	return action
+}
+
 // removeExtraVoters removes dead voters while there are more voters than TargetVoters.
-func (c *cluster) removeExtraVoters(*Decision) *Action {
+func (c *cluster) removeExtraVoters(d *Decision) *Action {
 	n := len(c.voters)
 	count := min(len(c.deadVoters), n-c.TargetVoters)
 	if count > 0 && (n-count)%2 == 0 {
 		count--
 	}
 	if count <= 0 {
+		d.explain("the cluster has %d voters and needs %d, but demotions need feature level 3: raise the level, or remove members",
+			n, c.TargetVoters)
 		return nil
 	}
 	removed := c.deadVoters[:count]
@@ -227,10 +295,10 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 			formatSilence(dead[:1]))
 		return nil
 	}
-	return &Action{
-		Promote: ids(c.promotable[0]), Remove: ids(dead[0]),
-		Reason: fmt.Sprintf("%s: %s replaces it", formatSilence(dead[:1]), label(c.promotable[0])),
-	}
+	spare := c.mostUseful(c.promotable, without(c.voters, dead...))
+	action := &Action{Promote: ids(spare), Reason: fmt.Sprintf("%s: %s replaces it", formatSilence(dead[:1]), label(spare))}
+	c.takeVote(action, dead[0])
+	return action
 }
 
 // promoteLearners promotes one or two learners, so that the number of voters is odd.
@@ -241,13 +309,16 @@ func (c *cluster) promoteLearners(d *Decision) *Action {
 	}
 	count := 1 + n%2
 	if len(c.promotable) >= count {
-		promoted := c.promotable[:count]
+		var promoted []*Member
+		for range count {
+			promoted = append(promoted, c.mostUseful(without(c.promotable, promoted...), slices.Concat(c.voters, promoted)))
+		}
 		reason := fmt.Sprintf("%s caught up: promoted, so that the cluster has %d of %d voters",
 			labels(promoted, "has", "have"), n+count, c.TargetVoters)
 		return &Action{Promote: ids(promoted...), Reason: reason}
 	}
 	for _, m := range c.learners {
-		if c.inContact(m) && !m.CaughtUp && c.oldIdentity(m) == nil {
+		if c.inContact(m) && !m.CaughtUp && mayVote(m) && c.oldIdentity(m) == nil {
 			d.explain("%s becomes a voter when it has caught up: %s", label(m), formatLag(m))
 		}
 	}
@@ -260,8 +331,9 @@ func (c *cluster) promoteLearners(d *Decision) *Action {
 	return nil
 }
 
-// removeDeadLearner removes a dead learner. A learner that an operator has added and that was never
-// started remains.
+// removeDeadLearner removes a learner that is dead and silent for RemoveAfter, or that a running member with its
+// name has replaced. A learner remains if an operator has added it and it was never started. It also remains if
+// an operator has demoted it, because it could be promoted after it has joined again.
 func (c *cluster) removeDeadLearner(d *Decision) *Action {
 	var dead []*Member
 	for _, m := range c.learners {
@@ -269,8 +341,15 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 		case !c.outOfContact(m):
 		case m.Name == "":
 			d.explain("%s was added, but never started: start it at its address, or remove it", label(m))
-		case c.isDead(m):
+		case !c.isDead(m):
+		case slices.ContainsFunc(c.Members, func(o Member) bool { return o.Name == m.Name && c.inContact(&o) }):
 			dead = append(dead, m)
+		case m.Demoted:
+			d.explain("%s; it remains a member, because an operator has demoted it", formatSilence([]*Member{m}))
+		case m.SilentFor >= c.RemoveAfter:
+			dead = append(dead, m)
+		default:
+			d.explain("%s; it is a learner, and is removed after %s", formatSilence([]*Member{m}), kv.FormatDuration(c.RemoveAfter))
 		}
 	}
 	if len(dead) == 0 {
@@ -282,7 +361,7 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 // keepsFaultTolerance reports whether the cluster tolerates at least as many failures after the
 // action as before. The joint configuration during the change needs no separate check. It needs a
 // majority of both the old and the new voters, so it tolerates as many failures as the weaker of
-// these two sets.
+// these two sets. A step towards a lower target is also accepted if all remaining voters are in contact.
 func (c *cluster) keepsFaultTolerance(a *Action) bool {
 	voters, inContact := len(c.voters), c.votersInContact
 	for i := range c.Members {
@@ -291,7 +370,7 @@ func (c *cluster) keepsFaultTolerance(a *Action) bool {
 		if slices.Contains(a.Promote, m.ID) {
 			change++
 		}
-		if !m.Learner && slices.Contains(a.Remove, m.ID) {
+		if !m.Learner && (slices.Contains(a.Remove, m.ID) || slices.Contains(a.Demote, m.ID)) {
 			change--
 		}
 		voters += change
@@ -299,7 +378,14 @@ func (c *cluster) keepsFaultTolerance(a *Action) bool {
 			inContact += change
 		}
 	}
+	if len(a.Demote) > 0 && voters >= c.TargetVoters && inContact == voters {
+		return true
+	}
 	return voters > 0 && inContact-quorum(voters) >= c.votersInContact-quorum(len(c.voters))
+}
+
+func without(members []*Member, omitted ...*Member) []*Member {
+	return slices.DeleteFunc(slices.Clone(members), func(m *Member) bool { return slices.Contains(omitted, m) })
 }
 
 func ids(members ...*Member) (ids []kv.MemberID) {

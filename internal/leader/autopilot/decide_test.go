@@ -19,15 +19,19 @@ const contactTimeout, deadAfter = time.Second, time.Minute
 //	/9   not caught up, with a lag of 9 entries
 //	=n2  has the name and address of n2
 //	?    never started
+//	@a   in zone a
+//	~9ms round-trip time
+//	!x   never (votes), demoted, or slow (cannot lead)
+//	#    has just returned
 //
 // The first voter is the leader.
 func parseView(t testing.TB, targetVoters int, text string) View {
 	v := View{Term: 7, Enabled: true, TargetVoters: targetVoters, ContactTimeout: contactTimeout, DeadAfter: deadAfter}
 	for _, word := range strings.Fields(text) {
 		id := kv.MemberID(word[1] - '0')
-		m := Member{CaughtUp: true, Member: kv.Member{ID: id, Name: fmt.Sprintf("n%d", id), Learner: word[0] == 'l'}}
+		m := Member{CaughtUp: true, Steady: true, Member: kv.Member{ID: id, Name: fmt.Sprintf("n%d", id), Learner: word[0] == 'l'}}
 		for rest := word[2:]; rest != ""; {
-			end := strings.IndexAny(rest[1:], ":/=?") + 1
+			end := strings.IndexAny(rest[1:], ":/=?@!~#") + 1
 			if end == 0 {
 				end = len(rest)
 			}
@@ -40,6 +44,14 @@ func parseView(t testing.TB, targetVoters int, text string) View {
 				_, err = fmt.Sscan(option, &m.Lag)
 			case '=':
 				m.Name = option
+			case '@':
+				m.Zone = option
+			case '~':
+				m.RoundTrip, err = time.ParseDuration(option)
+			case '!':
+				m.NeverVote, m.Demoted, m.CannotLead = option == "never", option == "demoted", option == "slow"
+			case '#':
+				m.Steady = false
 			case '?':
 				m.Name = ""
 			}
@@ -110,7 +122,7 @@ var decideTests = []struct {
 
 	// There are more voters than the target: dead voters are removed, if their
 	// number is odd afterwards.
-	{3, "v1 v2 v3 v4", "none", ""},
+	{3, "v1 v2 v3 v4", "none", "demotions need feature level 3"},
 	{3, "v1 v2 v3 v4:2m", "+[] -[4]", "n4 (4) has not responded for 2m: removed, because the cluster has 4 voters and needs 3"},
 	{3, "v1 v2 v3 v4:2m l5", "+[] -[4]", ""},
 	{3, "v1 v2 v3 v4 v5:2m", "none", "n5 (5) has not responded for 2m, and there is no learner"},

@@ -4,6 +4,7 @@ package levels
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +19,8 @@ type Admin struct {
 	Barrier   func(context.Context, kv.ReadLevel) error
 	Authorize func(context.Context, kv.Right) error
 	Propose   func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
+	// RemoveIfAbsent removes the members if all of them are learners that do not respond. They join again when they return.
+	RemoveIfAbsent func(context.Context, []kv.Member) error
 }
 
 func (a *Admin) Level(ctx context.Context) (kv.ClusterLevel, error) {
@@ -44,6 +47,11 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if current := a.Machine.ClusterLevel(); level < current {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
+	if older := a.below(level); len(older) > 0 && level <= machine.ProgramLevel {
+		if err := a.RemoveIfAbsent(ctx, older); err != nil {
+			return err
+		}
+	}
 	timeout := time.After(reportWait)
 	for a.Machine.ClusterLevel() < level {
 		changed := a.Machine.ConfigChanged()
@@ -64,16 +72,19 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	return nil
 }
 
+// below returns the members that have started with a program that does not support the level.
+func (a *Admin) below(level uint32) []kv.Member {
+	return slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Level >= level || m.Level == 0 && m.Name == "" })
+}
+
 // olderMembers returns an error that names the members that prevent the level, or nil if the cluster has the level.
 func (a *Admin) olderMembers(level uint32) error {
 	if a.Machine.ClusterLevel() >= level {
 		return nil
 	}
 	var old []string
-	for _, m := range a.Machine.Members() {
-		if m.Level < level && (m.Level != 0 || m.Name != "") {
-			old = append(old, fmt.Sprintf("%q", m.Name))
-		}
+	for _, m := range a.below(level) {
+		old = append(old, fmt.Sprintf("%q", m.Name))
 	}
 	err := kv.Errorf(kv.FailedPrecondition, "this change needs feature level %d, but these members run an older program: %s: %w",
 		level, strings.Join(old, ", "), kv.ErrUnsupported)

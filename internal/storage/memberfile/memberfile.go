@@ -40,6 +40,9 @@ type File struct {
 	// Left is set when the member has left the cluster or was removed. It cannot start
 	// again from this directory.
 	Left bool `json:"left,omitempty"`
+	// RejoinAt contains peer addresses of the cluster that has removed the member while it was absent. The
+	// member joins there with a new ID, and then clears the field.
+	RejoinAt []string `json:"rejoin_at,omitempty"`
 	// DataMismatch is set if the member's state differed from the state of a majority, or from the
 	// state of another cluster with the same name. The member then discards the data in this
 	// directory when it rejoins.

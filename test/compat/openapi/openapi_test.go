@@ -69,6 +69,7 @@ var requests = []request{
 	{"GET /v1/cluster/level", "", "", 200, ""},
 	{"PUT /v1/cluster/level", jsonBody, `{"level":3}`, 200, ""},
 	{"POST /v1/cluster/leave", jsonBody, `{}`, 409, ""},
+	{"POST /v1/cluster/demote", jsonBody, `{"member":"nobody"}`, 404, ""},
 	{"POST /v1/cluster/promote", jsonBody, `{"member":"nobody"}`, 404, ""},
 	{"POST /v1/auth/tokens", jsonBody, `{"name":"ci","roles":["root"]}`, 200, ""},
 	{"GET /v1/auth/tokens", "", "", 200, ""},

@@ -136,6 +136,25 @@ the destination too, also in maintenance.
 {{- end }}
 {{- end }}
 
+{{/* The variable from which a member gets its zone. The downward API needs no access to the API of Kubernetes. */}}
+{{- define "concord.zoneEnv" -}}
+{{- $zones := get .Values "zones" | default dict }}
+{{- $label := get $zones "podLabel" }}
+{{- $list := get $zones "list" }}
+{{- if and (or $label $list) (ne .Values.mode "serve") }}{{ fail "zones requires the mode serve" }}{{ end }}
+{{- if and $label $list }}{{ fail "zones.podLabel and zones.list cannot be combined" }}{{ end }}
+{{- with $label }}
+- name: CONCORD_ZONE
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.labels['{{ . }}']
+{{- end }}
+{{- with $list }}
+- name: CONCORD_ZONE_LIST
+  value: {{ join "," . | quote }}
+{{- end }}
+{{- end }}
+
 {{/* The secrets that a pod mounts below /etc/concord, as a map from the directory to the name of the secret. */}}
 {{- define "concord.secrets" -}}
 {{- if eq .Values.mode "serve" }}

@@ -86,6 +86,9 @@ spec:
             - name: CONCORD_BACKUP_{{ $setting }}
               value: {{ quote $value }}
             {{- end }}
+            {{- with include "concord.zoneEnv" . | trim }}
+            {{- nindent 12 . }}
+            {{- end }}
             {{- $retention := get .Values "autoCompactionRetention" }}
             {{- if and $retention (not (regexMatch "(?i)auto.compaction.retention" (toJson (list .Values.extraArgs .Values.extraEnv)))) }}
             - name: ETCD_AUTO_COMPACTION_RETENTION

@@ -3,6 +3,7 @@
 package adminapi
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -35,6 +36,7 @@ func Routes(c kv.Cluster, caps kv.Capabilities) []httpapi.Route {
 		httpapi.Bind(&wire.RaiseLevel, a.raiseLevel),
 		httpapi.Bind(&wire.AddMember, a.add),
 		httpapi.Bind(&wire.PromoteMember, a.promote),
+		httpapi.Bind(&wire.DemoteMember, a.demote),
 		httpapi.Bind(&wire.RemoveMember, a.remove),
 		httpapi.Bind(&wire.MoveLeader, a.moveLeader),
 		httpapi.Bind(&wire.Leave, a.leave),
@@ -46,9 +48,11 @@ func Routes(c kv.Cluster, caps kv.Capabilities) []httpapi.Route {
 	}
 }
 
+var errNoCapability = kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member does not support it")
+
 func supported[T any](capability T) (T, error) {
 	if any(capability) == nil {
-		return capability, kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member does not support it")
+		return capability, errNoCapability
 	}
 	return capability, nil
 }
@@ -83,7 +87,7 @@ func (a *api) autopilot(ctx context.Context, _ *wire.None) (out wire.Autopilot, 
 }
 
 func (a *api) setAutopilot(ctx context.Context, c *wire.AutopilotChange) (out wire.Autopilot, err error) {
-	if err := wire.CheckMillis("dead_after_ms", c.DeadAfterMillis); err != nil {
+	if err := cmp.Or(wire.CheckMillis("dead_after_ms", c.DeadAfterMillis), wire.CheckMillis("remove_after_ms", c.RemoveAfterMillis)); err != nil {
 		return out, err
 	}
 	p, err := supported(a.caps.Autopilot)
@@ -157,8 +161,20 @@ func (a *api) promote(ctx context.Context, which *wire.MemberRef) (wire.MemberCh
 	if err := a.cluster.PromoteMember(ctx, m.ID); err != nil {
 		return wire.MemberChange{}, err
 	}
-	m.Learner = false
+	m.Learner, m.Demoted = false, false
 	return wire.MemberChange{Member: wire.FromMember(&m)}, nil
+}
+
+func (a *api) demote(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {
+	if a.caps.DemoteMember == nil {
+		return wire.MemberChange{}, errNoCapability
+	}
+	m, err := a.find(ctx, which.Member)
+	if err != nil {
+		return wire.MemberChange{}, err
+	}
+	m.Learner, m.Demoted = true, true
+	return wire.MemberChange{Member: wire.FromMember(&m)}, a.caps.DemoteMember(ctx, m.ID)
 }
 
 func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {

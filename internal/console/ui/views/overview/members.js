@@ -17,6 +17,10 @@ export const labelOf = (member) => member.name || member.id;
 const changes = {
   'move-leader': { verb: 'Make leader', done: 'is the leader', text: 'The current leader hands over. Requests wait for a moment.' },
   promote: { verb: 'Promote', done: 'is a voter', text: 'The learner becomes a voter, and then counts for the quorum.' },
+  demote: {
+    verb: 'Demote', done: 'is a learner',
+    text: 'The member loses its vote until you promote it. Without another learner, the cluster then has fewer voters.',
+  },
   remove: {
     verb: 'Remove', done: 'was removed',
     text: 'The member leaves the cluster permanently. The cluster refuses this if the other members would have no quorum.',
@@ -69,6 +73,18 @@ function stateOf(member) {
   </div>`;
 }
 
+/** @param {Member} member */
+function noVote(member) {
+  if (member.learner && member.never_vote) return ' (never votes)';
+  return member.demoted ? ' (demoted)' : '';
+}
+
+/** @param {{zones: Status['zones']}} props */
+function ZoneSummary({ zones }) {
+  if (!zones?.summary || outage.value) return null;
+  return html`<p><${State} tone=${zones.list.some((zone) => zone.critical) ? 'warn' : 'good'}>Zones: ${zones.summary}<//></p>`;
+}
+
 /** @param {{cluster: Status, open: ReturnType<typeof import('../../parts/dialog.js').useDialog>[1]}} props */
 export function Members({ cluster, open }) {
   /** @param {Member} member @param {keyof changes} change */
@@ -76,9 +92,11 @@ export function Members({ cluster, open }) {
     <button class="small" aria-label="${changes[change].verb}: ${labelOf(member)}" onClick=${() => open(ChangeMember, { member, change })}>
       ${changes[change].verb}
     </button>`;
+  const canDemote = cluster.members.some((m) => (m.cluster_level ?? 0) >= 3);
   /** @param {Member} m */
   const buttons = (m) => managesCluster() && cluster.health.serving && !outage.value && [
-    m.answered && m.id !== cluster.leader && button(m, m.learner ? 'promote' : 'move-leader'),
+    m.answered && m.id !== cluster.leader && !m.never_vote && button(m, m.learner ? 'promote' : 'move-leader'),
+    !m.learner && cluster.health.voters > 1 && canDemote && button(m, 'demote'),
     (m.learner || cluster.health.voters > 1) && button(m, 'remove'),
   ];
   /** @param {Member} m */
@@ -86,7 +104,8 @@ export function Members({ cluster, open }) {
   /** @type {import('../../parts/layout.js').Column<Member>[]} */
   const columns = [
     { name: 'Name', cell: (m) => html`<strong title="ID ${m.id}">${labelOf(m)}</strong>` },
-    { name: 'Role', cell: (m) => html`<${Badge} tone=${m.id === cluster.leader ? 'info' : 'plain'}>${role(m)}<//>` },
+    { name: 'Role', cell: (m) => html`<${Badge} tone=${m.id === cluster.leader ? 'info' : 'plain'}>${role(m)}${noVote(m)}<//>` },
+    ...(cluster.zones ? [{ name: 'Zone', cell: (/** @type {Member} */ m) => m.zone ?? '–' }] : []),
     { name: 'State', cell: stateOf },
     { name: 'Address', kind: 'mono', cell: (m) => m.client_addrs[0] ?? m.peer_addrs[0] },
     { name: 'Lag', kind: 'number', cell: (m) => (m.answered ? number(m.lag_entries) : '–') },
@@ -97,6 +116,7 @@ export function Members({ cluster, open }) {
   ];
   return html`
     <${Card} title="Members" note="${cluster.health.voters_up} of ${count(cluster.health.voters, 'voter')} up">
+      <${ZoneSummary} zones=${cluster.zones} />
       <${Table} columns=${columns} rows=${cluster.members} id=${(/** @type {Member} */ m) => m.id} />
     <//>`;
 }

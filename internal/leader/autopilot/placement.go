@@ -1,0 +1,187 @@
+package autopilot
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// This file selects the members that vote and lead. Members without a zone count as one zone.
+
+// distanceStep is the difference of round-trip times from which a member counts as more distant than another.
+// It is above the times between the zones of a region, and below most times between regions.
+const distanceStep = 10 * time.Millisecond
+
+func distance(m *Member) int { return int(m.RoundTrip / distanceStep) }
+
+func inZone(members []*Member, zone string) (n int) {
+	for _, m := range members {
+		if m.Zone == zone {
+			n++
+		}
+	}
+	return n
+}
+
+func oneIf(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// lowest returns the first member with the lowest key, or nil if there are no members.
+func lowest(members []*Member, key func(*Member) []int) *Member {
+	if len(members) == 0 {
+		return nil
+	}
+	return slices.MinFunc(members, func(a, b *Member) int { return slices.Compare(key(a), key(b)) })
+}
+
+func (v *View) inLeaderZone(m *Member) bool { return v.LeaderZone != "" && m.Zone == v.LeaderZone }
+
+// mostUseful returns the learner that best adds to these voters, or nil.
+func (c *cluster) mostUseful(learners, voters []*Member) *Member {
+	return lowest(learners, func(m *Member) []int { return []int{inZone(voters, m.Zone), -oneIf(c.inLeaderZone(m)), distance(m)} })
+}
+
+// leastUseful returns the selected voter whose vote the others need least, or nil. It never returns the leader.
+func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Member {
+	candidates := slices.DeleteFunc(slices.Clone(voters), func(m *Member) bool {
+		return m.ID == c.Self || !selected(m) || !c.canStay(m) && !c.isDead(m)
+	})
+	return lowest(candidates, func(m *Member) []int {
+		return []int{
+			-oneIf(c.isDead(m)), oneIf(c.inContact(m)), -oneIf(m.NeverVote), -inZone(voters, m.Zone),
+			oneIf(c.inLeaderZone(m)), oneIf(m.ID == c.LastPromoted), -distance(m),
+		}
+	})
+}
+
+// moveVote gives the vote of a running voter to a learner. Each move improves one of these measures, and leaves
+// the earlier ones unchanged, so the moves end: the number of voters that should never vote, the spread over the
+// zones, and the presence of a voter in the leader zone.
+func (c *cluster) moveVote(d *Decision) *Action {
+	if !c.CanDemote || c.votersInContact < len(c.voters) {
+		return nil
+	}
+	if from, to, why := c.betterVoter(slices.DeleteFunc(slices.Clone(c.promotable), func(m *Member) bool { return !m.Steady })); to != nil {
+		return &Action{Promote: ids(to), Demote: ids(from), Reason: fmt.Sprintf("%s takes the vote of %s, %s", label(to), label(from), why)}
+	}
+	if from, to, why := c.betterVoter(c.promotable); to != nil {
+		d.explain("%s takes the vote of %s when it has responded for %s, %s", label(to), label(from), kv.FormatDuration(c.steadyAfter()), why)
+		return nil
+	}
+	for _, m := range c.voters {
+		if m.NeverVote {
+			d.explain("%s should never vote, and loses its vote when a learner can take it and another member is the leader", label(m))
+		}
+	}
+	return nil
+}
+
+// betterVoter returns a voter and one of the learners that should have its vote, and the reason. to is nil if
+// there are none.
+func (c *cluster) betterVoter(learners []*Member) (from, to *Member, why string) {
+	if from = c.leastUseful(c.voters, func(m *Member) bool { return m.NeverVote }); from != nil {
+		return from, c.mostUseful(learners, without(c.voters, from)), "which should never vote"
+	}
+	from, to = c.leastUseful(c.voters, func(*Member) bool { return true }), c.mostUseful(learners, c.voters)
+	switch {
+	case from == nil || to == nil:
+	case inZone(c.voters, from.Zone) > inZone(c.voters, to.Zone)+1:
+		return from, to, "to spread the voters over the zones"
+	case c.inLeaderZone(to) && inZone(c.voters, to.Zone) == 0:
+		return from, to, "so that the leader can be in zone " + c.LeaderZone
+	}
+	return nil, nil, ""
+}
+
+// misplacement is 0 for a member that should be the leader. It is higher the less the member should.
+func (v *View) misplacement(m *Member) int {
+	return 2*oneIf(m.NeverVote) + oneIf(v.LeaderZone != "" && !v.inLeaderZone(m))
+}
+
+func (v *View) find(id kv.MemberID) *Member {
+	if i := slices.IndexFunc(v.Members, func(m Member) bool { return m.ID == id }); i >= 0 {
+		return &v.Members[i]
+	}
+	return nil
+}
+
+// Successors returns the voters in contact that are better placed than the leader. Usually there are none.
+func (v *View) Successors() (voters []*Member) {
+	self := v.find(v.Self)
+	for i := range v.Members {
+		if m := &v.Members[i]; self != nil && !m.Learner && v.inContact(m) && v.misplacement(m) < v.misplacement(self) {
+			voters = append(voters, m)
+		}
+	}
+	return voters
+}
+
+// moveLeader transfers the leadership to a voter that is better placed. Elections are not restricted.
+func (c *cluster) moveLeader(d *Decision) *Action {
+	self := c.find(c.Self)
+	if self == nil || c.misplacement(self) == 0 {
+		return nil
+	}
+	why := "the leader is not in zone " + c.LeaderZone
+	if self.NeverVote {
+		why = "the leader should never vote"
+	}
+	next := lowest(c.Successors(), func(m *Member) []int {
+		return []int{oneIf(m.CannotLead), -oneIf(m.Steady && m.CaughtUp), c.misplacement(m), distance(m)}
+	})
+	switch {
+	case next == nil && !self.NeverVote:
+		d.explain("%s, and no voter of that zone responds", why)
+	case next == nil:
+	case next.CannotLead:
+		d.explain("%s, but %s is not healthy, or has recently given up the leadership because of its disk", why, label(next))
+	case !next.Steady || !next.CaughtUp:
+		d.explain("%s: %s takes over when it has responded for %s and has caught up", why, label(next), kv.FormatDuration(c.steadyAfter()))
+	default:
+		return &Action{Leader: next.ID, Reason: fmt.Sprintf("%s: %s takes over", why, label(next))}
+	}
+	return nil
+}
+
+// Rank orders the voters for a handover without a target, such as that of a leader that stops. The lowest rank
+// is the best. It prefers the leader zone, and then voters near the leader. It needs only the fields Member and
+// RoundTrip of the members.
+func (v *View) Rank(id kv.MemberID) int {
+	const maxDistance = 1000
+	m := cmp.Or(v.find(id), &Member{})
+	return v.misplacement(m)*(maxDistance+1) + min(distance(m), maxDistance)
+}
+
+// steadyAfter is how long a member must be in contact before it gets a vote or the leadership from a running member.
+func (v *View) steadyAfter() time.Duration { return min(10*v.ContactTimeout, v.DeadAfter) }
+
+// Contacts records since when the members have been in contact with this leader. A member that restarts
+// again and again therefore takes nothing from a running one. The zero value is ready to use.
+type Contacts struct {
+	term  kv.Term
+	since map[kv.MemberID]time.Duration
+}
+
+// Update sets [Member.Steady] in v. Call it before each decision, with the time on a monotonic clock.
+func (c *Contacts) Update(v *View, now time.Duration) {
+	since := map[kv.MemberID]time.Duration{}
+	for i := range v.Members {
+		m := &v.Members[i]
+		if m.Steady = false; !v.inContact(m) {
+			continue
+		}
+		start, ok := c.since[m.ID]
+		if !ok || c.term != v.Term {
+			start = now
+		}
+		since[m.ID], m.Steady = start, now-start >= v.steadyAfter()
+	}
+	c.term, c.since = v.Term, since
+}
