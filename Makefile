@@ -1,7 +1,7 @@
 # "make" without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help build test race lint fuzz sim sim-long kills powercut silences rolls formations chaos-short bench-embedded bench-writer bench-restart ci
+.PHONY: help build test race lint fuzz sim shape sim-long kills powercut silences rolls formations chaos-short bench-embedded bench-writer bench-restart ci
 
 # Variables set seeds and sizes, for example: make sim SEEDS=5000 START=1000
 SEEDS ?= 1000
@@ -97,6 +97,9 @@ sim: ## simulate SEEDS (1000) clusters for one minute of simulated time each, fr
 FORMS ?= 1000
 
 .PHONY: formation
+shape: ## check that SEEDS (1000) simulated clusters return to their planned shape after outages, from seed START (1)
+	go test ./test/simulator -run '^TestShape$$' -count=1 -timeout 0 -sim.start=$(START) -sim.seeds=$(SEEDS)
+
 formation: ## simulate the formation of FORMS (1000) clusters of each kind, from seed START (1)
 	go test ./test/simulator -run '^TestFormation$$' -count=1 -v -timeout 0 -sim.start=$(START) -form.seeds=$(FORMS)
 

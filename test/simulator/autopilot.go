@@ -2,6 +2,7 @@ package simulator
 
 import (
 	"slices"
+	"time"
 
 	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/replica"
@@ -13,6 +14,7 @@ func (p *process) runAutopilot() {
 	s := p.member.sim
 	p.after(s.settings.election, p.runAutopilot)
 	view, leads := p.autopilotView()
+	p.contacts.Update(&view, time.Duration(p.member.clock()))
 	if !leads || p.proposals.autopilotBusy || s.clientsStopped {
 		return
 	}
@@ -39,8 +41,12 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	}
 	s := p.member.sim
 	v = autopilot.View{
-		Term: kv.Term(peers.Term), Self: kv.MemberID(p.member.id), Enabled: true, TargetVoters: p.machine.VoterTarget(),
-		ContactTimeout: s.settings.election, DeadAfter: s.settings.autopilot.deadAfter, ChangePending: peers.ChangePending,
+		Term: kv.Term(peers.Term), Self: kv.MemberID(p.member.id), ContactTimeout: s.settings.election, ChangePending: peers.ChangePending,
+	}
+	v.ReadSettings(p.machine)
+	v.DeadAfter = s.settings.autopilot.deadAfter
+	if shape := s.settings.autopilot.shape; shape != nil {
+		v.TargetVoters, v.LeaderZone, v.RemoveAfter = shape.voters, shape.leaderZone, shape.removeAfter
 	}
 	for _, m := range p.machine.Members() {
 		member := autopilot.Member{Member: m}
@@ -58,15 +64,20 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 }
 
 func (p *process) executeAction(term kv.Term, a *autopilot.Action) {
-	change := &replica.ConfChange{Term: uint64(term)}
-	var members []machine.MemberChange
-	for _, id := range a.Promote {
-		change.Members = append(change.Members, replica.MemberChange{Kind: replica.AddVoter, ID: uint64(id)})
-		members = append(members, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: id}})
+	if a.Leader != 0 {
+		p.member.sim.logf("%s: autopilot: %s", p.member, a.Reason)
+		p.member.sim.stats.autopilotChanges++
+		p.step(replica.Input{Kind: replica.InputTransferLeader, Peer: uint64(a.Leader)})
+		return
 	}
-	for _, id := range a.Remove {
-		change.Members = append(change.Members, replica.MemberChange{Kind: replica.RemoveMember, ID: uint64(id)})
-		members = append(members, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: id}})
+	change := &replica.ConfChange{Term: uint64(term)}
+	kinds := map[machine.MemberOp]replica.ChangeKind{
+		machine.PromoteMember: replica.AddVoter, machine.DemoteMember: replica.AddLearner,
+		machine.RemoveMember: replica.RemoveMember, machine.RemoveAbsentMember: replica.RemoveMember,
+	}
+	members := a.Changes(p.machine)
+	for _, c := range members {
+		change.Members = append(change.Members, replica.MemberChange{Kind: kinds[c.Op], ID: uint64(c.Member.ID)})
 	}
 	change.Context = machine.EncodeMembers(nil, members...)
 	s, generation := p.member.sim, p.generation

@@ -31,6 +31,9 @@ func (s *simulation) bootstrap() {
 	m := machine.New(machine.Options{})
 	defer m.Close()
 	s.enableHistory(m)
+	if shape := s.settings.autopilot.shape; shape != nil {
+		m.SetInitialLevel(shape.level)
+	}
 	m.Bootstrap(clusterID, members)
 	for _, member := range s.members {
 		if err := member.writeInitialState(m); err != nil {
@@ -50,12 +53,15 @@ func (s *simulation) addMember() *member {
 	m.clockRate = 1 + s.settings.clockSkew*(2*s.latencyRand.Float64()-1)
 	m.disk = newDisk(m)
 	m.expectedLog.conf = &raftpb.ConfState{}
+	m.place = s.newPlace(m.number)
 	s.members = append(s.members, m)
 	return m
 }
 
 func memberRecord(m *member, learner bool) kv.Member {
-	return kv.Member{ID: kv.MemberID(m.id), Name: m.name(), PeerAddrs: []string{m.name() + ":2380"}, Learner: learner}
+	return kv.Member{
+		ID: kv.MemberID(m.id), Name: m.name(), PeerAddrs: []string{m.addr()}, Learner: learner, Zone: m.place.zone, NeverVote: m.place.neverVote,
+	}
 }
 
 // writeInitialState writes the first snapshot and an empty log.

@@ -30,6 +30,7 @@ type member struct {
 
 	formerName string // name of the member that this member replaces after data loss, or empty
 	contacts   contactTimes
+	place      place
 }
 
 // String returns the name of the member in traces.

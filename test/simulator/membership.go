@@ -91,7 +91,7 @@ func (m *member) loseData() {
 func (m *member) rejoin() {
 	if len(m.sim.members) < maxMembers {
 		replacement := m.sim.addMember()
-		replacement.formerName = m.name()
+		replacement.formerName, replacement.place = m.name(), m.place
 		m.sim.joinLater(replacement)
 	}
 }
@@ -155,7 +155,9 @@ func (s *simulation) joinLater(m *member) {
 	})
 }
 
-func (s *simulation) joinsEnded() bool { return s.faultsEnded && s.loop.now > s.membership.joinsEnd }
+func (s *simulation) joinsEnded() bool {
+	return !s.options.Shape && s.faultsEnded && s.loop.now > s.membership.joinsEnd
+}
 
 // requestJoin proposes on the leader to add a member as a learner, like concord.Node does for a
 // joining member.

@@ -22,6 +22,8 @@ type Options struct {
 	Bug *Bug
 	// Faults contains the names of the faults to inject; if it is empty, the seed selects them.
 	Faults []string
+	// Shape selects a run with few requests, in which the autopilot must restore the planned shape; see shape.go.
+	Shape bool
 }
 
 // Result is the result of a simulation. Err is not nil if an invariant was violated.

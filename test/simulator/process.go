@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/journal"
+	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
@@ -39,6 +40,7 @@ type process struct {
 	applyLoop applyLoop
 	proposals proposals
 	reads     readRequests
+	contacts  autopilot.Contacts
 }
 
 func (m *member) openStorage() (_ *process, err error) {
@@ -94,6 +96,7 @@ func (p *process) startLoops() {
 	if m.sim.settings.autopilot.enabled {
 		p.runAutopilot()
 		p.watchRemoval()
+		p.publishAddr()
 	}
 }
 

@@ -115,6 +115,7 @@ func (set *runSettings) String() string {
 type autopilotSettings struct {
 	enabled   bool
 	deadAfter time.Duration
+	shape     *shapeSettings // nil without Options.Shape
 }
 
 func (set *runSettings) drawAutopilot(o *Options) {

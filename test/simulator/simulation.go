@@ -89,10 +89,12 @@ func newSimulation(o Options) *simulation {
 		observations: observations{raft: newRaftHistory(), model: newModel(), clientHistory: newClientHistory(150)},
 	}
 	s.settings.drawAutopilot(&o)
+	s.settings.drawShape(&o)
 	if bug := s.bug(); bug.Settings != nil {
 		bug.Settings(&s.settings)
 	}
 	s.configureAutopilot()
+	s.configureShape()
 	s.workload.commands = map[string]*command{}
 	s.network = network{
 		loop: &s.loop, random: newRandom(o.Seed, "network"), settings: s.settings.network, faultsUntil: int64(o.FaultTime),
@@ -106,15 +108,19 @@ func newSimulation(o Options) *simulation {
 func (s *simulation) run() {
 	s.logf("%s", s.summary())
 	s.bootstrap()
+	s.addSpares()
 	s.scheduleFaults()
 	s.startWorkload()
 	s.loop.run(int64(s.options.FaultTime))
 	s.endFaults()
-	end := s.options.FaultTime + s.options.HealthyTime
-	s.loop.run(int64(end - s.settleTime()))
-	s.checkMembership()
+	if s.options.Shape {
+		s.checkShape()
+	} else {
+		s.loop.run(int64(s.options.FaultTime + s.options.HealthyTime - s.settleTime()))
+		s.checkMembership()
+	}
 	s.clientsStopped = true
-	s.loop.run(int64(end))
+	s.loop.run(s.loop.now + int64(s.settleTime()))
 	s.checkFinalState()
 }
 
