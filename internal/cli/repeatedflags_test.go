@@ -19,6 +19,7 @@ var (
 		"series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,template --check,template --reload", ",")
 	combineValues = []string{"apply --file", "run --prefix"}
 	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr from endpoints env
+		zone leader-zone
 		compare-user etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
 		mode message on-lost order output owner peer-addr rate-limit s3-endpoint s3-region secret signal sort tls-min-version tls-server-name token trace-endpoint
 		trace-protocol trace-sample user value

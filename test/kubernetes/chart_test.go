@@ -149,6 +149,22 @@ func TestPodValues(t *testing.T) {
 	}
 }
 
+func TestZones(t *testing.T) {
+	for value, want := range map[string]string{
+		"zones.list={a,b,c}":                         "CONCORD_ZONE_LIST=a,b,c",
+		"zones.podLabel=topology.kubernetes.io/zone": "CONCORD_ZONE=metadata.labels['topology.kubernetes.io/zone']",
+	} {
+		env := mustRender(t, "concord", "--set", value).set.Spec.Template.Spec.Containers[0].Env
+		last := env[len(env)-1]
+		if last.ValueFrom != nil {
+			last.Value = last.ValueFrom.FieldRef.FieldPath
+		}
+		if got := last.Name + "=" + last.Value; got != want {
+			t.Errorf("--set %s: got the variable %s, want %s", value, got, want)
+		}
+	}
+}
+
 func TestMonitorLabelsCanReplaceLabelsOfTheChart(t *testing.T) {
 	const key = "app.kubernetes.io/instance"
 	monitor := mustRender(t, "concord", "--set", `serviceMonitor.enabled=true,serviceMonitor.labels.app\.kubernetes\.io/instance=prom`).monitor
@@ -174,6 +190,7 @@ func TestInvalidValues(t *testing.T) {
 		"maintenance=true":                     "maintenance requires replicas=1",
 		"image.digest=latest":                  "digest",
 		`podLabels.app\.kubernetes\.io/name=a`: "podLabels must not contain app.kubernetes.io/name",
+		"zones.podLabel=z,zones.list={a}":      "cannot be combined",
 		"mode=consul":                          "mode",
 		"tls.enable=false":                     "enable",
 		"fullnameOverride=A.b":                 "fullnameOverride",

@@ -22,6 +22,8 @@
 //     results of all members.
 //   - clientHistory: the operations of all clients, whose linearizability is checked.
 //
+// With Options.Shape, a run also checks that the autopilot restores the planned shape (make shape).
+//
 // [RunFormation] simulates the bootstrap of clusters by processes without data.
 //
 // # How to replay a seed

@@ -41,7 +41,7 @@ func (set *runSettings) drawShape(o *Options) {
 	set.autopilot = autopilotSettings{enabled: true, deadAfter: time.Duration(3+r.IntN(4)) * set.election, shape: shape}
 	if shape.voters = set.members; r.chance(0.8) {
 		shape.level, shape.zones, shape.voters = machine.Level3, pick(r, 0, 2, 3, 3, 4), pick(r, 3, 3, 5)
-		shape.removeAfter = pick(r, 2, 4) * set.autopilot.deadAfter
+		shape.removeAfter = pick[time.Duration](r, 2, 4) * set.autopilot.deadAfter
 		if shape.zones > 0 {
 			shape.leaderZone = pick(r, "", "a", "b")
 		}

@@ -1,6 +1,9 @@
 package machine
 
 import (
+	"bytes"
+	"errors"
+	"reflect"
 	"testing"
 	"time"
 
@@ -103,6 +106,51 @@ func TestRevisionSamplesAreLimited(t *testing.T) {
 	for _, age := range []int{0, 10, 60} { // recent samples are not removed
 		if got, want := s.at(kv.Time(99_999-age)*sampleTime), kv.Revision(100_000-age); got != want {
 			t.Errorf("revision %d samples ago: got %d, want %d", age, got, want)
+		}
+	}
+}
+
+// The facts about members that level 3 adds are rejected at lower levels, and a snapshot contains them.
+func TestMembersAtLevel3(t *testing.T) {
+	for _, level := range []uint32{HistoryLevel, Level3} {
+		m := New(Options{})
+		defer m.Close()
+		m.SetInitialLevel(level)
+		m.Bootstrap(1, []kv.Member{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}, {ID: 5, Learner: true}})
+		index := uint64(1)
+		applies := func(op MemberOp, member kv.Member) bool {
+			index++
+			_, failed := m.ApplyMembers(Position{Index: index, Term: 1}, EncodeMembers(nil, MemberChange{op, member})).(error)
+			return !failed
+		}
+		for _, c := range []MemberChange{
+			{DemoteMember, kv.Member{ID: 2, Demoted: true}}, {PlaceMember, kv.Member{ID: 5, Zone: "a", NeverVote: true}},
+			{RemoveAbsentMember, kv.Member{ID: 3}},
+		} {
+			if got := applies(c.Op, c.Member); got != (level == Level3) {
+				t.Errorf("level %d: change %+v is applied: %v", level, c, got)
+			}
+		}
+		if !applies(RemoveMember, kv.Member{ID: 4}) {
+			t.Fatalf("level %d: the removal has failed", level)
+		}
+		want := [2]Removal{NotRemoved, RemovedForUnknownCause}
+		if level == Level3 {
+			want = [2]Removal{RemovedWhileAbsent, RemovedPermanently}
+			if applies(PromoteMember, kv.Member{ID: 2}) || applies(PromoteMember, kv.Member{ID: 5}) {
+				t.Error("a member that is demoted or never votes was promoted")
+			}
+		}
+		var snapshot bytes.Buffer
+		write, release := m.Snapshot()
+		defer release()
+		restored := New(Options{})
+		defer restored.Close()
+		if err := errors.Join(write(&snapshot), restored.Restore(&snapshot)); err != nil {
+			t.Fatal(err)
+		}
+		if got := [2]Removal{restored.RemovalOf(3), restored.RemovalOf(4)}; got != want || !reflect.DeepEqual(restored.Members(), m.Members()) {
+			t.Errorf("level %d: removals %v and members %+v, want %v and %+v", level, got, restored.Members(), want, m.Members())
 		}
 	}
 }
