@@ -170,6 +170,24 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: postClusterPromote
+  /v1/cluster/demote:
+    post:
+      summary: Make a member a learner that the autopilot does not promote.
+      description: |-
+        Needs feature level 3. Rejected if the remaining voters would have no quorum.
+
+        Requires the role root or concord:cluster.
+      requestBody:
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/MemberRef'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/MemberChange'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterDemote
   /v1/cluster/remove:
     post:
       summary: Remove a member permanently. Rejected if the remaining members would have no quorum.
@@ -189,7 +207,7 @@ paths:
     post:
       summary: Transfer leadership to a voter. Returns the new leader.
       description: |-
-        If member is missing, the leader selects the most up-to-date voter.
+        If member is missing, the leader selects a voter that is up to date and near.
 
         Requires the role root or concord:cluster.
       requestBody:
@@ -1580,6 +1598,7 @@ components:
         alarms: {type: array, items: {$ref: '#/components/schemas/Alarm'}}
         members: {type: array, items: {$ref: '#/components/schemas/MemberStatus'}}
         backups: {$ref: '#/components/schemas/Backups', description: Missing if no member has scheduled backups.}
+        zones: {$ref: '#/components/schemas/Zones', description: Missing if no member has a zone.}
     Health:
       type: object
       required: [summary, next, notes, voters, voters_up, survives, serving]
@@ -1607,6 +1626,9 @@ components:
         learner: {type: boolean, description: Whether the member is a learner.}
         peer_addrs: {type: array, items: {type: string}}
         client_addrs: {type: array, items: {type: string}}
+        zone: {type: string, description: The failure domain of the member; missing if it has none.}
+        never_vote: {type: boolean, description: Whether the member was started with --never-vote.}
+        demoted: {type: boolean, description: Whether an operator has demoted the member.}
         feature_level: {type: integer, description: The highest feature level that the program of the member supports; 0 if unknown.}
         answered: {type: boolean, description: 'If false, role and the following fields are missing.'}
         error: {type: string, description: The reason why the member did not respond.}
@@ -1705,6 +1727,21 @@ components:
         verified_age_ms: {type: integer, format: int64, description: The age of the newest verified full backup; -1 if none is known.}
         upload_age_ms: {type: integer, format: int64, description: The age of the newest upload; -1 if none is known.}
         problem: {type: string, description: The reason why backups fail or are too old; empty if there is no problem.}
+    Zones:
+      type: object
+      required: [summary, list]
+      properties:
+        summary: {type: string, description: 'For example: survives the loss of any one zone. Empty if the cluster does not serve requests.'}
+        list: {type: array, items: {$ref: '#/components/schemas/Zone'}}
+    Zone:
+      type: object
+      required: [name, voters, voters_up, spares, critical]
+      properties:
+        name: {type: string, description: Empty for the members without a zone.}
+        voters: {type: integer}
+        voters_up: {type: integer}
+        spares: {type: integer, description: The number of learners that the autopilot may promote.}
+        critical: {type: boolean, description: Whether the loss of this zone would stop the cluster.}
     Members:
       type: object
       required: [members]
@@ -1719,6 +1756,9 @@ components:
         learner: {type: boolean, description: Whether the member is a learner.}
         peer_addrs: {type: array, items: {type: string}}
         client_addrs: {type: array, items: {type: string}}
+        zone: {type: string, description: The failure domain of the member; missing if it has none.}
+        never_vote: {type: boolean, description: Whether the member was started with --never-vote.}
+        demoted: {type: boolean, description: Whether an operator has demoted the member.}
     Autopilot:
       type: object
       required: [enabled, voters, dead_after_ms, leader, judgement]
@@ -1726,6 +1766,8 @@ components:
         enabled: {type: boolean}
         voters: {type: integer, description: The target number of voters.}
         dead_after_ms: {type: integer, format: int64, description: How long a member may be unreachable before it is replaced.}
+        remove_after_ms: {type: integer, format: int64, description: How long a learner may be unreachable before it is removed; missing below feature level 3.}
+        leader_zone: {type: string, description: The zone to which the leadership is transferred.}
         leader: {type: string, description: The ID of the leader; empty without one.}
         judgement: {type: array, items: {type: string}, description: 'The next action and its reason, or the reason why it is not possible.'}
     AutopilotChange:
@@ -1734,6 +1776,8 @@ components:
         enabled: {type: boolean}
         voters: {type: integer, description: 'An odd number; 0 means 3, or 5 if the cluster was formed with 5 or more members.'}
         dead_after_ms: {type: integer, format: int64, description: How long a member may be unreachable before it is replaced.}
+        remove_after_ms: {type: integer, format: int64, description: How long a learner may be unreachable before it is removed. Needs feature level 3.}
+        leader_zone: {type: string, description: The zone to which the leadership is transferred; empty for none. Needs feature level 3.}
     Reads:
       type: object
       required: [leader_reads, history_ms, history_bytes]

@@ -14,8 +14,8 @@ const MaxZoneBytes = 63
 func CheckZone(name string) error {
 	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_."
 	if len(name) > MaxZoneBytes || strings.Trim(name, allowed) != "" || strings.HasPrefix(name, "-") {
-		return Errorf(InvalidArgument, "invalid zone %.80q: use at most %d letters, digits, dashes, dots and underscores, and no dash at the start",
-			name, MaxZoneBytes)
+		return Errorf(InvalidArgument,
+			"invalid zone %.80q: use at most %d letters, digits, dashes, dots and underscores, and no dash at the start", name, MaxZoneBytes)
 	}
 	return nil
 }

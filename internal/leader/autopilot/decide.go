@@ -254,7 +254,8 @@ func (c *cluster) reduceVoters(d *Decision) *Action {
 		c.takeVote(action, m)
 		demoted, remaining = append(demoted, m), without(remaining, m)
 	}
-	action.Reason = fmt.Sprintf("%s the vote, because the cluster has %d voters and needs %d", labels(demoted, "loses", "lose"), n, c.TargetVoters)
+	action.Reason = fmt.Sprintf("%s the vote, because the cluster has %d voters and needs %d",
+		labels(demoted, "loses", "lose"), n, c.TargetVoters)
 	return action
 }
 

@@ -147,6 +147,28 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/demote": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Make a member a learner that the autopilot does not promote.
+         * @description Needs feature level 3. Rejected if the remaining voters would have no quorum.
+         *
+         *     Requires the role root or concord:cluster.
+         */
+        post: operations["postClusterDemote"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/remove": {
         parameters: {
             query?: never;
@@ -178,7 +200,7 @@ export interface paths {
         put?: never;
         /**
          * Transfer leadership to a voter. Returns the new leader.
-         * @description If member is missing, the leader selects the most up-to-date voter.
+         * @description If member is missing, the leader selects a voter that is up to date and near.
          *
          *     Requires the role root or concord:cluster.
          */
@@ -1180,6 +1202,8 @@ export interface components {
             members: components["schemas"]["MemberStatus"][];
             /** @description Missing if no member has scheduled backups. */
             backups?: components["schemas"]["Backups"];
+            /** @description Missing if no member has a zone. */
+            zones?: components["schemas"]["Zones"];
         };
         Health: {
             /** @description For example: 3 of 3 voters, survives 1 failure. */
@@ -1209,6 +1233,12 @@ export interface components {
             learner: boolean;
             peer_addrs: string[];
             client_addrs: string[];
+            /** @description The failure domain of the member; missing if it has none. */
+            zone?: string;
+            /** @description Whether the member was started with --never-vote. */
+            never_vote?: boolean;
+            /** @description Whether an operator has demoted the member. */
+            demoted?: boolean;
             /** @description The highest feature level that the program of the member supports; 0 if unknown. */
             feature_level: number;
             /** @description If false, role and the following fields are missing. */
@@ -1403,6 +1433,21 @@ export interface components {
             /** @description The reason why backups fail or are too old; empty if there is no problem. */
             problem: string;
         };
+        Zones: {
+            /** @description For example: survives the loss of any one zone. Empty if the cluster does not serve requests. */
+            summary: string;
+            list: components["schemas"]["Zone"][];
+        };
+        Zone: {
+            /** @description Empty for the members without a zone. */
+            name: string;
+            voters: number;
+            voters_up: number;
+            /** @description The number of learners that the autopilot may promote. */
+            spares: number;
+            /** @description Whether the loss of this zone would stop the cluster. */
+            critical: boolean;
+        };
         Members: {
             members: components["schemas"]["Member"][];
         };
@@ -1414,6 +1459,12 @@ export interface components {
             learner: boolean;
             peer_addrs: string[];
             client_addrs: string[];
+            /** @description The failure domain of the member; missing if it has none. */
+            zone?: string;
+            /** @description Whether the member was started with --never-vote. */
+            never_vote?: boolean;
+            /** @description Whether an operator has demoted the member. */
+            demoted?: boolean;
         };
         Autopilot: {
             enabled: boolean;
@@ -1424,6 +1475,13 @@ export interface components {
              * @description How long a member may be unreachable before it is replaced.
              */
             dead_after_ms: number;
+            /**
+             * Format: int64
+             * @description How long a learner may be unreachable before it is removed; missing below feature level 3.
+             */
+            remove_after_ms?: number;
+            /** @description The zone to which the leadership is transferred. */
+            leader_zone?: string;
             /** @description The ID of the leader; empty without one. */
             leader: string;
             /** @description The next action and its reason, or the reason why it is not possible. */
@@ -1438,6 +1496,13 @@ export interface components {
              * @description How long a member may be unreachable before it is replaced.
              */
             dead_after_ms?: number;
+            /**
+             * Format: int64
+             * @description How long a learner may be unreachable before it is removed. Needs feature level 3.
+             */
+            remove_after_ms?: number;
+            /** @description The zone to which the leadership is transferred; empty for none. Needs feature level 3. */
+            leader_zone?: string;
         };
         Reads: {
             /** @description The leader serves reads at the level leader without contacting a quorum. */
@@ -3061,6 +3126,32 @@ export interface operations {
         };
     };
     postClusterPromote: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["MemberRef"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["MemberChange"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    postClusterDemote: {
         parameters: {
             query?: never;
             header?: never;

@@ -87,7 +87,8 @@ func (a *api) autopilot(ctx context.Context, _ *wire.None) (out wire.Autopilot, 
 }
 
 func (a *api) setAutopilot(ctx context.Context, c *wire.AutopilotChange) (out wire.Autopilot, err error) {
-	if err := cmp.Or(wire.CheckMillis("dead_after_ms", c.DeadAfterMillis), wire.CheckMillis("remove_after_ms", c.RemoveAfterMillis)); err != nil {
+	err = cmp.Or(wire.CheckMillis("dead_after_ms", c.DeadAfterMillis), wire.CheckMillis("remove_after_ms", c.RemoveAfterMillis))
+	if err != nil {
 		return out, err
 	}
 	p, err := supported(a.caps.Autopilot)
