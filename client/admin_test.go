@@ -64,7 +64,7 @@ func TestClusterSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	changed, err := c.ChangeAutopilot(ctx, client.AutopilotChange{DeadAfter: new(time.Hour + time.Microsecond)})
-	want := kv.Autopilot{Enabled: before.Enabled, Voters: before.Voters, DeadAfter: time.Hour + time.Millisecond}
+	want := kv.Autopilot{Enabled: before.Enabled, Voters: before.Voters, DeadAfter: time.Hour + time.Millisecond, RemoveAfter: before.RemoveAfter}
 	if stored, _ := node.Autopilot(ctx); err != nil || changed.Autopilot != want || stored.Autopilot != want {
 		t.Errorf("autopilot: returned %+v, stored %+v, %v; want %+v", changed, stored, err, want)
 	}

@@ -71,7 +71,6 @@ func (c managedCluster) canLead() bool {
 	return !c.replica.HadSlowDisk() && !c.service.quarantined.Load() && !slices.ContainsFunc(c.Conditions(), hinders)
 }
 
-// rank implements [replica.Config.Rank].
 func (c managedCluster) rank(voter uint64) int {
 	v := autopilot.View{LeaderZone: c.machine.Settings().LeaderZone}
 	for _, m := range c.machine.Members() {

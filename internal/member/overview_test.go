@@ -302,7 +302,7 @@ func TestAutopilot(t *testing.T) {
 	ctx := t.Context()
 	a, err := c.nodes[0].Autopilot(ctx)
 	checkErr(t, "autopilot", err, nil)
-	if diff := cmp.Diff(kv.Autopilot{Enabled: true, Voters: 3, DeadAfter: 5 * time.Minute}, a.Autopilot); diff != "" {
+	if diff := cmp.Diff(kv.Autopilot{Enabled: true, Voters: 3, DeadAfter: 5 * time.Minute, RemoveAfter: 72 * time.Hour}, a.Autopilot); diff != "" {
 		t.Fatalf("default autopilot settings (-want +got):\n%s", diff)
 	}
 	for _, invalid := range []kv.Autopilot{{Voters: 2}, {Voters: -1}, {Voters: 3, DeadAfter: time.Millisecond}} {
@@ -310,7 +310,7 @@ func TestAutopilot(t *testing.T) {
 			t.Errorf("SetAutopilot(%+v): %v, want code %v", invalid, err, kv.InvalidArgument)
 		}
 	}
-	want := kv.Autopilot{Enabled: false, Voters: 5, DeadAfter: time.Minute}
+	want := kv.Autopilot{Enabled: false, Voters: 5, DeadAfter: time.Minute, RemoveAfter: time.Hour}
 	checkErr(t, "set autopilot", c.nodes[0].SetAutopilot(ctx, want), nil)
 	for _, n := range c.nodes {
 		c.waitFor(func() error {

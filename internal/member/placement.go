@@ -94,7 +94,6 @@ func (p placement) isDead(id kv.MemberID) bool {
 	})
 }
 
-// demote implements [kv.Capabilities.DemoteMember].
 func (p placement) demote(ctx context.Context, id kv.MemberID) error {
 	n := p.n
 	if err := n.Authorize(ctx, kv.ManageCluster); err != nil {
@@ -122,7 +121,6 @@ func (p placement) demote(ctx context.Context, id kv.MemberID) error {
 	return n.changeMembers(ctx, machine.MemberChange{Op: machine.DemoteMember, Member: kv.Member{ID: id, Demoted: true}})
 }
 
-// removeIfAbsent implements [levels.Admin.RemoveIfAbsent].
 func (p placement) removeIfAbsent(ctx context.Context, members []kv.Member) error {
 	n := p.n
 	if n.cfg.OperatorManaged || slices.ContainsFunc(members, func(m kv.Member) bool { return !m.Learner }) {
