@@ -1590,6 +1590,7 @@ components:
         voters: {type: integer}
         voters_up: {type: integer}
         survives: {type: integer, description: The number of voters that may fail; -1 without a leader.}
+        unknown: {type: boolean, description: True if no working leader has reported its voters; survives is then at most 0.}
         serving: {type: boolean, description: Whether the cluster serves writes and linearizable reads.}
     Alarm:
       type: object
@@ -1612,6 +1613,7 @@ components:
         error: {type: string, description: The reason why the member did not respond.}
         silent_ms: {type: integer, format: int64, description: The time since another member last received a message from this member.}
         connected: {type: boolean, description: Whether the leader is connected to this member.}
+        unacknowledged: {type: boolean, description: True if the leader receives no acknowledgements from this member.}
         lag_entries: {type: integer, format: int64, description: The number of entries that the leader has committed and the member has not applied.}
         lag_ms: {type: integer, format: int64, description: 'The age of the oldest of these entries, with a precision of 0.1 s.'}
         round_trip_us: {type: integer, format: int64, description: The round-trip time from the leader; 0 if unknown.}
@@ -1627,6 +1629,7 @@ components:
         disk: {$ref: '#/components/schemas/Disk'}
         memory: {$ref: '#/components/schemas/Memory'}
         load: {$ref: '#/components/schemas/Load'}
+        copy: {$ref: '#/components/schemas/Copy', description: Missing unless the member copies the data from the leader.}
         wrong: {type: array, items: {$ref: '#/components/schemas/Problem'}, description: The conditions that affect the member; see /readyz.}
     Disk:
       type: object
@@ -1644,7 +1647,7 @@ components:
         resident_bytes: {type: integer, format: int64, description: The memory of the process; -1 if unknown.}
         limit_bytes: {type: integer, format: int64, description: The memory limit; 0 if none.}
         used_bytes: {type: integer, format: int64, description: The memory that counts for the limit.}
-        full: {type: boolean, description: Whether all members reject writes that need memory.}
+        full: {type: boolean, description: 'Whether writes that need memory are rejected; for a voter, by all members.'}
     Load:
       type: object
       description: Counters since the start of the member, whose names end with _total, and current values.
@@ -1687,6 +1690,12 @@ components:
         count_total: {type: integer, format: int64}
         sum_us_total: {type: integer, format: int64}
         cells: {type: array, items: {$ref: '#/components/schemas/Bucket'}, description: 'The non-empty histogram buckets, in ascending order.'}
+    Copy:
+      type: object
+      required: [received_bytes, size_bytes]
+      properties:
+        received_bytes: {type: integer, format: int64}
+        size_bytes: {type: integer, format: int64, description: 0 if unknown.}
     Problem:
       type: object
       required: [name, reason, next, minor]

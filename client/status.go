@@ -28,6 +28,8 @@ type (
 	MemberDisk = wire.Disk
 	// MemberMemory is the memory usage of a member.
 	MemberMemory = wire.Memory
+	// MemberCopy is the progress of a member that copies the data from the leader.
+	MemberCopy = wire.Copy
 	// MemberProblem is a health condition that a member does not meet.
 	MemberProblem = wire.Problem
 	// MemberLoad contains counters since the start of a member, and current values.

@@ -20,6 +20,8 @@ type Health struct {
 	// Survives is the number of voters that can still fail without an interruption of the
 	// service. It is -1 if there is no leader or no majority.
 	Survives int
+	// Unknown is true if no working leader has reported its voters. Survives is then at most 0.
+	Unknown bool
 }
 
 // Serving reports whether the cluster serves writes and linearizable reads.
@@ -33,7 +35,7 @@ const (
 
 // Health returns the summary of o.
 func (o *Overview) Health() Health {
-	h := Health{Survives: -1, Notes: o.notes()}
+	h := Health{Survives: -1, Unknown: o.Unconfirmed, Notes: o.notes()}
 	var silent []*MemberOverview
 	for i := range o.Members {
 		m := &o.Members[i]
@@ -41,7 +43,7 @@ func (o *Overview) Health() Health {
 			continue
 		}
 		h.Voters++
-		if m.Up() {
+		if m.votes() {
 			h.Up++
 		} else {
 			silent = append(silent, m)
@@ -54,9 +56,17 @@ func (o *Overview) Health() Health {
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, absence(silent))
 		h.Next = "start " + join(names(silent), "or") +
 			" again; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
+		if o.Unconfirmed {
+			h.Notes = append(h.Notes, "if the missing voters run, "+o.label(o.Asked)+" is cut off and cannot know the state of the cluster")
+		}
 	case o.Leader == 0:
 		h.Summary = fmt.Sprintf("no leader: %d of %d voters %s, and an election is under way", h.Up, h.Voters, verb(h.Up, "responds", "respond"))
 		h.Next = "retry in a few seconds; if there is still no leader, check the connections between the peer addresses of the members"
+	case o.Unconfirmed:
+		h.Survives = 0
+		h.Summary = fmt.Sprintf("tolerance unknown: %d of %d voters %s, but the leader %s has not reported which of them acknowledge its log",
+			h.Up, h.Voters, verb(h.Up, "responds", "respond"), o.label(o.Leader))
+		h.Next = "retry in a few seconds, or request the status from " + o.label(o.Leader)
 	default:
 		h.Survives = h.Up - need
 		h.Summary = fmt.Sprintf("%d of %d voters, survives %d %s", h.Up, h.Voters, h.Survives, verb(h.Survives, "failure", "failures"))
@@ -64,6 +74,9 @@ func (o *Overview) Health() Health {
 			h.Summary += ": " + absence(silent)
 			h.Next = fmt.Sprintf("start %s again, or remove it from the cluster with 'concord cluster remove %s'",
 				join(names(silent), "and"), silent[0].Label())
+			if m := silent[0]; m.Up() {
+				h.Next = fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
+			}
 		} else if h.Voters < 3 {
 			h.Next = fmt.Sprintf("with %d more %s the cluster survives a failure", 3-h.Voters, verb(3-h.Voters, "voter", "voters"))
 		}
@@ -114,7 +127,15 @@ func (o *Overview) notes() (notes []string) {
 		if m.Report.DiskStalled {
 			add("the disk of %s does not finish its writes; find the cause or replace the disk", m.Label())
 		}
-		if m.Report.MemoryFull {
+		switch {
+		case m.Report.Copy != nil:
+			add("%s is %v", m.Label(), m.Report.Copy)
+		case m.Learner && m.Unacknowledged:
+			add("learner %s %s", m.Label(), silence(m))
+		}
+		if m.Report.MemoryFull && m.Learner {
+			add("the memory limit of learner %s is reached, so it is not ready and gets no vote; delete keys or raise the limit", m.Label())
+		} else if m.Report.MemoryFull {
 			add("the memory limit of %s is reached, so writes that add data are rejected; delete keys or raise the limit", m.Label())
 		}
 		for _, c := range m.Report.Wrong {
@@ -176,7 +197,7 @@ func (o *Overview) MayRemove(id MemberID) error {
 		case m.ID == id:
 			removed = m
 		case m.Learner:
-		case m.Up():
+		case m.votes():
 			voters, up = voters+1, up+1
 		default:
 			voters++
@@ -239,6 +260,9 @@ func absence(silent []*MemberOverview) string {
 }
 
 func silence(m *MemberOverview) string {
+	if m.Up() {
+		return "does not acknowledge the log of the leader"
+	}
 	if m.Silent < time.Second {
 		return "does not respond"
 	}

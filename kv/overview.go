@@ -1,6 +1,9 @@
 package kv
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 // Overview describes all members of a cluster. It consists of the reports that one
 // member collected.
@@ -11,6 +14,9 @@ type Overview struct {
 	// Leader is the leader according to the report with the newest term, or 0 if there is no leader.
 	Leader MemberID
 	Term   Term
+	// Unconfirmed is true if no working leader has sent a report. Only the leader knows how many failures the
+	// cluster survives.
+	Unconfirmed bool
 	// Members contains the members of the cluster, sorted by name and ID.
 	Members []MemberOverview
 	Alarms  []Alarm
@@ -25,6 +31,9 @@ type MemberOverview struct {
 	Err    string
 	// Connected is true if the member is the leader or connected to the leader.
 	Connected bool
+	// Unacknowledged is true if the leader receives no acknowledgements for its log from the member. Such a voter does
+	// not help to form a majority, even if it sends a report.
+	Unacknowledged bool
 	// Silent is how long no message from this member has arrived at the members that sent a report.
 	// It is 0 if this member itself sent a report, or if the time is unknown.
 	Silent time.Duration
@@ -40,6 +49,11 @@ type MemberOverview struct {
 
 // Up reports whether the member responded or is connected to the leader.
 func (m *MemberOverview) Up() bool { return m.Report != nil || m.Connected }
+
+// votes reports whether the member would count towards a majority as a voter.
+func (m *MemberOverview) votes() bool {
+	return m.Up() && !m.Unacknowledged && (m.Report == nil || !m.Report.DiskStalled)
+}
 
 // Label returns the name of the member, or its ID if it has no name.
 func (m *MemberOverview) Label() string {
@@ -64,9 +78,11 @@ type MemberReport struct {
 	// is true if a log write takes longer than the election timeout.
 	DiskFull, DiskStalled bool
 	// MemoryLimit is the memory limit in bytes, or 0 if there is none. MemoryUsed is the memory that
-	// counts towards it. If MemoryFull is true, all members reject writes that add data.
+	// counts towards it. If MemoryFull is true for a voter, all members reject writes that add data.
 	MemoryLimit, MemoryUsed int64
 	MemoryFull              bool
+	// Copy is nil unless the member copies the data from the leader.
+	Copy *CopyProgress
 	// Processor is the CPU time that the process has used. A negative value means unknown.
 	Processor time.Duration
 	// Peers describes the connections to the other members.
@@ -77,6 +93,21 @@ type MemberReport struct {
 	// that handles the member's clients.
 	Figures Stats
 	Served  ServerStats
+}
+
+// CopyProgress describes a snapshot that a member receives, in bytes. Size is 0 if it is unknown.
+type CopyProgress struct{ Received, Size int64 }
+
+// String describes the progress, as in "copying the data from the leader: 12 of 191 MiB".
+func (c CopyProgress) String() string {
+	const mib = 1 << 20
+	switch {
+	case c.Size > 0:
+		return fmt.Sprintf("copying the data from the leader: %d of %d MiB", c.Received/mib, (c.Size+mib-1)/mib)
+	case c.Received > 0:
+		return fmt.Sprintf("copying the data from the leader: %d MiB", c.Received/mib)
+	}
+	return "waiting for the data from the leader"
 }
 
 // PeerReport describes the connection from one member to another.

@@ -144,6 +144,8 @@ type MembershipStats struct {
 	// Voters and Learners are the numbers of members with and without a vote. Reached is
 	// the number of voters to which this member is connected, including itself.
 	Voters, Learners, Reached int64
+	// Tolerance is the number of voters that can still fail. It is -1 unless this member is a leader with a majority.
+	Tolerance int64
 	// Known is the number of Concord processes that peer discovery has found for this cluster.
 	// Strangers is the number of discovered processes that belong to other clusters. Problems is
 	// the number of discovery methods that currently fail.

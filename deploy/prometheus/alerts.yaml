@@ -29,7 +29,7 @@ groups:
           summary: 'A member has no leader, but other members of the cluster have one. It probably cannot reach them.'
           next: 'Check that the member can reach the peer addresses of the other members, and read its log output.'
       - alert: ConcordMajorityAtRisk
-        expr: 'concord_voters > 2 and concord_voters_connected <= floor(concord_voters / 2) + 1 and on (job, instance) concord_role{role="leader"} == 1'
+        expr: 'concord_voters > 2 and concord_voters_connected <= floor(concord_voters / 2) + 1 and on (job, instance) concord_role{role="leader"} == 1 or concord_voters > 2 and concord_failures_tolerated == 0'
         for: 1m
         labels:
           severity: critical
@@ -110,7 +110,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The memory limit is reached. All members reject writes that need more memory.'
+          summary: 'The memory limit is reached. If the member is a voter, all members reject writes that need more memory.'
           next: 'Delete keys, retain fewer old revisions, or increase the memory limit of the members (--memory-limit).'
       - alert: ConcordMemoryNearLimit
         expr: 'concord_memory_used_bytes > 0.85 * concord_memory_limit_bytes and concord_memory_limit_bytes > 0'

@@ -43,8 +43,8 @@ type Recovered struct {
 //   - All other members are removed and can join only as new members. Data that only the
 //     lost members had is lost.
 //
-// The removed members must never start again with their old data, because together they
-// could form a majority of the old cluster. Recover may be repeated, also after a crash.
+// The removed members can still form a majority of the old cluster. The recovery is therefore recorded in
+// [memberfile.Branches], with which both sides detect each other. Recover may be repeated, also after a crash.
 // A single durable write completes the recovery; before this write, the member is
 // unchanged.
 func Recover(dir string, now time.Time) (Recovered, error) {
@@ -185,6 +185,9 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	at := wal.Position{Index: last + 1, Term: max(term, state.Term) + 1}
+	if err := r.saveBranch(m, memberfile.Recovery{Commit: state.Commit, Index: last, Term: term}); err != nil {
+		return err
+	}
 	if err := r.removeOtherMembers(m, machine.Position{Index: at.Index, Term: at.Term, Now: now}); err != nil {
 		return err
 	}
@@ -211,6 +214,25 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	return r.finishPending()
+}
+
+// saveBranch records the start of a new history, if the cluster has other members.
+func (r *recovery) saveBranch(m *machine.Machine, next memberfile.Recovery) error {
+	next.ID, next.Member = randomID(), r.done.Member.ID
+	for _, other := range m.Members() {
+		if uint64(other.ID) != next.Member {
+			next.Removed, next.Addrs = append(next.Removed, uint64(other.ID)), append(next.Addrs, other.PeerAddrs...)
+		}
+	}
+	if len(next.Removed) == 0 {
+		return nil
+	}
+	b, err := memberfile.LoadBranches(r.fs, r.dir)
+	if _, damaged := errors.AsType[*memberfile.CorruptError](err); err != nil && !damaged {
+		return err
+	}
+	b.Recoveries = append(b.Completed(next.Member, func(id uint64) bool { return m.Removed(kv.MemberID(id)) }), next)
+	return memberfile.SaveBranches(r.fs, r.dir, b)
 }
 
 // replay restores m from the newest valid snapshot and the whole log, and returns the cluster time

@@ -33,6 +33,10 @@ func (c managedCluster) View(ctx context.Context) (v autopilot.View, leads bool)
 		}
 		delete(inRaft, m.ID)
 		v.Members = append(v.Members, autopilot.Member{Member: m, SilentFor: p.SilentFor, CaughtUp: p.CaughtUp, Lag: p.Lag})
+		if last := &v.Members[len(v.Members)-1]; m.Learner {
+			last.Unfit = c.unfit.reason(m.ID)
+			last.CaughtUp = last.CaughtUp && last.Unfit == ""
+		}
 	}
 	v.ChangePending = v.ChangePending || len(inRaft) > 0
 	return v, true

@@ -43,6 +43,13 @@ const conflictSearch = 300 * time.Millisecond
 // conflict.
 const conflictExpiry = 10 * time.Minute
 
+// copyExpiry replaces conflictExpiry for a copy of this member's data, which this member contacts regularly. Its unit is
+// the election timeout.
+const copyExpiry = 8
+
+// resolveCopy is the next step if the cluster works although a process runs on a copy of a member's data.
+const resolveCopy = "stop the copy; to make its machine a new member, delete its data directory, and give it another name"
+
 // maxConflicts is the maximum number of conflicting clusters that a member records.
 const maxConflicts = 64
 
@@ -74,6 +81,16 @@ func (c *conflicts) change(f func()) {
 	}
 }
 
+// copyAddrs returns the addresses of a process on a copy of this member's data, if it has responded within maxAge.
+func (c *conflicts) copyAddrs(cluster uint64, maxAge time.Duration) []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if d, ok := c.others[cluster]; ok && time.Since(d.seen) <= maxAge {
+		return d.OtherAddrs
+	}
+	return nil
+}
+
 // addConflict records a conflicting cluster. Its ID equals this cluster's ID if its data is a copy.
 func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	n.conflicts.change(func() {
@@ -86,6 +103,7 @@ func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 // endConflict forgets the conflicting cluster to which m belonged. The conflict has ended because m
 // has discarded its data to join this cluster.
 func (n *Node) endConflict(m kv.Member) {
+	n.histories.Rejoins(m.PeerAddrs)
 	c := &n.conflicts
 	if !c.exist.Load() {
 		return
@@ -96,13 +114,26 @@ func (n *Node) endConflict(m kv.Member) {
 	})
 }
 
-// conflict returns a description of the other clusters that have the same name and secret, or "" if
-// there are none. The boolean result is true if this member must reject writes because of them.
-// That is the case if it is the only voter and no operator has chosen to keep its data.
+// conflict describes the other clusters and the other histories of this cluster, or returns "" if there are none. The
+// boolean result is true if this member must reject writes because of them.
 func (n *Node) conflict() (reason string, reject bool) {
+	reason, reject, _ = duplicates(n)
+	switch h := n.histories.Conflict(); {
+	case h == nil:
+		return reason, reject
+	case reason == "":
+		return "found " + h.Found, h.Reject
+	default:
+		return reason + ", and " + h.Found, reject || h.Reject
+	}
+}
+
+// duplicates describes the other clusters that have the same name and secret, and the copies of this member. reject is
+// true if n is the only voter, and no operator has chosen to keep its data. onlyCopy is true if there is no other cluster.
+func duplicates(n *Node) (reason string, reject, onlyCopy bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
-		return "", false
+		return "", false, false
 	}
 	reject = n.isOnlyVoter()
 	c.mu.Lock()
@@ -111,13 +142,14 @@ func (n *Node) conflict() (reason string, reject bool) {
 	selected := n.cfg.KeepData
 	for _, id := range slices.Sorted(maps.Keys(c.others)) {
 		d := c.others[id]
-		if time.Since(d.seen) > conflictExpiry && (!reject || n.cfg.KeepData) {
+		what, expiry := fmt.Sprintf("cluster %v", kv.ClusterID(id)), conflictExpiry
+		if id == d.Cluster {
+			what, expiry = "a copy of this data directory", copyExpiry*n.cfg.ElectionTimeout
+		}
+		if time.Since(d.seen) > expiry && (!reject || n.cfg.KeepData) {
 			continue
 		}
-		what := fmt.Sprintf("cluster %v", kv.ClusterID(id))
-		if id == d.Cluster {
-			what = "a copy of this data directory"
-		}
+		onlyCopy = id == d.Cluster && len(others) == 0
 		others = append(others, fmt.Sprintf("%s (member %q at %s)", what, d.Name, strings.Join(d.OtherAddrs, ", ")))
 		selected = selected && !d.OtherKeep
 	}
@@ -128,7 +160,7 @@ func (n *Node) conflict() (reason string, reject bool) {
 	case reject:
 		reason = "found before the last start"
 	}
-	return reason, reject
+	return reason, reject, onlyCopy
 }
 
 func (n *Node) isOnlyVoter() bool {
@@ -154,6 +186,8 @@ func (n *Node) conflictCondition() kv.Condition {
 	}
 	if reject {
 		c.Reason += "; writes are rejected"
+	} else if _, _, onlyCopy := duplicates(n); onlyCopy {
+		c.Reason, c.Next = "two processes have the ID of this member: "+reason, resolveCopy
 	}
 	return c
 }
@@ -202,7 +236,7 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 // A conflict is not recorded if the member is already running with Config.Rejoin. Otherwise a
 // restart with the same configuration would discard the data because of the conflict.
 func (n *Node) saveMismatch() error {
-	reason, reject := n.conflict()
+	reason, reject, _ := duplicates(n)
 	conflict := reject || reason != "" && !n.cfg.KeepData
 	mismatch := conflict && !n.cfg.Rejoin || slices.Contains(n.machine.Alarms(), kv.Alarm{Member: n.id, Type: kv.AlarmDataMismatch})
 	if n.savedMemberFile().DataMismatch == mismatch {

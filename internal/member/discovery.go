@@ -49,7 +49,12 @@ func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandle
 		}
 		g.Advertise = addrs
 	}
-	d := &peerDiscovery{log: n.log, changed: make(chan struct{}), found: h.addBootstrapAddrs, copied: n.checkCopy}
+	d := &peerDiscovery{log: n.log, changed: make(chan struct{}), found: h.addBootstrapAddrs}
+	d.copied = func(a discovery.Announcement) {
+		if !h.inOtherHistory(a.PeerAddrs) {
+			n.checkCopy(a)
+		}
+	}
 	d.self.Store(&discovery.Announcement{
 		ClusterID: id.ClusterID, ID: id.ID, Name: n.cfg.Name, PeerAddrs: g.Advertise,
 		ClientAddrs: n.cfg.ClientAddrs, Incarnation: id.StartCount, Version: Version,
@@ -136,6 +141,29 @@ func (d *peerDiscovery) setCluster(id uint64) {
 	a.ClusterID = id
 	d.self.Store(&a)
 	d.Announce()
+}
+
+func (d *peerDiscovery) setAddrs(peer, client []string) {
+	if d == nil {
+		return
+	}
+	a := *d.self.Load()
+	a.PeerAddrs, a.ClientAddrs = peer, client
+	d.self.Store(&a)
+	d.Announce()
+}
+
+// unlistedAddrs returns the addresses of the processes with this cluster's ID that are not among members.
+func (d *peerDiscovery) unlistedAddrs(members []kv.Member) (addrs []string) {
+	if d == nil {
+		return nil
+	}
+	for _, p := range d.Processes() {
+		if p.ClusterID == d.self.Load().ClusterID && !slices.ContainsFunc(members, func(m kv.Member) bool { return uint64(m.ID) == p.ID }) {
+			addrs = append(addrs, addrsOf(p)...)
+		}
+	}
+	return addrs
 }
 
 func (d *peerDiscovery) addrs() (addrs []string) {

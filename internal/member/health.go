@@ -26,15 +26,40 @@ func (n *Node) Conditions() []kv.Condition {
 	if n.wal.DiskFull() {
 		diskSpace.Reason = "the disk is full, and puts are rejected"
 	}
+	memory, caughtUp := n.memory.Condition(), lagCondition(n.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
+	if slices.Contains(s.Learners, uint64(n.id)) { // the cluster continues to write, so clients must use other members
+		_, _, full := n.memory.Usage()
+		memory.Minor, diskSpace.Minor = !full, diskSpace.Reason == ""
+	}
+	if c := copyProgress(n); c != nil {
+		caughtUp.Reason, caughtUp.Next = c.String(), "the member serves requests when the copy is complete"
+	}
 	return []kv.Condition{
 		n.leaderCondition(now),
-		lagCondition(n.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit)),
+		caughtUp,
 		diskWrites,
 		diskSpace,
-		n.memory.Condition(),
+		memory,
 		n.conflictCondition(),
 		diskLatencyCondition(n.history.RecentWrites(&n.counters.LogWrites, stats.LastTwentySeconds)),
 	}
+}
+
+// copyProgress returns nil unless n receives a snapshot, or waits for its first one.
+func copyProgress(n *Node) *kv.CopyProgress {
+	if received, size, active := n.replica.Receiving(); active || n.machine.Cluster() == 0 {
+		return &kv.CopyProgress{Received: received, Size: size}
+	}
+	return nil
+}
+
+// checkHasData returns an error until n has the data of its cluster. An empty state would report all keys as missing.
+func checkHasData(n *Node) error {
+	if n.machine.Cluster() != 0 {
+		return nil
+	}
+	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "this member has no data yet: it is %v", cmp.Or(copyProgress(n), new(kv.CopyProgress))),
+		"use another member, or wait until the copy is complete")
 }
 
 func (n *Node) leaderCondition(now time.Time) kv.Condition {

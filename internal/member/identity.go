@@ -24,7 +24,7 @@ func (n *Node) loadIdentity() (memberfile.File, error) {
 		f = memberfile.File{ID: randomID()}
 	case err != nil:
 		return f, memberFileError(err)
-	case f.DataMismatch && n.cfg.Rejoin:
+	case n.cfg.Rejoin && (f.DataMismatch || hasDiscardableHistory(&n.cfg)):
 		return f, kv.Errorf(kv.DataLoss, "the data in %s differs from the data of the other members", n.cfg.Dir)
 	case f.LogLost && n.cfg.Rejoin:
 		return f, kv.Errorf(kv.DataLoss, "the log in %s has lost entries, so the member cannot continue with this data", n.cfg.Dir)

@@ -17,8 +17,11 @@ import (
 func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (memberfile.File, error) {
 	self := n.memberEntry()
 	self.ID = kv.MemberID(id.ID)
-	var response membersResponse
+	var response joinResponse
 	err := n.callAny(ctx, joinRequest{self}, &response, addrs, kv.Unsupported)
+	if err == nil && len(response.Recoveries) > 0 {
+		err = memberfile.SaveBranches(n.cfg.Hooks.Files, n.cfg.Dir, memberfile.Branches{Recoveries: response.Recoveries})
+	}
 	if err != nil {
 		return id, fmt.Errorf("join the cluster: %w", err)
 	}

@@ -88,15 +88,17 @@ const dialTimeout = 5 * time.Second
 func (n *Node) dialPeer(ctx context.Context, addr string) (net.Conn, error) {
 	dial := n.cfg.Hooks.Dial
 	if dial == nil {
-		dialer := net.Dialer{Timeout: dialTimeout}
-		dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			if path, isUnix := strings.CutPrefix(addr, unixPrefix); isUnix {
-				return dialer.DialContext(ctx, "unix", path)
-			}
-			return dialer.DialContext(ctx, "tcp", addr)
-		}
+		dial = dialAddr
 	}
 	return n.peerTLS.Dial(ctx, addr, dial)
+}
+
+func dialAddr(ctx context.Context, addr string) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: dialTimeout}
+	if path, isUnix := strings.CutPrefix(addr, unixPrefix); isUnix {
+		return dialer.DialContext(ctx, "unix", path)
+	}
+	return dialer.DialContext(ctx, "tcp", addr)
 }
 
 // PeerScheme returns the scheme of peer URLs: "https" if members use TLS, otherwise "http".

@@ -26,6 +26,8 @@ func (n *Node) Status() kv.Status {
 	s.Role = events.RoleOf(r.Role)
 	if slices.Contains(r.Learners, uint64(n.id)) {
 		s.Role = kv.LearnerRole
+	} else if !n.cfg.OperatorManaged && len(r.Voters) == 0 { // the member has joined, and waits for its data
+		s.Role = kv.LearnerRole
 	}
 	s.Version = Version
 	return s
@@ -172,6 +174,9 @@ func (n *Node) changeAsLeader(ctx context.Context, term kv.Term, changes []machi
 		}
 		conf.Members = append(conf.Members, replica.MemberChange{Kind: kind, ID: uint64(c.Member.ID)})
 	}
+	if err := checkPromotions(ctx, n, changes); err != nil {
+		return err
+	}
 	result, err := n.proposeConfChange(ctx, conf)
 	if err != nil {
 		return mapError(err)
@@ -205,10 +210,11 @@ func (n *Node) proposeConfChange(ctx context.Context, conf replica.ConfChange) (
 }
 
 // publishMember updates the name, the addresses and the version of this member in the member list once
-// there is a leader.
+// there is a leader, and after each change of an address.
 func (n *Node) publishMember(ctx context.Context) error {
 	var logged sync.Once
-	for ctx.Err() == nil {
+	for failed := ""; ctx.Err() == nil; {
+		moved := n.addresses.Changed()
 		if n.Ready(ctx) != nil {
 			select { // the member may be quarantined
 			case <-ctx.Done():
@@ -220,22 +226,50 @@ func (n *Node) publishMember(ctx context.Context) error {
 			s := n.Status()
 			n.log.Info("member is ready", "name", n.cfg.Name, "leader", s.Leader, "term", s.Term, "revision", s.Revision, "keys", s.Keys)
 		})
-		entry := n.memberEntry()
-		if n.isPublished(entry) {
-			return nil
-		}
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		err := n.UpdateMember(ctx, entry)
-		cancel()
-		switch {
+		retry := n.machine.ConfigChanged()
+		switch err := publishEntry(ctx, n); {
 		case err == nil:
-			return nil
-		case kv.CodeOf(err) != kv.Unavailable:
+			retry = nil
+		case kv.CodeOf(err) == kv.Unavailable:
+			continue
+		case err.Error() != failed:
+			failed = err.Error()
 			n.log.Warn("cannot update the member list", "error", err)
-			return nil
+		}
+		select {
+		case <-ctx.Done():
+		case <-moved:
+		case <-retry:
 		}
 	}
 	return nil
+}
+
+// publishEntry updates the entry of n in the member list. Two members cannot have the same address. If members have
+// exchanged their addresses, it therefore updates their entries in the same command.
+func publishEntry(ctx context.Context, n *Node) error {
+	entry := n.memberEntry()
+	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
+	if n.isPublished(entry) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	err := n.UpdateMember(ctx, entry)
+	if !errors.Is(err, kv.ErrMemberExists) {
+		return err
+	}
+	entries := []kv.Member{entry}
+	for _, m := range n.machine.Members() {
+		if addrs := n.addresses.Announced(m.ID); addrs != nil && !slices.Equal(addrs, m.PeerAddrs) {
+			m.PeerAddrs = addrs
+			entries = append(entries, m)
+		}
+	}
+	if len(entries) > 1 {
+		_, err = n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, entries...) })
+	}
+	return err
 }
 
 // memberEntry returns the entry of this member for the member list. Its peer address is the one that the

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/memlimit"
@@ -45,6 +46,9 @@ type Node struct {
 	replica   *replica.Replica
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name
+	addresses *contacts.Addresses
+	histories *contacts.Histories
+	contacts  *contacts.Exchange // nil without a transport, and if an operator manages the members
 	autopilot *autopilot.Autopilot
 	watches   *watch.Set
 	Backups   *backups.Host
@@ -62,6 +66,7 @@ type Node struct {
 		file memberfile.File
 	}
 	conflicts      conflicts
+	unfit          unfitLearners
 	service        service
 	serverStats    atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
 	renewingTokens sync.Map                              // IDs of login tokens that a call is renewing

@@ -50,6 +50,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			return n, nil
 		case errors.Is(err, ErrRemoved) && (cfg.Cluster.Name != "" || cfg.Rejoin), cfg.Rejoin && kv.CodeOf(err) == kv.DataLoss:
 			cfg.Logger.Warn("the data directory cannot be used; renaming it", "error", err)
+			cfg.seekOtherHistory()
 			renamed, err := datadir.SetAside(cfg.Hooks.Files, cfg.Dir)
 			if err != nil {
 				return nil, err
@@ -116,7 +117,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	loops := append(n.leaderTasks(), n.runReplica, n.sampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
 		n.publishMember, n.followSettings, n.journal.Write, n.journal.Maintain,
-		n.watchAlarms, n.reportStatus, n.watches.Run)
+		n.watchAlarms, n.reportStatus, n.watches.Run, contactLoop(n))
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
 		if err != nil {
@@ -127,6 +128,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill)
 	}
 	n.start(loops...)
+	searchHistories(ctx, n)
 	if n.transport != nil && !cfg.ServeConflict {
 		if err := n.searchConflict(ctx); err != nil {
 			return nil, err
@@ -273,7 +275,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+
 			"one of them was copied from another directory", cluster, id.ClusterID)
 	}
-	return nil
+	return openContacts(n, id)
 }
 
 // checkComplete returns an error if the log or the snapshots are missing. A member without its log

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,6 +19,49 @@ var _ kv.ClusterAdmin = (*Node)(nil)
 type memberStatus struct {
 	Report  kv.MemberReport      `json:"report"`
 	Commits []stats.CommitSample `json:"marks"`
+	// Members is the member list. Older programs send neither it nor Acknowledging.
+	Members []kv.Member `json:"members,omitempty"`
+	// Acknowledging contains the leader and the members that acknowledge its log. It is empty unless the member is a
+	// working leader.
+	Acknowledging []kv.MemberID `json:"acknowledging,omitempty"`
+}
+
+// acknowledging returns n and the connected members that acknowledge its log, or nil unless n is a working leader.
+func acknowledging(n *Node) []kv.MemberID {
+	s := n.replica.Status()
+	if s.Role != replica.Leader {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout/2)
+	defer cancel()
+	peers, err := n.replica.Peers(ctx)
+	if (err != nil || peers.Term == 0) && (len(s.Voters) > 1 || s.DiskStalled) { // the only voter needs no acknowledgements
+		return nil
+	}
+	ids := []kv.MemberID{n.id}
+	if n.transport == nil {
+		return ids
+	}
+	for _, link := range n.transport.Peers() {
+		if link.Connected && slices.ContainsFunc(peers.List, func(p replica.Peer) bool { return p.ID == link.ID && p.Acknowledges }) {
+			ids = append(ids, kv.MemberID(link.ID))
+		}
+	}
+	return ids
+}
+
+// leads reports whether the member was a working leader.
+func (s *memberStatus) leads() bool {
+	return s != nil && s.Report.Role == kv.LeaderRole && (s.Members == nil || len(s.Acknowledging) > 0)
+}
+
+// acknowledgedBy reports whether a member acknowledges the log of the leader s.
+func (s *memberStatus) acknowledgedBy(id kv.MemberID) bool {
+	if s.Members != nil {
+		return slices.Contains(s.Acknowledging, id)
+	}
+	p := peerReport(s, id)
+	return id == s.Report.Member || p != nil && p.Connected
 }
 
 func (n *Node) memberStatus() *memberStatus {
@@ -27,7 +71,7 @@ func (n *Node) memberStatus() *memberStatus {
 		Status: n.Status(), UpTime: n.history.Uptime(now), LogWrite: writes.Quantile(0.99),
 		Resident: stats.ResidentMemory(), DiskFree: stats.DiskFree(n.cfg.Dir),
 		DiskFull: n.wal.DiskFull(), DiskStalled: n.replica.Status().DiskStalled,
-		Processor: stats.CPUTime(), Figures: n.Figures(), Served: n.loadServerStats(),
+		Processor: stats.CPUTime(), Figures: n.Figures(), Served: n.loadServerStats(), Copy: copyProgress(n),
 	}
 	for _, c := range n.Conditions() {
 		if c.Reason != "" {
@@ -40,7 +84,7 @@ func (n *Node) memberStatus() *memberStatus {
 			r.Peers = append(r.Peers, kv.PeerReport{Member: kv.MemberID(p.ID), Connected: p.Connected, RoundTrip: p.RoundTrip, Silent: p.Silent})
 		}
 	}
-	return &memberStatus{Report: r, Commits: n.history.Commits(now)}
+	return &memberStatus{Report: r, Commits: n.history.Commits(now), Members: n.machine.Members(), Acknowledging: acknowledging(n)}
 }
 
 type statusResult struct {
@@ -64,33 +108,67 @@ func (n *Node) Overview(ctx context.Context) (kv.Overview, error) {
 	if err := ctx.Err(); err != nil {
 		return kv.Overview{}, err
 	}
-	members := n.machine.Members()
-	results := make([]statusResult, len(members))
-	var group sync.WaitGroup
-	for i, m := range members {
-		if m.ID == n.id {
-			results[i].status = n.memberStatus()
-			continue
-		}
-		group.Go(func() {
-			response, err := callMember(ctx, n, m, statusRequest{true}, func(r *statusResponse) kv.MemberID {
-				if r.Status == nil {
-					return 0
-				}
-				return r.Status.Report.Member
-			})
-			if results[i].err = err; err == nil {
-				results[i].status = response.Status
-			}
-		})
-	}
-	group.Wait()
+	members, results := collectStatus(ctx, n)
 	if err := ctx.Err(); err != nil {
 		return kv.Overview{}, err
 	}
 	o := newOverview(members, results)
-	o.Cluster, o.Asked, o.Alarms = n.machine.Cluster(), n.id, n.Alarms()
+	o.Cluster, o.Asked, o.Alarms = kv.ClusterID(n.savedMemberFile().ClusterID), n.id, n.Alarms()
 	return o, nil
+}
+
+// collectStatus returns the newest member list of all members that respond, and the status of each member in it.
+func collectStatus(ctx context.Context, n *Node) (members []kv.Member, results []statusResult) {
+	members = n.machine.Members()
+	newest := n.machine.Status().Applied
+	if len(members) == 0 && n.transport != nil { // the member has no data yet
+		members = []kv.Member{{ID: n.id, Name: n.cfg.Name, Learner: true}}
+		for _, p := range n.transport.Peers() {
+			members = append(members, kv.Member{ID: kv.MemberID(p.ID), PeerAddrs: []string{p.Addr}})
+		}
+	}
+	results = make([]statusResult, len(members))
+	request := func() {
+		var group sync.WaitGroup
+		for i, m := range members {
+			if results[i] == (statusResult{}) {
+				group.Go(func() { results[i] = requestStatus(ctx, n, m) })
+			}
+		}
+		group.Wait()
+	}
+	request()
+	known := map[kv.MemberID]statusResult{}
+	for i, m := range members {
+		known[m.ID] = results[i]
+	}
+	for _, r := range results {
+		if s := r.status; s != nil && s.Report.Member != n.id && s.Report.Applied > newest && len(s.Members) > 0 {
+			members, newest = s.Members, s.Report.Applied
+		}
+	}
+	results = make([]statusResult, len(members))
+	for i, m := range members {
+		results[i] = known[m.ID]
+	}
+	request()
+	return members, results
+}
+
+func requestStatus(ctx context.Context, n *Node, m kv.Member) statusResult {
+	if m.ID == n.id {
+		return statusResult{status: n.memberStatus()}
+	}
+	response, err := callMember(ctx, n, m, statusRequest{true}, func(r *statusResponse) kv.MemberID {
+		if r.Status == nil {
+			return 0
+		}
+		return r.Status.Report.Member
+	})
+	if err != nil {
+		return statusResult{err: err}
+	}
+	return statusResult{status: response.Status}
 }
 
 func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
@@ -105,6 +183,7 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 		}
 	}
 	leader := byID[o.Leader]
+	o.Unconfirmed = !leader.leads()
 	for i, m := range members {
 		view := kv.MemberOverview{Member: m}
 		if leader != nil {
@@ -113,6 +192,7 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 				view.Connected, view.RoundTrip = p.Connected, p.RoundTrip
 			}
 		}
+		view.Unacknowledged = !o.Unconfirmed && !leader.acknowledgedBy(m.ID)
 		if s := byID[m.ID]; s != nil {
 			view.Report = &s.Report
 			if leader != nil && leader.Report.Committed > s.Report.Applied && m.ID != o.Leader {

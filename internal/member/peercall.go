@@ -6,14 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,7 +27,8 @@ const (
 )
 
 // A request to another member is a JSON object. The name of its first field identifies the request
-// type. The response contains either the fields of the response type or an error.
+// type. The field "sender" is a [contacts.Sender], except in requests of older programs and of processes without a
+// cluster. The response contains either the fields of the response type or an error.
 type (
 	// joinRequest requests that the receiver adds a new member as a learner.
 	joinRequest struct {
@@ -46,6 +48,10 @@ type (
 	membersResponse struct {
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`
+	}
+	joinResponse struct {
+		membersResponse
+		Recoveries []memberfile.Recovery `json:"recoveries,omitempty"`
 	}
 
 	statusRequest struct {
@@ -101,7 +107,11 @@ var peerMethods = []struct {
 	name   string
 	handle func(ctx context.Context, n *Node, request []byte) (any, error)
 }{
-	{"join", handler((*Node).admitMember)},
+	{"join", handler(func(n *Node, ctx context.Context, r joinRequest) (joinResponse, error) {
+		members, err := n.admitMember(ctx, r)
+		return joinResponse{members, n.histories.Recoveries()}, err
+	})},
+	{"contact", handler(serveContact)},
 	{"claim", handler((*Node).confirmClaim)},
 	{"meet", handler(func(n *Node, _ context.Context, _ membersRequest) (membersResponse, error) {
 		return membersResponse{n.machine.Cluster(), n.machine.Members()}, nil
@@ -148,6 +158,11 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	if err := json.Unmarshal(data, &fields); err != nil {
 		return nil, fmt.Errorf("decode request: %w", err)
 	}
+	// A recovered member keeps its ID, so its old cluster would accept its status, hashes and journal.
+	var sender contacts.Sender
+	if fields["contact"] == nil && json.Unmarshal(fields["sender"], &sender) == nil && n.histories.Excludes(sender, knownMembers(n)) {
+		return encodeError(errOtherHistory)
+	}
 	ctx, cancel := context.WithTimeout(asCluster(context.Background()), peerCallTimeout)
 	defer cancel()
 	for _, m := range peerMethods {
@@ -171,6 +186,10 @@ func (n *Node) callPeer(ctx context.Context, addr string, request, response any)
 	data, err := json.Marshal(request)
 	if err != nil {
 		return fmt.Errorf("encode request: %w", err)
+	}
+	if n.histories != nil {
+		sender, _ := json.Marshal(n.histories.Sender()) // two numbers
+		data = fmt.Appendf(data[:len(data)-1], `,"sender":%s}`, sender)
 	}
 	data, err = n.transport.Call(ctx, addr, append([]byte{callRequest}, data...))
 	if err != nil {
@@ -206,7 +225,7 @@ var errNoAddr = errors.New("the member has no known address")
 func callMember[Response any](
 	ctx context.Context, n *Node, m kv.Member, request any, member func(*Response) kv.MemberID,
 ) (*Response, error) {
-	addrs := slices.Compact(n.peerAddrs(m))
+	addrs := n.peerAddrs(m)
 	if len(addrs) == 0 || n.transport == nil {
 		return nil, errNoAddr
 	}

@@ -82,6 +82,23 @@ func (h *peerHandler) PeerDown(id uint64) {
 	if n := h.node.Load(); n != nil {
 		n.replica.PeerDown(id)
 		n.events.Peer(observe.Disconnected, id, 0)
+		if n.contacts != nil {
+			n.contacts.Wake()
+		}
+	}
+}
+
+// inOtherHistory reports whether a member of another history of this cluster responds at one of addrs. It first waits
+// until this member is ready.
+func (h *peerHandler) inOtherHistory(addrs []string) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), peerCallTimeout)
+	defer cancel()
+	select {
+	case <-h.serving:
+		c := h.node.Load().contacts
+		return c != nil && slices.ContainsFunc(addrs, func(addr string) bool { return c.Contact(ctx, addr) })
+	case <-ctx.Done():
+		return false
 	}
 }
 
@@ -94,8 +111,8 @@ func (h *peerHandler) addBootstrapAddrs(addrs ...string) {
 // updatePeers adds and removes transport peers when the member list changes.
 func (n *Node) updatePeers(ctx context.Context) error {
 	for {
-		changed, found := n.machine.ConfigChanged(), n.discovery.nextFound()
-		n.addPeers(n.machine.Members())
+		changed, found, announced := n.machine.ConfigChanged(), n.discovery.nextFound(), n.addresses.Changed()
+		n.addPeers(knownMembers(n))
 		// A member that was removed before this process started is no peer, but must also learn of its removal.
 		for _, id := range n.machine.RemovedIDs() {
 			n.transport.RemovePeer(uint64(id))
@@ -105,8 +122,22 @@ func (n *Node) updatePeers(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-found:
+		case <-announced:
 		}
 	}
+}
+
+// knownMembers returns the member list, and the members that only a newer list of another member contains. The
+// leader can be one of them.
+func knownMembers(n *Node) []kv.Member {
+	applied, _ := n.machine.Hash()
+	members := n.machine.Members()
+	for id := range n.addresses.Listed(applied) {
+		if !n.machine.Removed(id) && !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == id }) {
+			members = append(members, kv.Member{ID: id})
+		}
+	}
+	return members
 }
 
 func (n *Node) addPeers(members []kv.Member) {
@@ -117,26 +148,32 @@ func (n *Node) addPeers(members []kv.Member) {
 	}
 }
 
-// peerAddrs returns the addresses of the member m. The addresses from discovery and from
-// Config.Peers are first, and those from the member list are last. The member list can be outdated,
-// because addresses may have changed while all members were stopped.
+// peerAddrs returns the addresses of the member m. Those from the local member list are last. That list can be
+// outdated, because it changes only while this member has a leader.
 func (n *Node) peerAddrs(m kv.Member) []string {
 	if n.cfg.OperatorManaged {
 		return m.PeerAddrs
 	}
-	addrs := slices.Clone(n.discovery.memberAddrs(m.ID))
-	if addr := n.cfg.Peers[m.Name]; addr != "" {
-		addrs = append(addrs, addr)
+	var announced, listed, addrs []string
+	if n.addresses != nil { // it is nil while the member joins
+		applied, _ := n.machine.Hash()
+		announced, listed = n.addresses.Announced(m.ID), n.addresses.Listed(applied)[m.ID]
 	}
-	for _, addr := range m.PeerAddrs {
-		if !slices.Contains(addrs, addr) {
+	for _, addr := range slices.Concat(announced, n.discovery.memberAddrs(m.ID), listed, []string{n.cfg.Peers[m.Name]}, m.PeerAddrs) {
+		if addr != "" && !slices.Contains(addrs, addr) {
 			addrs = append(addrs, addr)
 		}
 	}
 	return addrs
 }
 
+// peerAddr returns the address at which this member is connected to m, or else the first address of m.
 func (n *Node) peerAddr(m kv.Member) string {
+	for _, p := range n.transport.Peers() {
+		if kv.MemberID(p.ID) == m.ID && p.Addr != "" {
+			return p.Addr
+		}
+	}
 	if addrs := n.peerAddrs(m); len(addrs) > 0 {
 		return addrs[0]
 	}

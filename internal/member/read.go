@@ -16,7 +16,7 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	}
 	switch {
 	case level == kv.Eventual:
-		return nil
+		return checkHasData(n)
 	case level == kv.Leader && n.replica.LeaderRead():
 		return nil
 	}

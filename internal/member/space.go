@@ -192,7 +192,7 @@ func (n *Node) memoryChanged(full bool) {
 // not retry a failed call, because the report is repeated while the limit is reached. A report
 // expires on the receiving member after a few seconds.
 func (n *Node) reportMemory(ctx context.Context, full bool) {
-	if n.transport == nil {
+	if n.transport == nil || full && n.Status().Role == kv.LearnerRole { // older programs would reject writes
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, memlimit.CollectInterval)
@@ -208,13 +208,14 @@ func (n *Node) reportMemory(ctx context.Context, full bool) {
 	group.Wait()
 }
 
-// setPeerMemory records whether the memory of another member is full, as that member reports.
+// setPeerMemory records whether the memory of another member is full, as that member reports. A learner does not count,
+// because it must not stop the writes of the cluster.
 func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse, error) {
 	for _, m := range n.machine.Members() {
 		if m.ID != r.Memory.Member || m.ID == n.id {
 			continue
 		}
-		if n.memory.SetPeerFull(m.ID, r.Memory.Full, time.Now()) {
+		if n.memory.SetPeerFull(m.ID, r.Memory.Full && !m.Learner, time.Now()) {
 			n.log.Warn("the memory limit alarm of another member was raised or cleared", "member", m.ID, "name", m.Name, "full", r.Memory.Full)
 		}
 		return emptyResponse{}, nil

@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/stats"
@@ -119,6 +120,8 @@ func (n *Node) membershipStats(s *replica.Status, peers []kv.PeerStats) kv.Membe
 			out.Reached++
 		}
 	}
+	votes := slices.DeleteFunc(acknowledging(n), func(id kv.MemberID) bool { return !slices.Contains(s.Voters, uint64(id)) })
+	out.Tolerance = int64(max(-1, len(votes)-len(s.Voters)/2-1))
 	if d := n.discovery; d != nil {
 		out.Known, out.Strangers, out.Problems = int64(len(d.Processes())), int64(len(d.Foreign())), int64(len(d.Problems()))
 	}

@@ -74,7 +74,7 @@ func (n *Node) admitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, 
 	if err := n.checkServing(); err != nil {
 		return nil, err
 	}
-	if r.Start == 0 {
+	if r.Start == 0 || checkHasData(n) != nil {
 		// The watch must start after all acknowledged changes. Wait until this member has applied them.
 		if err := n.barrier(ctx, kv.Strong); err != nil {
 			return nil, err

@@ -2,11 +2,13 @@ package replica
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 )
 
@@ -32,6 +34,9 @@ type Peer struct {
 	Lag uint64
 	// CaughtUp means that the member would not delay commits if it were a voter.
 	CaughtUp bool
+	// Acknowledges means that the member has confirmed in the last two election timeouts that it has stored new
+	// entries, or all committed ones. Other messages do not show that it receives the log.
+	Acknowledges bool
 }
 
 // Peers returns the state of the other members after the last Step.
@@ -45,6 +50,7 @@ func (c *Core) Peers() (p Peers) {
 		if id != c.id {
 			lag := c.state.Commit - min(pr.Match, c.state.Commit)
 			p.List = append(p.List, Peer{ID: id, SilentFor: c.silentFor(id), Lag: lag, CaughtUp: c.isCaughtUp(id, &pr)})
+			p.List[len(p.List)-1].Acknowledges = c.acknowledgedWithin(id, 2*c.options.ElectionTimeout)
 		}
 	})
 	slices.SortFunc(p.List, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
@@ -58,6 +64,35 @@ type contacts struct {
 	paused      int64 // total time in which the process was paused
 	leaderSince int64 // when this member became leader, in run time
 	last        map[uint64]contact
+	// acks contains the last acknowledgement of each member that this member has received as the leader.
+	acks map[uint64]acknowledgement
+}
+
+type acknowledgement struct {
+	term uint64
+	time int64
+}
+
+func (c *Core) acknowledgedWithin(id uint64, d time.Duration) bool {
+	last := c.contacts.acks[id]
+	return last.term == c.state.Term && c.now-last.time < int64(d)
+}
+
+// recordAck processes a response to entries or to a heartbeat. A member with a blocked disk still responds to
+// heartbeats, so these count only if the member has all committed entries.
+func (c *Core) recordAck(m *raftpb.Message) {
+	from := m.GetFrom()
+	if !c.isLeader() || m.GetTerm() != c.state.Term || m.GetReject() || c.acknowledgedWithin(from, c.options.HeartbeatInterval/2) {
+		return
+	}
+	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if id == from && (m.GetType() == raftpb.MsgAppResp || pr.Match >= c.state.Commit) {
+			if c.contacts.acks == nil {
+				c.contacts.acks = map[uint64]acknowledgement{}
+			}
+			c.contacts.acks[id] = acknowledgement{c.state.Term, c.now}
+		}
+	})
 }
 
 // contact is the arrival time of a message on two clocks. The clock of the field runTime stops
@@ -106,6 +141,10 @@ func (c *Core) updateContacts() {
 			c.contacts.last[id] = last
 		}
 	}
+	maps.DeleteFunc(c.contacts.acks, func(id uint64, _ acknowledgement) bool {
+		_, isMember := c.contacts.last[id]
+		return !isMember
+	})
 }
 
 // isCaughtUp reports whether a learner lacks at most maxLag committed entries and has sent a

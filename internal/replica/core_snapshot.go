@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -70,7 +71,7 @@ func (c *Core) snapshotsRemoved(index uint64) {
 }
 
 // truncateLog removes the log entries that the oldest snapshot on disk includes. It
-// retains entries that a follower still needs, up to a total size of CatchUpBytes.
+// retains entries that a voter or the receiver of a snapshot still needs, up to a total size of CatchUpBytes.
 func (c *Core) truncateLog() {
 	first := c.snapshots.oldest + 1
 	limit := c.options.CatchUpBytes
@@ -87,7 +88,7 @@ func (c *Core) truncateLog() {
 	}
 	if c.isLeader() {
 		c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-			if pr.RecentActive && id != c.id {
+			if pr.RecentActive && id != c.id && !pr.IsLearner {
 				retainFrom(max(pr.Match, pr.PendingSnapshot) + 1)
 			}
 		})
@@ -110,6 +111,9 @@ func (c *Core) sendSnapshot(m *raftpb.Message) {
 			c.node.ReportSnapshot(to, raft.SnapshotFailure) // raft tries again later
 			return
 		}
+	}
+	if s := c.storage.snapshot; s.Index == index {
+		m.Context = binary.AppendUvarint(nil, uint64(s.Size)) // for the progress; raft ignores the context of a snapshot
 	}
 	c.snapshots.sending = append(c.snapshots.sending, outgoingSnapshot{to, index, c.now + int64(c.options.SnapshotTimeout)})
 	c.out.Snapshots = append(c.out.Snapshots, SnapshotTransfer{To: to, Index: index, Header: encodeRaft(peerMessage{kind: wireRaft}, m)})

@@ -53,7 +53,9 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 		}
 	case raftpb.MsgHeartbeatResp:
 		c.heartbeatRespReceived(m, pm)
+		c.recordAck(m)
 	case raftpb.MsgAppResp:
+		c.recordAck(m)
 		if m.GetTerm() == c.state.Term {
 			c.comparison.ackReceived(c.now, m)
 		}

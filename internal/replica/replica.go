@@ -69,7 +69,7 @@ type Replica struct {
 	reads     readRounds
 	progress  progress
 	snapshots snapshotRequests
-	receiving sync.Mutex // held while a snapshot is received
+	receiving atomic.Pointer[incomingSnapshot] // nil unless a snapshot is being received
 
 	// runCore stores the Raft state here. When the term, leader or role changes, runCore closes and
 	// replaces the channel r.changed.

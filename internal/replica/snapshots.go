@@ -3,11 +3,13 @@ package replica
 import (
 	"bufio"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -230,15 +232,49 @@ func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	r.inbox.put(Input{Kind: InputSnapshotSent, Peer: s.To, OK: err == nil})
 }
 
+// incomingSnapshot counts the received bytes of a snapshot.
+type incomingSnapshot struct {
+	body     io.Reader
+	size     int64
+	received atomic.Int64
+}
+
+func (s *incomingSnapshot) Read(b []byte) (int, error) {
+	n, err := s.body.Read(b)
+	s.received.Add(int64(n))
+	return n, err
+}
+
+// announcedSize returns the size in the header of a snapshot, or 0. Older programs send no size.
+func announcedSize(header []byte) int64 {
+	m := &raftpb.Message{}
+	if pm, err := parsePeerMessage(header); err != nil || proto.Unmarshal(pm.rest, m) != nil {
+		return 0
+	}
+	size, _ := binary.Uvarint(m.GetContext())
+	return max(0, int64(size))
+}
+
+// Receiving returns the progress of the snapshot that this member receives, in bytes. size is 0 if it is unknown.
+func (r *Replica) Receiving() (received, size int64, active bool) {
+	in := r.receiving.Load()
+	if in == nil {
+		return 0, 0, false
+	}
+	return in.received.Load(), in.size, true
+}
+
 // ReceiveStream stores a snapshot from another member. When it returns nil, the
 // snapshot is durable. Only one snapshot is received at a time.
 func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) error {
-	if !r.receiving.TryLock() {
+	in := &incomingSnapshot{body: body, size: announcedSize(header)}
+	if !r.receiving.CompareAndSwap(nil, in) {
 		return errors.New("replica: another snapshot is being received")
 	}
-	defer r.receiving.Unlock()
+	defer r.receiving.Store(nil)
+	r.cfg.Logger.Info("receiving a snapshot from the leader", "bytes", in.size)
 	r.removeOldSnapshots(r.progress.applied.Load())
-	m, err := r.cfg.Snapshots.Receive(body)
+	m, err := r.cfg.Snapshots.Receive(in)
 	if err == nil { // the sender expects that the stream is read to its end
 		_, err = io.Copy(io.Discard, body)
 	}

@@ -52,6 +52,7 @@ var mayImport = map[string]string{
 	"internal/leader": "kv",
 	"internal/member": "kv observe internal/wakeup internal/cluster internal/journal internal/leader internal/member " +
 		"internal/registry/layout internal/replica internal/state internal/storage internal/testhooks internal/textfile",
+	"internal/member/contacts": "kv internal/wakeup internal/cluster internal/replica internal/state/machine internal/storage",
 	"internal/member/events":   "kv observe internal/replica internal/state/machine internal/storage",
 	"internal/member/backups":  "kv observe internal/member/events internal/member/stats internal/replica internal/state internal/storage",
 	"internal/member/levels":   "kv internal/state/machine",

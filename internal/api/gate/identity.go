@@ -58,6 +58,9 @@ func (g *Gate) caller(ctx context.Context, c Credentials) (kv.Caller, error) {
 	auth := g.auth.Auth()
 	if !auth.Enabled {
 		if g.cfg.AuthRequired {
+			if s := g.cfg.Cluster.Status(); s.Member != 0 && s.Cluster == 0 {
+				return kv.Caller{}, errNoUsers
+			}
 			return kv.Caller{}, errAuthRequired
 		}
 		return g.callerWhileDisabled(ctx, c)
@@ -87,6 +90,9 @@ func (g *Gate) callerWhileDisabled(ctx context.Context, c Credentials) (kv.Calle
 	}
 	return kv.Caller{}, nil
 }
+
+var errNoUsers = kv.Errorf(kv.Unavailable, "this member has not copied the data of its cluster yet; "+
+	"use another member, whose status shows the progress")
 
 // errAuthRequired has the code Unavailable, so that clients retry: a new
 // cluster soon enables authentication.

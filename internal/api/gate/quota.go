@@ -64,6 +64,9 @@ func (q *quotaStore) reserve(ctx context.Context, cost int64) error {
 	if err := q.checkUser(ctx); err != nil {
 		return err
 	}
+	if st.Role == kv.LearnerRole { // a learner must not stop the writes of the cluster
+		return kv.ErrNoSpace
+	}
 	a := kv.Alarm{Member: st.Member, Type: kv.AlarmNoSpace}
 	if !slices.Contains(q.gate.cfg.Capabilities.Alarms.Alarms(), a) {
 		// Raise the alarm even if the caller has no right to do so. Ignore an error of

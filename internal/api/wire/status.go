@@ -36,6 +36,7 @@ type Health struct {
 	Voters   int      `json:"voters"`
 	VotersUp int      `json:"voters_up"`
 	Survives int      `json:"survives" doc:"The number of voters that may fail; -1 without a leader."`
+	Unknown  bool     `json:"unknown,omitempty" doc:"True if no working leader has reported its voters; survives is then at most 0."`
 	Serving  bool     `json:"serving" doc:"Whether the cluster serves writes and linearizable reads."`
 }
 
@@ -54,6 +55,7 @@ type MemberStatus struct {
 	Error           string `json:"error,omitempty" doc:"The reason why the member did not respond."`
 	SilentMillis    int64  `json:"silent_ms" doc:"The time since another member last received a message from this member."`
 	Connected       bool   `json:"connected" doc:"Whether the leader is connected to this member."`
+	Unacknowledged  bool   `json:"unacknowledged,omitempty" doc:"True if the leader receives no acknowledgements from this member."`
 	LagEntries      uint64 `json:"lag_entries" doc:"The number of entries that the leader has committed and the member has not applied."`
 	LagMillis       int64  `json:"lag_ms" doc:"The age of the oldest of these entries, with a precision of 0.1 s."`
 	RoundTripMicros int64  `json:"round_trip_us" doc:"The round-trip time from the leader; 0 if unknown."`
@@ -74,7 +76,14 @@ type Report struct {
 	Disk         Disk      `json:"disk"`
 	Memory       Memory    `json:"memory"`
 	Load         Load      `json:"load"`
+	Copy         *Copy     `json:"copy,omitempty" doc:"Missing unless the member copies the data from the leader."`
 	Wrong        []Problem `json:"wrong" doc:"The conditions that affect the member; see /readyz."`
+}
+
+// Copy is the progress of a snapshot that a member receives.
+type Copy struct {
+	Received int64 `json:"received_bytes"`
+	Size     int64 `json:"size_bytes" doc:"0 if unknown."`
 }
 
 // Disk is the state of the disk with the data directory.
@@ -91,7 +100,7 @@ type Memory struct {
 	ResidentBytes int64 `json:"resident_bytes" doc:"The memory of the process; -1 if unknown."`
 	LimitBytes    int64 `json:"limit_bytes" doc:"The memory limit; 0 if none."`
 	UsedBytes     int64 `json:"used_bytes" doc:"The memory that counts for the limit."`
-	Full          bool  `json:"full" doc:"Whether all members reject writes that need memory."`
+	Full          bool  `json:"full" doc:"Whether writes that need memory are rejected; for a voter, by all members."`
 }
 
 // Problem is a health condition that a member does not meet.
@@ -109,7 +118,7 @@ func FromOverview(o *kv.Overview) Status {
 		Cluster: o.Cluster.String(), Asked: o.Asked.String(), Leader: fromID(o.Leader), Term: uint64(o.Term),
 		Health: Health{
 			Summary: h.Summary, Next: h.Next, Notes: append([]string{}, h.Notes...),
-			Voters: h.Voters, VotersUp: h.Up, Survives: h.Survives, Serving: h.Serving(),
+			Voters: h.Voters, VotersUp: h.Up, Survives: h.Survives, Unknown: h.Unknown, Serving: h.Serving(),
 		},
 		Alarms: []Alarm{}, Members: []MemberStatus{}, Backups: fromBackups(o, time.Now()),
 	}
@@ -128,7 +137,7 @@ func FromOverview(o *kv.Overview) Status {
 func fromMemberOverview(m *kv.MemberOverview) MemberStatus {
 	f := MemberStatus{
 		Member: FromMember(&m.Member), FeatureLevel: m.Level,
-		Answered: m.Report != nil, Error: m.Err, SilentMillis: m.Silent.Milliseconds(), Connected: m.Connected,
+		Answered: m.Report != nil, Error: m.Err, SilentMillis: m.Silent.Milliseconds(), Connected: m.Connected, Unacknowledged: m.Unacknowledged,
 		LagEntries: uint64(m.Lag), LagMillis: m.Behind.Milliseconds(), RoundTripMicros: m.RoundTrip.Microseconds(),
 	}
 	if r := m.Report; r != nil {
@@ -140,7 +149,7 @@ func fromMemberOverview(m *kv.MemberOverview) MemberStatus {
 			Memory: Memory{
 				StateBytes: r.MemoryBytes, ResidentBytes: r.Resident, LimitBytes: r.MemoryLimit, UsedBytes: r.MemoryUsed, Full: r.MemoryFull,
 			},
-			Load: fromReport(r), Wrong: fromConditions(r.Wrong),
+			Load: fromReport(r), Copy: (*Copy)(r.Copy), Wrong: fromConditions(r.Wrong),
 		}
 	}
 	return f

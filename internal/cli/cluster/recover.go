@@ -1,21 +1,28 @@
 package cluster
 
 import (
+	"cmp"
+	"context"
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/envvar"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 )
 
 func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	printer := cmdutil.NewPrinter(std)
-	var yes, keepRevision bool
+	var opts recoverOptions
 	cmd := &cobra.Command{
 		Use: "recover [DIR]", Short: "Form a new cluster from the data directory of one member",
 		Long: "Form a cluster of one member from a data directory. Use this command if the quorum of the\n" +
@@ -24,9 +31,12 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			"Without --yes the command changes nothing. It prints the contents of the directory, what\n" +
 			"would be retained, and what can be lost.\n\n" +
 			"If the directory is not damaged, it keeps its cluster ID and member ID, and all other\n" +
-			"members are removed from the cluster. Never start them again with their old data. They\n" +
-			"can join as new members. They may have used higher revisions, so the revision increases as\n" +
-			"after a restore. Only the history, if it is on, still contains the old revisions.\n\n" +
+			"members are removed from the cluster. They can join as new members. They may have used\n" +
+			"higher revisions, so the revision increases as after a restore. Only the history, if it is\n" +
+			"on, still contains the old revisions.\n\n" +
+			"The command first asks the other members, and refuses if one of them has a leader. If the\n" +
+			"old cluster has a leader later, both sides report the conflict, and the recovered cluster\n" +
+			"rejects writes until you select the data with --rejoin or --keep-data.\n\n" +
 			"If the directory is damaged, it is renamed to DIR.aside-1. The newest valid snapshot and\n" +
 			"the log up to the damage become a new cluster in DIR.\n\n" +
 			"If the cluster still has a quorum, do not use this command for a damaged member. Start it\n" +
@@ -34,11 +44,14 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 		Example:     "  concord cluster recover data\n  concord cluster recover data --yes",
 		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir")),
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "run the recovery")
-	cmd.Flags().BoolVar(&keepRevision, "keep-revision", false,
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "run the recovery")
+	cmd.Flags().BoolVar(&opts.force, "force", false, "with --yes, recover although the old cluster has a leader, or its state is unknown")
+	cmd.Flags().StringVar(&opts.secretFile, "secret-file", "",
+		"file with the cluster secret, to ask members whose client addresses are unreachable (default: $"+envvar.Secret+")")
+	cmd.Flags().BoolVar(&opts.keepRevision, "keep-revision", false,
 		"keep the revision and the old revisions of an undamaged directory; revisions and fencing tokens can then repeat")
 	return cmdutil.DataDirCommand(printer, cmd, func(dir string) error {
-		r, err := recoverCluster(dir, yes, keepRevision)
+		r, err := recoverCluster(cmd.Context(), dir, opts)
 		if err != nil {
 			return err
 		}
@@ -46,15 +59,60 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
+type recoverOptions struct {
+	yes, force, keepRevision bool
+	secretFile               string
+}
+
 // recoveryResult describes a data directory for 'concord cluster recover'. The field done is false
 // if the command has only inspected the directory.
 type recoveryResult struct {
 	backup.Salvaged
-	done bool
+	done   bool
+	states []member.PeerState // of Others, before the recovery
 }
 
-func recoverCluster(dir string, yes, keepRevision bool) (r recoveryResult, err error) {
-	if r.Salvaged, err = backup.Inspect(dir); err != nil || !yes {
+// inState returns the names of the other members that have this state.
+func (r *recoveryResult) inState(state member.PeerState) []string {
+	names := []string{}
+	for i, s := range r.states {
+		if s == state {
+			names = append(names, cmp.Or(r.Others[i].Name, r.Others[i].ID.String()))
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// checkOldCluster returns an error if the old cluster may still accept writes.
+func (r *recoveryResult) checkOldCluster() error {
+	if names := r.inState(member.PeerWithLeader); len(names) > 0 {
+		return clierr.WithHint(
+			kv.Errorf(kv.FailedPrecondition, "the cluster still has a leader, according to %s; nothing was changed", strings.Join(names, ", ")),
+			"No recovery is necessary: start this member as before, or with --rejoin if its data is damaged. "+
+				"To replace the cluster, stop its members first. With --force, the recovered member rejects writes while it reaches that cluster.")
+	}
+	if names := r.inState(member.PeerUnknown); len(names) > 0 {
+		return clierr.WithHint(
+			kv.Errorf(kv.FailedPrecondition, "a process runs at the peer address of %s, and may have a leader; nothing was changed",
+				strings.Join(names, ", ")),
+			"Stop that member, or add --secret-file so that the command can ask it. --force skips this check.")
+	}
+	return nil
+}
+
+func recoverCluster(ctx context.Context, dir string, opts recoverOptions) (r recoveryResult, err error) {
+	if r.Salvaged, err = backup.Inspect(dir); err != nil {
+		return r, err
+	}
+	cluster := member.ClusterConfig{Name: r.Member.ClusterName, SecretFile: opts.secretFile, Secret: os.Getenv(envvar.Secret)}
+	if r.states, err = probeMembers(ctx, cluster, r.Status.Cluster, r.Others); err != nil || !opts.yes {
+		return r, err
+	}
+	if err := ctx.Err(); err != nil {
+		return r, err
+	}
+	if err := r.checkOldCluster(); err != nil && !opts.force {
 		return r, err
 	}
 	r.done = true
@@ -63,7 +121,7 @@ func recoverCluster(dir string, yes, keepRevision bool) (r recoveryResult, err e
 		return r, err
 	}
 	now := time.Now()
-	if keepRevision {
+	if opts.keepRevision {
 		now = time.Time{}
 	}
 	recovered, err := backup.Recover(dir, now)
@@ -83,6 +141,7 @@ func (r *recoveryResult) json(dir string) map[string]any {
 		"data_dir": dir, "done": r.done, "damage": damage, "removed_members": others, "set_aside": r.RenamedTo,
 		"member": kv.MemberID(r.Member.ID).String(), "cluster": kv.ClusterID(r.Member.ClusterID).String(),
 		"snapshot": r.Snapshot, "log_last": r.Last, "revision": int64(r.Status.Revision), "keys": r.Status.Keys,
+		"members_with_leader": r.inState(member.PeerWithLeader), "members_in_unknown_state": r.inState(member.PeerUnknown),
 	}
 }
 
@@ -94,6 +153,13 @@ func (r *recoveryResult) text(dir string) string {
 	}
 	for _, m := range r.Others {
 		fmt.Fprintf(&b, "other      %v (%s) at %s\n", m.ID, m.Name, strings.Join(m.PeerAddrs, ", "))
+	}
+	for state, text := range []string{
+		member.PeerUnknown: "in an unknown state", member.PeerWithoutLeader: "without a leader", member.PeerWithLeader: "with a leader",
+	} {
+		if names := r.inState(member.PeerState(state)); len(names) > 0 && text != "" {
+			fmt.Fprintf(&b, "running    %s, %s\n", strings.Join(names, ", "), text)
+		}
 	}
 	for _, d := range r.Damage {
 		fmt.Fprintf(&b, "damage     %v\n", d)
@@ -115,9 +181,11 @@ func (r *recoveryResult) text(dir string) string {
 	case !r.done && len(r.Damage) > 0:
 		fmt.Fprintf(&b, "Nothing was changed. A backup can contain more data: 'concord backup verify FILE' prints its log index.\n"+
 			"'concord cluster recover %s --yes' renames the directory and forms a new cluster from the retained data.\n", dir)
+	case !r.done && len(r.inState(member.PeerWithLeader)) > 0:
+		b.WriteString("Nothing was changed. The cluster still has a leader, so no recovery is necessary.\n")
 	case !r.done && len(r.Others) > 0:
 		fmt.Fprintf(&b, "Nothing was changed. If a quorum of the members can still be started, start them: no data is lost.\n"+
-			"Otherwise, 'concord cluster recover %s --yes' removes the other members. Never start them again with their old data.\n", dir)
+			"Otherwise, 'concord cluster recover %s --yes' removes the other members.\n", dir)
 	case !r.done:
 		fmt.Fprintf(&b, "Nothing was changed, and no recovery is necessary. Start the member %s\n", r.startText(name, dir))
 	case r.RenamedTo != "":

@@ -78,7 +78,7 @@ func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
 	switch {
 	case m.Report == nil:
 		return "does not respond"
-	case !m.Connected || m.Term != s.Term:
+	case !m.Connected || m.Unacknowledged || m.Term != s.Term:
 		return "is not connected to the leader"
 	case m.LagEntries > maxLagEntries || m.LagMillis > maxLagAge.Milliseconds():
 		return fmt.Sprintf("is %d entries behind the leader", m.LagEntries)

@@ -159,7 +159,7 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 // Ready returns the reason why the member is not ready, such as the missing members of a quorum.
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
-	// /readyz rejects learners, as in etcd. A learner can remain one, and 'systemctl start' would never return.
+	// With etcd's rules, /readyz rejects learners. A learner can remain one, and 'systemctl start' would never return.
 	if failed, ok := errors.AsType[*pages.CheckError](err); ok && failed.Check == pages.LearnerCheck {
 		ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 		defer cancel()

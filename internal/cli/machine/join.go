@@ -124,6 +124,9 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		p.listeners = append(p.listeners, l)
 	}
 	_, pending, err := m.redeem(ctx, p, token)
+	if err := m.checkNoCopy(state, err); err != nil {
+		return err
+	}
 	if err != nil {
 		if ctx.Err() == nil {
 			fmt.Fprintf(m.std.Err, "Note: this machine keeps its previous keys and its profile, because it has received no new ones: %s\n",

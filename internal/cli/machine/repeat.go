@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -26,10 +27,30 @@ func (m *machine) checkFlags(state *setup.State) error {
 		}
 		if !same {
 			return clierr.Usage(fmt.Errorf("this machine is already set up, with another value of --%s, %s; nothing was changed", flag, value),
-				fmt.Sprintf("Repeat the command without the flag. The value is the setting %s in %s.", flag, m.SettingsFile()))
+				fmt.Sprintf("Repeat the command without the flag, unless this machine is a copy of another one. "+
+					"The value is the setting %s in %s. %s", flag, m.SettingsFile(), m.copyAdvice(state)))
 		}
 	}
 	return nil
+}
+
+// copyAdvice describes how a clone of a machine becomes a new member.
+func (m *machine) copyAdvice(state *setup.State) string {
+	dataDir := m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"])
+	return fmt.Sprintf("To make a copy a new member, stop its member, delete %s, %s, %s, %s and %s, "+
+		"and run 'concord join' with a new token and another name.",
+		dataDir, m.SettingsFile(), m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster))
+}
+
+// checkNoCopy returns an error if the cluster has refused a token because the name of this member is in use,
+// although this member is stopped. refusal is the error of the token.
+func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
+	name := m.savedSettings(state)["name"]
+	if !errors.Is(refusal, kv.ErrMemberExists) || backup.InUse(m.DataDir(m.savedDataDir(state), state.Cluster, name)) {
+		return nil
+	}
+	return clierr.WithHint(kv.Errorf(kv.Exists, "the member %s runs on another machine, so this machine is a copy; nothing was changed", name),
+		m.copyAdvice(state))
 }
 
 // savedSettings returns the content that the settings file has after [setup.Layout.Finish].

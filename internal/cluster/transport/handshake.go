@@ -66,10 +66,13 @@ const (
 	// Superseded: the member that opened the connection has already opened a newer one to the same
 	// process.
 	Superseded
+	// OtherHistory: the process at the address belongs to a recovered cluster, which does not include the member
+	// that opened the connection.
+	OtherHistory
 )
 
 var rejectReasons = [...]string{
-	"none", "wrong cluster", "unknown version", "wrong member", "self", "removed", "no cluster yet", "busy", "superseded",
+	"none", "wrong cluster", "unknown version", "wrong member", "self", "removed", "no cluster yet", "busy", "superseded", "other history",
 }
 
 // String returns the reason as text.
@@ -107,6 +110,8 @@ func (e *RejectedError) Error() string {
 		return fmt.Sprintf("%s is the address of this member; check the address of member %x", e.Addr, e.WantID)
 	case Removed:
 		return fmt.Sprintf("%s rejected this member because it was removed from the cluster; it can join only as a new member", e.Addr)
+	case OtherHistory:
+		return fmt.Sprintf("%s belongs to a recovered cluster, and does not know this member", e.Addr)
 	case NoCluster:
 		return fmt.Sprintf("%s has not joined a cluster yet; this member will retry", e.Addr)
 	case Busy:
@@ -198,7 +203,7 @@ func readWelcome(r io.Reader) (w welcome, err error) {
 }
 
 // checkHello returns the reason to reject the handshake message h, or 0. [Transport.admit] checks
-// the remaining reasons: Removed, Busy and Superseded.
+// the remaining reasons: OtherHistory, Removed, Busy and Superseded.
 func (t *Transport) checkHello(h hello) RejectReason {
 	cluster := t.cluster.Load()
 	switch {

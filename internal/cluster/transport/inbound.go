@@ -155,7 +155,7 @@ func (t *Transport) logLevel(problem string) slog.Level {
 // repetitions, and for reasons that are normal during a start or a reconnection.
 func (t *Transport) rejectionLogLevel(h hello, reason RejectReason) slog.Level {
 	switch reason {
-	case NoCluster, Self, Superseded:
+	case NoCluster, Self, Superseded, OtherHistory:
 		return slog.LevelDebug
 	}
 	return t.logLevel(fmt.Sprint(h.from, reason))
@@ -200,6 +200,9 @@ func (t *Transport) admit(conn net.Conn, h hello) (*inboundLink, RejectReason) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.inOtherHistory(h.from) {
+		return nil, OtherHistory
+	}
 	if t.removed[h.from] {
 		return nil, Removed
 	}

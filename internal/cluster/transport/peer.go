@@ -80,7 +80,7 @@ func (p *peer) status() PeerStatus {
 	}
 	s.Silent = max(0, p.t.now()-time.Duration(p.lastPong.Load()))
 	if l := p.link.Load(); l != nil {
-		s.Connected = true
+		s.Connected, s.Addr = true, l.addr
 		for ch, b := range l.queues {
 			s.Queued[ch] = b.queued()
 		}
@@ -168,6 +168,7 @@ func (p *peer) connect(attempt int) (*outboundLink, error) {
 		return nil, errNoCluster
 	}
 	l := newOutboundLink(p, p.t.lastLink.Add(1))
+	l.addr = addrs[attempt%len(addrs)]
 	h := p.t.hello(p.id)
 	h.link = l.opened
 	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.HandshakeTimeout)
@@ -179,7 +180,7 @@ func (p *peer) connect(attempt int) (*outboundLink, error) {
 		wg.Go(func() {
 			h := h
 			h.purpose = uint8(ch)
-			l.conns[ch], welcomes[ch], errs[ch] = p.t.dial(ctx, addrs[attempt%len(addrs)], h)
+			l.conns[ch], welcomes[ch], errs[ch] = p.t.dial(ctx, l.addr, h)
 			if errs[ch] != nil {
 				cancel() // a link needs all connections
 			}
@@ -307,6 +308,7 @@ func (p *peer) handlePong(l *outboundLink, sent time.Duration) {
 // outboundLink contains the three connections on which this member sends messages to a peer.
 type outboundLink struct {
 	p           *peer
+	addr        string
 	incarnation uint64 // of the peer
 	opened      uint64 // sequence number from Transport.lastLink; a renewed link has that of the old link
 	conns       [channels]net.Conn

@@ -47,6 +47,7 @@ func (p *peer) renewLink(l *outboundLink) *outboundLink {
 		}
 		return nil
 	}
+	next.addr = addr
 	if !p.link.CompareAndSwap(l, next) { // lost in the meantime
 		next.close()
 		return nil

@@ -179,6 +179,7 @@ type Transport struct {
 	runCtx     context.Context // context of Run; nil before Run
 	goroutines sync.WaitGroup
 	removed    map[uint64]bool
+	separated  []uint64 // see Separate
 	inbound    map[uint64]*inboundLink
 	conns      map[net.Conn]uint64 // accepted connections and their peer ID; 0 before the handshake
 
@@ -294,6 +295,30 @@ func (t *Transport) RemovePeer(id uint64) {
 		t.peers.Store(&next)
 		p.cancel()
 	}
+	t.closeInbound(id)
+}
+
+// Separate is for a recovered cluster, whose old members can still run with the same cluster ID. It rejects the
+// members that the recovery has removed, and all unknown members, with the reason [OtherHistory]. They must neither
+// send Raft messages nor conclude that their own cluster has removed them.
+func (t *Transport) Separate(removed []uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.separated = slices.Clone(removed)
+	for _, from := range t.conns {
+		if from != 0 && t.inOtherHistory(from) {
+			t.closeInbound(from)
+		}
+	}
+}
+
+// inOtherHistory reports whether Separate excludes a member. mu must be held.
+func (t *Transport) inOtherHistory(id uint64) bool {
+	return len(t.separated) > 0 && (slices.Contains(t.separated, id) || !t.removed[id] && (*t.peers.Load())[id] == nil)
+}
+
+// closeInbound closes the connections that a member has opened. mu must be held.
+func (t *Transport) closeInbound(id uint64) {
 	if l := t.inbound[id]; l != nil {
 		l.closeConns()
 	}
@@ -330,6 +355,10 @@ type PeerStatus struct {
 	ID uint64
 	// Connected reports whether messages can be sent.
 	Connected bool
+	// Addr is the address to which this member is connected, or "".
+	Addr string
+	// Inbound reports whether the peer is connected to this member.
+	Inbound bool
 	// RoundTrip is the last measured round-trip time; 0 if there is none.
 	RoundTrip time.Duration
 	// Silent is the time since the last response of the peer. Without a response, it is the time
@@ -353,6 +382,12 @@ func (t *Transport) Peers() []PeerStatus {
 	out := make([]PeerStatus, 0, len(peers))
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		out = append(out, peers[id].status())
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range out {
+		l := t.inbound[out[i].ID]
+		out[i].Inbound = l != nil && !l.closed
 	}
 	return out
 }

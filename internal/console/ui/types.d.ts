@@ -24,7 +24,7 @@ interface Reader { kind: string; name: string; access: Permission['access']; rol
 
 interface Status {
   cluster_id: string; asked: string; leader: string; term: number;
-  health: { summary: string; next: string; notes: string[]; voters: number; voters_up: number; survives: number; serving: boolean };
+  health: { summary: string; next: string; notes: string[]; voters: number; voters_up: number; survives: number; unknown?: boolean; serving: boolean };
   alarms: Alarm[];
   members: Member[];
   backups?: { destination: string; verified_age_ms: number; upload_age_ms: number; problem: string };
@@ -35,6 +35,7 @@ interface Alarm { member: string; type: string }
 interface Member {
   id: string; name: string; learner: boolean; client_addrs: string[]; peer_addrs: string[];
   answered: boolean; connected: boolean; error?: string; silent_ms: number; lag_entries: number;
+  unacknowledged?: boolean; copy?: { received_bytes: number; size_bytes: number };
   role?: string; revision?: number; version?: string; up_ms?: number;
   disk?: { free_bytes: number };
   memory?: { state_bytes: number; resident_bytes: number; limit_bytes: number };

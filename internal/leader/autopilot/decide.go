@@ -40,6 +40,8 @@ type Member struct {
 	CaughtUp bool
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64
+	// Unfit is the reason why a learner cannot become a voter even with the whole log, or "". CaughtUp is then false.
+	Unfit string
 }
 
 // Action is a single membership change, which is made completely or not at all.
@@ -337,6 +339,9 @@ func formatSilence(members []*Member) string {
 }
 
 func formatLag(m *Member) string {
+	if m.Unfit != "" {
+		return m.Unfit
+	}
 	if m.Lag == 0 {
 		return "it has not responded yet"
 	}

@@ -239,7 +239,7 @@ type Comparison struct {
 	// Matching contains the members with the hash of the majority of all voters. Differing contains
 	// the members with another hash. Both are empty without a majority.
 	Matching, Differing []kv.MemberID
-	// NoMajority is true if the state hashes differ and no hash has a majority of all voters.
+	// NoMajority is true if the hashes of voters differ and no hash has a majority of all voters.
 	NoMajority bool
 }
 
@@ -286,7 +286,7 @@ func Compare(members []kv.Member, hashes map[kv.MemberID]uint64) (c Comparison) 
 		c.Groups = append(c.Groups, groups[hash])
 		switch {
 		case votes[order[0]] <= voters/2:
-			c.NoMajority = len(order) > 1
+			c.NoMajority = len(order) > 1 && votes[order[1]] > 0
 		case i == 0:
 			c.Matching = groups[hash]
 		default:

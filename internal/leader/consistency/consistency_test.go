@@ -41,6 +41,7 @@ func TestCompare(t *testing.T) {
 		"two against two of five":           {five, hashes{1: 8, 2: 7, 3: 8, 4: 7}, nil, nil, true},
 		"a learner differs":                 {[]kv.Member{voter(1), learner(2)}, hashes{1: 7, 2: 8}, []kv.MemberID{1}, []kv.MemberID{2}, false},
 		"learners do not count":             {[]kv.Member{voter(1), voter(2), learner(3), learner(4)}, hashes{1: 7, 2: 8, 3: 8, 4: 8}, nil, nil, true},
+		"a learner against one voter":       {[]kv.Member{voter(1), voter(2), learner(3)}, hashes{1: 7, 3: 8}, nil, nil, false},
 		"hash of a removed member":          {three, hashes{1: 7, 2: 7, 3: 7, 9: 8}, []kv.MemberID{1, 2, 3}, nil, false},
 	} {
 		got := Compare(test.members, test.hashes)

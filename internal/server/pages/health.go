@@ -77,7 +77,12 @@ func NewReadiness(m Member) *Readiness {
 	local := check{"serializable_read", func(ctx context.Context) checkResult {
 		return resultOf(tryRead(ctx, m.Store, kv.Eventual, checkTimeout))
 	}}
-	r.live = []check{local}
+	r.live = []check{{local.name, func(ctx context.Context) checkResult {
+		err := tryRead(ctx, m.Store, kv.Eventual, checkTimeout)
+		result := resultOf(err)
+		result.warning = kv.CodeOf(err) == kv.Unavailable && copiesData(m) // a restart would start the copy again
+		return result
+	}}}
 	r.ready = []check{
 		{"data_corruption", func(context.Context) checkResult { return corruptionResult(m) }},
 		local,
@@ -88,12 +93,7 @@ func NewReadiness(m Member) *Readiness {
 			}
 			return resultOf(tryRead(ctx, m.Store, kv.Strong, timeout))
 		}},
-		{LearnerCheck, func(context.Context) checkResult {
-			if m.Cluster.Status().Role == kv.LearnerRole {
-				return checkResult{reason: "not supported for learner"} // etcd's text
-			}
-			return checkResult{}
-		}},
+		learnerCheck(m, m.Caps.MemberRules == nil),
 		{"running", func(context.Context) checkResult {
 			if r.stopping.Load() {
 				return checkResult{reason: "this member is shutting down"}
@@ -110,6 +110,26 @@ func NewReadiness(m Member) *Readiness {
 		}
 	}
 	return r
+}
+
+// learnerCheck returns the check that detects a learner. It fails on a learner unless warning is true. A learner serves
+// all requests, so only a member with etcd's rules for members is not ready as a learner.
+func learnerCheck(m Member, warning bool) check {
+	return check{LearnerCheck, func(context.Context) checkResult {
+		switch {
+		case m.Cluster.Status().Role != kv.LearnerRole:
+			return checkResult{}
+		case warning:
+			return checkResult{reason: "this member is a learner", warning: true}
+		}
+		return checkResult{reason: "not supported for learner"} // etcd's text
+	}}
+}
+
+// copiesData reports whether the member has joined its cluster and has no state yet.
+func copiesData(m Member) bool {
+	s := m.Cluster.Status()
+	return s.Member != 0 && s.Cluster == 0
 }
 
 // RequireAuth adds a check to /readyz that fails until authentication is on. Until then, the server
@@ -189,17 +209,20 @@ func firstFailure(ctx context.Context, checks []check) error {
 
 // installChecks adds pages for health checks: the page PATH shows the results of all checks, and
 // the page PATH/NAME shows the result of one check. The URL parameter "exclude" lists the checks to
-// skip.
-func installChecks(routes *router.Router, path string, checks []check) {
+// skip. A check in alone replaces the check with the same name on its own page.
+func installChecks(routes *router.Router, path string, checks []check, alone ...check) {
 	routes.Public(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]
 		serveChecks(w, r, slices.DeleteFunc(slices.Clone(checks), func(c check) bool {
 			return slices.Contains(excluded, c.name)
 		}))
 	}))
-	for i := range checks {
-		routes.Public(path+"/"+checks[i].name, getOnly(func(w http.ResponseWriter, r *http.Request) {
-			serveChecks(w, r, checks[i:i+1])
+	for _, c := range checks {
+		if i := slices.IndexFunc(alone, func(other check) bool { return other.name == c.name }); i >= 0 {
+			c = alone[i]
+		}
+		routes.Public(path+"/"+c.name, getOnly(func(w http.ResponseWriter, r *http.Request) {
+			serveChecks(w, r, []check{c})
 		}))
 	}
 }

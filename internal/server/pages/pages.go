@@ -57,7 +57,7 @@ func AddHealth(routes *router.Router, ready *Readiness) {
 	routes.Public("/version", getOnly(serveVersion))
 	routes.Public("/health", getOnly(serveHealth(ready.member, ready.count)))
 	installChecks(routes, "/livez", ready.live)
-	installChecks(routes, "/readyz", ready.ready)
+	installChecks(routes, "/readyz", ready.ready, learnerCheck(ready.member, false))
 }
 
 func getOrHead(h http.HandlerFunc) http.HandlerFunc {

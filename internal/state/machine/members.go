@@ -56,11 +56,14 @@ func EncodeMembers(dst []byte, changes ...MemberChange) []byte {
 	return dst
 }
 
-// EncodeUpdateMember encodes an [UpdateMember] as an ordinary command instead of a Raft
+// EncodeUpdateMember encodes an [UpdateMember] per member as one ordinary command instead of a Raft
 // configuration change.
-func EncodeUpdateMember(dst []byte, member kv.Member) []byte {
-	dst = append(dst, byte(kindMembers), 0)
-	return EncodeMembers(dst, MemberChange{Op: UpdateMember, Member: member})
+func EncodeUpdateMember(dst []byte, members ...kv.Member) []byte {
+	changes := make([]MemberChange, len(members))
+	for i, m := range members {
+		changes[i] = MemberChange{Op: UpdateMember, Member: m}
+	}
+	return EncodeMembers(append(dst, byte(kindMembers), 0), changes...)
 }
 
 // Bits of an encoded member.

@@ -17,6 +17,7 @@ var dashboard = []row{
 				{`concord_voters_connected$S`, legendInstance},
 				{`max(concord_voters$S)`, "voters"},
 				{`floor(max(concord_voters$S) / 2) + 1`, "majority"},
+				{`max(concord_failures_tolerated$S)`, "failures tolerated"},
 			},
 		},
 		{

@@ -90,6 +90,11 @@ var clusterFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Members.Reached) },
 	},
 	{
+		Name: "concord_failures_tolerated", Kind: Gauge, Topic: topicCluster,
+		Help:  "Number of voters that can still fail, counting only voters that acknowledge the log. NaN on all members except the leader.",
+		value: func(s *sample) float64 { return nanIfNegative(s.member.Members.Tolerance) },
+	},
+	{
 		Name: "concord_learners", Help: "Number of learners.", Kind: Gauge, Topic: topicCluster,
 		value: func(s *sample) float64 { return float64(s.member.Members.Learners) },
 	},

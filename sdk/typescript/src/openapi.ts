@@ -1192,6 +1192,8 @@ export interface components {
             voters_up: number;
             /** @description The number of voters that may fail; -1 without a leader. */
             survives: number;
+            /** @description True if no working leader has reported its voters; survives is then at most 0. */
+            unknown?: boolean;
             /** @description Whether the cluster serves writes and linearizable reads. */
             serving: boolean;
         };
@@ -1222,6 +1224,8 @@ export interface components {
             silent_ms: number;
             /** @description Whether the leader is connected to this member. */
             connected: boolean;
+            /** @description True if the leader receives no acknowledgements from this member. */
+            unacknowledged?: boolean;
             /**
              * Format: int64
              * @description The number of entries that the leader has committed and the member has not applied.
@@ -1257,6 +1261,8 @@ export interface components {
             disk?: components["schemas"]["Disk"];
             memory?: components["schemas"]["Memory"];
             load?: components["schemas"]["Load"];
+            /** @description Missing unless the member copies the data from the leader. */
+            copy?: components["schemas"]["Copy"];
             /** @description The conditions that affect the member; see /readyz. */
             wrong?: components["schemas"]["Problem"][];
         };
@@ -1295,7 +1301,7 @@ export interface components {
              * @description The memory that counts for the limit.
              */
             used_bytes: number;
-            /** @description Whether all members reject writes that need memory. */
+            /** @description Whether writes that need memory are rejected; for a voter, by all members. */
             full: boolean;
         };
         /** @description Counters since the start of the member, whose names end with _total, and current values. */
@@ -1373,6 +1379,15 @@ export interface components {
             sum_us_total: number;
             /** @description The non-empty histogram buckets, in ascending order. */
             cells: components["schemas"]["Bucket"][];
+        };
+        Copy: {
+            /** Format: int64 */
+            received_bytes: number;
+            /**
+             * Format: int64
+             * @description 0 if unknown.
+             */
+            size_bytes: number;
         };
         Problem: {
             name: string;

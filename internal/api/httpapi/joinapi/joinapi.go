@@ -199,8 +199,8 @@ func (c *Config) checkName(ctx context.Context, name string) (members []wire.Mem
 		return nil, errNoMajority
 	}
 	if slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return m.Name == name && m.Up() }) {
-		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "a running member already has the name %s", name),
-			"repeat the command with --name and another name")
+		running := &kv.Error{Code: kv.Exists, Message: "a running member already has the name " + name, Err: kv.ErrMemberExists}
+		return nil, kv.WithNextStep(running, "repeat the command with --name and another name")
 	}
 	for i := range o.Members {
 		members = append(members, wire.FromMember(&o.Members[i].Member))

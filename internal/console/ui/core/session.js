@@ -43,6 +43,7 @@ export const byCertificate = () => Boolean(certificate.value) && certificate.val
 export function verdict({ health, alarms }, outage) {
   if (outage) return { tone: 'bad', word: 'Unknown' };
   if (!health.serving) return { tone: 'bad', word: 'Unavailable' };
+  if (health.unknown) return { tone: 'warn', word: 'Unknown' };
   const flawed = health.voters_up < health.voters || health.notes.length > 0 || alarms.length > 0;
   return flawed ? { tone: 'warn', word: 'Needs attention' } : { tone: 'good', word: 'Healthy' };
 }

@@ -62,6 +62,12 @@ function stateOf(member) {
     </span>`;
   }
   const wrong = member.wrong ?? [];
+  if (member.unacknowledged && !member.copy) {
+    return html`<div>
+      <${State} tone="bad">Cut off from the leader<//>
+      ${wrong.map(({ reason }) => html`<p class="muted small">${reason}</p>`)}
+    </div>`;
+  }
   if (wrong.length === 0) return html`<${State} tone="good">Up for ${duration(member.up_ms ?? 0)}<//>`;
   return html`<div>
     <${State} tone="warn">Up, with ${count(wrong.length, 'problem')}<//>

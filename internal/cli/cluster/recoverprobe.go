@@ -1,0 +1,71 @@
+package cluster
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/kv"
+)
+
+// probeTimeout limits a request to an old member. A member without a leader responds after three election timeouts.
+const probeTimeout = 5 * time.Second
+
+// probeMembers returns the state of each member of a cluster. It asks at the peer addresses, which can need the cluster
+// secret, and at the client addresses, which can be unreachable from this machine.
+func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.ClusterID, members []kv.Member) ([]member.PeerState, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	states := make([]member.PeerState, len(members))
+	var mu sync.Mutex
+	var failed error
+	var probes sync.WaitGroup
+	for i, m := range members {
+		record := func(state member.PeerState, err error) {
+			mu.Lock()
+			defer mu.Unlock()
+			if states[i] = max(states[i], state); err != nil {
+				failed = err
+			}
+		}
+		for _, addr := range m.PeerAddrs {
+			probes.Go(func() { record(member.AskPeer(ctx, cfg, cluster, addr)) })
+		}
+		for _, addr := range m.ClientAddrs {
+			if strings.Contains(addr, "://") {
+				probes.Go(func() { record(probeClientAddr(ctx, cluster, addr), nil) })
+				continue
+			}
+			probes.Go(func() { record(probeClientAddr(ctx, cluster, "http://"+addr), nil) })
+			probes.Go(func() { record(probeClientAddr(ctx, cluster, "https://"+addr), nil) })
+		}
+	}
+	probes.Wait()
+	return states, failed
+}
+
+// probeClientAddr sends a request that needs a majority, but no credentials.
+func probeClientAddr(ctx context.Context, cluster kv.ClusterID, endpoint string) member.PeerState {
+	cfg := client.Config{Endpoints: []string{endpoint}, ClusterID: cluster, ConnectTimeout: 2 * time.Second}
+	if strings.HasPrefix(endpoint, "https://") {
+		// The data directory does not contain the authority. Nothing secret is sent, and a response can only prevent the recovery.
+		cfg.TLS = &tls.Config{InsecureSkipVerify: true}
+	}
+	c, err := client.New(cfg)
+	if err != nil {
+		return member.PeerAbsent
+	}
+	defer c.Close()
+	switch _, err := c.AuthStatus(ctx); {
+	case err == nil:
+		return member.PeerWithLeader
+	case errors.Is(err, kv.ErrNoLeader):
+		return member.PeerWithoutLeader
+	}
+	return member.PeerAbsent
+}

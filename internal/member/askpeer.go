@@ -1,0 +1,54 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync/atomic"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// PeerState is the result of [AskPeer].
+type PeerState uint8
+
+// The states of the process at a peer address.
+const (
+	// PeerAbsent: no member of the cluster runs at the address.
+	PeerAbsent PeerState = iota
+	// PeerUnknown: a process accepts connections, but does not respond. It may need a secret or a certificate.
+	PeerUnknown
+	PeerWithoutLeader
+	PeerWithLeader
+)
+
+// AskPeer requests the state of the member of a cluster at a peer address, without becoming a member. It uses only the
+// cluster name and the secret in cfg.
+func AskPeer(ctx context.Context, cfg ClusterConfig, cluster kv.ClusterID, addr string) (PeerState, error) {
+	n := newNode(Config{Cluster: cfg, Logger: slog.New(slog.DiscardHandler)})
+	var connected atomic.Bool
+	n.cfg.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := dialAddr(ctx, addr)
+		connected.Store(err == nil)
+		return conn, err
+	}
+	if err := n.initSecurity(); err != nil {
+		return PeerUnknown, err
+	}
+	n.transport = n.newTransport(memberfile.File{ID: randomID()}, nil, nil) // for calls only
+	var response statusResponse
+	err := n.callPeer(ctx, addr, statusRequest{true}, &response)
+	_, starting := errors.AsType[*transport.RemoteError](err)
+	switch s := response.Status; {
+	case !connected.Load() || starting || s != nil && s.Report.Cluster != cluster:
+		return PeerAbsent, nil
+	case s == nil:
+		return PeerUnknown, nil
+	case s.Report.Leader == 0:
+		return PeerWithoutLeader, nil
+	}
+	return PeerWithLeader, nil
+}

@@ -1,0 +1,126 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/bootstrap"
+	"github.com/concord-kv/concord/internal/member/contacts"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// contactMessage is both the request and the response.
+type contactMessage struct {
+	Card *contacts.Card `json:"contact"`
+}
+
+var errOtherHistory = kv.Errorf(kv.FailedPrecondition, "the member belongs to a recovered copy of this cluster")
+
+// openContacts sets the addresses and the histories of n. The state of n must be open.
+func openContacts(n *Node, id memberfile.File) error {
+	saved, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
+	if err != nil {
+		return memberFileError(err)
+	}
+	saved.Recoveries = saved.Completed(id.ID, func(id uint64) bool { return n.machine.Removed(kv.MemberID(id)) })
+	var network *contacts.Network
+	if n.transport == nil || n.cfg.OperatorManaged { // the member contacts no other history
+		saved = memberfile.Branches{}
+	} else {
+		network = contacts.MachineNetwork(n.cfg.PeerListener.Addr())
+	}
+	n.addresses = contacts.NewAddresses(n.memberEntry(), id.StartCount, network, func(peer, client []string) {
+		n.log.Warn("the address of this machine has changed; announcing it to the other members", "peer", peer, "client", client)
+		n.discovery.setAddrs(peer, client)
+	})
+	n.histories = contacts.NewHistories(contacts.HistoriesConfig{
+		Member: n.id, Keep: n.cfg.KeepData, Rejoin: n.cfg.Rejoin, Interval: n.cfg.ElectionTimeout, Logger: n.log,
+		Save:      func(b memberfile.Branches) error { return memberfile.SaveBranches(n.cfg.Hooks.Files, n.cfg.Dir, b) },
+		HasWrites: func(r memberfile.Recovery) bool { return contacts.HasWrites(n.wal, r) },
+		Changed:   func() { n.conflicts.change(func() {}) },
+	}, saved)
+	if n.transport != nil && !n.cfg.OperatorManaged {
+		n.addPeers(n.machine.Members())
+		n.contacts = contacts.New(contactHost(n, kv.ClusterID(id.ClusterID)))
+	}
+	return nil
+}
+
+func contactHost(n *Node, cluster kv.ClusterID) contacts.Host {
+	return contacts.Host{
+		Cluster: cluster, Member: n.id, Name: n.cfg.Name, Interval: n.cfg.ElectionTimeout,
+		Machine: n.machine, Transport: n.transport, Raft: n.replica.Status, Addresses: n.addresses, Histories: n.histories,
+		PeerAddrs:  n.peerAddrs,
+		Discovered: func() []string { return n.discovery.unlistedAddrs(n.machine.Members()) },
+		Copies:     func() []string { return n.conflicts.copyAddrs(uint64(cluster), copyExpiry*n.cfg.ElectionTimeout) },
+		Copied: func(name string, addrs []string) {
+			n.addConflict(&bootstrap.DuplicateCluster{Cluster: uint64(cluster), Other: uint64(cluster), Name: name, OtherAddrs: addrs})
+		},
+		Call: func(ctx context.Context, addr string, own *contacts.Card) (*contacts.Card, error) {
+			response := contactMessage{new(contacts.Card)}
+			if err := n.callPeer(ctx, addr, contactMessage{own}, &response); err != nil || response.Card == nil {
+				return nil, errors.Join(errors.New("no card was received"), err)
+			}
+			return response.Card, nil
+		},
+	}
+}
+
+func serveContact(n *Node, _ context.Context, r contactMessage) (contactMessage, error) {
+	if n.contacts == nil {
+		return contactMessage{}, kv.ErrUnsupported
+	}
+	return contactMessage{n.contacts.Serve(r.Card)}, nil
+}
+
+// contactLoop returns the loop that contacts other processes. It ends the member like a removal if a recovery has
+// superseded its data.
+func contactLoop(n *Node) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if n.contacts == nil {
+			return nil
+		}
+		err := n.contacts.Run(ctx)
+		if err == nil {
+			return nil
+		}
+		if err := n.updateMemberFile(func(f *memberfile.File) { f.Left = true }); err != nil {
+			return err
+		}
+		n.log.Warn("the cluster was recovered without this member, and the recovered cluster has all writes of this member")
+		return fmt.Errorf("%w: %w", err, n.removedError())
+	}
+}
+
+// firstContactTimeout limits how long the start of a recovered member waits for the members of older histories.
+const firstContactTimeout = 2 * time.Second
+
+// searchHistories keeps a recovered member from accepting a write next to a reachable original.
+func searchHistories(ctx context.Context, n *Node) {
+	if n.contacts != nil && len(n.histories.Recoveries()) > 0 && n.isOnlyVoter() {
+		ctx, cancel := context.WithTimeout(ctx, firstContactTimeout)
+		defer cancel()
+		n.contacts.Round(ctx)
+	}
+}
+
+// seekOtherHistory makes a member that discards its data join the other history that it has found. The configured
+// seed addresses may not lead there.
+func (c *Config) seekOtherHistory() {
+	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // a damaged file is discarded too
+	for _, o := range saved.Others {
+		if c.Cluster.Name != "" {
+			c.Cluster.SeedAddrs, c.Cluster.JoinOnly = slices.Concat(c.Cluster.SeedAddrs, o.Addrs), true
+		}
+	}
+}
+
+// hasDiscardableHistory reports whether the member had found another history of its cluster before it stopped.
+func hasDiscardableHistory(c *Config) bool {
+	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // openContacts reports the error
+	return saved.Discardable
+}

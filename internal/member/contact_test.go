@@ -1,0 +1,272 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/member/contacts"
+	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/loopback"
+)
+
+// eventually repeats check until it returns nil.
+func eventually(t *testing.T, check func() error) {
+	t.Helper()
+	(&testCluster{t: t}).waitFor(check)
+}
+
+func noSeeds(c *Config) { c.Cluster.SeedAddrs = nil }
+
+// newTwoSites returns three voters and the learner n4, which is stopped and recovered.
+func newTwoSites(t *testing.T) *discoveryCluster {
+	f := newDiscoveryCluster(t, 4, 3)
+	f.open(0, 1, 2)
+	f.open(3)
+	f.waitPut(3, true)
+	eventually(t, func() error { // a repeated put can leave a second entry
+		_, err := f.nodes[3].Get(t.Context(), "k", kv.Strong)
+		return err
+	})
+	f.close(3)
+	succeeds[backup.Recovered](t)(backup.Recover(f.dirs[3], time.Now()))
+	return f
+}
+
+func (f *discoveryCluster) waitConflict(i int, want string) {
+	f.t.Helper()
+	eventually(f.t, func() error {
+		if got := f.conflictCondition(i).Reason; !strings.Contains(got, want) || want == "" && got != "" {
+			return fmt.Errorf("conflict of member %d: %q, want %q", i+1, got, want)
+		}
+		return nil
+	})
+}
+
+func TestRehearsalLeavesOriginalWritable(t *testing.T) {
+	t.Parallel()
+	f := newTwoSites(t)
+	f.waitPut(0, true)
+	f.openMember(3, serveConflict)
+	f.waitPut(3, false)
+	for i := range 3 {
+		f.waitConflict(i, "a recovered copy")
+		f.waitPut(i, true)
+	}
+	if o := overviewOf(t, f.nodes[0]); o.Leader == f.nodes[3].id || o.Members[3].Report != nil {
+		t.Errorf("the overview of the original contains the report of the recovered member: %+v", o)
+	}
+	f.close(3)
+	f.openMember(3, Rejoin(), noSeeds)
+	f.waitPut(3, true)
+	f.waitConflict(0, "")
+}
+
+// Each side has removed the other one, and no seed address leads to the other side.
+func TestHistoriesConflictUntilOperatorDecides(t *testing.T) {
+	t.Parallel()
+	f := newTwoSites(t)
+	members := f.nodes[0].machine.Members()
+	learner := members[slices.IndexFunc(members, func(m kv.Member) bool { return m.Learner })]
+	eventually(t, func() error {
+		if err := f.nodes[0].RemoveMember(t.Context(), learner.ID); !errors.Is(err, kv.ErrMemberNotFound) {
+			return err
+		}
+		return nil
+	})
+	f.openMember(3, serveConflict, noSeeds)
+	f.waitPut(3, false)
+	for i := range 3 {
+		f.waitConflict(i, "a recovered copy")
+	}
+	for i := range 4 {
+		f.close(i)
+	}
+	f.openMember(3, serveConflict, noSeeds)
+	f.waitPut(3, false)
+	f.close(3)
+	f.openMember(3, keepData, noSeeds)
+	f.waitPut(3, true)
+	f.openMember(0, Rejoin(), noSeeds)
+	f.waitPut(0, true)
+	if got := len(f.nodes[0].histories.Recoveries()); got != 1 {
+		t.Errorf("the member that has joined the recovered cluster knows %d recoveries, want 1", got)
+	}
+}
+
+func TestOldMemberDiscardsOnlyDataWithoutNewWrites(t *testing.T) {
+	t.Parallel()
+	for _, wrote := range []bool{false, true} {
+		t.Run(fmt.Sprint("wrote=", wrote), func(t *testing.T) {
+			t.Parallel()
+			f := newTwoSites(t)
+			if wrote {
+				f.waitPut(0, true)
+			}
+			for i := range 3 {
+				f.close(i)
+			}
+			f.openMember(3)
+			f.openMember(0)
+			eventually(t, func() error {
+				if !wrote && f.nodes[0].Err() == nil {
+					return errors.New("the member without new writes still runs")
+				}
+				if wrote && !f.nodes[0].contacts.Serve(new(contacts.Card)).Writes {
+					return errors.New("the member has not found its writes")
+				}
+				return nil
+			})
+			if wrote {
+				f.waitConflict(3, "from before the recovery")
+				f.waitPut(3, true)
+				checkErr(t, "member with new writes", f.nodes[0].Err(), nil)
+				return
+			}
+			checkErr(t, "member without new writes", f.nodes[0].Err(), ErrRemoved)
+			f.close(0)
+			f.openMember(0, noSeeds)
+			f.waitPut(0, true)
+		})
+	}
+}
+
+func TestNewAddressesWithoutSeeds(t *testing.T) {
+	t.Parallel()
+	for name, move := range map[string]func(t *testing.T, addrs []string){
+		"two of three move": func(t *testing.T, addrs []string) { addrs[0], addrs[1] = loopback.For(t), loopback.For(t) },
+		"two are exchanged": func(_ *testing.T, addrs []string) { addrs[0], addrs[1] = addrs[1], addrs[0] },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newDiscoveryCluster(t, 3, 3)
+			f.open(0, 1, 2)
+			for i := range 3 {
+				f.close(i)
+			}
+			move(t, f.addrs)
+			for i := range 3 {
+				f.openMember(i, noSeeds)
+			}
+			f.waitMembers(2, func(members []kv.Member) error {
+				for _, m := range members {
+					if want := f.addrs[m.Name[1]-'1']; !slices.Equal(m.PeerAddrs, []string{want}) {
+						return fmt.Errorf("%s does not have the address %s", m.Name, want)
+					}
+				}
+				return nil
+			})
+		})
+	}
+}
+
+// No member can connect to the third one, but it can connect to them.
+func TestCutOffMemberReportsToleranceOfLeader(t *testing.T) {
+	t.Parallel()
+	f := newDiscoveryCluster(t, 3, 3)
+	f.open(0, 1, 2)
+	for i := range 3 {
+		f.close(i)
+	}
+	for i := range 3 {
+		f.openMember(i, func(c *Config) {
+			c.Hooks.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				if addr == f.addrs[2] {
+					return nil, errors.New("blocked")
+				}
+				return dialAddr(ctx, addr)
+			}
+		})
+	}
+	eventually(t, func() error {
+		o := overviewOf(t, f.nodes[2])
+		const want = "2 of 3 voters, survives 0 failures: n3 does not acknowledge the log of the leader"
+		if got := o.Health().Summary; got != want {
+			return fmt.Errorf("summary %q, want %q", got, want)
+		}
+		if leader := max(f.nodes[0].Figures().Members.Tolerance, f.nodes[1].Figures().Members.Tolerance); leader != 0 {
+			return fmt.Errorf("tolerance of the leader: %d, want 0", leader)
+		}
+		return nil
+	})
+}
+
+// The leader cannot connect to the new member, so the member receives no data.
+func TestMemberWithoutDataIsUnavailable(t *testing.T) {
+	t.Parallel()
+	f := newDiscoveryCluster(t, 2, 1)
+	f.openMember(0, func(c *Config) {
+		c.Cluster.ListenFirst = -1
+		c.Hooks.Dial = func(context.Context, string) (net.Conn, error) { return nil, errors.New("blocked") }
+	})
+	f.waitPut(0, true)
+	f.openMember(1, Rejoin())
+	if _, err := f.nodes[1].Get(t.Context(), "k", kv.Eventual); kv.CodeOf(err) != kv.Unavailable {
+		t.Errorf("eventual read: %v, want the code Unavailable", err)
+	}
+	eventually(t, func() error {
+		o := overviewOf(t, f.nodes[1])
+		if h := o.Health(); h.Up != 1 || !slices.Contains(h.Notes, "n2 is waiting for the data from the leader") {
+			return fmt.Errorf("health %+v, want one voter and a note about the copy", h)
+		}
+		return nil
+	})
+}
+
+func TestFullLearnerStopsOnlyItself(t *testing.T) {
+	t.Parallel()
+	f := newDiscoveryCluster(t, 4, 3)
+	f.open(0, 1, 2)
+	var heap atomic.Int64
+	f.openMember(3, MemoryLimit(memlimit.Min), withHeap(heap.Load))
+	f.waitPut(3, true)
+	learner := f.nodes[3]
+	heap.Store(memlimit.Min)
+	eventually(t, func() error {
+		if !slices.ContainsFunc(learner.Conditions(), func(c kv.Condition) bool { return c.Name == "memory" && c.Reason != "" && !c.Minor }) {
+			return errors.New("the full learner is ready")
+		}
+		return nil
+	})
+	succeeds[emptyResponse](t)(f.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{learner.id, true}}))
+	checkErr(t, "admit a write on a voter", f.nodes[0].memory.Admit(t.Context(), 1), nil)
+	eventually(t, func() error {
+		if err := f.nodes[0].PromoteMember(t.Context(), learner.id); err == nil || !strings.Contains(err.Error(), "memory limit") {
+			return fmt.Errorf("promote the full learner: %v, want an error about its memory limit", err)
+		}
+		return nil
+	})
+}
+
+func TestAskPeer(t *testing.T) {
+	t.Parallel()
+	f := newDiscoveryCluster(t, 2, 1)
+	f.open(0)
+	own, id := ClusterConfig{Name: "test", Secret: f.secret}, f.nodes[0].machine.Cluster()
+	for name, test := range map[string]struct {
+		cfg     ClusterConfig
+		cluster kv.ClusterID
+		addr    string
+		want    PeerState
+	}{
+		"leader":        {own, id, f.addrs[0], PeerWithLeader},
+		"no secret":     {ClusterConfig{}, id, f.addrs[0], PeerUnknown},
+		"other cluster": {own, id + 1, f.addrs[0], PeerAbsent},
+		"stopped":       {own, id, f.addrs[1], PeerAbsent},
+	} {
+		eventually(t, func() error {
+			if got, err := AskPeer(t.Context(), test.cfg, test.cluster, test.addr); got != test.want || err != nil {
+				return fmt.Errorf("%s: state %d and error %v, want state %d", name, got, err, test.want)
+			}
+			return nil
+		})
+	}
+}

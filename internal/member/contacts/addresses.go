@@ -1,0 +1,213 @@
+package contacts
+
+import (
+	"cmp"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Announcement contains the peer addresses that a member has announced.
+type Announcement struct {
+	Addrs []string `json:"addrs"`
+	// Start counts the starts of the member, and Change the changes of its addresses since that start.
+	Start  uint64 `json:"start"`
+	Change uint64 `json:"change"`
+}
+
+func (a Announcement) newerThan(b Announcement) bool {
+	return len(a.Addrs) > 0 && cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Change, b.Change)) > 0
+}
+
+// Network describes the machine of a member.
+type Network struct {
+	// IPs returns the current addresses of the machine.
+	IPs func() []netip.Addr
+	// Route returns the address, as IP:PORT, at which the process at peer can reach the member.
+	Route func(peer string) []string
+}
+
+// MachineNetwork returns the network of a member whose peer listener has the address listen. It returns nil
+// for a listener on one address, which cannot accept connections at another one.
+func MachineNetwork(listen net.Addr) *Network {
+	if tcp, ok := listen.(*net.TCPAddr); !ok || !tcp.IP.IsUnspecified() {
+		return nil
+	}
+	return &Network{IPs: machineIPs, Route: func(peer string) []string {
+		addrs, _ := discovery.AdvertiseTo(listen.String(), peer) // after an error, the next round tries again
+		return addrs
+	}}
+}
+
+func machineIPs() (ips []netip.Addr) {
+	addrs, _ := net.InterfaceAddrs() // after an error, Route finds no replacement either
+	for _, addr := range addrs {
+		if prefix, err := netip.ParsePrefix(addr.String()); err == nil {
+			ips = append(ips, prefix.Addr())
+		}
+	}
+	return ips
+}
+
+// Addresses contains the current addresses of this member, and the addresses of other members that the
+// local member list may lack. All methods are safe for concurrent use.
+type Addresses struct {
+	// Set by NewAddresses, then read only.
+	configured kv.Member
+	network    *Network
+	local      []netip.Addr // the addresses of the machine at the start
+	moved      func(peer, client []string)
+
+	mu          sync.Mutex
+	own         Announcement
+	clientAddrs []string
+	announced   map[kv.MemberID]Announcement
+	listed      map[kv.MemberID][]string // the newest member list of another member
+	listedAt    uint64                   // its log index
+	changed     chan struct{}            // closed and replaced after each change
+}
+
+// NewAddresses returns the addresses of the member self, which has started start times. If network is not nil,
+// they follow the addresses of the machine, and moved is called after each change.
+func NewAddresses(self kv.Member, start uint64, network *Network, moved func(peer, client []string)) *Addresses {
+	a := &Addresses{
+		configured: self, network: network, moved: moved, own: Announcement{Addrs: self.PeerAddrs, Start: start},
+		clientAddrs: self.ClientAddrs, announced: map[kv.MemberID]Announcement{}, changed: make(chan struct{}),
+	}
+	if network != nil {
+		a.local = network.IPs()
+	}
+	return a
+}
+
+// Changed returns a channel that is closed at the next change of an address.
+func (a *Addresses) Changed() <-chan struct{} {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.changed
+}
+
+func (a *Addresses) notify() {
+	close(a.changed)
+	a.changed = make(chan struct{})
+}
+
+// Own returns the current addresses of this member.
+func (a *Addresses) Own() (peer, client []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.own.Addrs, a.clientAddrs
+}
+
+func (a *Addresses) announcement() Announcement {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.own
+}
+
+func (a *Addresses) relayed() map[kv.MemberID]Announcement {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return maps.Clone(a.announced)
+}
+
+// Announced returns the newest addresses that a member has announced, or nil.
+func (a *Addresses) Announced(id kv.MemberID) []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.announced[id].Addrs
+}
+
+// Listed returns the peer addresses in the member list of another member, if that list is newer than the log
+// index applied. The caller must not change the result.
+func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.listedAt <= applied {
+		return nil
+	}
+	return a.listed
+}
+
+// learn records the addresses in the card of another member of this history.
+func (a *Addresses) learn(own, other *Card) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	changed := false
+	if other.Applied > max(own.Applied, a.listedAt) {
+		changed = !maps.EqualFunc(other.Members, own.Members, slices.Equal)
+		a.listed, a.listedAt = other.Members, other.Applied
+	}
+	isMember := func(id kv.MemberID) bool {
+		_, here := own.Members[id]
+		_, there := a.listed[id]
+		return id != own.Member && (here || there && a.listedAt > own.Applied)
+	}
+	maps.DeleteFunc(a.announced, func(id kv.MemberID, _ Announcement) bool { return !isMember(id) })
+	record := func(id kv.MemberID, next Announcement) {
+		if old := a.announced[id]; isMember(id) && next.newerThan(old) {
+			a.announced[id], changed = next, changed || !slices.Equal(next.Addrs, old.Addrs)
+		}
+	}
+	record(other.Member, other.Address)
+	for id, next := range other.Announced {
+		record(id, next)
+	}
+	if changed {
+		a.notify()
+	}
+}
+
+// followMachine replaces each configured address that the machine had at the start and has lost since then.
+// Host names, and the addresses of a NAT or a load balancer, never change.
+func (a *Addresses) followMachine(members []kv.Member) {
+	if a.network == nil {
+		return
+	}
+	ips := a.network.IPs()
+	replace := func(configured, current []string) (next []string) {
+		for _, addr := range configured {
+			if old, err := netip.ParseAddrPort(addr); err == nil && slices.Contains(a.local, old.Addr()) && !slices.Contains(ips, old.Addr()) {
+				ip, ok := a.replacement(members)
+				if !ok {
+					return current // the machine is between two addresses
+				}
+				addr = netip.AddrPortFrom(ip, old.Port()).String()
+			}
+			if !slices.Contains(next, addr) {
+				next = append(next, addr)
+			}
+		}
+		return next
+	}
+	oldPeer, oldClient := a.Own()
+	peer, client := replace(a.configured.PeerAddrs, oldPeer), replace(a.configured.ClientAddrs, oldClient)
+	if slices.Equal(peer, oldPeer) && slices.Equal(client, oldClient) {
+		return
+	}
+	a.mu.Lock()
+	a.own.Addrs, a.clientAddrs = peer, client
+	a.own.Change++
+	a.notify()
+	a.mu.Unlock()
+	a.moved(peer, client)
+}
+
+// replacement returns the address of this machine on the route to another member.
+func (a *Addresses) replacement(members []kv.Member) (_ netip.Addr, ok bool) {
+	peer := ""
+	if i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID != a.configured.ID && len(m.PeerAddrs) > 0 }); i >= 0 {
+		peer = members[i].PeerAddrs[0]
+	}
+	for _, addr := range a.network.Route(peer) {
+		if next, err := netip.ParseAddrPort(addr); err == nil && !next.Addr().IsLoopback() {
+			return next.Addr(), true
+		}
+	}
+	return netip.Addr{}, false
+}

@@ -1,0 +1,30 @@
+package contacts
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+func TestAddressesFollowMachine(t *testing.T) {
+	ip := "10.0.0.1"
+	network := &Network{
+		IPs:   func() []netip.Addr { return []netip.Addr{netip.MustParseAddr(ip)} },
+		Route: func(string) []string { return []string{ip + ":2380"} },
+	}
+	self := kv.Member{ID: 1, PeerAddrs: []string{"10.0.0.1:2380", "192.0.2.1:2380"}, ClientAddrs: []string{"10.0.0.1:2379", "n1:2379"}}
+	a := NewAddresses(self, 1, network, func(_, _ []string) {})
+	for _, step := range []struct{ machine, want string }{
+		{"10.0.0.1", "10.0.0.1"}, {"10.0.0.11", "10.0.0.11"}, {"127.0.0.1", "10.0.0.11"}, {"10.0.0.1", "10.0.0.1"},
+	} {
+		ip = step.machine
+		a.followMachine(nil)
+		peer, client := a.Own()
+		want := []string{step.want + ":2380", "192.0.2.1:2380", step.want + ":2379", "n1:2379"}
+		if got := slices.Concat(peer, client); !slices.Equal(got, want) {
+			t.Errorf("addresses on a machine with %s: %v, want %v", ip, got, want)
+		}
+	}
+}

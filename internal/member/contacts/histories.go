@@ -1,0 +1,359 @@
+package contacts
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// otherExpiry is how long a member reports a member of another history that no longer responds. There is
+	// no limit while this member rejects writes because of it.
+	otherExpiry = 10 * time.Minute
+	maxOthers   = 64
+
+	// These times are in units of [HistoriesConfig.Interval].
+
+	// neighbourRounds is how long the card of another member of this history is valid.
+	neighbourRounds = 6 * slowRounds
+	// graceRounds is how long a member waits for its leader and for the cards of its neighbours before it discards its data.
+	graceRounds = 3
+)
+
+// HistoriesConfig configures [Histories].
+type HistoriesConfig struct {
+	Member kv.MemberID
+	// Keep and Rejoin are the options with which an operator selects or discards the data of this member.
+	Keep, Rejoin bool
+	// Interval is the election timeout.
+	Interval time.Duration
+	// Save durably replaces the saved state.
+	Save func(memberfile.Branches) error
+	// HasWrites reports whether the log may contain writes of clients that the recovered member did not have.
+	HasWrites func(memberfile.Recovery) bool
+	// Changed is called after a change of [Histories.Conflict]. It must not block.
+	Changed func()
+	Logger  *slog.Logger
+}
+
+// Conflict describes the other histories of a cluster.
+type Conflict struct {
+	Found string
+	// Reject is true if this member must reject writes: it belongs to a recovered history, another history has had a
+	// leader, and no operator has selected the data.
+	Reject bool
+}
+
+// Histories tracks the history of a member, and the other histories of its cluster. All methods are safe for
+// concurrent use.
+type Histories struct {
+	cfg      HistoriesConfig
+	conflict atomic.Pointer[Conflict]
+
+	mu         sync.Mutex
+	recoveries []memberfile.Recovery // replaced, never modified
+	others     map[kv.MemberID]*other
+	neighbours map[kv.MemberID]neighbour
+	saved      memberfile.Branches
+	saveFailed bool
+	// writes is true if a client may have written to this history after another one has branched off.
+	writes bool
+}
+
+// other is a member of another history.
+type other struct {
+	memberfile.Other
+	first, last time.Time // of its cards since the start of this process
+	// branch is the recovery that has separated its history from this one, or nil.
+	branch *memberfile.Recovery
+	// accepts is true if its history accepted writes at the last contact.
+	accepts bool
+	// abandoned is true if another member of its history has discarded its data.
+	abandoned bool
+}
+
+// neighbour is the last card of another member of this history.
+type neighbour struct {
+	*Card
+	at time.Time
+}
+
+// NewHistories returns the histories of a member with the saved state.
+func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
+	h := &Histories{
+		cfg: cfg, recoveries: saved.Recoveries, saved: saved, others: map[kv.MemberID]*other{}, neighbours: map[kv.MemberID]neighbour{},
+	}
+	for _, o := range saved.Others {
+		h.others[kv.MemberID(o.Member)] = &other{Other: o, first: time.Now(), last: time.Now()}
+	}
+	h.update()
+	return h
+}
+
+// Conflict returns nil if no other history is known. It does not block.
+func (h *Histories) Conflict() *Conflict { return h.conflict.Load() }
+
+// Recoveries returns the recoveries that have led to this history. The caller must not change them.
+func (h *Histories) Recoveries() []memberfile.Recovery {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.recoveries
+}
+
+// Sender identifies the member and the history from which a request comes.
+type Sender struct {
+	Member kv.MemberID `json:"member,string"`
+	// Recovery is the ID of the last recovery, or 0.
+	Recovery uint64 `json:"recovery,string"`
+}
+
+// Sender returns the identity of this member for its requests.
+func (h *Histories) Sender() Sender {
+	s := Sender{Member: h.cfg.Member}
+	if all := h.Recoveries(); len(all) > 0 {
+		s.Recovery = all[len(all)-1].ID
+	}
+	return s
+}
+
+// Excludes reports whether a recovery has separated this member from s. members is the current member list.
+func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
+	all := h.Recoveries()
+	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
+		return false
+	}
+	return recovered(all[len(all)-1:], s.Member) || !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == s.Member })
+}
+
+func recovered(all []memberfile.Recovery, id kv.MemberID) bool {
+	return slices.ContainsFunc(all, func(r memberfile.Recovery) bool { return kv.MemberID(r.Member) == id })
+}
+
+// relation is the relation between the histories of two members.
+type relation uint8
+
+const (
+	same    relation = iota
+	adopted          // the same, and this member has just learned of a recovery
+	differs
+	unknown // one of the members has no data
+)
+
+// compare returns the relation of two members, and the recoveries that only one of them has. A member lacks the
+// recoveries of its own history if an older program has run it or admitted it. The member list then shows the
+// relation, because a recovery removes all members except the recovered one.
+func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
+	mine, theirs = own.Recoveries, c.Recoveries
+	for len(mine) > 0 && len(theirs) > 0 && mine[0].ID == theirs[0].ID {
+		mine, theirs = mine[1:], theirs[1:]
+	}
+	joined := func(id kv.MemberID, cluster *Card, after []memberfile.Recovery) bool {
+		_, listed := cluster.Members[id]
+		return listed && !recovered(after, id)
+	}
+	switch {
+	case len(theirs) == 0 && (len(mine) == 0 || joined(c.Member, own, mine)):
+		return same, nil, nil
+	case len(mine) == 0 && joined(own.Member, c, theirs):
+		return adopted, nil, nil
+	case len(own.Members) == 0 || len(c.Members) == 0:
+		return unknown, nil, nil
+	}
+	return differs, mine, theirs
+}
+
+// observe processes the card c of another process. own is the card of this member.
+func (h *Histories) observe(own, c *Card) relation {
+	r, mine, theirs := compare(own, c)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := time.Now()
+	switch r {
+	case adopted:
+		h.recoveries = c.Recoveries
+		fallthrough
+	case same:
+		if _, listed := own.Members[c.Member]; listed && c.Member != own.Member {
+			h.neighbours[c.Member] = neighbour{c, now}
+		}
+		h.forget(c.Address.Addrs)
+	case differs:
+		delete(h.neighbours, c.Member)
+		o := h.others[c.Member]
+		if o == nil && len(h.others) >= maxOthers {
+			return r
+		} else if o == nil {
+			o = &other{first: now}
+			h.others[c.Member] = o
+		}
+		o.Other = memberfile.Other{
+			Member: uint64(c.Member), Name: c.Name, Addrs: c.Address.Addrs, Older: len(mine) > 0, Newer: len(theirs) > 0,
+			HadLeader: o.HadLeader || c.Leader, Keep: c.Keep,
+		}
+		if o.last, o.accepts, o.branch = now, c.Leader && !c.Rejects, nil; o.Newer {
+			o.branch = &theirs[0]
+		}
+	}
+	h.update()
+	return r
+}
+
+// Rejoins reports that the process at these peer addresses has discarded its data to join this history.
+func (h *Histories) Rejoins(addrs []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.forget(addrs)
+	h.update()
+}
+
+// forget removes the members of other histories that had one of the addresses. The remaining ones then count only
+// while they respond, so that a destroyed machine does not prolong the conflict.
+func (h *Histories) forget(addrs []string) {
+	count := len(h.others)
+	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return sharesAddr(o.Addrs, addrs) })
+	for _, o := range h.others {
+		o.abandoned = o.abandoned || len(h.others) < count
+	}
+}
+
+// describe adds the history to the card of this member.
+func (h *Histories) describe(c *Card) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	conflict := h.Conflict()
+	c.Recoveries, c.Others, c.Keep, c.Writes = h.recoveries, h.ownOthers(), h.cfg.Keep, h.writes
+	c.Rejects = conflict != nil && conflict.Reject
+}
+
+func (h *Histories) ownOthers() (all []memberfile.Other) {
+	for _, id := range slices.Sorted(maps.Keys(h.others)) {
+		all = append(all, h.others[id].Other)
+	}
+	return all
+}
+
+// allOthers also returns the members that have responded only to a neighbour.
+func (h *Histories) allOthers() []memberfile.Other {
+	all := h.ownOthers()
+	for _, id := range slices.Sorted(maps.Keys(h.neighbours)) {
+		all = append(all, h.neighbours[id].Others...)
+	}
+	return all
+}
+
+// targets returns the addresses at which members of other histories may run.
+func (h *Histories) targets() (addrs []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, r := range h.recoveries {
+		addrs = append(addrs, r.Addrs...)
+	}
+	for _, o := range h.allOthers() {
+		addrs = append(addrs, o.Addrs...)
+	}
+	return addrs
+}
+
+func (h *Histories) anyNeighbour(f func(*Card) bool) bool {
+	for _, n := range h.neighbours {
+		if f(n.Card) {
+			return true
+		}
+	}
+	return false
+}
+
+// selected reports whether an operator has selected this history, on any of its members.
+func (h *Histories) selected() bool {
+	return h.cfg.Keep || h.anyNeighbour(func(c *Card) bool { return c.Keep })
+}
+
+// endRound removes the members that no longer count after a round of contacts. It reports whether this member
+// must discard its data and join a newer history.
+func (h *Histories) endRound(began time.Time, leaderless bool) (superseded bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maps.DeleteFunc(h.neighbours, func(_ kv.MemberID, n neighbour) bool { return began.Sub(n.at) > neighbourRounds*h.cfg.Interval })
+	selected := h.selected()
+	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool {
+		if selected || o.abandoned {
+			return o.last.Before(began)
+		}
+		return began.Sub(o.last) > otherExpiry && !(o.Older && o.HadLeader)
+	})
+	h.update()
+	h.writes = h.writes && len(h.others) > 0
+	if !leaderless {
+		return false
+	}
+	for _, o := range h.others {
+		if o.branch == nil {
+			continue
+		}
+		h.writes = h.writes || h.cfg.HasWrites(*o.branch)
+		// The original of a recovered copy was not removed. A recovered member has an operator's decision.
+		removed := kv.MemberID(o.branch.Member) != h.cfg.Member && !o.Older
+		superseded = superseded || removed && o.accepts && !o.last.Before(began) && began.Sub(o.first) >= graceRounds*h.cfg.Interval
+	}
+	return superseded && !selected && !h.writes && !h.anyNeighbour(func(c *Card) bool { return c.Leader || c.Writes })
+}
+
+// update computes the conflict, and saves the state if it has changed. mu must be held.
+func (h *Histories) update() {
+	var next *Conflict
+	selected := h.selected()
+	if all := h.allOthers(); len(all) > 0 {
+		next = &Conflict{Found: describeOthers(all), Reject: slices.ContainsFunc(all, func(o memberfile.Other) bool {
+			return o.Older && o.HadLeader && (!selected || o.Keep)
+		})}
+	}
+	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
+	// A member that always runs with Rejoin must not discard its data at an ordinary restart.
+	state.Discardable = next != nil && !h.cfg.Rejoin && (next.Reject || !selected)
+	if !reflect.DeepEqual(state, h.saved) {
+		err := h.cfg.Save(state)
+		if err == nil {
+			h.saved = state
+		} else if !h.saveFailed {
+			h.cfg.Logger.Warn("cannot save the known histories of the cluster; retrying", "error", err)
+		}
+		h.saveFailed = err != nil
+	}
+	if old := h.conflict.Swap(next); !reflect.DeepEqual(old, next) {
+		h.cfg.Changed()
+	}
+}
+
+func describeOthers(all []memberfile.Other) string {
+	all = slices.SortedStableFunc(slices.Values(all), func(a, b memberfile.Other) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Member, b.Member))
+	})
+	all = slices.CompactFunc(all, func(a, b memberfile.Other) bool { return a.Member == b.Member })
+	var original, branched []string
+	for _, o := range all {
+		text := fmt.Sprintf("%q at %s", o.Name, strings.Join(o.Addrs, " and "))
+		if o.Newer {
+			branched = append(branched, text)
+		} else {
+			original = append(original, text)
+		}
+	}
+	var parts []string
+	if len(original) > 0 {
+		parts = append(parts, "the cluster from before the recovery ("+strings.Join(original, ", ")+")")
+	}
+	if len(branched) > 0 {
+		parts = append(parts, "a recovered copy of this cluster ("+strings.Join(branched, ", ")+")")
+	}
+	return strings.Join(parts, " and ")
+}

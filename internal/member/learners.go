@@ -1,0 +1,71 @@
+package member
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// unfitExpiry is the time after which the autopilot tries again to promote a learner that had no space, in election
+// timeouts.
+const unfitExpiry = 10
+
+// unfitLearners contains the learners whose promotion this member has refused.
+type unfitLearners struct {
+	mu      sync.Mutex
+	reasons map[kv.MemberID]unfitReason
+}
+
+type unfitReason struct {
+	text  string
+	until time.Time
+}
+
+func (u *unfitLearners) add(id kv.MemberID, r unfitReason) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.reasons == nil {
+		u.reasons = map[kv.MemberID]unfitReason{}
+	}
+	u.reasons[id] = r
+}
+
+// reason returns why a learner cannot be promoted, or "".
+func (u *unfitLearners) reason(id kv.MemberID) string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	maps.DeleteFunc(u.reasons, func(_ kv.MemberID, r unfitReason) bool { return time.Now().After(r.until) })
+	return u.reasons[id].text
+}
+
+// checkPromotions returns an error if changes promote a learner that reports a full disk or memory. As a voter, it
+// could stop the writes of the cluster.
+func checkPromotions(ctx context.Context, n *Node, changes []machine.MemberChange) error {
+	if n.cfg.OperatorManaged {
+		return nil
+	}
+	for _, m := range n.machine.Members() {
+		promoted := func(c machine.MemberChange) bool { return c.Op == machine.PromoteMember && c.Member.ID == m.ID }
+		if !m.Learner || !slices.ContainsFunc(changes, promoted) {
+			continue
+		}
+		reason := ""
+		switch s := requestStatus(ctx, n, m).status; {
+		case s == nil: // the replica refuses a learner that is not in contact
+		case s.Report.DiskFull:
+			reason = "its disk is full"
+		case s.Report.MemoryFull:
+			reason = "it has reached its memory limit"
+		}
+		if reason != "" {
+			n.unfit.add(m.ID, unfitReason{reason, time.Now().Add(unfitExpiry * n.cfg.ElectionTimeout)})
+			return kv.Errorf(kv.FailedPrecondition, "learner %s cannot become a voter, because %s: %w", m.Name, reason, kv.ErrLearnerNotReady)
+		}
+	}
+	return nil
+}

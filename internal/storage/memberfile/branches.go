@@ -1,0 +1,103 @@
+package memberfile
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// BranchesName is the name of the file that contains [Branches]. It is a separate file, because older
+// programs reject a member.json with unknown fields.
+const BranchesName = "branches.json"
+
+// Branches describes the history of a cluster that a member belongs to. Each recovery from one member starts a
+// new history with the same cluster ID. The file exists only after a recovery or a conflict.
+type Branches struct {
+	// Recoveries have led to the history of this member, oldest first.
+	Recoveries []Recovery `json:"recoveries,omitempty"`
+	// Others are the members of other histories that have responded.
+	Others []Other `json:"others,omitempty"`
+	// Discardable is set if the member discards its data when it is started to rejoin.
+	Discardable bool `json:"discardable,omitempty"`
+}
+
+// Recovery is the start of a history. Members also send it to each other.
+type Recovery struct {
+	// ID is random, and never 0.
+	ID uint64 `json:"id,string"`
+	// Member is the ID of the recovered member.
+	Member uint64 `json:"member,string"`
+	// Commit was the commit index of that member. Index and Term describe its last log entry.
+	Commit uint64 `json:"commit"`
+	Index  uint64 `json:"index"`
+	Term   uint64 `json:"term"`
+	// Removed and Addrs are the IDs and the peer addresses of the other members.
+	Removed []uint64 `json:"removed"`
+	Addrs   []string `json:"addrs"`
+}
+
+// Other is a member of another history. Members also send it to each other.
+type Other struct {
+	Member uint64   `json:"member,string"`
+	Name   string   `json:"name"`
+	Addrs  []string `json:"addrs"`
+	// Older is true if a recovery has separated this history from the other one. Newer is true if a recovery has
+	// separated the other history from this one. Both are true after two recoveries from one cluster.
+	Older bool `json:"older,omitempty"`
+	Newer bool `json:"newer,omitempty"`
+	// HadLeader is true if the other member has ever reported a leader.
+	HadLeader bool `json:"had_leader,omitempty"`
+	// Keep is true if an operator has selected the data of the other member.
+	Keep bool `json:"keep,omitempty"`
+}
+
+// Completed returns the recoveries without the last one if that was interrupted. A recovery saves this file before
+// it removes the other members. self is the ID of this member, and removed reads its state.
+func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recovery {
+	if n := len(b.Recoveries); n > 0 {
+		if last := &b.Recoveries[n-1]; last.Member == self && len(last.Removed) > 0 && !removed(last.Removed[0]) {
+			return b.Recoveries[:n-1]
+		}
+	}
+	return b.Recoveries
+}
+
+// LoadBranches reads the file in dir. It returns the zero value if the file is missing, and a [CorruptError] if
+// the file is damaged.
+func LoadBranches(fsys vfs.FS, dir string) (b Branches, err error) {
+	path := filepath.Join(dir, BranchesName)
+	data, err := read(fsys, path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return b, nil
+	case err != nil:
+		return b, fmt.Errorf("read %s: %w", path, err)
+	}
+	if err := json.Unmarshal(data, &b); err != nil {
+		return Branches{}, &CorruptError{File: path, Reason: err.Error()}
+	}
+	return b, nil
+}
+
+// SaveBranches atomically and durably replaces the file in dir.
+func SaveBranches(fsys vfs.FS, dir string, b Branches) error {
+	path := filepath.Join(dir, BranchesName)
+	data, err := json.MarshalIndent(b, "", "  ")
+	if err == nil {
+		err = write(fsys, path+".tmp", append(data, '\n'))
+	}
+	if err == nil {
+		err = fsys.Rename(path+".tmp", path)
+	}
+	if err == nil {
+		err = fsys.SyncDir(dir)
+	}
+	if err != nil {
+		return fmt.Errorf("save %s: %w", path, err)
+	}
+	return nil
+}
