@@ -147,6 +147,8 @@ type MembershipStats struct {
 	// Zones is the number of zones that have a member which may vote, or 0 if no member has a zone.
 	// CriticalZones is the number of zones without which the connected voters are no majority.
 	Zones, CriticalZones int64
+	// Tolerance is the number of voters that can still fail. It is -1 unless this member is a leader with a majority.
+	Tolerance int64
 	// Known is the number of Concord processes that peer discovery has found for this cluster.
 	// Strangers is the number of discovered processes that belong to other clusters. Problems is
 	// the number of discovery methods that currently fail.

@@ -21,10 +21,13 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 	if self.NeverVote {
 		request = neverVoteRequest{self}
 	}
-	var response membersResponse
+	var response joinResponse
 	err := n.callAny(ctx, request, &response, append(addrs, id.RejoinAt...), kv.Unsupported)
 	if self.NeverVote && kv.CodeOf(err) == kv.Unsupported {
 		return id, kv.Errorf(kv.FailedPrecondition, "cannot join as %s: %v: %w", neverVoteFeature, err, kv.ErrLevelTooLow)
+	}
+	if err == nil && len(response.Recoveries) > 0 {
+		err = memberfile.SaveBranches(n.cfg.Hooks.Files, n.cfg.Dir, memberfile.Branches{Recoveries: response.Recoveries})
 	}
 	if err != nil {
 		return id, fmt.Errorf("join the cluster: %w", err)
@@ -207,4 +210,10 @@ func (n *Node) findPeers(id memberfile.File) func(context.Context) error {
 		}
 		return nil
 	}
+}
+
+// serveJoin admits a member, and tells it the recoveries that have led to this history.
+func serveJoin(n *Node, ctx context.Context, r joinRequest) (joinResponse, error) {
+	members, err := n.admitMember(ctx, r)
+	return joinResponse{members, n.histories.Recoveries()}, err
 }

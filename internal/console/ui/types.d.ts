@@ -24,7 +24,7 @@ interface Reader { kind: string; name: string; access: Permission['access']; rol
 
 interface Status {
   cluster_id: string; asked: string; leader: string; term: number;
-  health: { summary: string; next: string; notes: string[]; voters: number; voters_up: number; survives: number; serving: boolean };
+  health: { summary: string; next: string; notes: string[]; voters: number; voters_up: number; survives: number; unknown?: boolean; serving: boolean };
   alarms: Alarm[];
   members: Member[];
   zones?: { summary: string; list: { name: string; critical: boolean }[] };
@@ -36,6 +36,7 @@ interface Alarm { member: string; type: string }
 interface Member {
   id: string; name: string; learner: boolean; client_addrs: string[]; peer_addrs: string[];
   answered: boolean; connected: boolean; error?: string; silent_ms: number; lag_entries: number;
+  unacknowledged?: boolean; copy?: { received_bytes: number; size_bytes: number };
   role?: string; revision?: number; version?: string; up_ms?: number;
   zone?: string; never_vote?: boolean; demoted?: boolean; cluster_level?: number;
   disk?: { free_bytes: number };

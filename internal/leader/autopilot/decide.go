@@ -54,6 +54,8 @@ type Member struct {
 	Steady bool
 	// CannotLead means that the member has a problem, such as a slow disk. Only [View.Successors] need it.
 	CannotLead bool
+	// Unfit is the reason why a learner cannot become a voter even with the whole log, or "". CaughtUp is then false.
+	Unfit string
 }
 
 // Action is a single membership change, which is made completely or not at all, or a leadership transfer.
@@ -424,6 +426,9 @@ func formatSilence(members []*Member) string {
 }
 
 func formatLag(m *Member) string {
+	if m.Unfit != "" {
+		return m.Unfit
+	}
 	if m.Lag == 0 {
 		return "it has not responded yet"
 	}
