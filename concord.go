@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/registry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -36,11 +37,15 @@ var ErrClusterConflict = member.ErrClusterConflict
 type Node struct {
 	serverMethods
 	backupHandle
+	keyHandle
 	member   *member.Node
 	registry *registry.Registry
 }
 
-type backupHandle = backups.Handle
+type (
+	backupHandle = backups.Handle
+	keyHandle    = keyhost.Handle
+)
 
 // Open opens the member whose data is in the directory dir, and creates the
 // directory if it does not exist. The directory is locked until the member is
@@ -64,7 +69,7 @@ func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
-	return &Node{serverMethods: n, backupHandle: n.Backups.Handle(), member: n, registry: r}, nil
+	return &Node{serverMethods: n, backupHandle: n.Backups.Handle(), keyHandle: n.Keys.Handle(), member: n, registry: r}, nil
 }
 
 // Ready waits until the member can serve linearizable reads: the cluster has a leader, and the member has

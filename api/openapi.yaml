@@ -241,6 +241,25 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: postClusterClearAlarm
+  /v1/cluster/rotate-keys:
+    post:
+      summary: Make one step of the replacement of the secret, the authority and the root tokens of the machines.
+      description: |-
+        The caller needs the role root. The command concord cluster rotate-keys repeats this request
+        until the step is transition or check. No response contains a secret.
+
+        Requires the role root or concord:cluster.
+      requestBody:
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/KeyRotation'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/KeyRotationResult'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterRotateKeys
   /v1/auth/tokens:
     get:
       summary: List the access tokens, without their secrets.
@@ -1779,6 +1798,23 @@ components:
       required: [cleared]
       properties:
         cleared: {type: boolean, description: False if the alarm was not active.}
+    KeyRotation:
+      type: object
+      properties:
+        start: {type: boolean, description: 'Begin a replacement, unless one is in progress.'}
+        now: {type: boolean, description: 'Omit the transition period. With start, discard the new keys of a planned replacement.'}
+        finish: {type: boolean, description: End the transition period.}
+        skip: {type: array, items: {type: string}, description: Names or IDs of members that receive no keys.}
+    KeyRotationResult:
+      type: object
+      required: [step, authorities, dir]
+      properties:
+        step: {type: string, enum: [wait, distribute, use, retire_secret, transition, revoke_tokens, retire_authority, check]}
+        members: {type: array, items: {type: string}, description: The members that the step concerns.}
+        reasons: {type: array, items: {type: string}, description: 'For the step wait: one sentence for each member.'}
+        revoked: {type: array, items: {type: string}, description: The names of the revoked tokens.}
+        authorities: {type: string, description: 'The certificates that clients must trust, as PEM.'}
+        dir: {type: string, description: The directory with the current keys on the member that responds.}
     Tokens:
       type: object
       required: [tokens, revision, time_ms]
@@ -1798,6 +1834,9 @@ components:
         age_ms: {type: integer, format: int64, description: The age in cluster time.}
         left_ms: {type: [integer, "null"], format: int64, description: The remaining lifetime; null if it does not expire.}
         last_used: {type: string, description: The hour in which this member last received the token (RFC 3339); empty if never since the member started.}
+        machine: {type: string, description: The machine whose root token this is. Missing if the token was created below feature level 3.}
+        creator: {type: string, description: 'The user that has created the token, or token:NAME. Missing below feature level 3.'}
+        origin: {type: string, description: 'The machine whose root token has created the token, directly or through other tokens.'}
     Permission:
       type: object
       description: Access to one key, to the keys from key to end (exclusive), or, only in requests, to all keys with a prefix. An end that is one zero byte means all keys from key on. Keys that are not valid UTF-8 use the fields with _base64.
@@ -1818,6 +1857,7 @@ components:
         permissions: {type: array, items: {$ref: '#/components/schemas/Permission'}, description: Additional permissions.}
         ttl_ms: {type: integer, format: int64, description: The lifetime; 0 means that it does not expire.}
         sha256: {type: string, description: 'SHA-256 of the secret, 64 hexadecimal digits. A secret consists of "sk_concord_", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret.'}
+        machine: {type: string, description: The machine whose root token this is. Requires the role root and no ttl_ms.}
     CreatedToken:
       type: object
       required: [token, revision, time_ms]

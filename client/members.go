@@ -92,12 +92,16 @@ func (f *memberFinder) wake() {
 // run starts after the first response, so that it neither connects nor logs in before the caller does.
 func (f *memberFinder) run(ctx context.Context) {
 	var next <-chan time.Time
-	for pause := membersRetry; ; {
+	for pause, verified := membersRetry, time.Now(); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-f.changed:
 		case <-next:
+		}
+		if time.Since(verified) > authoritiesInterval {
+			f.client.learnAuthorities(ctx)
+			verified = time.Now()
 		}
 		complete := f.refresh(ctx)
 		f.started.Store(true)

@@ -32,7 +32,7 @@ func LoadProfile(name string) (cfg Config, err error) {
 	if err != nil {
 		return cfg, err
 	}
-	cfg = Config{Endpoints: p.Endpoints, Token: p.Token, User: p.User}
+	cfg = Config{Endpoints: p.Endpoints, Token: p.Token, User: p.User, LoadToken: p.TokenLoader()}
 	cfg.LoadTLS, err = p.TLS()
 	return cfg, err
 }

@@ -142,6 +142,10 @@ type AccessToken struct {
 	// request with the token, rounded down to an hour. It is zero if that member
 	// has received no such request since its start.
 	LastUsed time.Time
+	// Machine is the name of the machine whose root token this is. Creator is the [Caller.User] that has
+	// created the token. Origin is the machine whose root token has created it, directly or through other
+	// tokens. All three are empty for a token that was created below feature level 3.
+	Machine, Creator, Origin string
 }
 
 // NewAccessToken is a request to create an access token.
@@ -158,6 +162,9 @@ type NewAccessToken struct {
 	// TTL is the lifetime of the token in cluster time, at most [MaxTTL]. 0 means that
 	// the token does not expire.
 	TTL time.Duration
+	// Machine marks the root token of a machine, which must have the role root and no TTL. If such a token
+	// exists without a machine, only the machine is recorded. Below feature level 3, Machine is ignored.
+	Machine string
 }
 
 // AccessTokenStore manages access tokens. It is an optional interface of a store with

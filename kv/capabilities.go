@@ -78,6 +78,8 @@ type Capabilities struct {
 	MemberLevel func() uint32
 	// Level reads and raises the feature level of the cluster.
 	Level LevelAdmin
+	// RotateKeys makes one step of the replacement of the keys. The caller needs the role root.
+	RotateKeys func(context.Context, KeyRotation) (KeyRotationResult, error)
 }
 
 // CapabilitiesOf returns the capabilities of the member that a server uses through

@@ -136,7 +136,7 @@ func (o *Overview) notes() (notes []string) {
 	if len(versions) > 1 {
 		add("the members run versions %s; upgrade the older ones", join(versions, "and"))
 	}
-	return notes
+	return append(notes, o.keyNotes()...)
 }
 
 // differing returns two members whose state differs at the same log index, or nil.

@@ -36,6 +36,8 @@ type MemberOverview struct {
 	// normal under load, because the members report at slightly different times.
 	Lag    Index
 	Behind time.Duration
+	// OtherSecret is true if the process at the address of the member has another cluster secret.
+	OtherSecret bool
 }
 
 // Up reports whether the member responded or is connected to the leader.
@@ -73,6 +75,8 @@ type MemberReport struct {
 	Peers []PeerReport
 	// Wrong contains the health conditions that the member does not meet.
 	Wrong []Condition
+	// KeyIDs is nil if the member has no cluster secret, or if its program does not report keys.
+	KeyIDs *KeyReport
 	// Figures contains the statistics of the member. Served contains the statistics of the server
 	// that handles the member's clients.
 	Figures Stats

@@ -205,6 +205,8 @@ var pageRows = map[string]page{
 
 	"GET /v1/openapi.yaml": {need: nothing, open: true},
 
+	"POST /v1/cluster/rotate-keys": {need: root, body: `{}`},
+
 	"GET /v1/cluster/status":       {need: anyUser},
 	"GET /v1/cluster/identity":     {need: anyUser},
 	"POST /v1/cluster/join":        {need: nothing, body: invalidBody},

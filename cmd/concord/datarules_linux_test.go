@@ -110,6 +110,7 @@ var keepData = strings.Split("alarm,auth,backup dump,backup ls,backup verify,"+
 	"get,help,lease grant,lease keep-alive,lease ls,lease ttl,lock ls,log-level,ls,role,service disable,service enable,service ls,"+
 	"service watch,token,top,user,version,wait,watch,__commands,connection,exit-codes,cluster retention,cluster level,"+
 	"audit,blame,cluster history,cluster invite,diff,history,join,profile export,profile ls,profile show,purge,queue add,queue ls,"+
+	"cluster rotate-keys,"+
 	"serve,dev,etcd", ",") // the script straydata.txtar tests the data directory of a member
 
 func TestOwnershipTableIsComplete(t *testing.T) {

@@ -154,7 +154,7 @@ func TestSetupKeepsOtherClusters(t *testing.T) {
 	s.run(0, "Start the member as before.*concord init --start", "", "cluster", "recover", "b/data")
 
 	c.peers, b.peers = a.peers, c.peers
-	c.failToJoin(4, "--peer-addr.*in use.*Stop the process", token)
+	c.failToJoin(4, "--peer-addr.*in use.*another 'concord init' or 'concord join'.*stop the process", token)
 	c.peers = b.peers
 	s.run(2, `concord: --host: .*a b`, "", append(c.joinArgs(token), "--host", "a b")...)
 	c.start(c.joinArgs(token)).await("c joined")

@@ -93,6 +93,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{telemetryReader, []string{"log-level"}},
 		{rootOnly, []string{
 			"get --prefix ''", "import etcd --endpoint " + etcd, "auth disable", "user grant insider root", "token create --role root", "cluster invite",
+			"cluster rotate-keys",
 			// The script service.txtar tests tokens for one service.
 			"service ls", "service register web --port 1", "service deregister web nosuch", "service watch web", "service run web --port 1 -- true",
 			"service disable web nosuch", "service enable web nosuch",
@@ -107,7 +108,7 @@ func commandCases(etcd, consul string) []commandCase {
 
 // onlyDenied contains commands that would affect the result of later commands. The test
 // runs them only with callers that lack the permission.
-var onlyDenied = []string{"service register", "service watch", "import etcd", "import consul", "compact 1", "auth disable", "user grant insider root", "token create --role root"}
+var onlyDenied = []string{"cluster rotate-keys", "service register", "service watch", "import etcd", "import consul", "compact 1", "auth disable", "user grant insider root", "token create --role root"}
 
 type callerCase struct {
 	name, token string

@@ -32,6 +32,8 @@ type Files struct {
 	// certificate in a new slice.
 	Authority string
 	Hosts     func() []string
+	// CurrentAuthority, if not nil, returns the directory that replaces Authority.
+	CurrentAuthority func() string
 	// CA is a file with the trusted certificate authorities; default: those of the system.
 	CA string
 	// CRL is a file with revocation lists of any number of authorities, as PEM or DER.
@@ -110,7 +112,7 @@ func Open(files Files, log *slog.Logger) (*Source, error) {
 func (f *Files) paths() []string {
 	all := []string{f.Cert, f.Key, f.ClientCert, f.ClientKey, f.CA, f.CRL}
 	if f.Authority != "" {
-		all = append(all, filepath.Join(f.Authority, authorityCert), filepath.Join(f.Authority, authorityKey))
+		all = append(all, filepath.Join(f.authorityDir(), authorityCert), filepath.Join(f.authorityDir(), authorityKey))
 	}
 	return all
 }

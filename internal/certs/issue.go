@@ -51,6 +51,7 @@ type Authority struct {
 	cert *x509.Certificate
 	der  []byte
 	key  crypto.Signer
+	all  []*x509.Certificate // the content of ca.pem; only [Keys.Authority] sets it
 }
 
 // NewAuthority creates a certificate authority with the files ca.pem and ca.key in dir. It creates

@@ -76,10 +76,7 @@ func ReadKeys(dir string) (keys Keys, err error) {
 // ReadCertificates returns the certificates in a file in the PEM format, without keys and other content.
 func ReadCertificates(path string) (text string, err error) {
 	all, err := readCertificates(path)
-	for _, cert := range all {
-		text += encodePEM("CERTIFICATE", cert.Raw)
-	}
-	return text, err
+	return EncodeAuthorities(all), err
 }
 
 func readCertificates(path string) ([]*x509.Certificate, error) {
@@ -122,7 +119,7 @@ func (k Keys) Authority() (*Authority, error) {
 		var pair tls.Certificate
 		pair, err = tls.X509KeyPair([]byte(encodePEM("CERTIFICATE", cert.Raw)), []byte(k.Key))
 		if key, ok := pair.PrivateKey.(crypto.Signer); err == nil && ok && cert.IsCA {
-			return &Authority{cert: cert, der: cert.Raw, key: key}, nil
+			return &Authority{cert: cert, der: cert.Raw, key: key, all: all}, nil
 		}
 	}
 	return nil, errors.Join(fmt.Errorf("%s is not the key of an authority in %s", authorityKey, authorityCert), err)
@@ -149,14 +146,21 @@ type issuer struct {
 	issued, checked time.Time // wall clock
 }
 
+func (f *Files) authorityDir() string {
+	if f.CurrentAuthority != nil {
+		return f.CurrentAuthority()
+	}
+	return f.Authority
+}
+
 func (f *Files) loadIssuer(log *slog.Logger) (*issuer, error) {
-	keys, err := ReadKeys(f.Authority)
+	keys, err := ReadKeys(f.authorityDir())
 	if err != nil {
 		return nil, fmt.Errorf("load the authority: %w", err)
 	}
 	i := &issuer{hosts: f.Hosts, log: log}
 	if i.authority, err = keys.Authority(); err != nil {
-		return nil, fmt.Errorf("load the authority in %s: %w", f.Authority, err)
+		return nil, fmt.Errorf("load the authority in %s: %w", f.authorityDir(), err)
 	}
 	if f.RequireClient {
 		own, _ := ParseCertificates(keys.Authorities) // Authority has parsed them
@@ -224,6 +228,7 @@ func (a *Authority) signMember(hosts []string, now time.Time) (*tls.Certificate,
 	if err := addHosts(template, hosts); err != nil {
 		return nil, err
 	}
+	a.announce(template)
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key.Public(), a.key)
 	if err != nil {
 		return nil, fmt.Errorf("sign the certificate of this member: %w", err)
@@ -233,7 +238,11 @@ func (a *Authority) signMember(hosts []string, now time.Time) (*tls.Certificate,
 		return nil, fmt.Errorf("sign the certificate of this member: %w", err)
 	}
 	// The chain contains the authority, because a client with a pin does not have it yet.
-	return &tls.Certificate{Certificate: [][]byte{der, a.der}, PrivateKey: key, Leaf: leaf}, nil
+	chain := [][]byte{der}
+	for _, cert := range a.Certificates() {
+		chain = append(chain, cert.Raw)
+	}
+	return &tls.Certificate{Certificate: chain, PrivateKey: key, Leaf: leaf}, nil
 }
 
 // ErrOtherAuthority means that a server has no certificate of the pinned authority.

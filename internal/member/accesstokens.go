@@ -49,7 +49,11 @@ func (n *Node) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.AccessT
 	case t.TTL > kv.MaxTTL:
 		return kv.AccessToken{}, kv.Header{}, kv.ErrTTLTooLarge
 	}
-	h, err := n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeCreateAccessToken(dst, &t) })
+	encode := machine.EncodeCreateAccessToken
+	if t.Machine != "" && n.machine.ClusterLevel() >= machine.Level3 {
+		encode = machine.EncodeMachineToken
+	}
+	h, err := n.proposeHeader(ctx, nil, func(dst []byte) []byte { return encode(dst, &t) })
 	if err != nil {
 		return kv.AccessToken{}, kv.Header{}, err
 	}

@@ -17,6 +17,8 @@ func (n *Node) Capabilities() kv.Capabilities {
 		CallerPermissions: n.callerPermissions,
 		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel, History: n.History(),
 		Level: levelAdmin(n),
+
+		RotateKeys: n.Keys.Rotate,
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/journaling"
+	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
 	"github.com/concord-kv/concord/internal/member/peertls"
@@ -48,6 +49,7 @@ type Node struct {
 	autopilot *autopilot.Autopilot
 	watches   *watch.Set
 	Backups   *backups.Host
+	Keys      *keyhost.Host
 	memory    *memlimit.Monitor
 	heap      memlimit.Heap
 	// memoryScarce signals that the history must be compacted immediately to free memory.
@@ -62,6 +64,7 @@ type Node struct {
 		file memberfile.File
 	}
 	conflicts      conflicts
+	secretFile     atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
 	service        service
 	serverStats    atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
 	renewingTokens sync.Map                              // IDs of login tokens that a call is renewing

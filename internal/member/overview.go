@@ -3,12 +3,14 @@ package member
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/kv"
 )
@@ -28,6 +30,7 @@ func (n *Node) memberStatus() *memberStatus {
 		Resident: stats.ResidentMemory(), DiskFree: stats.DiskFree(n.cfg.Dir),
 		DiskFull: n.wal.DiskFull(), DiskStalled: n.replica.Status().DiskStalled,
 		Processor: stats.CPUTime(), Figures: n.Figures(), Served: n.loadServerStats(),
+		KeyIDs: n.Keys.Report(),
 	}
 	for _, c := range n.Conditions() {
 		if c.Reason != "" {
@@ -121,6 +124,7 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 			}
 		} else {
 			view.Err = fmt.Sprint(results[i].err)
+			view.OtherSecret = errors.Is(results[i].err, peertls.ErrOtherSecret)
 			view.Silent = silentFor(byID, m.ID)
 		}
 		o.Members = append(o.Members, view)

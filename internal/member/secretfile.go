@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/secret"
+	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/kv"
 )
@@ -42,6 +43,22 @@ func (n *Node) initSecurity() (err error) {
 	}
 	n.peerTLS = peertls.New(server, client, fromSecret)
 	return nil
+}
+
+func newKeyHost(n *Node) *keyhost.Host {
+	return &keyhost.Host{
+		ID: n.id, Machine: n.machine, Tokens: n, Members: n.Members, Caller: n.caller, CallAddr: n.callPeer,
+		UseSecretFile: func(path string) { n.secretFile.Store(&path) },
+		Secrets: func() (ids []string, outdated int) {
+			if n.keys == nil {
+				return nil, 0
+			}
+			if n.cfg.PeerTLS.Server == nil {
+				outdated = n.peerTLS.CountUnless(n.keys.Accepts)
+			}
+			return n.keys.IDs(), outdated
+		},
+	}
 }
 
 func readSecretFile(path string) (string, error) {
@@ -93,7 +110,7 @@ func (n *Node) watchSecretFile(ctx context.Context) {
 
 // reloadSecret reads the secret file. If the secrets have changed, the member reconnects to the other members.
 func (n *Node) reloadSecret() (changed bool, err error) {
-	text, err := readSecretFile(n.cfg.Cluster.SecretFile)
+	text, err := readSecretFile(*cmp.Or(n.secretFile.Load(), &n.cfg.Cluster.SecretFile))
 	if err == nil {
 		changed, err = n.keys.Set(text)
 	}

@@ -5,7 +5,6 @@ package profile
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -136,7 +135,7 @@ var (
 )
 
 // Load reads the profile with a name or path, see [PathOf]. It fails if other users can access the file.
-// If the file does not exist, the error wraps [fs.ErrNotExist].
+// If the file does not exist, the error wraps [fs.ErrNotExist]. The profile of a machine receives its [Replacement].
 func Load(name string) (*Profile, error) {
 	path, err := PathOf(name)
 	if err != nil {
@@ -154,6 +153,10 @@ func Load(name string) (*Profile, error) {
 	if err := p.decode(data); err != nil {
 		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%w", fmt.Errorf("%w %s: %w", ErrInvalid, path, err)),
 			"correct the file, or delete it")
+	}
+	if current := p.replaced(); current.Token != p.Token || current.Authorities != p.Authorities {
+		*p = current
+		p.update()
 	}
 	return p, nil
 }
@@ -198,14 +201,16 @@ func (p *Profile) ID() kv.ClusterID {
 }
 
 // Save replaces the file p.Path atomically. Only its owner can access it.
-func (p *Profile) Save() error {
+func (p *Profile) Save() error { return p.save(atomicfile.ReplaceSecret) }
+
+func (p *Profile) save(replace func(path string, data []byte) error) error {
 	p.Version = version
 	data, err := json.MarshalIndent(p, "", "  ")
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(p.Path), 0o700)
 	}
 	if err == nil {
-		err = atomicfile.ReplaceSecret(p.Path, append(data, '\n'))
+		err = replace(p.Path, append(data, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("save the profile: %w", err)
@@ -214,7 +219,7 @@ func (p *Profile) Save() error {
 }
 
 // TLS returns a function that provides the TLS configuration of a new connection, or nil if the profile has
-// no TLS settings. The function follows changes of the client certificate.
+// no TLS settings. The function follows changes of the client certificate and of the authorities.
 func (p *Profile) TLS() (func() *tls.Config, error) {
 	if p.Authorities == "" && p.ServerName == "" && p.Cert == "" && p.Key == "" {
 		return nil, nil
@@ -223,16 +228,29 @@ func (p *Profile) TLS() (func() *tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	var roots *x509.CertPool
+	var trusted *trust
 	if p.Authorities != "" {
-		if roots = x509.NewCertPool(); !roots.AppendCertsFromPEM([]byte(p.Authorities)) {
-			return nil, kv.Errorf(kv.InvalidArgument, "invalid profile %s: authorities contains no certificate", p.Path)
+		trusted = &trust{path: p.Path, inFile: p.Authorities}
+		if trusted.current, err = certs.ParseCertificates(p.Authorities); err != nil {
+			return nil, kv.Errorf(kv.InvalidArgument, "invalid profile %s: authorities %w", p.Path, err)
+		}
+		if saved := trusted.load(); saved == nil || saved.Authorities != p.Authorities { // a flag has replaced them
+			trusted.path = ""
 		}
 	}
 	serverName := p.ServerName
 	return func() *tls.Config {
 		cfg := source.Client()
-		cfg.RootCAs, cfg.ServerName = roots, serverName
+		if cfg.ServerName = serverName; trusted == nil {
+			return cfg
+		}
+		cfg.RootCAs = trusted.roots()
+		if verify := cfg.VerifyConnection; serverName == certs.MemberName {
+			cfg.VerifyConnection = func(state tls.ConnectionState) error {
+				trusted.adopt(&state)
+				return verify(state)
+			}
+		}
 		return cfg
 	}, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -134,16 +135,21 @@ func (l Layout) HasKeys() (bool, error) {
 	return len(entries) > 0, err
 }
 
-// ReadKeys returns keys that the operator has saved and put back.
+// ReadKeys returns keys that the operator has saved and put back, or those that have replaced them on this machine.
 func (l Layout) ReadKeys() (Keys, error) {
-	authority, err := certs.ReadKeys(l.KeysDir())
-	secrets, secretErr := os.ReadFile(filepath.Join(l.KeysDir(), secretFile))
+	dir := l.KeysDir()
+	authority, err := certs.ReadKeys(dir)
+	if _, replaced := profile.ReadReplacement(l.Dir, authority.Authorities); replaced {
+		dir = profile.RotatedKeysDir(l.Dir)
+		authority, err = certs.ReadKeys(dir)
+	}
+	secrets, secretErr := os.ReadFile(filepath.Join(dir, secretFile))
 	keys := Keys{strings.Join(textfile.Lines(secrets), "\n"), authority.Authorities, authority.Key}
 	if err = errors.Join(err, secretErr); err == nil {
 		err = keys.Check()
 	}
 	if err != nil {
-		return keys, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "cannot use the keys in %s: %w", l.KeysDir(), err),
+		return keys, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "cannot use the keys in %s: %w", dir, err),
 			"put back the files secret, ca.pem and ca.key, or empty the directory to create new keys")
 	}
 	return keys, nil
@@ -210,7 +216,25 @@ func (l Layout) writeKeys(k *Keys) error {
 			return err
 		}
 	}
-	return l.GiveToService(l.KeysDir())
+	if err := l.GiveToService(l.KeysDir()); err != nil {
+		return err
+	}
+	return l.setAsideRotatedKeys()
+}
+
+// setAsideRotatedKeys makes the member use the directory of the keys again.
+func (l Layout) setAsideRotatedKeys() error {
+	dir := profile.RotatedKeysDir(l.Dir)
+	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := os.RemoveAll(dir + ".old"); err != nil {
+		return err
+	}
+	if err := os.Rename(dir, dir+".old"); err != nil {
+		return err
+	}
+	return vfs.OS().SyncDir(filepath.Dir(dir))
 }
 
 // keepOtherProfile renames a profile that has the name of the cluster but belongs to another cluster. It may

@@ -55,6 +55,7 @@ var mayImport = map[string]string{
 	"internal/member/events":   "kv observe internal/replica internal/state/machine internal/storage",
 	"internal/member/backups":  "kv observe internal/member/events internal/member/stats internal/replica internal/state internal/storage",
 	"internal/member/levels":   "kv internal/state/machine",
+	"internal/member/keyhost":  "kv internal/state/machine",
 	"internal/member/memlimit": "kv internal/resources",
 	"internal/member/password": "kv",
 	"internal/member/peertls":  "",
@@ -120,14 +121,16 @@ var mayImport = map[string]string{
 	// Programs. Commands use the HTTP API only through package client.
 	"internal/invitation": "kv",
 	"internal/cmdline":    "kv",
-	"internal/profile":    "internal/envvar kv internal/certs internal/textfile internal/atomicfile",
+	"internal/profile":    "internal/envvar kv internal/certs internal/textfile internal/atomicfile internal/storage/datadir",
+	"internal/rotation": "kv internal/atomicfile internal/certs internal/cluster/secret internal/member/keyhost internal/profile " +
+		"internal/storage/vfs internal/textfile",
 	"internal/setup": "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile " +
 		"internal/storage internal/textfile internal/atomicfile",
 	"internal/certs": "internal/storage/vfs internal/textfile internal/atomicfile",
 	"internal/cli": "internal/cmdline internal/envvar internal/server/pages " +
 		"internal/duration . kv client coord history service server internal/filter internal/pasttime " +
 		"internal/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
-		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/setup " +
+		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/rotation internal/setup " +
 		"internal/certs internal/childprocess internal/cli internal/configfile internal/keymirror internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
 		"internal/keyclass internal/render internal/spelling internal/telemetry/tracing internal/textfile internal/atomicfile internal/keyfiles",

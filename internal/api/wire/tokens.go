@@ -59,6 +59,9 @@ type Token struct {
 	AgeMillis   int64        `json:"age_ms" doc:"The age in cluster time."`
 	LeftMillis  *int64       `json:"left_ms" doc:"The remaining lifetime; null if it does not expire."`
 	LastUsed    string       `json:"last_used" doc:"The hour in which this member last received the token (RFC 3339); empty if never since the member started."`
+	Machine     string       `json:"machine,omitempty" doc:"The machine whose root token this is. Missing if the token was created below feature level 3."`
+	Creator     string       `json:"creator,omitempty" doc:"The user that has created the token, or token:NAME. Missing below feature level 3."`
+	Origin      string       `json:"origin,omitempty" doc:"The machine whose root token has created the token, directly or through other tokens."`
 }
 
 // FromToken returns the JSON form of a token at the cluster time now.
@@ -66,6 +69,7 @@ func FromToken(t *kv.AccessToken, now kv.Time) Token {
 	out := Token{
 		ID: t.ID.String(), SHA256: FromTokenID(t.ID), Name: t.Name, Roles: append([]string{}, t.Roles...),
 		Permissions: fromPermissions(t.Permissions), AgeMillis: max(0, now.Sub(t.Created).Milliseconds()),
+		Machine: t.Machine, Creator: t.Creator, Origin: t.Origin,
 	}
 	if t.Expires != 0 {
 		out.LeftMillis = new(max(0, t.Expires.Sub(now).Milliseconds()))
@@ -79,6 +83,7 @@ func FromToken(t *kv.AccessToken, now kv.Time) Token {
 // ToToken is the inverse of [FromToken].
 func ToToken(t *Token, now kv.Time) (out kv.AccessToken, err error) {
 	out = kv.AccessToken{Name: t.Name, Roles: t.Roles, Created: now - kv.Time(t.AgeMillis)}
+	out.Machine, out.Creator, out.Origin = t.Machine, t.Creator, t.Origin
 	if out.ID, err = ToTokenID(t.SHA256); err != nil {
 		return out, incompatible("token ID")
 	}
@@ -132,13 +137,14 @@ type NewToken struct {
 	Permissions []Permission `json:"permissions,omitempty" doc:"Additional permissions."`
 	TTLMillis   int64        `json:"ttl_ms,omitempty" input:"zero" doc:"The lifetime; 0 means that it does not expire."`
 	SHA256      string       `json:"sha256,omitempty" doc:"SHA-256 of the secret, 64 hexadecimal digits. A secret consists of \"sk_concord_\", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret."`
+	Machine     string       `json:"machine,omitempty" input:"zero" doc:"The machine whose root token this is. Requires the role root and no ttl_ms."`
 }
 
 // FromNewToken returns the JSON form of a token to create.
 func FromNewToken(t *kv.NewAccessToken) NewToken {
 	return NewToken{
 		Name: t.Name, Roles: t.Roles, Permissions: fromPermissions(t.Permissions),
-		TTLMillis: int64(kv.Time(0).Add(t.TTL)), SHA256: FromTokenID(t.ID),
+		TTLMillis: int64(kv.Time(0).Add(t.TTL)), SHA256: FromTokenID(t.ID), Machine: t.Machine,
 	}
 }
 
@@ -147,7 +153,7 @@ func ToNewToken(t *NewToken) (out kv.NewAccessToken, err error) {
 	if t.TTLMillis < 0 || t.TTLMillis > math.MaxInt64/int64(time.Millisecond) {
 		return out, kv.Errorf(kv.InvalidArgument, "invalid ttl_ms %d: must be positive, or 0 for a token that does not expire", t.TTLMillis)
 	}
-	out = kv.NewAccessToken{Name: t.Name, Roles: t.Roles, TTL: duration(t.TTLMillis)}
+	out = kv.NewAccessToken{Name: t.Name, Roles: t.Roles, TTL: duration(t.TTLMillis), Machine: t.Machine}
 	out.Permissions, err = toPermissions(t.Permissions)
 	return out, err
 }

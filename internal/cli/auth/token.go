@@ -195,7 +195,8 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "ls", Short: "List the access tokens, without their secrets", Args: cobra.NoArgs, Aliases: []string{"list"},
 		Long: "List the access tokens, without their secrets. A caller that cannot manage tokens sees\n" +
 			"only its own token. LAST USED is the last use on the member that responds, rounded to\n" +
-			"an hour.",
+			"an hour. MACHINE is the machine whose root token it is. CREATED BY is empty for a token from\n" +
+			"before feature level 3, and for one that a member has created itself.",
 	}
 	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error {
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
@@ -210,7 +211,8 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 			for i := range all {
 				rows = append(rows, tokenRow(&all[i], h.Time))
 			}
-			return output.PrintTable(env.Out, []string{"ID", "NAME", "PERMISSIONS", "AGE", "EXPIRES IN", "LAST USED"}, rows)
+			header := []string{"ID", "NAME", "PERMISSIONS", "AGE", "EXPIRES IN", "LAST USED", "MACHINE", "CREATED BY"}
+			return output.PrintTable(env.Out, header, rows)
 		})
 	})
 }
@@ -224,8 +226,11 @@ func tokenRow(t *kv.AccessToken, now kv.Time) []string {
 	if !t.LastUsed.IsZero() {
 		used = t.LastUsed.Local().Format("2006-01-02 15h")
 	}
-	name := output.OrDash(output.Printable([]byte(t.Name)))
-	return []string{t.ID.String(), name, rightsText(t.Roles, t.Permissions), seconds(now.Sub(t.Created)), expires, used}
+	text := func(s string) string { return output.OrDash(output.Printable([]byte(s))) }
+	return []string{
+		t.ID.String(), text(t.Name), rightsText(t.Roles, t.Permissions), seconds(now.Sub(t.Created)), expires, used,
+		text(t.MachineName()), text(t.Creator),
+	}
 }
 
 func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
@@ -236,11 +241,16 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 			"is not sent, only its hash. Use - to read the argument from standard input, where other\n" +
 			"users of this machine cannot see it. A login code or a join token is also accepted.\n\n" +
 			"All members then reject requests with the token and end its watches.",
-		Example:     "  concord token revoke web\n  concord token revoke - < leaked.token",
+		Example:     "  concord token revoke web\n  concord token revoke - < leaked.token\n  concord token revoke --machine n3",
 		Args:        cobra.ExactArgs(1),
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
+	machine := cmd.Flags().Bool("machine", false,
+		"the argument is the name of a machine: revoke all its root tokens, and the unused join tokens that it has created")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		if *machine {
+			return revokeMachine(ctx, env, args[0])
+		}
 		text, err := readArgument(std, args[0])
 		if err != nil {
 			return err
@@ -261,6 +271,35 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 			return env.PrintValue(revoked, "token "+tokenLabel(t.ID, t.Name)+" revoked")
 		})
 	})
+}
+
+// revokeMachine revokes the credentials of a machine.
+func revokeMachine(ctx context.Context, env *cmdutil.Env, machine string) error {
+	if strings.HasPrefix(machine, kv.TokenPrefix) {
+		return clierr.Usagef("--machine requires the name of a machine, not a token")
+	}
+	cfg, err := env.ClientConfig()
+	if err != nil {
+		return err
+	}
+	c, err := client.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	all, _, err := c.AccessTokens(ctx)
+	if err != nil {
+		return err
+	}
+	revoked, remaining, err := cmdutil.RevokeTokens(ctx, c, cmdutil.CredentialsOf(machine, all), cfg.Token)
+	if err != nil {
+		return fmt.Errorf("revoke %s: %w", cmdutil.NameList(cmdutil.TokenNames(remaining)), err)
+	}
+	if len(revoked) == 0 {
+		return fmt.Errorf("no token that the caller can list belongs to the machine %q: %w", machine, kv.ErrTokenNotFound)
+	}
+	names := cmdutil.TokenNames(revoked)
+	return env.PrintValue(map[string][]string{"revoked_tokens": names}, "tokens revoked: "+cmdutil.NameList(names))
 }
 
 // revokeJoinToken revokes the remaining uses of a join token.

@@ -27,12 +27,15 @@ func changeMember(ctx context.Context, env *cmdutil.Env, change memberChange, me
 		if err != nil {
 			return err
 		}
-		name := m.ID.String()
-		if m.Name != "" {
-			name = m.Name + " (" + name + ")"
-		}
-		return env.PrintValue(wire.MemberChange{Member: wire.FromMember(&m)}, fmt.Sprintf(done, name))
+		return env.PrintValue(wire.MemberChange{Member: wire.FromMember(&m)}, fmt.Sprintf(done, memberLabel(&m)))
 	})
+}
+
+func memberLabel(m *kv.Member) string {
+	if m.Name == "" {
+		return m.ID.String()
+	}
+	return m.Name + " (" + m.ID.String() + ")"
 }
 
 func newClusterAddCommand(std cmdutil.Streams) *cobra.Command {
@@ -70,22 +73,6 @@ func newClusterPromoteCommand(std cmdutil.Streams) *cobra.Command {
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return changeMember(ctx, env, (*client.Client).ClusterPromote, args[0], "%s is a voter")
-	})
-}
-
-func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
-	env := cmdutil.NewEnv(std)
-	return env.Command(&cobra.Command{
-		Use: "remove MEMBER", Short: "Remove a member permanently",
-		Long: "Remove a member permanently. MEMBER is its name or ID, and the ID is never used again. A\n" +
-			"leader transfers the leadership first.\n\n" +
-			"The request is rejected if the remaining members would have no quorum. No flag\n" +
-			"overrides this check. If the quorum is already lost, see 'concord cluster recover'.",
-		Example:     "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
-		Args:        cobra.ExactArgs(1),
-		Annotations: cmdutil.Properties(cmdutil.Writes),
-	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
-		return changeMember(ctx, env, (*client.Client).ClusterRemove, args[0], "%s removed")
 	})
 }
 

@@ -19,6 +19,7 @@ func NewClusterCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("cluster", "Show the state of a cluster and change its members", "",
 		newClusterStatusCommand(std), newClusterMembersCommand(std), newClusterAddCommand(std),
 		newClusterPromoteCommand(std), newClusterRemoveCommand(std), newClusterMoveLeaderCommand(std), newClusterLeaveCommand(std),
+		newClusterRotateKeysCommand(std),
 		newClusterAutopilotCommand(std), newClusterReadsCommand(std), newClusterRetentionCommand(std), newClusterRecoverCommand(std),
 		newClusterLevelCommand(std))
 }

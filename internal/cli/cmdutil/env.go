@@ -100,7 +100,9 @@ func (env *Env) ClientConfig() (cfg client.Config, err error) {
 		}
 		p.Endpoints = splitEndpoints(env.Endpoints) // see ForEndpoint
 		cfg, err = env.ProfileConfig(p, password)
-		cfg.LoadToken = env.tokenLoader(env.credentials.tokenFile)
+		if cfg.LoadToken = env.tokenLoader(env.credentials.tokenFile); cfg.LoadToken == nil {
+			cfg.LoadToken = p.TokenLoader()
+		}
 		return cfg, err
 	}
 	if cfg, err = env.baseConfig(splitEndpoints(env.Endpoints)); err != nil {

@@ -31,7 +31,7 @@ func AuthorityNotes(ctx context.Context, c *client.Client) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("the certificate authority expires on %s, and clients then cannot connect; "+
-		"replace it as described in /usr/share/doc/concord/docs/guides/certificates.md", ends.UTC().Format(time.DateOnly))}
+		"replace it with 'concord cluster rotate-keys'", ends.UTC().Format(time.DateOnly))}
 }
 
 // Target returns the part of a join token or login code that describes the cluster with the identity id, and

@@ -92,7 +92,8 @@ func listen(flag, addr string) (net.Listener, error) {
 	if err == nil {
 		return l, nil
 	}
-	next := "stop the process that uses the port, such as etcd or another member, or specify another " + flag
+	next := "if another 'concord init' or 'concord join' runs on this machine, wait for it; otherwise " +
+		"stop the process that uses the port, such as etcd or another member, or specify another " + flag
 	host, _, _ := net.SplitHostPort(addr) // the address was checked
 	if anyPort, err := net.Listen("tcp", net.JoinHostPort(host, "0")); err == nil {
 		_ = anyPort.Close() // it has accepted no connection

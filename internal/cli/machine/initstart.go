@@ -154,12 +154,12 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	if err = cmp.Or(err, node.Ready(ctx)); err != nil {
 		return err
 	}
-	if done, err := node.Bootstrap(ctx, id); done || err != nil {
+	if _, err := node.Bootstrap(ctx, id); err != nil {
 		return err
 	}
-	// The backup can contain the token of an earlier machine with this name, and a repeated call finds its own token.
-	for _, name := range []string{"machine-" + member, "machine-" + member + "-" + id.String()} {
-		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}})
+	// The backup can contain the token of an earlier machine with this name. If the token exists, it only receives its machine.
+	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
+		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {
 			return err
 		}

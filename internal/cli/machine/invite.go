@@ -92,7 +92,7 @@ func invite(ctx context.Context, c *client.Client, uses int, ttl time.Duration) 
 	}
 	entries := token.Entries()
 	for i, entry := range entries {
-		name := fmt.Sprintf("join-%.8s-%d", entries[0], i+1)
+		name := fmt.Sprintf("%s%.8s-%d", kv.JoinTokenPrefix, entries[0], i+1)
 		use := kv.NewAccessToken{ID: entry, Name: name, Roles: []string{kv.RootName}, TTL: ttl + time.Second}
 		if _, _, err := c.CreateToken(ctx, use); err != nil {
 			return token, err // nobody knows the token, and its entries expire

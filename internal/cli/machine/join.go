@@ -73,6 +73,8 @@ func (m *machine) join(ctx context.Context, token *invitation.Token) error {
 	return m.start(ctx, state, func(_ context.Context, member *started) error {
 		text := fmt.Sprintf("%s joined %s", member.self.Name, state.Cluster)
 		switch health := member.status.Health; {
+		case m.unchanged:
+			text = fmt.Sprintf("%s has already joined %s, and nothing was changed: %s.", member.self.Name, state.Cluster, health.Summary)
 		case !member.self.Learner:
 			text += ": " + health.Summary + "."
 		case health.Voters == 1 && len(member.status.Members) == 2:
@@ -124,6 +126,9 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		p.listeners = append(p.listeners, l)
 	}
 	_, pending, err := m.redeem(ctx, p, token)
+	if kv.CodeOf(err) == kv.Exists && m.Service {
+		err = fmt.Errorf("%w; if that is the member of this machine, run 'systemctl stop concord' first", err)
+	}
 	if err != nil {
 		if ctx.Err() == nil {
 			fmt.Fprintf(m.std.Err, "Note: this machine keeps its previous keys and its profile, because it has received no new ones: %s\n",

@@ -33,6 +33,8 @@ type machine struct {
 	source *backupsource.Options // the flags for --restore
 	// settings combines the flags, the environment and the file. It is read again only after the file was edited.
 	settings settings.Member
+	// unchanged is true if the service was ready before the command, and the command has not restarted it.
+	unchanged bool
 }
 
 // machineFlags maps flags to the settings in which they are saved.

@@ -60,7 +60,7 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 		return err
 	}
 	var failed bool
-	if m.Service {
+	if m.unchanged = m.unchanged && undo == nil; m.Service {
 		failed, err = m.runService(ctx, state, edited || undo != nil, report)
 	} else {
 		failed, err = m.runForeground(ctx, state, &m.settings, report)
@@ -121,17 +121,35 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *sett
 	}
 }
 
+// connect returns a client for the member of this machine.
+func (m *machine) connect(state *setup.State, s *settings.Member) (*client.Client, error) {
+	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
+	if err != nil {
+		return nil, err
+	}
+	cfg.Endpoints, cfg.Timeout = []string{localEndpoint(s.ClientAddr)}, 3*time.Second
+	return client.New(cfg)
+}
+
+// serviceIsReady reports whether the service already is a working member, and accepts the profile of the machine.
+func (m *machine) serviceIsReady(ctx context.Context, state *setup.State) bool {
+	if !m.Service || state.Phase() != setup.Complete {
+		return false
+	}
+	c, err := m.connect(state, &m.settings)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	return (&started{client: c}).update(ctx) == nil
+}
+
 // await waits until the member is ready, and calls report.
 func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) error {
-	cfg, err := client.LoadProfile(m.ProfileFile(state.Cluster))
+	c, err := m.connect(state, s)
 	if err != nil {
 		return clierr.WithHint(fmt.Errorf("the member was started, but its state is unknown: %w", err),
 			"For a new profile, "+renewProfile+".")
-	}
-	cfg.Endpoints, cfg.Timeout = []string{localEndpoint(s.ClientAddr)}, 3*time.Second
-	c, err := client.New(cfg)
-	if err != nil {
-		return err
 	}
 	defer c.Close()
 	running := &started{settings: s, client: c}

@@ -131,16 +131,19 @@ func curlConfig(p *profile.Profile, authorities string) (string, error) {
 		return "", kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the profile %s has a user, but curl needs a token", p.Name),
 			"create one with 'concord token create', and save it with 'concord login --token-file'")
 	}
-	var header, connect string
+	var header, connect, direct string
 	if p.Token != "" {
 		header = "Authorization: Bearer " + p.Token
 	}
 	addr := strings.TrimSuffix(strings.TrimPrefix(p.Endpoints[0], "https://"), "/")
 	if _, _, err := net.SplitHostPort(addr); err == nil && p.ServerName != "" {
 		connect = p.ServerName + "::" + addr // a URL with the server name leads to the endpoint
+		direct = "*"                         // curl would compare no_proxy with that name, not with the endpoint
 	}
 	var b strings.Builder
-	for _, v := range [][2]string{{"cacert", authorities}, {"cert", p.Cert}, {"key", p.Key}, {"header", header}, {"connect-to", connect}} {
+	for _, v := range [][2]string{
+		{"cacert", authorities}, {"cert", p.Cert}, {"key", p.Key}, {"header", header}, {"connect-to", connect}, {"noproxy", direct},
+	} {
 		if v[1] != "" {
 			fmt.Fprintf(&b, "%s = \"%s\"\n", v[0], curlEscapes.Replace(v[1]))
 		}

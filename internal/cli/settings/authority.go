@@ -26,27 +26,36 @@ func (s *Member) joinKeys() (server.JoinKeys, error) {
 	keys := server.JoinKeys{Cluster: s.Cluster.Name, Secrets: s.Cluster.Secret, Settings: map[string]string{
 		Shared[0]: s.Timing.Heartbeat.String(), Shared[1]: s.Timing.ElectionTimeout.String(),
 	}}
-	switch {
-	case s.TLS.Cert != "":
-		keys.Refusal = "it uses tls-cert, and cannot create certificates for other machines"
-	case s.TLS.Authority == "":
-		keys.Refusal = "it does not have the setting tls-authority"
-	case s.TLS.ClientCA != "" || s.TLS.PeerCert != "":
-		keys.Refusal = "it uses tls-client-ca or peer-tls-cert, and cannot create such certificates for other machines"
-	case s.Cluster.Name == "" || !s.prod():
-		keys.Refusal = "it does not have the settings cluster and env: prod"
-	}
+	keys.Refusal = s.joinRefusal()
 	if s.TLS.Authority == "" {
 		return keys, nil
 	}
-	authority, err := certs.ReadKeys(s.TLS.Authority)
+	authority, err := certs.ReadKeys(s.TLS.authorityDir())
 	keys.Authorities, keys.AuthorityKey = authority.Authorities, authority.Key
 	if err == nil && s.Cluster.SecretFile != "" {
-		file := Cluster{SecretFile: s.Cluster.SecretFile}
+		file := Cluster{SecretFile: s.secretFile()}
 		err = file.ReadSecret(s.Env)
 		keys.Secrets = file.Secret
 	}
+	if s.TLS.keys != nil && s.TLS.keys.Closed() { // last, because the replacement can start at any time
+		keys.Refusal = "it replaces its keys; first complete 'concord cluster rotate-keys'"
+	}
 	return keys, err
+}
+
+// joinRefusal returns the reason why the settings prevent the member from sharing its keys, or "".
+func (s *Member) joinRefusal() string {
+	switch {
+	case s.TLS.Cert != "":
+		return "it uses tls-cert, and cannot create certificates for other machines"
+	case s.TLS.Authority == "":
+		return "it does not have the setting tls-authority"
+	case s.TLS.ClientCA != "" || s.TLS.PeerCert != "":
+		return "it uses tls-client-ca or peer-tls-cert, and cannot create such certificates for other machines"
+	case s.Cluster.Name == "" || !s.prod():
+		return "it does not have the settings cluster and env: prod"
+	}
+	return ""
 }
 
 // HostName returns the default name of a member with --cluster.

@@ -125,7 +125,7 @@ func (s *Member) ClusterOptions() []concord.Option {
 	var opts []concord.Option
 	switch {
 	case c.SecretFile != "":
-		opts = append(opts, concord.SecretFile(c.SecretFile))
+		opts = append(opts, concord.SecretFile(s.secretFile()))
 	case c.Secret != "":
 		opts = append(opts, concord.Secret(c.Secret))
 	}

@@ -36,6 +36,6 @@ func (s *Member) reload(level *slog.LevelVar) error {
 	quiet := slog.New(slog.DiscardHandler)
 	_, clients := s.TLS.server(quiet, s.certificateHosts())
 	_, peers := s.TLS.peers(quiet)
-	files := Cluster{SecretFile: s.Cluster.SecretFile}
+	files := Cluster{SecretFile: s.secretFile()}
 	return errors.Join(err, clients, peers, files.ReadSecret(s.Env))
 }

@@ -21,6 +21,9 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 	if err := s.Check(); err != nil {
 		return err
 	}
+	if err := s.openKeys(); err != nil {
+		return err
+	}
 	log, level, err := daemon.NewLogger(std, s.Log.Level, s.Log.Format)
 	if err != nil {
 		return err
@@ -94,6 +97,7 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	opened := false
 	m.Serving = func(node *concord.Node) []daemon.Task {
 		opened = true
+		s.attachKeys(node, p)
 		s.reportClientAddr(p.std, p.log, node.Name(), clients)
 		if s.OnServing != nil {
 			s.OnServing()

@@ -7,6 +7,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/rotation"
 )
 
 type tlsSettings struct {
@@ -21,6 +22,8 @@ type tlsSettings struct {
 	Hosts     []string `set:"tls-hosts" usage:"additional host names and IP addresses for the certificate of --tls-authority"`
 
 	MinVersion string `set:"tls-min-version" usage:"minimum TLS version of clients: 1.3, or 1.2, which permits only cipher suites with forward secrecy"`
+
+	keys *rotation.Files // nil unless 'concord init --start' or 'concord join' has set up the machine
 }
 
 var minVersions = map[string]uint16{"1.2": tls.VersionTLS12, "1.3": tls.VersionTLS13}
@@ -63,7 +66,7 @@ func (s *tlsSettings) server(log *slog.Logger, hosts func() []string) (*tls.Conf
 	}
 	source, err := certs.Open(certs.Files{
 		Cert: s.Cert, Key: s.Key, CA: s.ClientCA, RequireClient: s.ClientCA != "", MinVersion: minVersions[s.MinVersion],
-		Authority: s.Authority, Hosts: hosts,
+		Authority: s.Authority, CurrentAuthority: s.authorityDir, Hosts: hosts,
 	}, log)
 	if err != nil {
 		return nil, err

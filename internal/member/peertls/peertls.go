@@ -11,6 +11,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // TLS encrypts connections between members. A nil *TLS leaves them unencrypted.
@@ -76,7 +77,9 @@ func (t *TLS) Dial(ctx context.Context, addr string, dial func(ctx context.Conte
 		_ = raw.Close()
 		return nil, t.explain(err)
 	}
-	return t.track(c, raw), nil
+	tracked := t.track(c, raw)
+	tracked.used.Store(true)
+	return tracked, nil
 }
 
 // conn is an open connection. Its method Close does not send the TLS message close_notify, because
@@ -86,11 +89,16 @@ type conn struct {
 	*tls.Conn
 	raw net.Conn
 	tls *TLS
+	// used is true after the handshake of an outbound connection, and after an inbound connection has received data.
+	used atomic.Bool
 }
 
 // Read implements [net.Conn]. The first call runs the handshake of an inbound connection.
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	if n > 0 && !c.used.Load() {
+		c.used.Store(true)
+	}
 	if err != nil {
 		err = c.tls.explain(err)
 	}
@@ -106,11 +114,15 @@ func (e *HandshakeError) Error() string { return e.Reason }
 func (e *HandshakeError) Permanent() bool { return true }
 
 const (
-	otherSecret    = "the process at this address uses another secret or another cluster name; use the same name and secret on all members"
+	otherSecret = "the process at this address uses another secret or another cluster name; use the same name and secret on all members; " +
+		"a machine that has missed a replacement of the keys must join again with a new join token"
 	otherAuthority = "the certificates are signed by different authorities; use certificates of one authority on all members"
 	// The alert of a peer does not contain the reason.
 	otherCause = "its log shows the reason, for example a name that it does not allow, an expired certificate or an unknown authority"
 )
+
+// ErrOtherSecret means that the certificate of the other process is derived from another secret.
+var ErrOtherSecret error = &HandshakeError{otherSecret}
 
 // explain returns a [HandshakeError] if the cause of err is known, otherwise err. The text includes err,
 // unless err is about an authority that is derived from the cluster secret.
@@ -123,7 +135,7 @@ func (t *TLS) explain(err error) error {
 		return &HandshakeError{fmt.Sprintf(
 			"the other process does not use TLS between members; use the same secret or certificates on all members (%v)", err)}
 	case errors.As(err, &unknown) && t.fromSecret:
-		return &HandshakeError{otherSecret}
+		return ErrOtherSecret
 	case errors.As(err, &unknown):
 		return &HandshakeError{fmt.Sprintf("%s (%v)", otherAuthority, err)}
 	case errors.As(err, &remote) && remote.Op == "remote error":
@@ -145,8 +157,8 @@ func (c *conn) Close() error {
 	return c.raw.Close()
 }
 
-func (t *TLS) track(tlsConn *tls.Conn, raw net.Conn) net.Conn {
-	c := &conn{tlsConn, raw, t}
+func (t *TLS) track(tlsConn *tls.Conn, raw net.Conn) *conn {
+	c := &conn{Conn: tlsConn, raw: raw, tls: t}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.open = append(t.open, c)
@@ -156,14 +168,25 @@ func (t *TLS) track(tlsConn *tls.Conn, raw net.Conn) net.Conn {
 // CloseUnless closes the connections whose handshake is complete and for which accept returns false. It
 // returns the number of closed connections.
 func (t *TLS) CloseUnless(accept func(*tls.ConnectionState) bool) (closed int) {
+	rejected := t.rejected(accept)
+	for _, c := range rejected {
+		_ = c.Close() // the transport reports the broken connection
+	}
+	return len(rejected)
+}
+
+// CountUnless returns the number of connections that [TLS.CloseUnless] would close.
+func (t *TLS) CountUnless(accept func(*tls.ConnectionState) bool) int { return len(t.rejected(accept)) }
+
+func (t *TLS) rejected(accept func(*tls.ConnectionState) bool) []*conn {
 	t.mu.Lock()
 	open := slices.Clone(t.open)
 	t.mu.Unlock()
-	for _, c := range open {
-		if state := c.ConnectionState(); state.HandshakeComplete && !accept(&state) {
-			_ = c.Close() // the transport reports the broken connection
-			closed++
+	return slices.DeleteFunc(open, func(c *conn) bool {
+		if !c.used.Load() {
+			return true // ConnectionState would wait for the handshake
 		}
-	}
-	return closed
+		state := c.ConnectionState()
+		return accept(&state)
+	})
 }

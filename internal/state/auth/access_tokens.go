@@ -19,6 +19,7 @@ type accessToken struct {
 	expires     kv.Time // 0 means never
 	label       string  // the name given at creation, or empty
 	permissions []kv.Permission
+	provenance
 	// user holds the token's roles and key permissions, under the name from [kv.TokenUser].
 	*user
 	// lastUsedHour is the [Hour] of the token's last use on this member, or 0. It is not
@@ -145,6 +146,7 @@ func newAccessToken(n *kv.AccessToken, roles []string, permissions []kv.Permissi
 	return &accessToken{
 		id: n.ID, created: n.Created, expires: n.Expires, label: n.Name, permissions: permissions,
 		user: &user{name: kv.TokenUser(n.ID, n.Name), roles: roles}, lastUsedHour: new(atomic.Int64),
+		provenance: provenance{n.Machine, n.Creator, n.Origin},
 	}
 }
 
@@ -284,6 +286,7 @@ func (t *Tables) AccessTokenIsRoot(id kv.TokenID) bool {
 
 func (a *accessToken) export() kv.AccessToken {
 	out := kv.AccessToken{ID: a.id, Name: a.label, Roles: slices.Clone(a.roles), Created: a.created, Expires: a.expires}
+	out.Machine, out.Creator, out.Origin = a.machine, a.creator, a.origin
 	for _, p := range a.permissions {
 		out.Permissions = append(out.Permissions, clonePermission(p))
 	}

@@ -88,7 +88,7 @@ func (t *Tables) AppendChanged(dst []byte, c *Change) []byte {
 // The state machine adds these bytes to the running hash of its state.
 func (t *Tables) AppendAccessToken(dst []byte, id kv.TokenID) []byte {
 	if a := t.findAccessToken(id); a != nil {
-		dst = a.append(dst)
+		dst = a.provenance.append(a.append(dst))
 	}
 	return dst
 }

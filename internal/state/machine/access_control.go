@@ -83,7 +83,7 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 		return nil
 	case kindUploadPiece, kindGrant, kindKeepAlive, kindRevoke:
 		return caller.CheckRight(kv.AnyUser)
-	case kindAuth, kindLoginToken, kindAccessToken:
+	case kindAuth, kindLoginToken, kindAccessToken, kindMachineToken:
 		return caller.CheckRight(kv.ManageAuth)
 	}
 	return caller.CheckRight(kv.ManageCluster)

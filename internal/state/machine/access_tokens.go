@@ -12,6 +12,7 @@ import (
 // brackets.
 //
 //	access     = op (1 byte) id (32 bytes) [name ttl n role… n permission…]
+//	machine    = id (32 bytes) name ttl n role… n permission… machine
 //	permission = access (1 byte) key end
 const (
 	accessTokenCreate = iota + 1
@@ -26,7 +27,16 @@ func appendAccessToken(dst []byte, op byte, id kv.TokenID) []byte {
 
 // EncodeCreateAccessToken encodes a command that creates an access token.
 func EncodeCreateAccessToken(dst []byte, t *kv.NewAccessToken) []byte {
-	dst = appendBytes(appendAccessToken(dst, accessTokenCreate, t.ID), t.Name)
+	return appendNewAccessToken(appendAccessToken(dst, accessTokenCreate, t.ID), t)
+}
+
+// EncodeMachineToken encodes a command that creates the root token of a machine; see [auth.Tables.CreateMachineToken].
+func EncodeMachineToken(dst []byte, t *kv.NewAccessToken) []byte {
+	return appendBytes(appendNewAccessToken(append(append(dst, byte(kindMachineToken), 0), t.ID[:]...), t), t.Machine)
+}
+
+func appendNewAccessToken(dst []byte, t *kv.NewAccessToken) []byte {
+	dst = appendBytes(dst, t.Name)
 	dst = binary.AppendUvarint(dst, milliseconds(t.TTL))
 	dst = binary.AppendUvarint(dst, uint64(len(t.Roles)))
 	for _, name := range t.Roles {
@@ -56,10 +66,45 @@ func EncodeEnsureRootToken(dst []byte, id kv.TokenID) []byte {
 	return appendAccessToken(dst, accessTokenEnsureRoot, id)
 }
 
-func (m *Machine) runAccessToken(d *decoder) any {
-	op := d.byte()
+// tokenOfCommand decodes the ID of a token, and adds the time and the caller of the command.
+func (m *Machine) tokenOfCommand(d *decoder) kv.AccessToken {
 	n := kv.AccessToken{Created: m.applied.time}
 	copy(n.ID[:], d.take(uint64(len(n.ID))))
+	if m.ClusterLevel() >= Level3 {
+		n.Creator, n.Origin = string(m.recorder.user), m.access.caller.Origin()
+	}
+	return n
+}
+
+func (m *Machine) runMachineToken(d *decoder) any {
+	n := m.tokenOfCommand(d)
+	d.newAccessToken(&n)
+	n.Machine = string(d.bytes())
+	if d.end() != nil {
+		return nil
+	}
+	if err := m.RequireLevel(Level3, "the token of a machine"); err != nil {
+		return err
+	}
+	if !m.access.caller.IsRoot() {
+		return kv.ErrPermissionDenied
+	}
+	old := m.AuthTables()
+	next, err := old.CreateMachineToken(&n)
+	if err != nil {
+		return err
+	}
+	m.applied.hash.mix(hashBytes(n.ID[:])^uint64(kindMachineToken), hashBytes(next.AppendAccessToken(nil, n.ID)))
+	m.access.set(next, m.access.tokens)
+	if _, existed := old.AccessToken(n.ID); !existed {
+		m.auditToken("token create", next, n.ID)
+	}
+	return m.headerResult()
+}
+
+func (m *Machine) runAccessToken(d *decoder) any {
+	op := d.byte()
+	n := m.tokenOfCommand(d)
 	switch op {
 	case accessTokenCreate:
 		d.newAccessToken(&n)

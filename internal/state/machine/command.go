@@ -61,6 +61,7 @@ const (
 	kindAuth kind = iota + 96
 	kindLoginToken
 	kindAccessToken
+	kindMachineToken
 )
 
 // flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go and trace.go.

@@ -12,7 +12,8 @@ var kindNames = [256]string{
 	kindGrant: "lease grant", kindKeepAlive: "lease keep-alive", kindRevoke: "lease revoke",
 	kindCompact: "compact", kindExpire: "expire", kindSettings: "settings", kindMembers: "member update",
 	kindAlarm: "alarm", kindDowngrade: "downgrade", kindAuth: "auth", kindLoginToken: "token", kindAccessToken: "access token",
-	kindHistory: "history settings", kindPurge: "purge",
+	kindMachineToken: "machine token",
+	kindHistory:      "history settings", kindPurge: "purge",
 }
 
 // KindName returns the name of a command's kind, or "unknown".

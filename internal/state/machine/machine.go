@@ -158,7 +158,7 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	m.applied.index, m.applied.term, m.applied.hash = 1, 1, 0
 	c.membership.hash(&m.applied.hash)
 	m.applied.hash.mix(uint64(m.applied.time), uint64(m.store.Revision()))
-	m.applied.hash.bytes(m.AuthTables().Append(nil))
+	m.applied.hash.bytes(m.AuthTables().AppendProvenances(m.AuthTables().Append(nil)))
 	m.restartHistory()
 	m.publish()
 }

@@ -250,4 +250,9 @@ func (c *stateSnapshot) readAuth(s *sectionReader) {
 	if s.err == nil {
 		c.access.tables, c.access.tokens, s.err = auth.Decode(data, s.version < 5)
 	}
+	if s.version > level2Snapshot {
+		if data = s.bytes(math.MaxInt32); s.err == nil {
+			s.err = c.access.tables.DecodeProvenances(data)
+		}
+	}
 }

@@ -31,7 +31,8 @@ import (
 //	client   = id (16 bytes) floor highest last slots n (seq time result)…
 //	uploads  = n (id (16 bytes) size lastPiece n (offset string)…)…
 //	auth     = a string in the format of package auth      since format version 3;
-//	           with access tokens since format version 5
+//	           with access tokens since format version 5;
+//	           a second string with their provenances since format version 7
 //	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history.go
 //
 // A cluster writes the newest format that the programs of its level can read: version 5 at level 1, 6 at level 2,
@@ -127,6 +128,9 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	c.writeUploads(&s)
 	s.byte(tagAuth)
 	s.bytes(c.access.tokens.Append(c.access.tables.Append(nil)))
+	if s.version > level2Snapshot {
+		s.bytes(c.access.tables.AppendProvenances(nil))
+	}
 	if s.version > level1Snapshot {
 		s.byte(tagJournal)
 		c.writeJournal(&s)

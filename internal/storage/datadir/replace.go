@@ -26,12 +26,15 @@ const (
 	replacedDir   = "replaced"
 )
 
+// KeysDir contains the keys of the machine after their replacement. It can be in a data directory, but is no part of the data.
+const KeysDir = "rotated-keys"
+
 // DataNames lists the files and directories in dir that belong to the current data of its member.
 func DataNames(fsys vfs.FS, dir string) ([]string, error) {
 	names, err := fsys.ReadDir(dir)
 	return slices.DeleteFunc(names, func(name string) bool {
 		return strings.HasPrefix(name, "aside-") ||
-			slices.Contains([]string{"LOCK", "lost+found", BuildingDir, CompleteDir, InstallingDir, replacedDir}, name)
+			slices.Contains([]string{"LOCK", "lost+found", KeysDir, KeysDir + ".old", BuildingDir, CompleteDir, InstallingDir, replacedDir}, name)
 	}), err
 }
 

@@ -234,6 +234,29 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/rotate-keys": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Make one step of the replacement of the secret, the authority and the root tokens of the machines.
+         * @description The caller needs the role root. The command concord cluster rotate-keys repeats this request
+         *     until the step is transition or check. No response contains a secret.
+         *
+         *     Requires the role root or concord:cluster.
+         */
+        post: operations["postClusterRotateKeys"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/auth/tokens": {
         parameters: {
             query?: never;
@@ -1486,6 +1509,30 @@ export interface components {
             /** @description False if the alarm was not active. */
             cleared: boolean;
         };
+        KeyRotation: {
+            /** @description Begin a replacement, unless one is in progress. */
+            start?: boolean;
+            /** @description Omit the transition period. With start, discard the new keys of a planned replacement. */
+            now?: boolean;
+            /** @description End the transition period. */
+            finish?: boolean;
+            /** @description Names or IDs of members that receive no keys. */
+            skip?: string[];
+        };
+        KeyRotationResult: {
+            /** @enum {string} */
+            step: "wait" | "distribute" | "use" | "retire_secret" | "transition" | "revoke_tokens" | "retire_authority" | "check";
+            /** @description The members that the step concerns. */
+            members?: string[];
+            /** @description For the step wait: one sentence for each member. */
+            reasons?: string[];
+            /** @description The names of the revoked tokens. */
+            revoked?: string[];
+            /** @description The certificates that clients must trust, as PEM. */
+            authorities: string;
+            /** @description The directory with the current keys on the member that responds. */
+            dir: string;
+        };
         Tokens: {
             tokens: components["schemas"]["Token"][];
             /**
@@ -1519,6 +1566,12 @@ export interface components {
             left_ms: number | null;
             /** @description The hour in which this member last received the token (RFC 3339); empty if never since the member started. */
             last_used: string;
+            /** @description The machine whose root token this is. Missing if the token was created below feature level 3. */
+            machine?: string;
+            /** @description The user that has created the token, or token:NAME. Missing below feature level 3. */
+            creator?: string;
+            /** @description The machine whose root token has created the token, directly or through other tokens. */
+            origin?: string;
         };
         /** @description Access to one key, to the keys from key to end (exclusive), or, only in requests, to all keys with a prefix. An end that is one zero byte means all keys from key on. Keys that are not valid UTF-8 use the fields with _base64. */
         Permission: {
@@ -1546,6 +1599,8 @@ export interface components {
             ttl_ms?: number;
             /** @description SHA-256 of the secret, 64 hexadecimal digits. A secret consists of "sk_concord_", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret. */
             sha256?: string;
+            /** @description The machine whose root token this is. Requires the role root and no ttl_ms. */
+            machine?: string;
         };
         CreatedToken: {
             token: components["schemas"]["Token"];
@@ -3190,6 +3245,32 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["ClearedAlarm"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    postClusterRotateKeys: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["KeyRotation"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["KeyRotationResult"];
                 };
             };
             default: components["responses"]["Error"];

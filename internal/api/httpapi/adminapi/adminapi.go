@@ -39,6 +39,7 @@ func Routes(c kv.Cluster, caps kv.Capabilities) []httpapi.Route {
 		httpapi.Bind(&wire.MoveLeader, a.moveLeader),
 		httpapi.Bind(&wire.Leave, a.leave),
 		httpapi.Bind(&wire.ClearAlarm, a.clearAlarm),
+		httpapi.Bind(&wire.RotateKeys, a.rotateKeys),
 		httpapi.Bind(&wire.ListTokens, a.listTokens),
 		httpapi.Bind(&wire.CreateToken, a.createToken),
 		httpapi.BindRequest(&wire.RevokeToken, a.revokeToken),

@@ -223,7 +223,7 @@ func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
 }
 
 func (c *Config) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
-	token := kv.NewAccessToken{ID: id, Name: "machine-" + member, Roles: []string{kv.RootName}}
+	token := kv.NewAccessToken{ID: id, Name: kv.MachineTokenPrefix + member, Roles: []string{kv.RootName}, Machine: member}
 	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)
 	if errors.Is(err, kv.ErrTokenExists) { // an earlier machine had this name
 		token.Name += "-" + id.String()

@@ -1,0 +1,35 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// RotateKeys makes one step of the replacement of the cluster's keys. The caller needs the role root. Repeat the
+// call until the step is [kv.KeysInTransition] or [kv.KeysChecked], with Start only until it has made a step.
+func (c *Client) RotateKeys(ctx context.Context, r kv.KeyRotation) (kv.KeyRotationResult, error) {
+	result, err := send(ctx, c, &wire.RotateKeys, wire.KeyRotation(r))
+	return kv.KeyRotationResult(result), err
+}
+
+// authoritiesInterval is the time between two calls of learnAuthorities.
+const authoritiesInterval = 5 * time.Minute
+
+// learnAuthorities makes a TLS handshake, in which a profile adopts a new authority. The connections of a client
+// can last longer than a transition period.
+func (c *Client) learnAuthorities(ctx context.Context) {
+	cfg := c.cfg.tls()
+	if cfg == nil || cfg.ServerName != certs.MemberName {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.DialTimeout)
+	defer cancel()
+	if conn, err := (&tls.Dialer{Config: cfg}).DialContext(ctx, "tcp", c.current.Load().hostPort()); err == nil {
+		_ = conn.Close() // nothing was sent
+	}
+}

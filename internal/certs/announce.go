@@ -1,0 +1,85 @@
+package certs
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"net/url"
+	"slices"
+)
+
+// A member with several authorities announces them to its clients: its chain contains their certificates, and
+// its own certificate lists their pins as URIs, from the oldest to the newest. The signature of a trusted
+// authority thus covers the list, while anyone could append a certificate to a chain.
+
+// String returns the pin in hexadecimal.
+func (p Pin) String() string { return hex.EncodeToString(p[:]) }
+
+func (p Pin) uri() *url.URL {
+	return &url.URL{Scheme: "urn", Opaque: "concord:authority:" + p.String()}
+}
+
+// Certificates returns the certificate of a, followed by the other certificates in its ca.pem.
+func (a *Authority) Certificates() []*x509.Certificate {
+	others := slices.DeleteFunc(slices.Clone(a.all), func(c *x509.Certificate) bool { return PinOf(c) == a.Pin() })
+	return append([]*x509.Certificate{a.cert}, others...)
+}
+
+func (a *Authority) announce(template *x509.Certificate) {
+	if len(a.all) > 1 {
+		for _, cert := range a.all {
+			template.URIs = append(template.URIs, PinOf(cert).uri())
+		}
+	}
+}
+
+// AuthoritiesIn returns the authorities in the chain of a member, in the order of [Authority.Certificates].
+func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
+	for _, der := range chain.Certificate[1:] {
+		if cert, err := x509.ParseCertificate(der); err == nil {
+			all = append(all, cert)
+		}
+	}
+	return all
+}
+
+// Adopt returns the authorities that a client must trust after it has verified the certificate of a member.
+// An authority in trusted remains if it is newer than the one that has signed, because that member may lag.
+func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x509.Certificate) {
+	if len(state.VerifiedChains) == 0 {
+		return trusted
+	}
+	chain := state.VerifiedChains[0]
+	signer := slices.IndexFunc(trusted, chain[len(chain)-1].Equal)
+	if signer < 0 {
+		return trusted
+	}
+	candidates := slices.Concat(trusted, state.PeerCertificates[1:])
+	for _, uri := range chain[0].URIs {
+		// A pin covers only the public key, so the certificate must also have its own signature.
+		at := slices.IndexFunc(candidates, func(c *x509.Certificate) bool {
+			return PinOf(c).uri().String() == uri.String() && c.CheckSignatureFrom(c) == nil
+		})
+		if at >= 0 {
+			next = append(next, candidates[at])
+		}
+	}
+	return withoutDuplicates(append(next, trusted[signer:]...))
+}
+
+func withoutDuplicates(all []*x509.Certificate) (unique []*x509.Certificate) {
+	for _, cert := range all {
+		if !slices.ContainsFunc(unique, cert.Equal) {
+			unique = append(unique, cert)
+		}
+	}
+	return unique
+}
+
+// EncodeAuthorities returns certificates as PEM, without duplicates.
+func EncodeAuthorities(all []*x509.Certificate) (text string) {
+	for _, cert := range withoutDuplicates(all) {
+		text += encodePEM("CERTIFICATE", cert.Raw)
+	}
+	return text
+}

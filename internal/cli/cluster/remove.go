@@ -1,0 +1,158 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	return env.Command(&cobra.Command{
+		Use: "remove MEMBER", Short: "Remove a member permanently",
+		Long: "Remove a member permanently. MEMBER is its name or ID, and the ID is never used again. A\n" +
+			"leader transfers the leadership first.\n\n" +
+			"For a machine of 'concord init --start' or 'concord join', the command also revokes its root\n" +
+			"tokens and the unused join tokens that it has created, if the caller has the role root. It\n" +
+			"never revokes the last root credential. It prints the access that the machine still has.\n\n" +
+			"The request is rejected if the remaining members would have no quorum. No flag\n" +
+			"overrides this check. If the quorum is already lost, see 'concord cluster recover'.",
+		Example:     "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error { return runRemove(ctx, env, args[0]) })
+}
+
+// removal is the result of 'concord cluster remove'.
+type removal struct {
+	wire.MemberChange
+	Revoked []string `json:"revoked_tokens,omitempty"`
+	// Notes describes the access that the machine still has.
+	Notes []string `json:"notes,omitempty"`
+}
+
+func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
+	cfg, err := env.ClientConfig()
+	if err != nil {
+		return err
+	}
+	c, err := client.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	// The removed member can be the only endpoint, so these requests are first.
+	members, err := c.ClusterMembers(ctx)
+	if err != nil && kv.CodeOf(err) != kv.Unavailable { // the removal explains a missing quorum
+		return err
+	}
+	var id wire.Identity
+	if err == nil {
+		id, _ = cmdutil.Identity(ctx, c) // an older member has no machines
+	}
+	m, err := c.ClusterRemove(ctx, member)
+	if err != nil {
+		return err
+	}
+	result := removal{MemberChange: wire.MemberChange{Member: wire.FromMember(&m)}}
+	if id.Authorities != "" && m.Name != "" {
+		others := slices.DeleteFunc(members, func(o kv.Member) bool { return o.ID == m.ID })
+		cfg.Endpoints = slices.Concat(cmdutil.Interleave(others, func(o kv.Member) []string { return o.ClientAddrs }), cfg.Endpoints)
+		result.lockOut(ctx, cfg, m.Name, others)
+	}
+	text := memberLabel(&m) + " removed"
+	if len(result.Revoked) > 0 {
+		text += "\nRevoked its tokens: " + cmdutil.NameList(result.Revoked)
+	}
+	if err := env.PrintValue(result, text); err != nil || env.Format == "json" {
+		return err
+	}
+	for _, note := range result.Notes {
+		fmt.Fprintln(env.Err, output.ReplaceUnprintable(note))
+	}
+	return nil
+}
+
+func (r *removal) note(format string, args ...any) {
+	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+}
+
+// lockOut revokes the credentials of a machine, and describes the access that remains.
+func (r *removal) lockOut(ctx context.Context, cfg client.Config, machine string, members []kv.Member) {
+	if err := r.revoke(ctx, cfg, machine, members); err != nil {
+		r.note("Tokens of %s may still be valid: %v. Run 'concord token revoke --machine %s' with the role root.",
+			machine, err, output.ShellQuote(machine))
+	}
+	r.note("%s still has the data, the cluster secret and the key of the authority, and can join again. "+
+		"To lock it out, run 'concord cluster rotate-keys --now'.", machine)
+}
+
+func (r *removal) revoke(ctx context.Context, cfg client.Config, machine string, members []kv.Member) error {
+	c, err := client.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	var all []kv.AccessToken
+	for attempt := 1; ; attempt++ { // the removed member can receive the request while it stops
+		if all, _, err = c.AccessTokens(ctx); !retry.Temporary(err) || attempt == 3 {
+			break
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if len(all) == 1 && !slices.Contains(all[0].Roles, kv.RootName) && !slices.Contains(all[0].Roles, kv.AuthAdminRole) {
+		return kv.ErrPermissionDenied // the caller has received only its own token
+	}
+	credentials := cmdutil.CredentialsOf(machine, all)
+	if slices.ContainsFunc(members, func(m kv.Member) bool { return m.Name == machine }) && len(credentials) > 0 {
+		r.note("Another member has the name %s, so these tokens remain: %s. 'concord token ls' shows their age.",
+			machine, cmdutil.NameList(cmdutil.TokenNames(credentials)))
+		return nil
+	}
+	revoked, remaining, err := cmdutil.RevokeTokens(ctx, c, credentials, cfg.Token)
+	r.Revoked = cmdutil.TokenNames(revoked)
+	if errors.Is(err, kv.ErrLastRoot) {
+		err = nil
+		r.note("The token %s remains, because it is the last root credential. Create another root token, and then revoke it.",
+			cmdutil.NameList(cmdutil.TokenNames(remaining)))
+	}
+	r.describeRemaining(machine, len(credentials) > 0, cmdutil.FilterTokens(all, func(t *kv.AccessToken) bool {
+		return !slices.ContainsFunc(credentials, func(o kv.AccessToken) bool { return o.ID == t.ID })
+	}))
+	return err
+}
+
+// describeRemaining names the tokens that the machine can know. found is true if it had a root token with its name.
+func (r *removal) describeRemaining(machine string, found bool, tokens []kv.AccessToken) {
+	names := func(keep func(*kv.AccessToken) bool) string {
+		return cmdutil.NameList(cmdutil.TokenNames(cmdutil.FilterTokens(tokens, keep)))
+	}
+	if list := names(func(t *kv.AccessToken) bool { return t.Origin == machine && t.Machine == "" }); list != "" {
+		r.note("Tokens that %s has created remain valid: %s", machine, list)
+	}
+	if !found && names((*kv.AccessToken).OfFirstMachine) != "" {
+		r.note("The token root does not record its machine. If %s was the first machine, run 'concord token revoke root'.", machine)
+	}
+	if list := names(hasUnknownCreator); list != "" {
+		r.note("These tokens remain valid, and do not record whether %s has created them: %s", machine, list)
+	}
+}
+
+// hasUnknownCreator reports whether t was created below feature level 3, or by a token from that time without a machine.
+func hasUnknownCreator(t *kv.AccessToken) bool {
+	hasRights := len(t.Roles)+len(t.Permissions) > 0
+	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)
+	return hasRights && unknown && t.MachineName() == "" && !t.OfFirstMachine()
+}

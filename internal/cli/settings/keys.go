@@ -1,0 +1,64 @@
+package settings
+
+import (
+	"crypto/tls"
+	"os"
+	"path/filepath"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/rotation"
+	"github.com/concord-kv/concord/internal/setup"
+)
+
+// openKeys makes a member of 'concord init --start' or 'concord join' use the keys of the last replacement.
+func (s *Member) openKeys() error {
+	if s.TLS.Authority == "" || filepath.Clean(s.Cluster.SecretFile) != filepath.Join(s.TLS.Authority, "secret") {
+		return nil
+	}
+	dir, err := filepath.Abs(s.TLS.Authority)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Stat(setup.Layout{Dir: filepath.Dir(dir)}.StateFile()); err != nil {
+		return nil
+	}
+	s.TLS.keys, err = rotation.OpenFiles(dir)
+	return err
+}
+
+// secretFile returns the current path of the cluster secret, or "".
+func (s *Member) secretFile() string {
+	if s.TLS.keys != nil {
+		return s.TLS.keys.SecretFile()
+	}
+	return s.Cluster.SecretFile
+}
+
+// authorityDir returns the current directory of the authority, or "".
+func (s *tlsSettings) authorityDir() string {
+	if s.keys != nil {
+		return s.keys.Dir()
+	}
+	return s.Authority
+}
+
+// attachKeys makes the member report its keys, and take part in their replacement.
+func (s *Member) attachKeys(node *concord.Node, p *memberProcess) {
+	cfg := rotation.Config{
+		Cluster: s.Cluster.Name, Name: node.Name(), Files: s.TLS.keys, Refusal: s.joinRefusal(),
+		SecretFile: s.secretFile(), AuthorityDir: s.TLS.authorityDir(), Logger: p.log,
+	}
+	if cfg.Refusal != "" {
+		cfg.Files = nil
+	} else if cfg.Files == nil {
+		cfg.Refusal = "its machine was not set up with 'concord init --start' or 'concord join'"
+	}
+	if s.TLS.Authority != "" {
+		cfg.Certificate = func() (*tls.Certificate, error) {
+			return p.secure.GetCertificate(&tls.ClientHelloInfo{ServerName: certs.MemberName})
+		}
+	}
+	rotation.Attach(keyhost.Of(node), cfg)
+}

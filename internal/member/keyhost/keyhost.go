@@ -1,0 +1,108 @@
+// Package keyhost connects a member to the code that replaces the keys of its cluster. Only the program
+// links that code.
+package keyhost
+
+import (
+	"context"
+	"encoding/json"
+	"sync/atomic"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Service manages the keys of a member. Its methods are called concurrently.
+type Service interface {
+	// Rotate is called only for a caller with the role root.
+	Rotate(context.Context, kv.KeyRotation) (kv.KeyRotationResult, error)
+	// Serve responds to the request of another member.
+	Serve(ctx context.Context, request json.RawMessage) (any, error)
+	// Report returns nil if the member has no cluster secret.
+	Report() *kv.KeyReport
+}
+
+// Host contains the parts of a member that a [Service] needs. The member sets the exported fields.
+type Host struct {
+	ID      kv.MemberID
+	Machine *machine.Machine
+	Tokens  kv.AccessTokenStore
+	// Members is a linearizable read, and Caller identifies the client of a request.
+	Members func(context.Context) ([]kv.Member, error)
+	Caller  func(context.Context) *kv.Caller
+	// CallAddr sends a request to the peer port at addr.
+	CallAddr func(ctx context.Context, addr string, request, response any) error
+	// Secrets returns the IDs of the accepted secrets, and the number of open connections with other secrets.
+	Secrets func() (ids []string, outdated int)
+	// UseSecretFile replaces the path from which the member reloads its secrets.
+	UseSecretFile func(path string)
+
+	service atomic.Pointer[Service]
+}
+
+// Handle gives a public type a Host without an exported method: the type embeds it, and is then an [Owner].
+type Handle struct{ host *Host }
+
+func (h Handle) keyHost() *Host { return h.host }
+
+// Handle returns the handle of h.
+func (h *Host) Handle() Handle { return Handle{h} }
+
+// Owner is a type that embeds a [Handle], such as concord.Node.
+type Owner interface{ keyHost() *Host }
+
+// Of returns the host of a member.
+func Of(node Owner) *Host { return node.keyHost() }
+
+// Attach makes the member pass requests about keys to s.
+func (h *Host) Attach(s Service) { h.service.Store(&s) }
+
+var errNoService = kv.Errorf(kv.Unsupported, "the member is starting, or its program does not manage keys: %w", kv.ErrUnsupported)
+
+// Rotate implements [kv.Capabilities.RotateKeys].
+func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotationResult, err error) {
+	if _, err := h.Members(ctx); err != nil { // applies earlier revocations
+		return none, err
+	}
+	if caller := h.Machine.Subject(h.Caller(ctx)); !caller.IsRoot() {
+		return none, kv.ErrPermissionDenied
+	}
+	if s := h.service.Load(); s != nil {
+		return (*s).Rotate(kv.WithoutCaller(ctx), r) // a step can revoke the token of the caller
+	}
+	return none, errNoService
+}
+
+// CheckLevel returns an error if the cluster cannot record the machines of tokens.
+func (h *Host) CheckLevel() error {
+	return h.Machine.RequireLevel(machine.Level3, "the replacement of the keys")
+}
+
+// Request is the peer call for a [Service].
+type Request struct {
+	Content json.RawMessage `json:"keys"`
+}
+
+// Call sends a request to the service of the process at a peer address.
+func (h *Host) Call(ctx context.Context, addr string, request, response any) error {
+	content, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	return h.CallAddr(ctx, addr, Request{content}, response)
+}
+
+// Serve responds to [Host.Call].
+func (h *Host) Serve(ctx context.Context, r Request) (any, error) {
+	if s := h.service.Load(); s != nil {
+		return (*s).Serve(ctx, r.Content)
+	}
+	return nil, errNoService
+}
+
+// Report returns the keys of the member for its status, or nil.
+func (h *Host) Report() *kv.KeyReport {
+	if s := h.service.Load(); s != nil {
+		return (*s).Report()
+	}
+	return nil
+}

@@ -1,0 +1,284 @@
+package rotation
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// askTimeout is the time in which a member must send its report.
+const askTimeout = 2 * time.Second
+
+// awaited is the failure of a step on some members. It can end by itself.
+type awaited struct{ members, reasons []string }
+
+func (e *awaited) Error() string { return strings.Join(e.reasons, "; ") }
+
+// each calls f for all members at the same time. Its error is an [awaited].
+func each(members []participant, f func(*participant) error) error {
+	errs := make([]error, len(members))
+	var group sync.WaitGroup
+	for i := range members {
+		group.Go(func() { errs[i] = f(&members[i]) })
+	}
+	group.Wait()
+	var failed awaited
+	for i, err := range errs {
+		if name := label(&members[i].Member); err != nil {
+			failed.members, failed.reasons = append(failed.members, name), append(failed.reasons, name+" "+err.Error())
+		}
+	}
+	if failed.members == nil {
+		return nil
+	}
+	return &failed
+}
+
+func (s *service) Rotate(ctx context.Context, r kv.KeyRotation) (result kv.KeyRotationResult, err error) {
+	if s.Files == nil {
+		return result, refusal(s.Name, s.Refusal)
+	}
+	if err := s.host.CheckLevel(); err != nil {
+		return result, err
+	}
+	err = s.step(ctx, r, &result)
+	if failed, ok := errors.AsType[*awaited](err); ok {
+		result, err = kv.KeyRotationResult{Step: kv.KeysAwaited, Members: failed.members, Reasons: failed.reasons}, nil
+	}
+	if err != nil {
+		return result, err
+	}
+	stored, err := s.Files.load()
+	result.Authorities, result.Dir = stored.Authority.Authorities, s.Files.Dir()
+	return result, err
+}
+
+func refusal(member, reason string) error {
+	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%s cannot replace its keys: %s", member, reason),
+		"replace them by hand, as described in /usr/share/doc/concord/docs/reference/credentials.md")
+}
+
+func (s *service) step(ctx context.Context, r kv.KeyRotation, result *kv.KeyRotationResult) error {
+	members, tokens, err := s.survey(ctx, r.Skip)
+	if err != nil {
+		return err
+	}
+	d, err := decide(r, members, tokens)
+	if err != nil {
+		return err
+	}
+	result.Step = d.step
+	for i := range members {
+		result.Members = append(result.Members, label(&members[i].Member))
+	}
+	switch d.step {
+	case kv.KeysInTransition:
+		return nil
+	case kv.KeysDistributed:
+		return s.distribute(ctx, r, d, members, tokens)
+	case kv.KeysTokensRevoked:
+		for _, t := range d.revoke {
+			if _, err := s.host.Tokens.RevokeAccessToken(ctx, t.ID); err != nil && !errors.Is(err, kv.ErrTokenNotFound) {
+				return fmt.Errorf("revoke the token %s: %w", t.Name, err)
+			}
+			result.Revoked = append(result.Revoked, t.Name)
+		}
+		return nil
+	case kv.KeysChecked:
+		if err := each(members, func(p *participant) error { return s.check(ctx, p, d.version) }); err != nil {
+			return err
+		}
+	}
+	return each(d.targets, func(p *participant) error { return s.send(ctx, p, request{Version: d.version, Phase: d.to}) })
+}
+
+// survey returns the members except those in skip, when all of them have completed their last step, and the tokens.
+func (s *service) survey(ctx context.Context, skip []string) (members []participant, tokens []kv.AccessToken, err error) {
+	all, err := s.host.Members(ctx)
+	if err == nil {
+		members, err = withoutSkipped(all, skip, s.host.ID)
+	}
+	if err == nil {
+		err = each(members, func(p *participant) error { return s.ask(ctx, p) })
+	}
+	for i := range members {
+		if p := &members[i]; p.report.Refusal != "" {
+			return nil, nil, refusal(label(&p.Member), p.report.Refusal)
+		}
+	}
+	if err == nil {
+		tokens, _, err = s.host.Tokens.AccessTokens(ctx)
+	}
+	return members, tokens, err
+}
+
+func withoutSkipped(all []kv.Member, skip []string, self kv.MemberID) (members []participant, err error) {
+	for _, text := range skip {
+		if !slices.ContainsFunc(all, func(m kv.Member) bool { return label(&m) == text || m.ID.String() == text }) {
+			return nil, fmt.Errorf("%w: %s", kv.ErrMemberNotFound, text)
+		}
+	}
+	lead := 0 // of the voters that take part over the others
+	for _, m := range all {
+		vote := -1
+		if !slices.Contains(skip, label(&m)) && !slices.Contains(skip, m.ID.String()) {
+			members, vote = append(members, participant{Member: m}), 1
+		}
+		if !m.Learner {
+			lead += vote
+		}
+	}
+	switch {
+	case lead <= 0:
+		return nil, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "without the skipped members, the cluster would have no majority"),
+			"start these members, or remove them")
+	case !slices.ContainsFunc(members, func(p participant) bool { return p.ID == self }):
+		return nil, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the member that has received the request is skipped or removed"),
+			"send the request to another member")
+	}
+	slices.SortFunc(members, func(a, b participant) int { return strings.Compare(a.Name, b.Name) })
+	return members, nil
+}
+
+// ask sets the report of p, and an address in the member list at which p has responded. Only that address receives
+// keys, because another machine with the old secret can have one of the others.
+func (s *service) ask(ctx context.Context, p *participant) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	tries := []participant{*p}
+	if p.ID != s.host.ID {
+		tries = nil
+		for _, addr := range p.PeerAddrs {
+			tries = append(tries, participant{Member: p.Member, addr: addr})
+		}
+	}
+	errs := make([]error, len(tries))
+	var group sync.WaitGroup
+	for i := range tries {
+		group.Go(func() {
+			if errs[i] = s.call(ctx, &tries[i], request{}); errs[i] == nil {
+				cancel()
+			}
+		})
+	}
+	group.Wait()
+	at := slices.Index(errs, nil)
+	if at < 0 {
+		return fmt.Errorf("does not respond: %w", append(errs, errors.New("it has no peer address"))[0])
+	}
+	if *p = tries[at]; p.report.Unsettled != "" {
+		return errors.New(p.report.Unsettled)
+	}
+	return nil
+}
+
+func (s *service) call(ctx context.Context, p *participant, r request) (err error) {
+	if r.To = p.ID; p.ID == s.host.ID {
+		p.report, err = s.serve(ctx, r)
+		return err
+	}
+	return s.host.Call(ctx, p.addr, r, &p.report)
+}
+
+func (s *service) send(ctx context.Context, p *participant, r request) error {
+	if err := s.call(ctx, p, r); err != nil {
+		return fmt.Errorf("has not completed the step: %w", err)
+	}
+	return nil
+}
+
+// distribute creates the keys if necessary, and makes a member that has them send them to the others.
+func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, members []participant, tokens []kv.AccessToken) error {
+	if d.create && r.Now || !d.create && d.version.Now {
+		if err := checkStrangers(members, tokens); err != nil {
+			return err
+		}
+	}
+	if !d.create {
+		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
+		return each(members[at:at+1], func(p *participant) error {
+			return s.send(ctx, p, request{Share: true, Version: d.version, Skip: r.Skip})
+		})
+	}
+	keys, err := generate(s.Cluster, d.version.Number+1, r.Now)
+	if err != nil {
+		return err
+	}
+	return each(members, func(p *participant) error { return s.send(ctx, p, request{Keys: &keys}) })
+}
+
+func checkStrangers(members []participant, tokens []kv.AccessToken) error {
+	names := strangers(members, tokens)
+	if names == nil {
+		return nil
+	}
+	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+		"these members have no root token of a machine, so they may have returned after their removal: %s", strings.Join(names, ", ")),
+		"block a stolen machine in the firewall, and remove it again; stop any other machine, and let it join with a new join token")
+}
+
+// share sends the keys of v to the members that lack them. It trusts only its own member list.
+func (s *service) share(ctx context.Context, v version, skip []string) error {
+	stored, err := s.Files.load()
+	if err != nil {
+		return err
+	}
+	if stored.Phase == unaware || stored.Next.Version != v {
+		return errSuperseded
+	}
+	members, tokens, err := s.survey(ctx, skip)
+	if err == nil && v.Now {
+		err = checkStrangers(members, tokens)
+	}
+	if err != nil {
+		return err
+	}
+	members = slices.DeleteFunc(members, func(p participant) bool { return p.phaseIn(v) != unaware })
+	return each(members, func(p *participant) error { return s.send(ctx, p, request{Keys: &stored.Next}) })
+}
+
+// check returns an error unless p uses only the keys of v, and its peer port rejects the secrets that this member has retired.
+func (s *service) check(ctx context.Context, p *participant, v version) error {
+	if keys := &p.report.Keys; !slices.Equal(keys.Secrets, []string{v.Secret}) || !slices.Equal(keys.Authorities, []string{v.Authority}) {
+		return errors.New("still uses an old key")
+	}
+	stored, err := s.Files.load()
+	if err != nil || p.addr == "" { // this member knows its own secrets
+		return err
+	}
+	for _, old := range stored.Retired {
+		ring, err := newRing(s.Cluster, old, stored.Next.Secret)
+		if err == nil {
+			err = expectRejection(ctx, p.addr, ring.Client())
+		}
+		if err != nil {
+			return fmt.Errorf("was not seen to reject an old secret: %w", err)
+		}
+	}
+	return nil
+}
+
+// expectRejection returns nil if the server at addr responds to the certificate in cfg with a TLS alert.
+func expectRejection(ctx context.Context, addr string, cfg *tls.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	conn, err := (&tls.Dialer{Config: cfg}).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	_, err = conn.Read(make([]byte, 1)) // in TLS 1.3, the alert follows the handshake of the client
+	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
+		return nil
+	}
+	return errors.New("its peer port has sent no alert")
+}

@@ -1,0 +1,123 @@
+package rotation
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// report is the response of a member to all requests. It contains no secret.
+type report struct {
+	Member kv.MemberID `json:"member,string"`
+	// Refusal is the reason why the member cannot replace its keys.
+	Refusal string  `json:"refusal,omitempty"`
+	Version version `json:"version"`
+	Phase   phase   `json:"phase"`
+	// Keys are those that the running member uses. Unsettled is the reason why they are not yet those of its phase.
+	Keys      kv.KeyReport `json:"keys"`
+	Unsettled string       `json:"unsettled,omitempty"`
+	// Token is the ID of the root token that a rotation has created for the machine.
+	Token string `json:"token,omitempty"`
+}
+
+// participant is a member that has responded at the peer address addr.
+type participant struct {
+	kv.Member
+	addr   string
+	report report
+}
+
+func label(m *kv.Member) string { return cmp.Or(m.Name, m.ID.String()) }
+
+// phaseIn returns the progress of p in the rotation v.
+func (p *participant) phaseIn(v version) phase {
+	switch keys := &p.report.Keys; {
+	case p.report.Version == v:
+		return p.report.Phase
+	case slices.Equal(keys.Secrets, []string{v.Secret}) && slices.Equal(keys.Authorities, []string{v.Authority}):
+		return checked // it has joined after the rotation
+	}
+	return unaware
+}
+
+// decision is the next step of a rotation.
+type decision struct {
+	step kv.KeyRotationStep
+	// version is the newest rotation. If create is true, a newer one takes its place.
+	version version
+	create  bool
+	// targets are the members that must enter the phase to.
+	targets []participant
+	to      phase
+	revoke  []kv.AccessToken
+}
+
+var errNoRotation = kv.Errorf(kv.FailedPrecondition, "no replacement of the keys is in progress")
+
+// decide returns the next step. members contains all members that are not skipped.
+func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d decision, err error) {
+	d.version = slices.MaxFunc(members, func(a, b participant) int { return a.report.Version.compare(b.report.Version) }).report.Version
+	lowest, highest := checked, unaware
+	for i := range members {
+		lowest, highest = min(lowest, members[i].phaseIn(d.version)), max(highest, members[i].phaseIn(d.version))
+	}
+	switch none := d.version == (version{}); {
+	case r.Start && (none || lowest == checked || r.Now && !d.version.Now): // a thief has the keys of a planned rotation
+		return decision{step: kv.KeysDistributed, version: d.version, create: true, targets: members, to: accepted}, nil
+	case none:
+		return d, errNoRotation
+	}
+	d.to = min(lowest+1, checked)
+	d.targets = slices.DeleteFunc(slices.Clone(members), func(p participant) bool { return p.phaseIn(d.version) >= d.to })
+	if lowest == secretRetired && highest == secretRetired && !r.Finish && !d.version.Now {
+		d.step = kv.KeysInTransition
+		return d, nil
+	}
+	// Old tokens end before the old authority does, because members then accept join tokens again.
+	if lowest == secretRetired || lowest == authorityRetired {
+		if d.revoke = obsoleteTokens(d.version, members, tokens); len(d.revoke) > 0 {
+			d.step = kv.KeysTokensRevoked
+			return d, nil
+		}
+	}
+	d.step = [...]kv.KeyRotationStep{
+		accepted: kv.KeysDistributed, used: kv.KeysUsed, secretRetired: kv.KeysSecretRetired,
+		authorityRetired: kv.KeysAuthorityRetired, checked: kv.KeysChecked,
+	}[d.to]
+	return d, nil
+}
+
+// obsoleteTokens returns all join tokens, and the root tokens of machines except the current one of each member.
+func obsoleteTokens(v version, members []participant, tokens []kv.AccessToken) []kv.AccessToken {
+	current := map[string]bool{}
+	for _, p := range members {
+		if p.report.Version == v {
+			current[p.report.Token] = true
+		} else if own := tokensOf(p.Name, tokens); len(own) > 0 { // it has joined after the rotation
+			current[slices.MaxFunc(own, func(a, b kv.AccessToken) int { return cmp.Compare(a.Created, b.Created) }).ID.String()] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool {
+		return current[t.ID.String()] || t.MachineName() == "" && !t.OfFirstMachine() && !t.IsJoinToken()
+	})
+}
+
+func tokensOf(machine string, tokens []kv.AccessToken) []kv.AccessToken {
+	return slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool { return machine == "" || t.MachineName() != machine })
+}
+
+// strangers returns the names of members whose machines have no root token. A removed machine has lost its token,
+// but it can become a member again with the old secret.
+func strangers(members []participant, tokens []kv.AccessToken) (names []string) {
+	seen := map[string]int{}
+	for _, p := range members {
+		if seen[p.Name]++; seen[p.Name] > len(tokensOf(p.Name, tokens)) {
+			names = append(names, label(&p.Member))
+		}
+	}
+	if len(names) == 1 && slices.ContainsFunc(tokens, func(t kv.AccessToken) bool { return t.OfFirstMachine() }) {
+		return nil
+	}
+	return names
+}

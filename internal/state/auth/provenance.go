@@ -1,0 +1,73 @@
+package auth
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// provenance contains the fields of [kv.AccessToken] that exist since feature level 3. Its encoding is separate
+// from that of the tables, and empty if no token has these fields.
+//
+//	provenances = (index-of-token machine creator origin)…
+type provenance struct{ machine, creator, origin string }
+
+func (p *provenance) append(dst []byte) []byte {
+	if *p == (provenance{}) {
+		return dst
+	}
+	return appendString(appendString(appendString(dst, p.machine), p.creator), p.origin)
+}
+
+// AppendProvenances appends the machines and creators of all access tokens.
+func (t *Tables) AppendProvenances(dst []byte) []byte {
+	for i, a := range t.accessTokens.list {
+		if a.provenance != (provenance{}) {
+			dst = a.provenance.append(binary.AppendUvarint(dst, uint64(i)))
+		}
+	}
+	return dst
+}
+
+// DecodeProvenances completes tables that [Decode] has just returned.
+func (t *Tables) DecodeProvenances(data []byte) error {
+	r, list := reader{data: data}, t.accessTokens.list
+	for next := uint64(0); len(r.data) > 0; next++ {
+		at := r.atMost(math.MaxInt32)
+		p := provenance{r.string(kv.MaxTokenName), r.string(math.MaxInt32), r.string(kv.MaxTokenName)}
+		if at < next || at >= uint64(len(list)) || p == (provenance{}) {
+			return cmp.Or(r.err, errInvalidTables)
+		}
+		list[at].provenance, next = p, at
+	}
+	return r.err
+}
+
+// Origin returns the [kv.AccessToken.Origin] of a token that this caller creates.
+func (s *Subject) Origin() string {
+	if s.accessToken == nil {
+		return ""
+	}
+	token := s.accessToken.export()
+	return cmp.Or(token.MachineName(), token.Origin)
+}
+
+// CreateMachineToken is like [Tables.CreateAccessToken] for the root token of a machine. If the token exists
+// without a machine, it only records the machine.
+func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
+	if n.Machine == "" || checkLabel(n.Machine) != nil || n.Expires != 0 || !slices.Contains(n.Roles, kv.RootName) {
+		return nil, kv.Errorf(kv.InvalidArgument, "the token of a machine needs a valid machine name, the role root, and no TTL")
+	}
+	old := t.findAccessToken(n.ID)
+	if old == nil || old.machine != "" || old.expires != 0 || !old.grants.root {
+		return t.CreateAccessToken(n)
+	}
+	changed, next, list := *old, *t, slices.Clone(t.accessTokens.list)
+	changed.machine = n.Machine
+	list[slices.Index(list, old)] = &changed
+	next.accessTokens = newAccessTokens(list)
+	return &next, nil
+}

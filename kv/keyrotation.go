@@ -1,0 +1,117 @@
+package kv
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// KeyRotation requests the next step of the replacement of the cluster secret, the certificate authority and the
+// root tokens of the machines.
+type KeyRotation struct {
+	// Start begins a replacement, unless one is in progress.
+	Start bool
+	// Now omits the transition period. With Start, it also discards the new keys of a planned replacement.
+	Now bool
+	// Finish ends the transition period.
+	Finish bool
+	// Skip contains the names or IDs of members that receive no keys.
+	Skip []string
+}
+
+// KeyRotationStep is what a [KeyRotation] has done.
+type KeyRotationStep string
+
+// The steps of a replacement, in their order.
+const (
+	// KeysAwaited means that nothing was done, because members are absent or have not completed the last step.
+	KeysAwaited KeyRotationStep = "wait"
+	// KeysDistributed means that the members accept the new keys in addition to the old ones.
+	KeysDistributed KeyRotationStep = "distribute"
+	// KeysUsed means that the members use the new secret, and that their machines have new root tokens.
+	KeysUsed KeyRotationStep = "use"
+	// KeysSecretRetired means that the members reject the old secret.
+	KeysSecretRetired KeyRotationStep = "retire_secret"
+	// KeysInTransition means that nothing was done, because the next step requires [KeyRotation.Finish].
+	KeysInTransition KeyRotationStep = "transition"
+	// KeysTokensRevoked means that the old root tokens of the machines and all join tokens are revoked.
+	KeysTokensRevoked KeyRotationStep = "revoke_tokens"
+	// KeysAuthorityRetired means that the members sign their certificates with the new authority.
+	KeysAuthorityRetired KeyRotationStep = "retire_authority"
+	// KeysChecked means that the replacement is complete, and that no member accepts an old key.
+	KeysChecked KeyRotationStep = "check"
+)
+
+// KeyRotationResult is the result of a [KeyRotation].
+type KeyRotationResult struct {
+	Step KeyRotationStep
+	// Members contains the names of the members that the step concerns.
+	Members []string
+	// Reasons contains one sentence for each member that is awaited.
+	Reasons []string
+	// Revoked contains the names of the revoked tokens.
+	Revoked []string
+	// Authorities contains the certificates that clients must trust, as PEM. Dir is the directory with the
+	// current keys. Both are those of the member that responds.
+	Authorities, Dir string
+}
+
+// KeyReport describes the keys that a member uses. It contains only IDs, which do not reveal the keys.
+type KeyReport struct {
+	// Secrets and Authorities contain the IDs of the accepted cluster secrets and of the certificate
+	// authorities. The first of each is in use.
+	Secrets, Authorities []string
+	// Pending is true while a [KeyRotation] is incomplete on the member, and Transition during its transition period.
+	Pending, Transition bool
+	// Problem is the reason why the member could not start with its files.
+	Problem string
+}
+
+func (r *KeyReport) describe() string {
+	text := "secret " + strings.Join(r.Secrets, "+")
+	if len(r.Authorities) > 0 {
+		text += " and authority " + strings.Join(r.Authorities, "+")
+	}
+	return text
+}
+
+// keyNotes reports members that differ in their keys or cannot restart, and an incomplete replacement.
+func (o *Overview) keyNotes() (notes []string) {
+	var kinds []string
+	holders := map[string][]string{}
+	pending, transition := false, false
+	for i := range o.Members {
+		m := &o.Members[i]
+		if m.OtherSecret {
+			notes = append(notes, fmt.Sprintf("%s and %s have different cluster secrets; if one has missed a replacement of the keys, "+
+				"stop it, and run 'concord join' on its machine with a new token", o.label(o.Asked), m.Label()))
+		}
+		if m.Report == nil || m.Report.KeyIDs == nil {
+			continue
+		}
+		keys := m.Report.KeyIDs
+		if keys.Problem != "" {
+			notes = append(notes, fmt.Sprintf("%s cannot restart with its key files: %s", m.Label(), keys.Problem))
+		}
+		pending, transition = pending || keys.Pending && !keys.Transition, transition || keys.Transition
+		kind := keys.describe()
+		if !slices.Contains(kinds, kind) {
+			kinds = append(kinds, kind)
+		}
+		holders[kind] = append(holders[kind], m.Label())
+	}
+	if len(kinds) > 1 {
+		for i, kind := range kinds {
+			kinds[i] = kind + " on " + join(holders[kind], "and")
+		}
+		notes = append(notes, "the members differ in their keys: "+strings.Join(kinds, "; "))
+	}
+	switch {
+	case pending:
+		notes = append(notes, "the replacement of the keys is incomplete; run 'concord cluster rotate-keys' to continue it")
+	case transition:
+		notes = append(notes, "the old certificate authority is still in use; "+
+			"when all clients trust the new one, run 'concord cluster rotate-keys --finish'")
+	}
+	return notes
+}
