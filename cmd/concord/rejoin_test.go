@@ -30,14 +30,13 @@ func TestRemovalIsReportedAfterRestart(t *testing.T) {
 		n1.check(n1.process.Terminate())
 		n1.start(n1.initArgs()).await("Started n1")
 	}
-	n2.start(n2.joinArgs(token)).await("n2 joined prod")
-	n1.root(0, "n2 +learner", "cluster", "members")
+	n2.start(n2.joinArgs(token)) // the removal has revoked the token with which the command reports its result
+	n1.until("n2 +learner", "cluster", "members", "--profile", n1.home)
 }
 
 func TestJoinAgainAfterKeysWereReplaced(t *testing.T) {
 	n1, n2, token := removedMachine(t)
 	s := n1.site
-	n1.root(0, "revoked", "token", "revoke", "machine-n2")
 	n1.root(0, "revoked", "token", "revoke", "joining-n2") // instead of waiting for a minute
 	s.check(n1.process.Terminate())
 	next, err := certs.NewKeys("next authority", time.Hour)
