@@ -122,7 +122,10 @@ func (k Keys) Authority() (*Authority, error) {
 			return &Authority{cert: cert, der: cert.Raw, key: key, all: all}, nil
 		}
 	}
-	return nil, errors.Join(fmt.Errorf("%s is not the key of an authority in %s", authorityKey, authorityCert), err)
+	if err != nil {
+		return nil, fmt.Errorf("%s is not the key of an authority in %s: %w", authorityKey, authorityCert, err)
+	}
+	return nil, fmt.Errorf("%s is not the key of an authority in %s", authorityKey, authorityCert)
 }
 
 // Pin returns the pin of the authority.

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/concord-kv/concord/internal/certs"
@@ -189,7 +188,7 @@ func (s *service) Report() *kv.KeyReport {
 			_, err = identify(s.Cluster, secrets, authority)
 		}
 		if err != nil {
-			keys.Problem, _, _ = strings.Cut(err.Error(), "\n")
+			keys.Problem = err.Error()
 		}
 	}
 	return &keys

@@ -112,7 +112,8 @@ func tokensOf(machine string, tokens []kv.AccessToken) []kv.AccessToken {
 func strangers(members []participant, tokens []kv.AccessToken) (names []string) {
 	seen := map[string]int{}
 	for _, p := range members {
-		if seen[p.Name]++; seen[p.Name] > len(tokensOf(p.Name, tokens)) {
+		seen[p.Name]++
+		if seen[p.Name] > len(tokensOf(p.Name, tokens)) {
 			names = append(names, label(&p.Member))
 		}
 	}

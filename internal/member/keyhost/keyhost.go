@@ -58,7 +58,7 @@ func (h *Host) Attach(s Service) { h.service.Store(&s) }
 
 var errNoService = kv.Errorf(kv.Unsupported, "the member is starting, or its program does not manage keys: %w", kv.ErrUnsupported)
 
-// Rotate implements [kv.Capabilities.RotateKeys].
+// Rotate passes the request of a caller with the role root to the service.
 func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotationResult, err error) {
 	if _, err := h.Members(ctx); err != nil { // applies earlier revocations
 		return none, err
