@@ -81,6 +81,8 @@ type Capabilities struct {
 	// DemoteMember takes the vote of a member until [Cluster.PromoteMember] is called for it. It needs
 	// feature level 3, and fails if the other voters would have no majority.
 	DemoteMember func(ctx context.Context, id MemberID) error
+	// RotateKeys makes one step of the replacement of the keys. The caller needs the role root.
+	RotateKeys func(context.Context, KeyRotation) (KeyRotationResult, error)
 }
 
 // CapabilitiesOf returns the capabilities of the member that a server uses through

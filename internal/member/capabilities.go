@@ -16,7 +16,7 @@ func (n *Node) Capabilities() kv.Capabilities {
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,
 		CallerPermissions: n.callerPermissions,
 		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel, History: n.History(),
-		Level: levelAdmin(n), DemoteMember: placement{n}.demote,
+		Level: levelAdmin(n), DemoteMember: placement{n}.demote, RotateKeys: n.Keys.Rotate,
 	}
 }
 

@@ -76,6 +76,8 @@ func (m *machine) join(ctx context.Context, token *invitation.Token) error {
 	return m.start(ctx, state, func(_ context.Context, member *started) error {
 		text := fmt.Sprintf("%s joined %s", member.self.Name, state.Cluster)
 		switch health := member.status.Health; {
+		case m.unchanged:
+			text = fmt.Sprintf("%s has already joined %s, and nothing was changed: %s.", member.self.Name, state.Cluster, health.Summary)
 		case !member.self.Learner:
 			text += ": " + health.Summary + "."
 		case member.self.NeverVote:
@@ -131,6 +133,9 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	_, pending, err := m.redeem(ctx, p, token)
 	if err := m.checkNoCopy(state, err); err != nil {
 		return err
+	}
+	if kv.CodeOf(err) == kv.Exists && m.Service {
+		err = fmt.Errorf("%w; if that is the member of this machine, run 'systemctl stop concord' first", err)
 	}
 	if err != nil {
 		if ctx.Err() == nil {
