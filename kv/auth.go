@@ -171,6 +171,8 @@ const (
 	TakeBackup
 	// ReadTelemetry permits access to metrics and debug pages.
 	ReadTelemetry
+	// ScheduleBackups permits changes of the backup schedule. Only the role [RootName] has this right.
+	ScheduleBackups
 )
 
 // AuthStore manages users, roles and login tokens, and authorizes callers. It is an

@@ -71,6 +71,11 @@ type Capabilities struct {
 	// of its access token. For the role [RootName], it returns no permissions. It reads only local memory.
 	CallerPermissions func(ctx context.Context) (roles []string, permissions []Permission, err error)
 
+	// BackupScheduler reads and changes the stored backup schedule.
+	BackupScheduler BackupScheduler
+	// ReportSettings sets [MemberReport.Settings]. The caller must not modify the map afterwards.
+	ReportSettings func(map[string]string)
+
 	// History reads the journal and changes its settings.
 	History History
 	// MemberLevel returns the lowest [Member.Level] of all members that have started, according to the local

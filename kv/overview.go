@@ -77,6 +77,11 @@ type MemberReport struct {
 	// that handles the member's clients.
 	Figures Stats
 	Served  ServerStats
+	// Settings contains those settings of the member that must be equal on all members, by the names of their flags.
+	// A missing setting is not compared.
+	Settings map[string]string
+	// Backups describes the configuration of scheduled backups.
+	Backups BackupReport
 }
 
 // PeerReport describes the connection from one member to another.

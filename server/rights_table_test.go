@@ -222,6 +222,9 @@ var pageRows = map[string]page{
 	"POST /v1/cluster/leave":       {need: cluster, body: invalidBody},
 
 	"POST /v1/cluster/clear-alarm": {need: cluster, body: invalidBody},
+	"GET /v1/cluster/backups":      {need: anyUser},
+	"PUT /v1/cluster/backups":      {need: root, body: invalidBody},
+	"DELETE /v1/cluster/backups":   {need: root},
 	"GET /v1/cluster/samples":      {need: anyUser},
 
 	"POST /v1/login":           {need: nothing, body: invalidBody},

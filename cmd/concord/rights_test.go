@@ -68,6 +68,8 @@ func commandCases(etcd, consul string) []commandCase {
 			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "cluster retention", "cluster level", "cluster history", "top --once --interval 100ms", "alarm ls",
 			"alarm clear", "login --tls-ca= --profile PROFILE", // without an alarm, the command only reads
 		}},
+		{anyCaller, []string{"backup schedule"}},
+		{rootOnly, []string{"backup schedule --off", "backup schedule --confirm"}},
 		{anyAccessToken, []string{"token ls"}},
 		{canRead, []string{
 			"history in/key", "diff in/key --rev 1", "blame in/key", "undo --prefix in/ --rev 1 --dry-run",
@@ -341,7 +343,7 @@ func (c *commandCase) run(t *testing.T, addr string, by *callerCase, situation s
 			args[i] = filepath.Join(t.TempDir(), "profile.json")
 		}
 	}
-	if !strings.HasPrefix(c.args, "backup") {
+	if !strings.HasPrefix(c.args, "backup create") {
 		args = append(args, "--timeout", "1m")
 	}
 	if by.token != "" {

@@ -37,7 +37,7 @@ type Recovered struct {
 // clusters that have permanently lost their majority.
 //   - The member retains its whole log, including entries that it does not know to be
 //     committed, because they may have been acknowledged to clients.
-//   - Keys, leases, settings, the cluster ID and the member ID do not change.
+//   - Keys, leases, settings, the cluster ID and the member ID do not change. The backup schedule is paused.
 //   - If members are removed and now is not zero, the revision increases as with [Plan].Now, because
 //     they may have used higher revisions. Otherwise, the revision and the old revisions do not change.
 //   - All other members are removed and can join only as new members. Data that only the
@@ -185,6 +185,7 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	at := wal.Position{Index: last + 1, Term: max(term, state.Term) + 1}
+	m.PauseBackups()
 	if err := r.removeOtherMembers(m, machine.Position{Index: at.Index, Term: at.Term, Now: now}); err != nil {
 		return err
 	}

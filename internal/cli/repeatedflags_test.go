@@ -22,6 +22,7 @@ var (
 		compare-user etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
 		mode message on-lost order output owner peer-addr rate-limit s3-endpoint s3-region secret signal sort tls-min-version tls-server-name token trace-endpoint
 		trace-protocol trace-sample user value
+		interval keep-all
 		check-method check-server-name datacenter dns-datacenter left-delimiter right-delimiter reason`)
 )
 

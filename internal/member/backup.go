@@ -16,8 +16,12 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 
 func newBackupHost(n *Node) *backups.Host {
 	return &backups.Host{
-		Dir: n.cfg.Dir, Machine: n.machine, Replica: n.replica, Log: n.wal, Snapshots: n.snapshots, Events: n.events,
-		Authorize: n.authorize, Barrier: n.barrier, MapError: mapError,
+		ID: n.id, Dir: n.cfg.Dir, Machine: n.machine, Replica: n.replica, Log: n.wal, Snapshots: n.snapshots, Events: n.events,
+		Authorize: n.authorize, Barrier: n.barrier, MapError: mapError, Overview: n.Overview,
+		Propose: func(ctx context.Context, encode func([]byte) []byte) error {
+			_, err := n.proposeHeader(ctx, nil, encode)
+			return err
+		},
 		DiskReserve: func() int64 { return max(0, n.maxDiskUse()-n.diskUse()) },
 	}
 }

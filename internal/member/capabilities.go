@@ -14,6 +14,7 @@ func (n *Node) Capabilities() kv.Capabilities {
 		ClusterAdmin: n, Autopilot: n, ReadSettings: n, Alarms: n,
 		Health: n, Stats: n, ServerStats: n, Observe: n.Listen, ReportLimit: n.TellLimit,
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,
+		BackupScheduler: n.Backups, ReportSettings: func(s map[string]string) { n.equalSettings.Store(&s) },
 		CallerPermissions: n.callerPermissions,
 		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel, History: n.History(),
 		Level: levelAdmin(n),

@@ -64,6 +64,7 @@ type Node struct {
 	conflicts      conflicts
 	service        service
 	serverStats    atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
+	equalSettings  atomic.Pointer[map[string]string]     // see kv.MemberReport.Settings
 	renewingTokens sync.Map                              // IDs of login tokens that a call is renewing
 
 	closers       []closer           // run by Close in reverse order

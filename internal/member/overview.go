@@ -28,6 +28,10 @@ func (n *Node) memberStatus() *memberStatus {
 		Resident: stats.ResidentMemory(), DiskFree: stats.DiskFree(n.cfg.Dir),
 		DiskFull: n.wal.DiskFull(), DiskStalled: n.replica.Status().DiskStalled,
 		Processor: stats.CPUTime(), Figures: n.Figures(), Served: n.loadServerStats(),
+		Backups: n.Backups.Report(),
+	}
+	if settings := n.equalSettings.Load(); settings != nil {
+		r.Settings = *settings
 	}
 	for _, c := range n.Conditions() {
 		if c.Reason != "" {

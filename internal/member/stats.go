@@ -96,9 +96,7 @@ func (n *Node) Figures() kv.Stats {
 		Journal: n.journal.Stats(),
 	}
 	out.Memory = n.MemoryUsage()
-	if backups := n.Backups.Stats(); backups != nil {
-		out.Backups = *backups
-	}
+	out.Backups = n.Backups.Stats()
 	out.Members = n.membershipStats(&s, out.Peers)
 	return out
 }

@@ -30,14 +30,20 @@ type Server struct {
 	fault atomic.Pointer[Fault]
 }
 
+// NewHandler returns a server with an empty [Bucket].
+func NewHandler() (http.Handler, error) {
+	backend := s3mem.New()
+	return gofakes3.New(backend).Server(), backend.CreateBucket(Bucket)
+}
+
 // Start starts a server that runs until the end of the test.
 func Start(tb testing.TB, secure bool) *Server {
 	tb.Helper()
-	backend := s3mem.New()
-	if err := backend.CreateBucket(Bucket); err != nil {
+	server, err := NewHandler()
+	if err != nil {
 		tb.Fatal(err)
 	}
-	s, server := new(Server), gofakes3.New(backend).Server()
+	s := new(Server)
 	s.Inject(nil)
 	s.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fault := *s.fault.Load(); fault != nil {

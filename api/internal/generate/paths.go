@@ -29,6 +29,8 @@ func (g *generator) addOperation(paths *yaml.Node, d *httpapi.Declaration) {
 	description := d.Description
 	if role := roles[d.Right]; role != "" {
 		description = strings.TrimSpace(description + "\n\nRequires the role root or " + role + ".")
+	} else if d.Right != kv.AnyUser {
+		description = strings.TrimSpace(description + "\n\nRequires the role root.")
 	}
 	op := mapping("summary", d.Summary, "description", description)
 	path, parameters := strings.Replace(d.Path, "...}", "}", 1), sequence[any]()

@@ -2,6 +2,9 @@ package wire
 
 import (
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/kv"
@@ -49,7 +52,12 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 		Destination: all.Destination, IntervalMillis: all.Interval.Milliseconds(),
 		VerifiedAgeMillis: ageMillis(all.Verified, now), UploadAgeMillis: ageMillis(all.Uploaded, now),
 	}
-	switch {
+	switch stored := storedSchedule(o); {
+	case stored.Paused:
+		b.Problem = "scheduled backups are paused after a restore or a recovery; check the schedule with 'concord backup schedule', " +
+			"and resume it with 'concord backup schedule --confirm'"
+	case leader != nil && leader.Report.Figures.Backups.Destination == "" && stored.Destination != "":
+		b.Problem = fmt.Sprintf("the leader %s creates no backups; run all members with 'concord serve'", leader.Label())
 	case leader != nil && leader.Report.Figures.Backups.Destination == "":
 		b.Problem = fmt.Sprintf("the leader %s creates no backups; start all members with --backup-to", leader.Label())
 	case all.Failure != "":
@@ -58,10 +66,73 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 		b.Problem = "the last upload of a backup is too old; check the destination and the log output of the leader"
 	case b.VerifiedAgeMillis > (2*all.Interval + maxUploadAge).Milliseconds():
 		b.Problem = "the last verified backup is too old; check the destination and the log output of the leader"
-	default:
+	case stored.Destination == "":
 		b.Problem = otherDestination(o, all.Destination)
 	}
+	if failed := failedTests(o); b.Problem == "" && len(failed) > 0 {
+		b.Problem = failed[0]
+	}
 	return b
+}
+
+// storedSchedule returns the newest schedule that a member has applied.
+func storedSchedule(o *kv.Overview) (newest kv.StoredBackupSchedule) {
+	for _, m := range o.Members {
+		if m.Report != nil && m.Report.Backups.Stored.Version > newest.Version {
+			newest = m.Report.Backups.Stored
+		}
+	}
+	return newest
+}
+
+// failedTests describes the members that cannot use the destination. Members with the same reason have one description.
+func failedTests(o *kv.Overview) (notes []string) {
+	var reasons []string
+	names := map[string][]string{}
+	for _, m := range backupMembers(new(storedSchedule(o)), o) {
+		if m.Test != TestFailed {
+			continue
+		}
+		if names[m.Error] = append(names[m.Error], m.Name); len(names[m.Error]) == 1 {
+			reasons = append(reasons, m.Error)
+		}
+	}
+	for _, reason := range reasons {
+		notes = append(notes, fmt.Sprintf("the test of the backup destination fails on %s: %s", strings.Join(names[reason], " and "), reason))
+	}
+	return notes
+}
+
+// ignoredSettings describes the members whose own settings differ from the stored schedule.
+func ignoredSettings(o *kv.Overview) (notes []string) {
+	stored := storedSchedule(o)
+	want := stored.Settings()
+	for _, m := range o.Members {
+		if stored.Destination == "" || m.Report == nil || m.Report.Backups.Own == nil || m.Report.Backups.Own.Destination == "" {
+			continue
+		}
+		own := m.Report.Backups.Own.Settings()
+		names := slices.DeleteFunc(slices.Sorted(maps.Keys(own)), func(name string) bool {
+			value, compared := want[name]
+			return !compared || value == own[name]
+		})
+		if len(names) > 0 {
+			notes = append(notes, fmt.Sprintf("the stored backup schedule overrides %s of %s; remove its backup settings, except those for S3",
+				strings.Join(names, ", "), m.Label()))
+		}
+	}
+	return notes
+}
+
+// backupNotes returns the notes of a status about b, which can be nil.
+func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
+	if b == nil {
+		return nil
+	}
+	if notes = failedTests(o); b.Problem != "" && !slices.Contains(notes, b.Problem) {
+		notes = slices.Insert(notes, 0, b.Problem)
+	}
+	return append(notes, ignoredSettings(o)...)
 }
 
 // otherDestination describes the first member that would not continue the backups as the leader.

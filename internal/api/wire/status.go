@@ -113,9 +113,8 @@ func FromOverview(o *kv.Overview) Status {
 		},
 		Alarms: []Alarm{}, Members: []MemberStatus{}, Backups: fromBackups(o, time.Now()),
 	}
-	if s.Backups != nil && s.Backups.Problem != "" {
-		s.Health.Notes = append(s.Health.Notes, s.Backups.Problem)
-	}
+	s.Health.Notes = append(s.Health.Notes, backupNotes(s.Backups, o)...)
+	s.Health.Notes = append(s.Health.Notes, differenceNotes(o)...)
 	for _, a := range o.Alarms {
 		s.Alarms = append(s.Alarms, Alarm{Member: a.Member.String(), Type: a.Type.String()})
 	}

@@ -35,13 +35,17 @@ func (r Recipients) Fingerprint() uint32 {
 	if len(r) == 0 {
 		return 0
 	}
-	var keys []string
+	sum := sha256.Sum256([]byte(strings.Join(r.Texts(), " ")))
+	return max(1, binary.BigEndian.Uint32(sum[:]))
+}
+
+// Texts returns the sorted keys, without repetitions.
+func (r Recipients) Texts() (keys []string) {
 	for _, key := range r {
 		keys = append(keys, fmt.Sprint(key))
 	}
 	slices.Sort(keys)
-	sum := sha256.Sum256([]byte(strings.Join(slices.Compact(keys), " ")))
-	return max(1, binary.BigEndian.Uint32(sum[:]))
+	return slices.Compact(keys)
 }
 
 // Identities are private keys.

@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// directory stores each object in a file that only the owner can read.
+// directory stores each object in a file that only the owner can read. If the root is meant for a group, that group
+// also has access, so that members with different user IDs can share it.
 type directory struct {
 	root       string
 	checkSpace func(dir string) error
@@ -26,12 +27,40 @@ func (d *directory) path(name string) string { return filepath.Join(d.root, file
 
 func (d *directory) Put(ctx context.Context, name string, write func(io.Writer) error) error {
 	file := d.path(name)
-	if err := vfs.OS().MkdirAll(filepath.Dir(file)); err != nil {
+	access, err := d.makeDirs(name)
+	if err != nil {
 		return err
 	}
-	return atomicfile.Write(file, atomicfile.Options{Suffix: PartialSuffix}, func(f *os.File) error {
+	return atomicfile.Write(file, atomicfile.Options{Suffix: PartialSuffix, Access: access}, func(f *os.File) error {
 		return write(&fileWriter{ctx: ctx, dir: d, file: f})
 	})
+}
+
+// groupDir is the mode of a directory that a group shares. New files in it belong to this group.
+const groupDir = fs.ModeSetgid | 0o770
+
+// makeDirs creates the directories of an object, and returns the access of its file.
+func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) {
+	isShared := func(dir string) bool {
+		info, err := os.Stat(dir)
+		return err == nil && info.Mode()&groupDir == groupDir
+	}
+	if !isShared(d.root) {
+		return access, vfs.OS().MkdirAll(filepath.Dir(d.path(name)))
+	}
+	dir := d.root
+	for part := range strings.SplitSeq(path.Dir(name), "/") { // from the top, because each directory passes its group on
+		if dir = filepath.Join(dir, part); isShared(dir) {
+			continue
+		}
+		if err := vfs.OS().MkdirAll(dir); err != nil {
+			return access, err
+		}
+		if os.Chmod(dir, groupDir) != nil { // the test of another member reports missing access
+			return access, vfs.OS().MkdirAll(filepath.Dir(d.path(name)))
+		}
+	}
+	return atomicfile.Access{Mode: new(fs.FileMode(0o640))}, nil
 }
 
 // syncBytes is the size after which a file is synced and the free space is checked. One large sync at the

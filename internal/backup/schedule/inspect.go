@@ -33,8 +33,9 @@ func (t *term) startInspection(ctx context.Context) {
 			err = t.compareChecksum(ctx, base)
 		}
 		compared := err == nil
-		if compared {
-			err = t.deleteExpired(ctx, branch)
+		retention, known := t.retention(ctx)
+		if compared && retention != nil {
+			err = t.deleteExpired(ctx, branch, *retention)
 		}
 		t.results <- func() {
 			t.inspection.running = false
@@ -47,7 +48,7 @@ func (t *term) startInspection(ctx context.Context) {
 				}
 				err = nil
 			}
-			if err != nil {
+			if err != nil || !known {
 				t.inspection.next = time.Now().Add(t.maxPause())
 			}
 			t.result(ctx, inspecting, err)
@@ -61,7 +62,7 @@ func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
 		return err
 	}
 	var stored []byte
-	err = t.get(ctx, o.Name()+series.ChecksumSuffix, func(file io.Reader) (err error) {
+	err = get(ctx, t.Store, o.Name()+series.ChecksumSuffix, func(file io.Reader) (err error) {
 		stored, err = io.ReadAll(io.LimitReader(file, int64(hex.EncodedLen(len(sum)))))
 		return err
 	})
@@ -72,21 +73,22 @@ func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
 }
 
 // deleteExpired ignores other branches. They can belong to the original of which this cluster is a copy.
-func (t *term) deleteExpired(ctx context.Context, branch int) error {
-	if t.Retention == nil {
-		return nil
-	}
+func (t *term) deleteExpired(ctx context.Context, branch int, retention series.Retention) error {
 	branches, err := series.List(ctx, t.Store, t.cluster)
 	if err != nil {
 		return err
 	}
-	for _, name := range branches.Get(branch).Expired(*t.Retention, t.Interval, t.number) {
+	expired := branches.Get(branch).Expired(retention, t.Interval, t.number)
+	for _, name := range expired {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if err := t.Store.Delete(ctx, name); err != nil {
 			return fmt.Errorf("delete the expired object %s: %w", name, err)
 		}
+	}
+	if len(expired) > 0 {
+		t.Logger.Info("deleted expired backups", "destination", t.Store.String(), "objects", len(expired))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 
 	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/destination"
 )
 
 // put compresses, encrypts and stores the output of write. Then it reads the object back and compares
@@ -33,20 +34,20 @@ func (s *scheduler) put(ctx context.Context, name string, write func(io.Writer) 
 // readBack returns the size and the SHA-256 checksum of a stored object.
 func (s *scheduler) readBack(ctx context.Context, name string) (size int64, sum []byte, err error) {
 	read := sha256.New()
-	err = s.get(ctx, name, func(stored io.Reader) (err error) {
+	err = get(ctx, s.Store, name, func(stored io.Reader) (err error) {
 		size, err = io.Copy(read, stored)
 		return err
 	})
 	return size, read.Sum(nil), err
 }
 
-func (s *scheduler) get(ctx context.Context, name string, use func(io.Reader) error) error {
-	stored, err := s.Store.Get(ctx, name)
+func get(ctx context.Context, store destination.Store, name string, use func(io.Reader) error) error {
+	stored, err := store.Get(ctx, name)
 	if err == nil {
 		err = errors.Join(use(stored), stored.Close())
 	}
 	if err != nil {
-		return fmt.Errorf("read %s back from %v: %w", name, s.Store, err)
+		return fmt.Errorf("read %s back from %v: %w", name, store, err)
 	}
 	return nil
 }

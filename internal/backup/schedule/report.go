@@ -18,6 +18,7 @@ const (
 	sharing   // fails while another copy of the cluster uses the destination
 	restoring // fails until a full backup has repaired the destination
 	inspecting
+	encrypting // fails while the recipients are unknown
 	tasks
 )
 
@@ -50,7 +51,7 @@ func (r *report) fails(t task) bool { return r.failures[t] != "" }
 // result records the result of an attempt.
 func (r *report) result(t task, err error) {
 	defer r.publish()
-	name := [tasks]string{"upload", "full backup", "exclusive use", "restore", "inspection"}[t]
+	name := [tasks]string{"upload", "full backup", "exclusive use", "restore", "inspection", "encryption"}[t]
 	if err == nil {
 		if r.fails(t) {
 			r.log.Info("scheduled backups work again", "task", name)

@@ -9,6 +9,7 @@ package schedule
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"sync"
@@ -49,7 +50,7 @@ type Member interface {
 	SetStats(kv.BackupStats)
 }
 
-// Config configures the backups. It should be equal on all members.
+// Config configures the backups of one schedule.
 type Config struct {
 	Store      destination.Store
 	Recipients archive.Recipients
@@ -61,6 +62,10 @@ type Config struct {
 	// UploadInterval is the time between two uploads of log entries; 0 means 10s. Tests set it. All other
 	// waits are proportional to it.
 	UploadInterval time.Duration
+
+	// Set by [Runner].
+	marks *markList
+	peers *peers // nil if the schedule is equal on all members
 }
 
 func (c *Config) tick() time.Duration         { return c.UploadInterval / 10 }
@@ -85,17 +90,20 @@ const (
 
 type scheduler struct {
 	Config
-	keys   uint32 // the fingerprint of the recipients
-	member Member
-	marks  markList
-	report *report
+	// If borrows is true, the member has no recipients, and the start of each term sets Recipients and keys.
+	borrows bool
+	keys    uint32 // the fingerprint of the recipients
+	member  Member
+	report  *report
 }
 
 // Run creates backups whenever member is the leader, until ctx ends. It reports all errors to the log and
 // to the member, and tries again.
 func Run(ctx context.Context, member Member, cfg Config) {
 	cfg.UploadInterval = cmp.Or(cfg.UploadInterval, defaultUploadInterval)
+	cfg.marks = cmp.Or(cfg.marks, new(markList))
 	s := &scheduler{Config: cfg, keys: cfg.Recipients.Fingerprint(), member: member, report: newReport(member, &cfg)}
+	s.borrows = cfg.peers != nil && len(cfg.Recipients) == 0
 	var group sync.WaitGroup
 	group.Go(func() { s.recordMarks(ctx) })
 	group.Go(func() {
@@ -119,10 +127,13 @@ func Run(ctx context.Context, member Member, cfg Config) {
 }
 
 // wait waits for the next tick. It returns false if ctx has ended.
-func (s *scheduler) wait(ctx context.Context) bool {
+func (s *scheduler) wait(ctx context.Context) bool { return sleep(ctx, s.tick()) }
+
+// sleep returns false if ctx has ended.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
-	case <-wakeup.After(s.tick()):
+	case <-wakeup.After(d):
 	}
 	return ctx.Err() == nil
 }
@@ -151,9 +162,13 @@ func (s *scheduler) mark(ctx context.Context) (series.Mark, error) {
 func (s *scheduler) lead(ctx context.Context, cluster kv.ClusterID, number uint64) {
 	t := &term{scheduler: s, cluster: cluster, number: number, results: make(chan func(), maxResults)}
 	t.publish()
+	defer s.report.endTerm()
+	if !t.borrowRecipients(ctx) {
+		return
+	}
 	leading, cancel := context.WithCancel(ctx)
 	t.group.Go(func() {
-		for s.wait(leading) && t.leads() {
+		for s.wait(leading) && t.leads() && !s.recipientsChanged() {
 		}
 		cancel()
 	})
@@ -162,6 +177,9 @@ func (s *scheduler) lead(ctx context.Context, cluster kv.ClusterID, number uint6
 	}
 	t.group.Wait()
 	t.receive()
+	if ctx.Err() == nil || errors.Is(context.Cause(ctx), errReplaced) { // the member does not stop
+		return
+	}
 	if t.leads() && t.linked && !s.report.fails(uploading) {
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastUploadTimeout)
 		defer cancel()
@@ -172,5 +190,4 @@ func (s *scheduler) lead(ctx context.Context, cluster kv.ClusterID, number uint6
 	if t.leads() && !t.complete() {
 		s.Logger.Warn("the member stops without a verified backup of its current state", "destination", s.Store.String())
 	}
-	s.report.endTerm()
 }

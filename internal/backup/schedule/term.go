@@ -77,7 +77,7 @@ func (t *term) receive() {
 
 // result reports the result of a task, unless the end of the term caused it.
 func (t *term) result(ctx context.Context, task task, err error) {
-	if err == nil || ctx.Err() == nil && t.leads() {
+	if err == nil || ctx.Err() == nil && t.leads() && !errors.Is(err, errReplaced) {
 		t.report.result(task, err)
 	}
 	t.publish()

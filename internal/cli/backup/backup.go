@@ -18,11 +18,11 @@ import (
 // NewBackupCommand returns the command 'concord backup'.
 func NewBackupCommand(std cmdutil.Streams) *cobra.Command {
 	group := cmdutil.NewGroup("backup", "Create, verify and restore backups",
-		"Create, verify and restore backups. 'concord serve --backup-to' creates them on a schedule.\n\n"+
+		"Create, verify and restore backups. 'concord backup schedule' creates them on a schedule.\n\n"+
 			"The command names of etcdctl also work, for example 'concord snapshot save FILE'. The files\n"+
 			"have Concord's format. To read a snapshot of etcd, use 'concord import etcd --file'.",
-		newBackupCreateCommand(std), newBackupListCommand(std), newBackupVerifyCommand(std), newBackupRestoreCommand(std),
-		newBackupDumpCommand(std))
+		newBackupCreateCommand(std), newBackupScheduleCommand(std), newBackupListCommand(std), newBackupVerifyCommand(std),
+		newBackupRestoreCommand(std), newBackupDumpCommand(std))
 	group.Aliases = []string{"snapshot"}
 	return group
 }
@@ -40,8 +40,8 @@ func newBackupRestoreCommand(std cmdutil.Streams) *cobra.Command {
 		Long: "Create the data directory of a new cluster from a backup. The cluster has the keys,\n" +
 			"leases and settings of the backup. It has a new cluster ID, so that members of the\n" +
 			"old cluster cannot join it.\n\n" +
-			"FILE can be compressed or encrypted; - means standard input. DESTINATION is the value of\n" +
-			"'concord serve --backup-to'. The command restores its newest state, or the state at --at.\n\n" +
+			"FILE can be compressed or encrypted; - means standard input. DESTINATION is that of\n" +
+			"'concord backup schedule'. The command restores its newest state, or the state at --at.\n\n" +
 			"The new cluster has one member. Start it with 'concord serve'. Then start the other\n" +
 			"members with empty directories and the same --peers, and they join.\n\n" +
 			"The revisions of the new cluster start far above the revision of the backup. The old\n" +

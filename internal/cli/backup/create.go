@@ -52,7 +52,7 @@ func runBackupCreate(ctx context.Context, env *cmdutil.Env, opts createOptions, 
 		return err
 	}
 	if destination.IsURL(file) {
-		return clierr.Usage(errors.New("FILE must be a file, not a URL"), "'concord serve --backup-to' stores backups in S3.")
+		return clierr.Usage(errors.New("FILE must be a file, not a URL"), "'concord backup schedule' stores backups in S3.")
 	}
 	recipients, err := archive.ParseRecipients(opts.recipients)
 	if err != nil {

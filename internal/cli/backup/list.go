@@ -24,8 +24,8 @@ func newBackupListCommand(std cmdutil.Streams) *cobra.Command {
 	var opts backupsource.Options
 	cmd := &cobra.Command{
 		Use: "ls DESTINATION", Aliases: []string{"list"}, Short: "List the periods that scheduled backups can restore",
-		Long: "List the periods that can be restored from a destination, which is the value of\n" +
-			"'concord serve --backup-to'. Each time from FROM to TO is a valid value of --at.\n\n" +
+		Long: "List the periods that can be restored from a destination, such as that of\n" +
+			"'concord backup schedule'. Each time from FROM to TO is a valid value of --at.\n\n" +
 			"The command reads only the names of the objects. 'concord backup verify' reads their content.",
 		Example: "  concord backup ls backups", Args: cobra.ExactArgs(1),
 		Annotations: cmdutil.Properties(cmdutil.SingleValue("cluster-id", "s3-ca", "s3-credentials")),

@@ -24,7 +24,7 @@ func newBackupVerifyCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "verify FILE|DESTINATION", Aliases: []string{"status"}, Short: "Verify a backup, or the scheduled backups of a cluster",
 		Long: "Verify the checksums of a backup file. If FILE is -, the backup is read from standard input.\n\n" +
-			"DESTINATION is the value of 'concord serve --backup-to'. The command loads each full backup,\n" +
+			"DESTINATION is that of 'concord backup schedule'. The command loads each full backup,\n" +
 			"applies the uploaded log entries, and compares the state hashes with those of the cluster.\n" +
 			"It needs as much memory as a member. With --at, it rebuilds only the state at that time.",
 		Example: "  concord backup verify monday.backup\n  concord backup verify backups", Args: cobra.ExactArgs(1),

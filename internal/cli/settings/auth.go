@@ -46,7 +46,7 @@ func (s *Member) logSecurityWarnings(log *slog.Logger) {
 		log.Warn("other users of this machine can read the cluster secret; with --env prod, the member would not start",
 			"error", s.Cluster.secretExposed)
 	}
-	for _, path := range []string{s.TLS.Key, s.TLS.PeerKey} {
+	for _, path := range []string{s.TLS.Key, s.TLS.PeerKey, s.TLS.PublicKey} {
 		if path == "" {
 			continue
 		}

@@ -3,6 +3,7 @@ package settings
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"time"
@@ -11,18 +12,17 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/schedule"
-	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
 
-// backupSettings configures scheduled backups. They are not in the replicated state: a client could then redirect
-// all data, and a restored cluster would write to the destination of the old one.
+// backupSettings configures scheduled backups. A stored schedule replaces all of them except those for S3.
 type backupSettings struct {
-	To          string   `set:"backup-to" usage:"store backups in this directory, which all members share, or in s3://BUCKET/PREFIX"`
+	To          string   `set:"backup-to" usage:"store backups in this directory, which all members share, or in s3://BUCKET/PREFIX; a schedule of 'concord backup schedule' takes precedence"`
 	Interval    string   `set:"backup-interval" usage:"time between two full backups; changes are uploaded every 10s"`
 	Recipients  []string `set:"backup-recipient" usage:"public keys of age-keygen for which backups are encrypted"`
 	KeepAll     string   `set:"backup-keep-all" usage:"time for which every moment can be restored"`
@@ -37,7 +37,11 @@ type backupSettings struct {
 }
 
 func defaultBackupSettings() backupSettings {
-	return backupSettings{Interval: "6h", KeepAll: "3d", KeepDaily: 7, KeepWeekly: 4, KeepMonthly: 12}
+	d := kv.DefaultBackupSchedule()
+	return backupSettings{
+		Interval: kv.FormatDuration(d.Interval), KeepAll: kv.FormatDuration(d.KeepAll),
+		KeepDaily: d.KeepDaily, KeepWeekly: d.KeepWeekly, KeepMonthly: d.KeepMonthly,
+	}
 }
 
 func (s *backupSettings) check(dataDir string) error {
@@ -46,18 +50,9 @@ func (s *backupSettings) check(dataDir string) error {
 		return clierr.Usagef("--backup-keep-daily, --backup-keep-weekly and --backup-keep-monthly must not be negative")
 	case s.To == "" && (len(s.Recipients) > 0 || s.Interval != defaultBackupSettings().Interval):
 		return clierr.Usagef("--backup-recipient and --backup-interval require --backup-to")
-	case s.To == "":
-		return nil
 	}
-	cfg, err := s.config(nil)
-	if err != nil || destination.IsURL(s.To) {
-		return err
-	}
-	dataDir, _ = filepath.Abs(dataDir) // the member reports an error
-	if IsInside(cfg.Store.String(), dataDir) {
-		return clierr.Usagef("--backup-to %s is in the data directory, and would be lost with it; use another disk", s.To)
-	}
-	return nil
+	_, err := s.schedule(dataDir)
+	return err
 }
 
 // IsInside reports whether an absolute path is dir or is below it, after symbolic links are resolved.
@@ -78,28 +73,40 @@ func resolveLinks(path string) string {
 	return filepath.Join(resolveLinks(parent), filepath.Base(path))
 }
 
-// config returns the configuration without a logger. Its errors omit keys and URLs, which can contain secrets.
-func (s *backupSettings) config(checkSpace func(dir string) error) (cfg schedule.Config, err error) {
-	if cfg.Interval, err = parseWithUnit(s.Interval); err != nil || cfg.Interval < time.Second || cfg.Interval > 366*24*time.Hour {
-		return cfg, clierr.Usagef("invalid value %q for --backup-interval: must be 1s to 366d with a unit, for example 6h", s.Interval)
+// schedule returns the settings in a form that members can compare. Its errors omit keys and URLs, which can contain secrets.
+func (s *backupSettings) schedule(dataDir string) (out kv.BackupSchedule, err error) {
+	if s.To == "" {
+		return out, nil
 	}
-	all, err := parseWithUnit(s.KeepAll)
+	out = kv.BackupSchedule{KeepDaily: s.KeepDaily, KeepWeekly: s.KeepWeekly, KeepMonthly: s.KeepMonthly, KeepForever: s.KeepForever}
+	if out.Interval, err = parseWithUnit(s.Interval); err != nil || out.Interval < kv.MinBackupInterval || out.Interval > kv.MaxBackupInterval {
+		return out, clierr.Usagef("invalid value %q for --backup-interval: must be 1s to 366d with a unit, for example 6h", s.Interval)
+	}
+	if out.KeepAll, err = parseWithUnit(s.KeepAll); err != nil {
+		return out, clierr.Usagef("invalid value %q for --backup-keep-all: %w", s.KeepAll, err)
+	}
+	recipients, err := archive.ParseRecipients(s.Recipients)
 	if err != nil {
-		return cfg, clierr.Usagef("invalid value %q for --backup-keep-all: %w", s.KeepAll, err)
+		return out, clierr.Usagef("invalid value for --backup-recipient: %w", err)
 	}
-	if !s.KeepForever {
-		cfg.Retention = &series.Retention{All: all, Daily: s.KeepDaily, Weekly: s.KeepWeekly, Monthly: s.KeepMonthly}
+	store, err := s.open(s.To, dataDir, nil)
+	if err != nil {
+		return out, clierr.Usagef("--backup-to: %w", err)
 	}
-	if cfg.Recipients, err = archive.ParseRecipients(s.Recipients); err != nil {
-		return cfg, clierr.Usagef("invalid value for --backup-recipient: %w", err)
-	}
-	cfg.Store, err = destination.Open(s.To, destination.Options{
+	out.Destination, out.Recipients = store.String(), recipients.Texts()
+	return out, nil
+}
+
+// open returns the store of a destination, with the S3 settings of the member.
+func (s *backupSettings) open(location, dataDir string, checkSpace func(dir string) error) (destination.Store, error) {
+	store, err := destination.Open(location, destination.Options{
 		Endpoint: s.Endpoint, Region: s.Region, CAFile: s.CA, CredentialsFile: s.Credentials, CheckSpace: checkSpace,
 	})
-	if err != nil {
-		return cfg, clierr.Usagef("--backup-to: %w", err)
+	dataDir, _ = filepath.Abs(dataDir) // the member reports an error
+	if err == nil && !destination.IsURL(location) && IsInside(store.String(), dataDir) {
+		return nil, fmt.Errorf("%s is in the data directory, and would be lost with it; use another disk", location)
 	}
-	return cfg, nil
+	return store, err
 }
 
 // parseWithUnit rejects a number of seconds. Next to --backup-keep-daily 7, a user would read it as days.
@@ -111,19 +118,20 @@ func parseWithUnit(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// task returns the function that creates the backups of node.
+// task returns the function that creates the backups of node. From now on, node accepts changes of the schedule.
 func (s *backupSettings) task(node *concord.Node, log *slog.Logger) daemon.Task {
+	host := backups.HostOf(node)
+	own, err := s.schedule(host.Dir)
+	runner := &schedule.Runner{Host: host, Own: own, Logger: log, Open: func(location string) (destination.Store, error) {
+		return s.open(location, host.Dir, host.CheckSpace)
+	}}
+	if err == nil {
+		host.SetScheduler(runner)
+	}
 	return func(ctx context.Context, _ *server.Server) error {
-		if s.To == "" {
-			return nil
+		if err == nil {
+			runner.Run(ctx)
 		}
-		host := backups.HostOf(node)
-		cfg, err := s.config(host.CheckSpace)
-		if err != nil {
-			return err
-		}
-		cfg.Logger = log
-		schedule.Run(ctx, host, cfg)
-		return nil
+		return err
 	}
 }

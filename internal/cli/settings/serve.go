@@ -94,6 +94,7 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	opened := false
 	m.Serving = func(node *concord.Node) []daemon.Task {
 		opened = true
+		node.Capabilities().ReportSettings(s.equal())
 		s.reportClientAddr(p.std, p.log, node.Name(), clients)
 		if s.OnServing != nil {
 			s.OnServing()

@@ -20,6 +20,9 @@ type tlsSettings struct {
 	Authority string   `set:"tls-authority" usage:"directory with ca.pem and ca.key; the member signs and renews its own certificate for clients, instead of --tls-cert"`
 	Hosts     []string `set:"tls-hosts" usage:"additional host names and IP addresses for the certificate of --tls-authority"`
 
+	PublicCert string `set:"tls-public-cert" usage:"with --tls-authority: additional certificate (PEM) for clients that request one of its names, such as browsers"`
+	PublicKey  string `set:"tls-public-key" usage:"private key of --tls-public-cert"`
+
 	MinVersion string `set:"tls-min-version" usage:"minimum TLS version of clients: 1.3, or 1.2, which permits only cipher suites with forward secrecy"`
 }
 
@@ -37,6 +40,10 @@ func (s *tlsSettings) check(hasPeers bool) error {
 		return clierr.Usagef("--tls-authority and --tls-cert cannot be combined")
 	case len(s.Hosts) > 0 && s.Authority == "":
 		return clierr.Usagef("--tls-hosts requires --tls-authority")
+	case (s.PublicCert == "") != (s.PublicKey == ""):
+		return clierr.Usagef("--tls-public-cert and --tls-public-key must be specified together")
+	case s.PublicCert != "" && s.Authority == "":
+		return clierr.Usagef("--tls-public-cert requires --tls-authority; for a single certificate, use --tls-cert")
 	case s.ClientCA != "" && !s.enabled():
 		return clierr.Usagef("--tls-client-ca requires --tls-cert and --tls-key")
 	case (s.PeerCert == "") != (s.PeerKey == "") || (s.PeerCert == "") != (s.PeerCA == ""):
@@ -68,7 +75,11 @@ func (s *tlsSettings) server(log *slog.Logger, hosts func() []string) (*tls.Conf
 	if err != nil {
 		return nil, err
 	}
-	return source.Server("h2", "http/1.1")
+	cfg, err := source.Server("h2", "http/1.1")
+	if err != nil || s.PublicCert == "" {
+		return cfg, err
+	}
+	return certs.WithPublic(cfg, s.PublicCert, s.PublicKey, log)
 }
 
 // peers returns the option that enables TLS between members, or nil if TLS is not configured.

@@ -1,4 +1,4 @@
-// Package backups creates the backups of a running member, and gives scheduled backups access to its log.
+// Package backups creates the backups of a running member, and gives scheduled backups access to its log and schedule.
 package backups
 
 import (
@@ -19,8 +19,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Host contains the parts of a member that backups need. It implements the interface schedule.Member.
+// Host contains the parts of a member that backups need. It implements the interface schedule.Host.
 type Host struct {
+	ID        kv.MemberID
 	Dir       string
 	Machine   *machine.Machine
 	Replica   *replica.Replica
@@ -30,12 +31,15 @@ type Host struct {
 
 	Authorize func(context.Context, kv.Right) error
 	Barrier   func(context.Context, kv.ReadLevel) error
+	Overview  func(context.Context) (kv.Overview, error)
+	Propose   func(ctx context.Context, encode func([]byte) []byte) error
 	// MapError converts an error of the replica to one of package kv.
 	MapError func(error) error
 	// DiskReserve returns the number of bytes by which the data directory can still grow.
 	DiskReserve func() int64
 
-	stats atomic.Pointer[kv.BackupStats]
+	stats     atomic.Pointer[kv.BackupStats]
+	scheduler atomic.Pointer[Scheduler]
 }
 
 // Handle gives a public type a Host without an exported method: the type embeds it, and is then an [Owner].
@@ -130,5 +134,13 @@ func (h *Host) BackupEnded(b observe.Backup) {
 // SetStats sets the value of [kv.Stats.Backups].
 func (h *Host) SetStats(s kv.BackupStats) { h.stats.Store(&s) }
 
-// Stats returns the last value of SetStats, or nil.
-func (h *Host) Stats() *kv.BackupStats { return h.stats.Load() }
+// Stats returns the last value of SetStats. Only the leader reports a failure.
+func (h *Host) Stats() (s kv.BackupStats) {
+	if last := h.stats.Load(); last != nil {
+		s = *last
+	}
+	if _, term := h.Leads(); term == 0 {
+		s.Failure = ""
+	}
+	return s
+}

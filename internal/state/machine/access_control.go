@@ -83,6 +83,8 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 		return nil
 	case kindUploadPiece, kindGrant, kindKeepAlive, kindRevoke:
 		return caller.CheckRight(kv.AnyUser)
+	case kindBackupSchedule:
+		return caller.CheckRight(kv.ScheduleBackups)
 	case kindAuth, kindLoginToken, kindAccessToken:
 		return caller.CheckRight(kv.ManageAuth)
 	}

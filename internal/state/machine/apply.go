@@ -87,6 +87,8 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 		return m.runLoginToken(d)
 	case kindAccessToken:
 		return m.runAccessToken(d)
+	case kindBackupSchedule:
+		return m.runBackupSchedule(d)
 	case kindHistory:
 		return m.runHistory(d)
 	case kindPurge:

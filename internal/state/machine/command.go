@@ -27,7 +27,7 @@ import (
 //	compact  = revision
 //	expire   = term, n × (zigzag id, generation), n × (key, mod revision)
 //
-// The other commands are described in settings.go, members.go, maintenance.go, auth.go,
+// The other commands are described in settings.go, members.go, maintenance.go, auth.go, backup_schedule.go,
 // login_tokens.go, access_tokens.go and history.go, and the trailers in caller.go, author.go and trace.go.
 //
 // The meaning of a kind never changes; a new format needs a new kind. A member
@@ -54,6 +54,7 @@ const (
 	kindDowngrade
 	kindHistory
 	kindPurge
+	kindBackupSchedule
 )
 
 // Kinds for authentication.

@@ -13,6 +13,7 @@ var kindNames = [256]string{
 	kindCompact: "compact", kindExpire: "expire", kindSettings: "settings", kindMembers: "member update",
 	kindAlarm: "alarm", kindDowngrade: "downgrade", kindAuth: "auth", kindLoginToken: "token", kindAccessToken: "access token",
 	kindHistory: "history settings", kindPurge: "purge",
+	kindBackupSchedule: "backup schedule",
 }
 
 // KindName returns the name of a command's kind, or "unknown".

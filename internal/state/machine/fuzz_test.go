@@ -19,6 +19,7 @@ func FuzzCommand(f *testing.F) {
 	}
 	f.Add(EncodeUpdateMember(nil, kv.Member{ID: 1, Name: "x"}))
 	f.Add(EncodeAlarm(nil, kv.Alarm{Member: 1, Type: kv.AlarmNoSpace}, true))
+	f.Add(EncodeBackupSchedule(nil, new(testSchedule())))
 	f.Add(EncodeDowngrade(nil, "3.6.0"))
 	for range 10 {
 		f.Add(g.withRandomCallerAndTrace(g.accessTokenCommand()))

@@ -109,6 +109,7 @@ type config struct {
 	maintenance
 	settings Settings
 	history  *History
+	backups  kv.StoredBackupSchedule
 	changed  chan struct{} // closed when another config replaces this one
 }
 
@@ -148,7 +149,7 @@ func (m *Machine) Close() { m.store.Close() }
 //
 // If m was restored from a backup, it retains all data and settings, users, access
 // tokens and the cluster time. It discards the members of the old cluster, request
-// results, uploads and login tokens. Its history starts again.
+// results, uploads and login tokens. Its history starts again, and its backup schedule is paused.
 func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	c := *m.config.Load()
 	c.membership = newMembership(cluster, members)
@@ -159,6 +160,7 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	c.membership.hash(&m.applied.hash)
 	m.applied.hash.mix(uint64(m.applied.time), uint64(m.store.Revision()))
 	m.applied.hash.bytes(m.AuthTables().Append(nil))
+	m.PauseBackups()
 	m.restartHistory()
 	m.publish()
 }

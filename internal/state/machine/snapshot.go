@@ -33,6 +33,7 @@ import (
 //	auth     = a string in the format of package auth      since format version 3;
 //	           with access tokens since format version 5
 //	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history.go
+//	backups  = the backup schedule                         since format version 7; see backup_schedule.go
 //
 // A cluster writes the newest format that the programs of its level can read: version 5 at level 1, 6 at level 2,
 // and 7 at level 3.
@@ -58,6 +59,7 @@ const (
 	tagKeys
 	tagAuth
 	tagJournal
+	tagBackups
 )
 
 // stateSnapshot contains the state after one log entry. Any goroutine can encode it while
@@ -130,6 +132,10 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	if s.version > level1Snapshot {
 		s.byte(tagJournal)
 		c.writeJournal(&s)
+	}
+	if s.version > level2Snapshot {
+		s.byte(tagBackups)
+		c.config.writeBackupSchedule(&s)
 	}
 	s.byte(tagKeys)
 	if s.err == nil {
@@ -212,9 +218,11 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 		{tagUploads, c.readUploads},
 		{tagAuth, c.readAuth},
 		{tagJournal, c.readJournal},
+		{tagBackups, c.config.readBackupSchedule},
 		{tagKeys, func(*sectionReader) {}},
 	} {
-		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot {
+		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot ||
+			section.tag == tagBackups && s.version <= level2Snapshot {
 			continue
 		}
 		if tag := s.byte(); s.err == nil && tag != section.tag {

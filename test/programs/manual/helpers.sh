@@ -14,7 +14,7 @@ remote() { (open_shell "$1" <<<"$2"); }
 # start_cluster creates the cluster of docs/guides/install.md, and a profile for the reader.
 start_cluster() (
 	set -e
-	for name in n1 n2 n3; do remote $name 'dpkg -i concord_*.deb'; done
+	for name in n1 n2 n3; do remote $name 'command -v concord || dpkg -i concord_*.deb'; done
 	remote n1 'concord init --start --cluster prod'
 	for name in n2 n3; do remote $name "concord join $(remote n1 'concord cluster invite' | cat)"; done
 	remote n1 'concord token create --name alice --role root --login' | concord login
@@ -45,4 +45,31 @@ class Handler(BaseHTTPRequestHandler):
 
 HTTPServer(("127.0.0.1", 8500), Handler).serve_forever()
 EOF
+}
+
+# start_s3 runs an S3 server with the bucket "backups" as https://s3.example.com. All machines trust it.
+start_s3() {
+	local name dist=$MANUAL_HOME/../dist
+	openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=s3 -addext subjectAltName=DNS:s3.example.com \
+		-keyout "$dist/s3.key" -out "$dist/s3.pem" || return
+	printf '[default]\naws_access_key_id = manual\naws_secret_access_key = manual\n' >"$dist/s3-credentials"
+	("$MANUAL_DIR/fakes3" 10.0.0.100:443 "$dist/s3.pem" "$dist/s3.key" &>/dev/null &)
+	echo '10.0.0.100 s3.example.com' >>/etc/hosts
+	for name in "${!MANUAL_PID_@}"; do
+		remote "${name#MANUAL_PID_}" 'echo 10.0.0.100 s3.example.com >>/etc/hosts && install -m 644 /dist/s3.pem /etc/ssl/certs' || return
+	done
+	curl -sS --retry 60 --retry-delay 1 --retry-connrefused --cacert "$dist/s3.pem" https://s3.example.com
+}
+
+# use_s3 gives a machine with the package the settings for the server of start_s3: use_s3 MACHINE
+use_s3() {
+	remote "$1" 'install -o concord -m 600 /dist/s3-credentials /etc/concord &&
+		printf "backup-s3-%s\n" "credentials: /etc/concord/s3-credentials" "endpoint: https://s3.example.com" >>/etc/concord/concord.yaml'
+}
+
+# local_time_is creates the time zone "Manual" on a machine, in which a minute starts now: local_time_is MACHINE HH:MM
+local_time_is() {
+	local offset=$(($(date -d "$2" +%s) - $(date +%s))) sign=
+	[ $offset -ge 0 ] || { sign=- && offset=$((-offset)); }
+	remote "$1" "echo 'Zone Manual $sign$(date -d @$offset +%T) - UTC' | zic -d /usr/share/zoneinfo -"
 }

@@ -40,7 +40,7 @@ const Fact = ({ name, value, detail }) => html`<div><dt>${name}</dt><dd class="f
 
 /** @param {Status['backups']} backups */
 function lastBackup(backups) {
-  if (!backups) return { value: 'None scheduled', detail: html`Start members with <code>--backup-to</code>` };
+  if (!backups) return { value: 'None scheduled', detail: html`Run <code>concord backup schedule</code>` };
   const { verified_age_ms: verified, upload_age_ms: upload, destination } = backups;
   const detail = html`<span title=${destination}>${upload < 0 ? destination : `Last upload ${ago(upload)}`}</span>`;
   return { value: verified < 0 ? 'None yet' : ago(verified), detail };

@@ -1,0 +1,40 @@
+package client
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The JSON objects of GET /v1/cluster/backups, whose fields api/openapi.yaml describes. Later versions can add fields.
+type (
+	// BackupSchedule is the schedule that a cluster stores.
+	BackupSchedule = wire.BackupSchedule
+	// BackupMember describes whether a member can use the destination.
+	BackupMember = wire.BackupMember
+)
+
+// BackupSchedule returns the stored backup schedule, and the test of its destination by each member.
+func (c *Client) BackupSchedule(ctx context.Context) (BackupSchedule, error) {
+	return withScheduleSupport(send(ctx, c, &wire.GetBackupSchedule, wire.None{}))
+}
+
+// ChangeBackupSchedule stores a backup schedule, and needs the role root. One member tests the destination first,
+// which can take 20 seconds. The tests of the other members can still be pending in the result.
+func (c *Client) ChangeBackupSchedule(ctx context.Context, change kv.BackupScheduleChange) (BackupSchedule, error) {
+	return withScheduleSupport(send(ctx, c, &wire.ChangeBackupSchedule, wire.FromBackupChange(&change)))
+}
+
+// RemoveBackupSchedule removes the stored schedule, but no backups. It needs the role root.
+func (c *Client) RemoveBackupSchedule(ctx context.Context) (BackupSchedule, error) {
+	return withScheduleSupport(send(ctx, c, &wire.RemoveBackupSchedule, wire.None{}))
+}
+
+func withScheduleSupport(s BackupSchedule, err error) (BackupSchedule, error) {
+	if kv.CodeOf(err) == kv.NotFound { // the route does not exist
+		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord without a stored backup schedule"),
+			"upgrade all members, and then raise the feature level")
+	}
+	return s, err
+}

@@ -1,0 +1,68 @@
+package wire
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// settingValue is one value of a setting, and the members that have it.
+type settingValue struct {
+	value   string
+	members []string
+}
+
+// differenceNotes describes each setting that must be equal on all members, but is not.
+func differenceNotes(o *kv.Overview) (notes []string) {
+	values, stored := map[string][]settingValue{}, storedSchedule(o).Destination != ""
+	for i := range o.Members {
+		m := &o.Members[i]
+		for name, value := range equalSettings(m.Report, stored) { // each name has its own list
+			at := slices.IndexFunc(values[name], func(v settingValue) bool { return v.value == value })
+			if at < 0 {
+				at, values[name] = len(values[name]), append(values[name], settingValue{value: value})
+			}
+			values[name][at].members = append(values[name][at].members, m.Label())
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		var parts []string
+		for _, v := range values[name] {
+			parts = append(parts, fmt.Sprintf("%s on %s", shortValue(v.value), strings.Join(v.members, " and ")))
+		}
+		if len(parts) > 1 {
+			notes = append(notes, fmt.Sprintf("the setting %s differs: %s; give all members the same value", name, strings.Join(parts, ", ")))
+		}
+	}
+	return notes
+}
+
+// equalSettings returns the settings in r, which can be nil. Those of backups have no effect if a schedule is stored.
+func equalSettings(r *kv.MemberReport, stored bool) map[string]string {
+	all := map[string]string{}
+	if r == nil {
+		return all
+	}
+	if maps.Copy(all, r.Settings); r.Backups.Own != nil && !stored {
+		maps.Copy(all, r.Backups.Own.Settings())
+	}
+	return all
+}
+
+// shortValue shortens the long elements of a list, such as public keys.
+func shortValue(value string) string {
+	const limit = 80
+	if value == "" {
+		return "not set"
+	}
+	elements := strings.Split(value, ",")
+	for i, e := range elements {
+		if len(e) > limit {
+			elements[i] = strings.ToValidUTF8(e[:limit], "") + "…"
+		}
+	}
+	return strings.Join(elements, ",")
+}

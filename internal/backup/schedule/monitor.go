@@ -1,0 +1,89 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/kv"
+)
+
+// monitor tests the destination on every member, so that a problem shows before the member becomes the leader.
+type monitor struct {
+	*Runner
+	stored kv.StoredBackupSchedule
+}
+
+// run tests at once, when the member has found a leader again, after a failure, and every hour. In between, it only lists
+// the markers.
+func (m *monitor) run(ctx context.Context, cfg Config) {
+	isDirectory, marker := !destination.IsURL(cfg.Store.String()), m.stored.Marker
+	period := cfg.maxPause() // requests to a bucket cost money
+	if isDirectory {
+		period = cfg.UploadInterval
+	}
+	var next, nextWrite time.Time
+	connected := true
+	for ok := true; ok; ok = sleep(ctx, cfg.tick()) {
+		was := connected
+		if connected = m.Host.KnowsLeader(); connected && !was {
+			next, nextWrite = time.Time{}, time.Time{}
+		}
+		if cluster, _ := m.Host.Leads(); cluster == 0 || time.Now().Before(next) { // a new member may have no state yet
+			continue
+		}
+		p := m.probe(&cfg, marker, fmt.Sprint(m.stored.Version))
+		p.onlyMarkers = time.Now().Before(nextWrite)
+		markers, err := m.attempt(ctx, p, cfg.maxPause()/2)
+		if ctx.Err() != nil || errors.Is(err, errReplaced) {
+			return
+		}
+		if _, lost := errors.AsType[*markerError](err); lost && m.stored.Marker == "" {
+			err = fmt.Errorf("%w; mount it, or restart the member if you have replaced the directory", err)
+		}
+		m.publish(cfg.Store.String(), markers, err)
+		if next = time.Now().Add(period); err != nil {
+			next, nextWrite = time.Now().Add(cfg.firstPause()), time.Time{}
+			continue
+		}
+		if !p.onlyMarkers {
+			nextWrite = time.Now().Add(cfg.inspectAfter())
+		}
+		if marker == "" && isDirectory {
+			marker = markers[0]
+		}
+	}
+}
+
+// attempt reports a test that takes too long, but waits for it, so that blocked calls do not accumulate.
+func (m *monitor) attempt(ctx context.Context, p probe, patience time.Duration) (markers []string, err error) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		markers, err = p.run(ctx)
+	}()
+	select {
+	case <-done:
+	case <-time.After(patience):
+		m.publish(p.store.String(), nil, fmt.Errorf("%v does not respond", p.store))
+		<-done
+	}
+	return markers, err
+}
+
+func (m *monitor) publish(location string, markers []string, err error) {
+	test := &kv.BackupTest{Version: m.stored.Version, Markers: markers}
+	if err != nil {
+		test.Failure = strings.ReplaceAll(err.Error(), "\n", "; ")
+	}
+	last := m.test.Swap(test)
+	switch failed := last != nil && last.Version == test.Version && last.Failure != ""; {
+	case err != nil && !failed:
+		m.Logger.Warn("the test of the destination of backups fails on this member", "destination", location, "error", err)
+	case err == nil && failed:
+		m.Logger.Info("the test of the destination of backups succeeds again", "destination", location)
+	}
+}

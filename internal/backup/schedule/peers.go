@@ -1,0 +1,182 @@
+package schedule
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/kv"
+)
+
+// peers contains the last known settings of all members. Without a stored schedule, the leader needs them, so that
+// it protects the backups at least as well as every other member would.
+type peers struct {
+	host    Host
+	started time.Time
+	// patience is the time in which a member that starts is expected to report its settings.
+	patience time.Duration
+
+	mu      sync.Mutex
+	members []peer // sorted by name
+	listed  bool
+}
+
+type peer struct {
+	id       kv.MemberID
+	name     string
+	settings *kv.BackupSchedule // nil if they are unknown
+}
+
+// follow also runs on followers, so that a new leader knows the settings of the leader that has failed.
+func (p *peers) follow(ctx context.Context, interval time.Duration) {
+	for ok := true; ok; ok = sleep(ctx, interval) {
+		if p.refresh(ctx); time.Since(p.started) < interval && len(p.unknown()) > 0 && sleep(ctx, p.patience) {
+			p.refresh(ctx) // the members of a cluster often start together
+		}
+	}
+}
+
+func (p *peers) refresh(ctx context.Context) {
+	o, err := p.host.Reports(ctx)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.listed = err == nil; err != nil {
+		return
+	}
+	var members []peer
+	for _, m := range o.Members {
+		next := peer{id: m.ID, name: m.Label()}
+		if i := slices.IndexFunc(p.members, func(old peer) bool { return old.id == m.ID }); i >= 0 {
+			next.settings = p.members[i].settings
+		}
+		switch r := m.Report; {
+		case r == nil && m.Level == 0 && len(m.ClientAddrs) == 0: // it was added, but has never started
+			continue
+		case r == nil:
+		case r.Backups.Own != nil:
+			next.settings = r.Backups.Own
+		case r.Figures.Backups.Destination != "": // an older version
+			next.settings = nil
+		case r.UpTime > 6*p.patience: // its program creates no backups
+			next.settings = new(kv.BackupSchedule)
+		}
+		members = append(members, next)
+	}
+	p.members = members
+}
+
+// unknown returns the names of the members whose settings are unknown.
+func (p *peers) unknown() (names []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.listed {
+		return []string{"the other members"}
+	}
+	for _, m := range p.members {
+		if m.settings == nil {
+			names = append(names, m.name)
+		}
+	}
+	return names
+}
+
+// scheduled returns the known settings that have a destination.
+func (p *peers) scheduled() (all []kv.BackupSchedule) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, m := range p.members {
+		if m.settings != nil && m.settings.Destination != "" {
+			all = append(all, *m.settings)
+		}
+	}
+	return all
+}
+
+// inherited returns the settings own with the longest retention of all members. If own has no recipients, the
+// result has those of the first member with recipients.
+func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
+	for _, s := range p.scheduled() {
+		if own.Destination == "" {
+			own = s
+		}
+		if len(own.Recipients) == 0 {
+			own.Recipients = s.Recipients
+		}
+		own.KeepAll, own.KeepForever = max(own.KeepAll, s.KeepAll), own.KeepForever || s.KeepForever
+		own.KeepDaily, own.KeepWeekly = max(own.KeepDaily, s.KeepDaily), max(own.KeepWeekly, s.KeepWeekly)
+		own.KeepMonthly = max(own.KeepMonthly, s.KeepMonthly)
+	}
+	if own.Destination == "" {
+		return kv.DefaultBackupSchedule()
+	}
+	return own
+}
+
+// recipients returns the recipients of the first member that has some.
+func (p *peers) recipients() (archive.Recipients, error) {
+	return archive.ParseRecipients(p.inherited(kv.BackupSchedule{}).Recipients)
+}
+
+// retention returns the longest retention of all members. known is false while the settings of a member are unknown.
+func (s *scheduler) retention(ctx context.Context) (_ *series.Retention, known bool) {
+	if s.peers == nil || s.Retention == nil {
+		return s.Retention, true
+	}
+	s.peers.refresh(ctx)
+	if len(s.peers.unknown()) > 0 {
+		return nil, false
+	}
+	return retentionOf(new(s.peers.inherited(kv.BackupSchedule{}))), true
+}
+
+// borrowRecipients gives a leader without recipients those of another member. If a member with unknown settings can
+// have some, the leader waits rather than continue encrypted backups in plain form. The result is false if the term
+// has ended.
+func (t *term) borrowRecipients(ctx context.Context) bool {
+	for t.borrows {
+		t.peers.refresh(ctx)
+		recipients, err := t.peers.recipients()
+		unknown, pause := t.peers.unknown(), t.firstPause()
+		doubtful := err == nil && len(recipients) == 0 && len(unknown) > 0
+		if doubtful && time.Since(t.peers.started) < t.peers.patience {
+			pause = t.tick()
+		} else {
+			if doubtful {
+				err = t.checkPlain(ctx, unknown)
+			}
+			if t.result(ctx, encrypting, err); err == nil {
+				t.Recipients, t.keys = recipients, recipients.Fingerprint()
+				break
+			}
+		}
+		if !sleep(ctx, pause) || !t.leads() {
+			return false
+		}
+	}
+	return true
+}
+
+// checkPlain returns an error if the newest object is encrypted.
+func (t *term) checkPlain(ctx context.Context, unknown []string) error {
+	branches, err := series.ListRecent(ctx, t.Store, t.cluster, math.MaxInt)
+	if err == nil && branches.Latest().Newest().Keys != 0 {
+		err = fmt.Errorf("the backups are encrypted, but the leader has no recipient, and does not know the settings of %s; "+
+			"set --backup-recipient on the leader, or start all members with the current version", strings.Join(unknown, ", "))
+	}
+	return err
+}
+
+// recipientsChanged reports whether the leader would now borrow other recipients.
+func (s *scheduler) recipientsChanged() bool {
+	if !s.borrows {
+		return false
+	}
+	recipients, err := s.peers.recipients()
+	return err == nil && recipients.Fingerprint() != s.keys
+}

@@ -1,0 +1,209 @@
+package schedule
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Equal names do not prove that two members use the same storage, so a destination has marker files with random
+// names. A member that finds none creates one, and lists them again. Members that share the storage therefore
+// have a marker in common, even if they start at the same time.
+const markerText = "The members of a Concord cluster recognize this storage by the name of this file. Do not delete it.\n"
+
+// maxMarkers limits the markers in a report. There is at most one per member.
+const maxMarkers = 32
+
+func markerDir(cluster kv.ClusterID) string { return cluster.String() + "/storage/" }
+
+// probe is one test of a destination.
+type probe struct {
+	store   destination.Store
+	cluster kv.ClusterID
+	// object is the name of the test object. It differs between tests that can overlap.
+	object string
+	// marker must exist, unless it is empty.
+	marker string
+	// onlyMarkers omits the test object. mayDelete is false if the credentials need not permit deletions.
+	onlyMarkers, mayDelete bool
+	// renew writes marker again, so that a job that deletes old files does not delete it.
+	renew bool
+}
+
+func (r *Runner) probe(cfg *Config, marker, purpose string) probe {
+	cluster, term := r.Host.Leads()
+	return probe{
+		store: cfg.Store, cluster: kv.ClusterID(cluster), object: fmt.Sprintf("%v/test/%v-%s", kv.ClusterID(cluster), r.Host.MemberID(), purpose),
+		marker: marker, mayDelete: cfg.Retention != nil, renew: marker != "" && term != 0,
+	}
+}
+
+// run returns the sorted markers of the destination. It returns when ctx ends, although calls to a directory on a
+// dead file server never return.
+func (p probe) run(ctx context.Context) ([]string, error) {
+	type result struct {
+		markers []string
+		err     error
+	}
+	done := make(chan result, 1)
+	go func() {
+		markers, err := p.markers(ctx)
+		if err == nil && !p.onlyMarkers {
+			err = p.roundTrip(ctx)
+		}
+		done <- result{markers, explain(err)}
+	}()
+	select {
+	case r := <-done:
+		return r.markers, r.err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("%v does not respond", p.store)
+	}
+}
+
+func explain(err error) error {
+	switch {
+	case errors.Is(err, syscall.EROFS):
+		return fmt.Errorf("%w; a systemd service needs the directory in ReadWritePaths", err)
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w; all members need write access, with the same user ID or with a common group", err)
+	}
+	return err
+}
+
+func (p probe) markers(ctx context.Context) ([]string, error) {
+	names, err := p.listMarkers(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case p.marker != "" && !slices.Contains(names, p.marker):
+		return nil, &markerError{p.store, markerDir(p.cluster) + p.marker}
+	case p.renew && !p.onlyMarkers:
+		return names, p.putMarker(ctx, p.marker)
+	case len(names) > 0:
+		return names, nil
+	}
+	if err := p.putMarker(ctx, strings.ToLower(rand.Text())); err != nil {
+		return nil, err
+	}
+	if names, err = p.listMarkers(ctx); err == nil && len(names) == 0 {
+		err = fmt.Errorf("%v does not list an object that was just written", p.store)
+	}
+	return names, err
+}
+
+func (p probe) listMarkers(ctx context.Context) (names []string, err error) {
+	objects, err := p.store.List(ctx, markerDir(p.cluster), "")
+	if err != nil {
+		return nil, fmt.Errorf("list %v: %w", p.store, err)
+	}
+	for _, o := range objects {
+		if name := path.Base(o.Name); !strings.Contains(name, ".") { // not a partial file, or one of a file manager
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names[:min(len(names), maxMarkers)], nil
+}
+
+func (p probe) putMarker(ctx context.Context, name string) error {
+	return p.put(ctx, markerDir(p.cluster)+name, markerText)
+}
+
+func (p probe) put(ctx context.Context, name, text string) error {
+	err := p.store.Put(ctx, name, func(w io.Writer) error {
+		_, err := io.WriteString(w, text)
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("write to %v: %w", p.store, err)
+	}
+	return nil
+}
+
+// roundTrip writes, reads and deletes an object.
+func (p probe) roundTrip(ctx context.Context) error {
+	name, text := p.object, rand.Text()
+	if err := p.put(ctx, name, text); err != nil {
+		return err
+	}
+	err := get(ctx, p.store, name, func(stored io.Reader) error {
+		data, err := io.ReadAll(io.LimitReader(stored, int64(len(text))+1))
+		if err == nil && string(data) != text {
+			err = errors.New("the data differs from the written data")
+		}
+		return err
+	})
+	if failed := p.store.Delete(ctx, name); err == nil && failed != nil && p.mayDelete {
+		err = fmt.Errorf("delete a test object in %v: %w", p.store, failed)
+	}
+	return err
+}
+
+// markerError means that a directory is not the storage that the cluster uses.
+type markerError struct {
+	store destination.Store
+	name  string
+}
+
+func (e *markerError) Error() string {
+	return fmt.Sprintf("%v lacks the marker file %s, so it is not mounted, is not shared by all members, or was emptied", e.store, e.name)
+}
+
+// guardedStore is the destination of one version of the schedule. It rejects changes as soon as the member has applied
+// another version, which can have other recipients. It also rejects a directory without the marker of the schedule.
+type guardedStore struct {
+	destination.Store
+	host   Host
+	stored kv.StoredBackupSchedule
+}
+
+func (g *guardedStore) check(ctx context.Context) error {
+	if now, _ := g.host.AppliedSchedule(); !sameVersion(&now, &g.stored) {
+		return errReplaced
+	}
+	if g.stored.Marker == "" {
+		return nil
+	}
+	cluster, _ := g.host.Leads()
+	name := markerDir(kv.ClusterID(cluster)) + g.stored.Marker
+	file, err := g.Get(ctx, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return &markerError{g.Store, name}
+	} else if err != nil {
+		return err
+	}
+	return file.Close()
+}
+
+func (g *guardedStore) Put(ctx context.Context, name string, write func(io.Writer) error) error {
+	if err := g.check(ctx); err != nil {
+		return err
+	}
+	return g.Store.Put(ctx, name, write)
+}
+
+func (g *guardedStore) Delete(ctx context.Context, name string) error {
+	if err := g.check(ctx); err != nil {
+		return err
+	}
+	return g.Store.Delete(ctx, name)
+}
+
+// List also fails without the marker, so that the leader does not take its backups for lost.
+func (g *guardedStore) List(ctx context.Context, dir, after string) ([]destination.Object, error) {
+	if err := g.check(ctx); err != nil {
+		return nil, err
+	}
+	return g.Store.List(ctx, dir, after)
+}

@@ -1,0 +1,176 @@
+package schedule
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/archive"
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Host is a [Member] with access to the stored schedule and to the other members.
+type Host interface {
+	Member
+	MemberID() kv.MemberID
+	// AppliedSchedule returns the schedule in the local state, and a channel that is closed when it may have changed.
+	AppliedSchedule() (kv.StoredBackupSchedule, <-chan struct{})
+	// Reports requests the reports of all members.
+	Reports(ctx context.Context) (kv.Overview, error)
+}
+
+// Runner creates the backups of the stored schedule. Without one, it uses the settings of the member.
+// Its exported fields must not change after the first call of a method.
+type Runner struct {
+	Host Host
+	// Own contains the valid settings of the member.
+	Own kv.BackupSchedule
+	// Open returns the store of a destination, with the S3 settings of the member. It does not contact the store.
+	Open   func(location string) (destination.Store, error)
+	Logger *slog.Logger
+	// UploadInterval is the value of [Config.UploadInterval].
+	UploadInterval time.Duration
+
+	marks markList // kept when the schedule changes
+	test  atomic.Pointer[kv.BackupTest]
+}
+
+// errReplaced is the cause with which the work for one version of the schedule ends.
+var errReplaced = errors.New("the backup schedule has changed")
+
+// prepareTimeout limits the test of a destination before a schedule is stored.
+const prepareTimeout = 20 * time.Second
+
+// Report returns the settings of the member, and its last test of a destination or nil.
+func (r *Runner) Report() (kv.BackupSchedule, *kv.BackupTest) { return r.Own, r.test.Load() }
+
+// Run follows the changes of the schedule until ctx ends.
+func (r *Runner) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		stored, changed := r.Host.AppliedSchedule()
+		work, cancel := context.WithCancelCause(ctx)
+		var group sync.WaitGroup
+		group.Go(func() { r.runVersion(work, stored) })
+		for now := stored; sameVersion(&now, &stored) && ctx.Err() == nil; now, changed = r.Host.AppliedSchedule() {
+			select {
+			case <-ctx.Done():
+			case <-changed:
+			}
+		}
+		cancel(errReplaced)
+		group.Wait()
+	}
+}
+
+func sameVersion(a, b *kv.StoredBackupSchedule) bool {
+	return a.Version == b.Version && a.Paused == b.Paused
+}
+
+func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule) {
+	s := stored.BackupSchedule
+	if s.Destination == "" {
+		s = r.Own
+	}
+	stats := kv.BackupStats{Destination: s.Destination, Interval: s.Interval}
+	switch {
+	case s.Destination == "":
+		r.Host.SetStats(kv.BackupStats{})
+		return
+	case stored.Paused:
+		stats.Failure = "the schedule is paused after a restore or a recovery"
+		r.Host.SetStats(stats)
+		r.Logger.Warn("scheduled backups are paused after a restore or a recovery, until an operator confirms the schedule",
+			"destination", s.Destination)
+		return
+	}
+	m := &monitor{Runner: r, stored: stored}
+	cfg, err := r.config(&s)
+	for ; err != nil; cfg, err = r.config(&s) {
+		stats.Failure = err.Error()
+		r.Host.SetStats(stats)
+		if m.publish(s.Destination, nil, err); !sleep(ctx, cfg.firstPause()) {
+			return
+		}
+	}
+	cfg.Store = &guardedStore{cfg.Store, r.Host, stored}
+	if stored.Destination == "" {
+		cfg.peers = &peers{host: r.Host, started: time.Now(), patience: cfg.UploadInterval}
+	}
+	var group sync.WaitGroup
+	group.Go(func() { m.run(ctx, cfg) })
+	if cfg.peers != nil {
+		group.Go(func() { cfg.peers.follow(ctx, cfg.maxPause()) })
+	}
+	Run(ctx, r.Host, cfg)
+	group.Wait()
+}
+
+// config sets the intervals of its result even after an error. Errors omit the recipients, which could be private keys.
+func (r *Runner) config(s *kv.BackupSchedule) (cfg Config, err error) {
+	cfg = Config{
+		Interval: s.Interval, Retention: retentionOf(s), Logger: r.Logger,
+		UploadInterval: cmp.Or(r.UploadInterval, defaultUploadInterval), marks: &r.marks,
+	}
+	if cfg.Recipients, err = archive.ParseRecipients(s.Recipients); err != nil {
+		return cfg, fmt.Errorf("invalid recipient: %w", err)
+	}
+	if cfg.Store, err = r.Open(s.Destination); err != nil {
+		return cfg, fmt.Errorf("invalid destination: %w", err)
+	}
+	return cfg, nil
+}
+
+func retentionOf(s *kv.BackupSchedule) *series.Retention {
+	if s.KeepForever {
+		return nil
+	}
+	return &series.Retention{All: s.KeepAll, Daily: s.KeepDaily, Weekly: s.KeepWeekly, Monthly: s.KeepMonthly}
+}
+
+// Prepare returns the schedule that results from a change, after it has tested the destination.
+func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
+	next, confirmed := old, c.Confirm || c.Destination != nil
+	switch {
+	case c.Destination != nil && !destination.IsURL(*c.Destination) && !filepath.IsAbs(*c.Destination):
+		return old, kv.Errorf(kv.InvalidArgument, "invalid destination: must be s3://BUCKET/PREFIX, or an absolute path on the members")
+	case old.Destination == "" && c.Destination == nil:
+		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the cluster stores no backup schedule"), "specify a destination")
+	case old.Paused && !confirmed:
+		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the backup schedule is paused after a restore or a recovery"),
+			"confirm the schedule, or specify a destination")
+	case old.Destination == "":
+		p := &peers{host: r.Host}
+		p.refresh(ctx)
+		next.BackupSchedule = p.inherited(r.Own)
+	}
+	c.Apply(&next.BackupSchedule)
+	if err := next.Check(); err != nil {
+		return old, err
+	}
+	cfg, err := r.config(&next.BackupSchedule)
+	if err != nil {
+		return old, kv.Errorf(kv.InvalidArgument, "%w", err)
+	}
+	next.Destination, next.Recipients = cfg.Store.String(), cfg.Recipients.Texts()
+	if confirmed {
+		next.Marker = ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
+	defer cancel()
+	markers, err := r.probe(&cfg, next.Marker, "change").run(ctx)
+	if err != nil {
+		return old, kv.Errorf(kv.FailedPrecondition, "the test of the destination failed, and the schedule was not changed: %v", err)
+	}
+	if next.Marker == "" && !destination.IsURL(next.Destination) {
+		next.Marker = markers[0]
+	}
+	return next, next.Check()
+}

@@ -1,0 +1,34 @@
+package certs
+
+import (
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"strings"
+)
+
+// WithPublic returns a copy of cfg, a result of [Source.Server], that presents the certificate in the files cert and key to
+// clients that request one of its names. Other clients, and all that request [MemberName], receive the certificate of cfg.
+// The files are loaded again when they change.
+func WithPublic(cfg *tls.Config, cert, key string, log *slog.Logger) (*tls.Config, error) {
+	public, err := Open(Files{Cert: cert, Key: key}, log)
+	if err != nil {
+		return nil, err
+	}
+	if len(public.current.cert.Leaf.DNSNames) == 0 {
+		return nil, fmt.Errorf("the certificate %s has no DNS name among its subject alternative names, so no client can request it", cert)
+	}
+	own := cfg.GetConfigForClient
+	cfg = cfg.Clone()
+	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		handshake, err := own(hello)
+		if err != nil || hello.ServerName == "" || strings.EqualFold(hello.ServerName, MemberName) {
+			return handshake, err
+		}
+		if current := public.reload().cert; current.Leaf.VerifyHostname(hello.ServerName) == nil {
+			handshake.Certificates = []tls.Certificate{*current}
+		}
+		return handshake, nil
+	}
+	return cfg, nil
+}

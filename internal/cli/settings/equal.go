@@ -1,0 +1,41 @@
+package settings
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// equal returns the settings that must be equal on all members; see [kv.MemberReport.Settings]. Values with the same
+// effect have the same text, and contain no secrets. [kv.BackupSchedule.Settings] returns those of backups.
+func (s *Member) equal() map[string]string {
+	all := map[string]string{
+		"env":                s.Env,
+		"heartbeat-interval": cmp.Or(s.Timing.Heartbeat, Default().Timing.Heartbeat).String(),
+		"election-timeout":   cmp.Or(s.Timing.ElectionTimeout, Default().Timing.ElectionTimeout).String(),
+		"max-request-bytes":  s.Requests.MaxBytes.String(),
+		"max-key-bytes":      s.Requests.MaxKeyBytes.String(),
+		"max-txn-ops":        strconv.Itoa(s.Requests.MaxTxnOps),
+		"auth-token":         s.Auth.tokenFormat(),
+	}
+	if s.Services.dns != nil {
+		var domains []string
+		for _, domain := range s.Services.DNSDomains {
+			domains = append(domains, strings.ToLower(strings.Trim(domain, ".")))
+		}
+		slices.Sort(domains)
+		all["dns-domain"] = cmp.Or(strings.Join(slices.Compact(domains), ","), "concord")
+		all["dns-datacenter"] = strings.ToLower(cmp.Or(s.Services.Datacenter, "dc1"))
+	}
+	return all
+}
+
+// tokenFormat returns the kind and the signature method of --auth-token. The paths of the keys can differ.
+func (s *authSettings) tokenFormat() string {
+	options := strings.Split(s.Token, ",")
+	if options[0] != "jwt" {
+		return "simple"
+	}
+	return strings.Join(slices.DeleteFunc(options, func(o string) bool { return o != "jwt" && !strings.HasPrefix(o, "sign-method=") }), ",")
+}

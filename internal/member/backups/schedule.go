@@ -1,0 +1,92 @@
+package backups
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Scheduler is the part of a program that creates scheduled backups. A program that only embeds a member has none.
+// Its methods are safe for concurrent use.
+type Scheduler interface {
+	// Prepare returns the schedule that results from a change, after it has tested the destination.
+	Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error)
+	// Report returns the settings of the member, and its last test of a destination or nil.
+	Report() (kv.BackupSchedule, *kv.BackupTest)
+}
+
+var _ kv.BackupScheduler = (*Host)(nil)
+
+// SetScheduler permits changes of the schedule.
+func (h *Host) SetScheduler(s Scheduler) { h.scheduler.Store(&s) }
+
+// AppliedSchedule returns the schedule in the local state, and a channel that is closed when it may have changed.
+func (h *Host) AppliedSchedule() (kv.StoredBackupSchedule, <-chan struct{}) {
+	changed := h.Machine.ConfigChanged()
+	return h.Machine.BackupSchedule(), changed
+}
+
+// BackupSchedule implements [kv.BackupScheduler].
+func (h *Host) BackupSchedule(ctx context.Context) (kv.StoredBackupSchedule, error) {
+	return h.readSchedule(ctx, kv.AnyUser)
+}
+
+func (h *Host) readSchedule(ctx context.Context, right kv.Right) (s kv.StoredBackupSchedule, err error) {
+	if err = h.Authorize(ctx, right); err == nil {
+		err = h.Barrier(ctx, kv.Strong)
+	}
+	if err != nil {
+		h.Events.Failed(ctx, 0, err)
+		return s, err
+	}
+	return h.Machine.BackupSchedule(), nil
+}
+
+// ChangeBackupSchedule implements [kv.BackupScheduler].
+func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChange) error {
+	old, err := h.readSchedule(ctx, kv.ScheduleBackups)
+	if err != nil {
+		return err
+	}
+	if err := h.Machine.RequireLevel(machine.Level3, "a stored backup schedule"); err != nil {
+		return err
+	}
+	scheduler := h.scheduler.Load()
+	if scheduler == nil {
+		return kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member creates no scheduled backups")
+	}
+	next, err := (*scheduler).Prepare(ctx, old, c)
+	if err != nil {
+		return err
+	}
+	return h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, &next) })
+}
+
+// RemoveBackupSchedule implements [kv.BackupScheduler].
+func (h *Host) RemoveBackupSchedule(ctx context.Context) error {
+	old, err := h.readSchedule(ctx, kv.ScheduleBackups)
+	if err != nil || old.Destination == "" {
+		return err
+	}
+	none := &kv.StoredBackupSchedule{Version: old.Version}
+	return h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, none) })
+}
+
+// Report returns the value of [kv.MemberReport.Backups].
+func (h *Host) Report() kv.BackupReport {
+	r := kv.BackupReport{Stored: h.Machine.BackupSchedule()}
+	if scheduler := h.scheduler.Load(); scheduler != nil {
+		own, test := (*scheduler).Report()
+		if r.Own = &own; test != nil && test.Version == r.Stored.Version {
+			r.Test = test
+		}
+	}
+	return r
+}
+
+// Reports requests the reports of all members.
+func (h *Host) Reports(ctx context.Context) (kv.Overview, error) { return h.Overview(ctx) }
+
+// MemberID returns the ID of the member.
+func (h *Host) MemberID() kv.MemberID { return h.ID }

@@ -1,0 +1,129 @@
+package machine
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// The backup schedule needs cluster level 3. A command with an empty destination removes it.
+//
+//	command  = schedule                  version is that of the schedule which the command replaces
+//	section  = paused (1 byte) string    in a snapshot; the string contains a schedule
+//	schedule = version marker destination n recipient… interval keepAll daily weekly monthly forever (1 byte)
+
+// maxScheduleBytes limits an encoded schedule.
+const maxScheduleBytes = (kv.MaxBackupRecipients + 3) * (kv.MaxBackupText + binary.MaxVarintLen16)
+
+var errScheduleChanged = kv.Errorf(kv.FailedPrecondition, "another request has changed the backup schedule meanwhile; nothing was done")
+
+// BackupSchedule returns the stored schedule. The caller must not modify the recipients.
+func (m *Machine) BackupSchedule() kv.StoredBackupSchedule { return m.config.Load().backups }
+
+// PauseBackups pauses the schedule, if there is one. A state that was changed outside of the Raft log needs it,
+// because the original cluster may still use the destination.
+func (m *Machine) PauseBackups() {
+	if c := *m.config.Load(); c.backups.Destination != "" {
+		c.backups.Paused = true
+		m.setBackupSchedule(&c)
+	}
+}
+
+func (m *Machine) setBackupSchedule(c *config) {
+	m.setConfig(c)
+	m.applied.hash.bytes(appendSchedule([]byte{boolByte(c.backups.Paused)}, &c.backups))
+}
+
+// EncodeBackupSchedule encodes a command that stores s, if the stored schedule still has the version of s.
+// The new schedule is not paused.
+func EncodeBackupSchedule(dst []byte, s *kv.StoredBackupSchedule) []byte {
+	return appendSchedule(append(dst, byte(kindBackupSchedule), 0), s)
+}
+
+func appendSchedule(dst []byte, s *kv.StoredBackupSchedule) []byte {
+	dst = appendBytes(appendBytes(binary.AppendUvarint(dst, s.Version), s.Marker), s.Destination)
+	dst = binary.AppendUvarint(dst, uint64(len(s.Recipients)))
+	for _, recipient := range s.Recipients {
+		dst = appendBytes(dst, recipient)
+	}
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, milliseconds(s.Interval)), milliseconds(s.KeepAll))
+	for _, n := range [...]int{s.KeepDaily, s.KeepWeekly, s.KeepMonthly} {
+		dst = binary.AppendUvarint(dst, uint64(n))
+	}
+	return append(dst, boolByte(s.KeepForever))
+}
+
+func (d *decoder) schedule() (s kv.StoredBackupSchedule) {
+	s.Version, s.Marker, s.Destination = d.uint(), string(d.bytes()), string(d.bytes())
+	for n := d.count(1); n > 0 && d.err == nil; n-- {
+		s.Recipients = append(s.Recipients, string(d.bytes()))
+	}
+	s.Interval, s.KeepAll = d.ttl(), d.ttl()
+	for _, n := range [...]*int{&s.KeepDaily, &s.KeepWeekly, &s.KeepMonthly} {
+		*n = int(d.atMost(kv.MaxBackupsKept, errRange))
+	}
+	s.KeepForever = d.byte() == 1
+	return s
+}
+
+func (m *Machine) runBackupSchedule(d *decoder) any {
+	next := d.schedule()
+	if d.end() != nil {
+		return nil
+	}
+	if err := m.RequireLevel(Level3, "a stored backup schedule"); err != nil {
+		return err
+	}
+	c := *m.config.Load()
+	action, details := "backup schedule", describeSchedule(&next.BackupSchedule)
+	switch err := next.Check(); {
+	case next.Version != c.backups.Version:
+		return errScheduleChanged
+	case next.Destination == "":
+		action, details, next = "backup off", "", kv.StoredBackupSchedule{Version: next.Version}
+	case err != nil:
+		return err
+	case len(next.Marker) > kv.MaxBackupText:
+		return kv.Errorf(kv.InvalidArgument, "the name of the marker file is too long")
+	case c.backups.Paused:
+		action = "backup confirm"
+	}
+	target := cmp.Or(next.Destination, c.backups.Destination)
+	next.Version++
+	c.backups = next
+	m.setBackupSchedule(&c)
+	m.audit(action, target, details)
+	return m.headerResult()
+}
+
+func describeSchedule(s *kv.BackupSchedule) string {
+	keep := fmt.Sprintf("keep all for %s, %d daily, %d weekly, %d monthly",
+		kv.FormatDuration(s.KeepAll), s.KeepDaily, s.KeepWeekly, s.KeepMonthly)
+	if s.KeepForever {
+		keep = "keep forever"
+	}
+	encryption := "not encrypted"
+	if len(s.Recipients) > 0 {
+		encryption = "encrypted for " + strings.Join(slices.Sorted(slices.Values(s.Recipients)), " ")
+	}
+	return fmt.Sprintf("interval %s, %s, %s", kv.FormatDuration(s.Interval), keep, encryption)
+}
+
+func (c *config) writeBackupSchedule(s *sectionWriter) {
+	s.byte(boolByte(c.backups.Paused))
+	s.bytes(appendSchedule(nil, &c.backups))
+}
+
+func (c *config) readBackupSchedule(s *sectionReader) {
+	paused := s.byte() == 1
+	d := decoder{data: s.bytes(maxScheduleBytes)}
+	c.backups = d.schedule()
+	c.backups.Paused = paused
+	if err := d.end(); err != nil {
+		s.failf("backup schedule: %w", err)
+	}
+}

@@ -1,0 +1,158 @@
+package kv
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// BackupScheduler reads and changes the backup schedule that a cluster stores.
+type BackupScheduler interface {
+	// BackupSchedule returns the stored schedule. It is a linearizable read.
+	BackupSchedule(ctx context.Context) (StoredBackupSchedule, error)
+	// ChangeBackupSchedule stores a schedule, after one member has tested its destination. It needs [ScheduleBackups].
+	ChangeBackupSchedule(ctx context.Context, c BackupScheduleChange) error
+	// RemoveBackupSchedule removes the schedule, but no backups. It needs [ScheduleBackups].
+	RemoveBackupSchedule(ctx context.Context) error
+}
+
+// BackupSchedule configures scheduled backups.
+type BackupSchedule struct {
+	// Destination is an absolute path or s3://BUCKET/PREFIX. It is empty if there are no scheduled backups.
+	Destination string
+	// Recipients are the public keys of age for which backups are encrypted.
+	Recipients []string
+	// Interval is the time between two full backups.
+	Interval time.Duration
+	// KeepAll is the time for which every moment can be restored.
+	KeepAll time.Duration
+	// KeepDaily, KeepWeekly and KeepMonthly are the numbers of days, weeks and months whose last full backup is kept.
+	KeepDaily, KeepWeekly, KeepMonthly int
+	// KeepForever is true if no backup is ever deleted.
+	KeepForever bool
+}
+
+// Limits of a stored [BackupSchedule].
+const (
+	MinBackupInterval   = time.Second
+	MaxBackupInterval   = 366 * 24 * time.Hour
+	MaxBackupRecipients = 16
+	// MaxBackupText is the length in bytes of the destination and of each recipient.
+	MaxBackupText = 2048
+	// MaxBackupsKept limits each of the numbers of days, weeks and months.
+	MaxBackupsKept = 100_000
+)
+
+// DefaultBackupSchedule returns the defaults, without a destination.
+func DefaultBackupSchedule() BackupSchedule {
+	return BackupSchedule{Interval: 6 * time.Hour, KeepAll: 72 * time.Hour, KeepDaily: 7, KeepWeekly: 4, KeepMonthly: 12}
+}
+
+// Check returns an error with the code [InvalidArgument] if s exceeds a limit.
+func (s *BackupSchedule) Check() error {
+	tooLong := func(text string) bool { return len(text) > MaxBackupText }
+	switch {
+	case tooLong(s.Destination):
+		return Errorf(InvalidArgument, "the destination is longer than %d bytes", MaxBackupText)
+	case len(s.Recipients) > MaxBackupRecipients || slices.ContainsFunc(s.Recipients, tooLong):
+		return Errorf(InvalidArgument, "a schedule can have at most %d recipients of %d bytes each", MaxBackupRecipients, MaxBackupText)
+	case s.Interval < MinBackupInterval || s.Interval > MaxBackupInterval:
+		return Errorf(InvalidArgument, "invalid interval %v: must be 1s to 366d", s.Interval)
+	case s.KeepAll < 0 || s.KeepAll > MaxTTL:
+		return Errorf(InvalidArgument, "invalid time to keep all backups %v: must be 0 to %s", s.KeepAll, FormatDuration(MaxTTL))
+	case min(s.KeepDaily, s.KeepWeekly, s.KeepMonthly) < 0 || max(s.KeepDaily, s.KeepWeekly, s.KeepMonthly) > MaxBackupsKept:
+		return Errorf(InvalidArgument, "the numbers of daily, weekly and monthly backups must be 0 to %d", MaxBackupsKept)
+	}
+	return nil
+}
+
+// Settings returns s in the form of [MemberReport.Settings]. It omits the settings that have no effect.
+func (s *BackupSchedule) Settings() map[string]string {
+	all := map[string]string{"backup-to": s.Destination}
+	if s.Destination == "" {
+		return all
+	}
+	all["backup-recipient"] = strings.Join(slices.Compact(slices.Sorted(slices.Values(s.Recipients))), ",")
+	all["backup-interval"], all["backup-keep-forever"] = exactDuration(s.Interval), strconv.FormatBool(s.KeepForever)
+	if !s.KeepForever {
+		all["backup-keep-all"], all["backup-keep-daily"] = exactDuration(s.KeepAll), strconv.Itoa(s.KeepDaily)
+		all["backup-keep-weekly"], all["backup-keep-monthly"] = strconv.Itoa(s.KeepWeekly), strconv.Itoa(s.KeepMonthly)
+	}
+	return all
+}
+
+// exactDuration is like [FormatDuration], but does not round.
+func exactDuration(d time.Duration) string {
+	if d%time.Hour == 0 || d < time.Hour && d%time.Second == 0 {
+		return FormatDuration(d)
+	}
+	return d.String()
+}
+
+// StoredBackupSchedule is the schedule in the replicated state. It takes precedence over the settings of the members.
+type StoredBackupSchedule struct {
+	BackupSchedule
+	// Version is the number of changes and removals of the schedule.
+	Version uint64
+	// Paused is true after a restore or a recovery, until an operator confirms the schedule. Meanwhile, members
+	// do not use any destination.
+	Paused bool
+	// Marker is the name of a file that identifies a directory. Members do not use a directory that lacks this file.
+	// It is empty for a bucket.
+	Marker string
+}
+
+// BackupScheduleChange is a change of a [BackupSchedule]. Nil fields keep their values. For the first schedule,
+// these are the values of the members' settings, or the defaults.
+type BackupScheduleChange struct {
+	// Destination also has the effect of Confirm.
+	Destination *string
+	// Recipients replaces all recipients. An empty list turns the encryption off.
+	Recipients                         *[]string
+	Interval, KeepAll                  *time.Duration
+	KeepDaily, KeepWeekly, KeepMonthly *int
+	KeepForever                        *bool
+	// Confirm resumes a paused schedule, and accepts a directory that was replaced or emptied.
+	Confirm bool
+}
+
+// Apply copies the fields of c that are not nil to s.
+func (c *BackupScheduleChange) Apply(s *BackupSchedule) {
+	copyIfSet(&s.Destination, c.Destination)
+	copyIfSet(&s.Recipients, c.Recipients)
+	copyIfSet(&s.Interval, c.Interval)
+	copyIfSet(&s.KeepAll, c.KeepAll)
+	copyIfSet(&s.KeepDaily, c.KeepDaily)
+	copyIfSet(&s.KeepWeekly, c.KeepWeekly)
+	copyIfSet(&s.KeepMonthly, c.KeepMonthly)
+	copyIfSet(&s.KeepForever, c.KeepForever)
+}
+
+func copyIfSet[T any](to, from *T) {
+	if from != nil {
+		*to = *from
+	}
+}
+
+// BackupReport describes the configuration of scheduled backups on one member.
+type BackupReport struct {
+	// Stored is the schedule that the member has applied.
+	Stored StoredBackupSchedule
+	// Own contains the settings of the member. It is nil if the program of the member does not report them.
+	Own *BackupSchedule
+	// Test is the last test of the destination, or nil if the member has not tested the current schedule.
+	Test *BackupTest
+}
+
+// BackupTest is the result of writing, reading, listing and deleting a small object in a destination.
+type BackupTest struct {
+	// Version is that of the [StoredBackupSchedule] at the time of the test.
+	Version uint64
+	// Failure is empty if the test has succeeded.
+	Failure string
+	// Markers are the names of the marker files in the destination. Two members use the same storage if they
+	// have a marker in common.
+	Markers []string
+}
