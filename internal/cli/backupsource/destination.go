@@ -95,7 +95,8 @@ func (o *Options) noBackups(ctx context.Context, location string, store destinat
 		}
 	}
 	if destination.IsURL(location) {
-		return clierr.WithHint(kv.Errorf(kv.NotFound, "%v contains no scheduled backups", store), "Specify the destination of the schedule, or the value of --backup-to.")
+		return clierr.WithHint(kv.Errorf(kv.NotFound, "%v contains no scheduled backups", store),
+			"Specify the destination of the schedule, or the value of --backup-to.")
 	}
 	return clierr.Usage(fmt.Errorf("%s is a directory without scheduled backups", location),
 		"Specify the destination of the schedule, the value of --backup-to, or a file that 'concord backup create' wrote.")

@@ -79,7 +79,8 @@ func (s *backupSettings) schedule(dataDir string) (out kv.BackupSchedule, err er
 		return out, nil
 	}
 	out = kv.BackupSchedule{KeepDaily: s.KeepDaily, KeepWeekly: s.KeepWeekly, KeepMonthly: s.KeepMonthly, KeepForever: s.KeepForever}
-	if out.Interval, err = parseWithUnit(s.Interval); err != nil || out.Interval < kv.MinBackupInterval || out.Interval > kv.MaxBackupInterval {
+	out.Interval, err = parseWithUnit(s.Interval)
+	if err != nil || out.Interval < kv.MinBackupInterval || out.Interval > kv.MaxBackupInterval {
 		return out, clierr.Usagef("invalid value %q for --backup-interval: must be 1s to 366d with a unit, for example 6h", s.Interval)
 	}
 	if out.KeepAll, err = parseWithUnit(s.KeepAll); err != nil {

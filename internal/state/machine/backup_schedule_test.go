@@ -58,7 +58,7 @@ func TestBackupScheduleLifeCycle(t *testing.T) {
 func TestBackupScheduleNeedsRoot(t *testing.T) {
 	m := newAuthMachine(t).atLevel3()
 	for _, role := range []string{kv.ClusterRole, kv.BackupRole, kv.AuthAdminRole} {
-		m.mustChangeAuth(auth.Change{Op: auth.GrantRole, Name: "u", Role: role})
+		m.mustChangeAuth(auth.Change{Op: auth.AddRole, Role: role}, auth.Change{Op: auth.GrantRole, Name: "u", Role: role})
 	}
 	command := EncodeBackupSchedule(nil, new(testSchedule()))
 	wantError(t, "other roles", m.apply(m.asUser("u", command)), kv.ErrPermissionDenied)
@@ -74,10 +74,10 @@ func TestBackupScheduleLimits(t *testing.T) {
 		"recipient":   func(s *schedule) { s.Recipients[0] = long + "x" },
 		"recipients":  func(s *schedule) { s.Recipients = make([]string, kv.MaxBackupRecipients+1) },
 		"interval":    func(s *schedule) { s.Interval = 0 },
-		"daily":       func(s *schedule) { s.KeepDaily = kv.MaxBackupsKept + 1 },
 	} {
 		wantCode(t, name, m.apply(encodeSchedule(change)), kv.InvalidArgument)
 	}
+	wantError(t, "daily", m.apply(encodeSchedule(func(s *schedule) { s.KeepDaily = kv.MaxBackupsKept + 1 })), errRange)
 	m.mustApply(encodeSchedule(func(s *schedule) {
 		for s.Destination, s.Marker, s.Recipients = long, long, nil; len(s.Recipients) < kv.MaxBackupRecipients; {
 			s.Recipients = append(s.Recipients, long)
