@@ -54,10 +54,9 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	}
 	switch stored := storedSchedule(o); {
 	case stored.Paused:
-		b.Problem = "scheduled backups are paused after a restore or a recovery; check the schedule with 'concord backup schedule', " +
-			"and resume it with 'concord backup schedule --confirm'"
+		b.Problem = "scheduled backups are paused after a restore or a recovery; check the backup schedule, and confirm it"
 	case leader != nil && leader.Report.Figures.Backups.Destination == "" && stored.Destination != "":
-		b.Problem = fmt.Sprintf("the leader %s creates no backups; run all members with 'concord serve'", leader.Label())
+		b.Problem = fmt.Sprintf("the program of the leader %s cannot create backups; choose another leader", leader.Label())
 	case leader != nil && leader.Report.Figures.Backups.Destination == "":
 		b.Problem = fmt.Sprintf("the leader %s creates no backups; start all members with --backup-to", leader.Label())
 	case all.Failure != "":

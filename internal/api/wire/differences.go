@@ -46,7 +46,8 @@ func equalSettings(r *kv.MemberReport, stored bool) map[string]string {
 	if r == nil {
 		return all
 	}
-	if maps.Copy(all, r.Settings); r.Backups.Own != nil && !stored {
+	maps.Copy(all, r.Settings)
+	if r.Backups.Own != nil && !stored {
 		maps.Copy(all, r.Backups.Own.Settings())
 	}
 	return all

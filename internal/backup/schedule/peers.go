@@ -36,7 +36,8 @@ type peer struct {
 // follow also runs on followers, so that a new leader knows the settings of the leader that has failed.
 func (p *peers) follow(ctx context.Context, interval time.Duration) {
 	for ok := true; ok; ok = sleep(ctx, interval) {
-		if p.refresh(ctx); time.Since(p.started) < interval && len(p.unknown()) > 0 && sleep(ctx, p.patience) {
+		p.refresh(ctx)
+		if time.Since(p.started) < interval && len(p.unknown()) > 0 && sleep(ctx, p.patience) {
 			p.refresh(ctx) // the members of a cluster often start together
 		}
 	}
@@ -150,7 +151,8 @@ func (t *term) borrowRecipients(ctx context.Context) bool {
 			if doubtful {
 				err = t.checkPlain(ctx, unknown)
 			}
-			if t.result(ctx, encrypting, err); err == nil {
+			t.result(ctx, encrypting, err)
+			if err == nil {
 				t.Recipients, t.keys = recipients, recipients.Fingerprint()
 				break
 			}

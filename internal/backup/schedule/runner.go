@@ -96,7 +96,8 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	for ; err != nil; cfg, err = r.config(&s) {
 		stats.Failure = err.Error()
 		r.Host.SetStats(stats)
-		if m.publish(s.Destination, nil, err); !sleep(ctx, cfg.firstPause()) {
+		m.publish(s.Destination, nil, err)
+		if !sleep(ctx, cfg.firstPause()) {
 			return
 		}
 	}

@@ -27,7 +27,6 @@ func (h *Host) AppliedSchedule() (kv.StoredBackupSchedule, <-chan struct{}) {
 	return h.Machine.BackupSchedule(), changed
 }
 
-// BackupSchedule implements [kv.BackupScheduler].
 func (h *Host) BackupSchedule(ctx context.Context) (kv.StoredBackupSchedule, error) {
 	return h.readSchedule(ctx, kv.AnyUser)
 }
@@ -43,7 +42,6 @@ func (h *Host) readSchedule(ctx context.Context, right kv.Right) (s kv.StoredBac
 	return h.Machine.BackupSchedule(), nil
 }
 
-// ChangeBackupSchedule implements [kv.BackupScheduler].
 func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChange) error {
 	old, err := h.readSchedule(ctx, kv.ScheduleBackups)
 	if err != nil {
@@ -63,7 +61,6 @@ func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChan
 	return h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeBackupSchedule(dst, &next) })
 }
 
-// RemoveBackupSchedule implements [kv.BackupScheduler].
 func (h *Host) RemoveBackupSchedule(ctx context.Context) error {
 	old, err := h.readSchedule(ctx, kv.ScheduleBackups)
 	if err != nil || old.Destination == "" {
