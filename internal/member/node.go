@@ -72,6 +72,7 @@ type Node struct {
 	secretFile     atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
 	service        service
 	serverStats    atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
+	equalSettings  atomic.Pointer[map[string]string]     // see kv.MemberReport.Settings
 	renewingTokens sync.Map                              // IDs of login tokens that a call is renewing
 
 	closers       []closer           // run by Close in reverse order

@@ -89,6 +89,8 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 		return m.runAccessToken(d)
 	case kindMachineToken:
 		return m.runMachineToken(d)
+	case kindBackupSchedule:
+		return m.runBackupSchedule(d)
 	case kindHistory:
 		return m.runHistory(d)
 	case kindPurge:

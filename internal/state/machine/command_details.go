@@ -12,8 +12,7 @@ var kindNames = [256]string{
 	kindGrant: "lease grant", kindKeepAlive: "lease keep-alive", kindRevoke: "lease revoke",
 	kindCompact: "compact", kindExpire: "expire", kindSettings: "settings", kindMembers: "member update",
 	kindAlarm: "alarm", kindDowngrade: "downgrade", kindAuth: "auth", kindLoginToken: "token", kindAccessToken: "access token",
-	kindMachineToken: "machine token",
-	kindHistory:      "history settings", kindPurge: "purge",
+	kindHistory: "history settings", kindPurge: "purge", kindMachineToken: "machine token", kindBackupSchedule: "backup schedule",
 }
 
 // KindName returns the name of a command's kind, or "unknown".

@@ -34,6 +34,7 @@ import (
 //	           with access tokens since format version 5;
 //	           a second string with their provenances since format version 7
 //	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history.go
+//	backups  = the backup schedule                         since format version 7; see backup_schedule.go
 //
 // A cluster writes the newest format that the programs of its level can read: version 5 at level 1, 6 at level 2,
 // and 7 at level 3.
@@ -59,6 +60,7 @@ const (
 	tagKeys
 	tagAuth
 	tagJournal
+	tagBackups
 )
 
 // stateSnapshot contains the state after one log entry. Any goroutine can encode it while
@@ -134,6 +136,10 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	if s.version > level1Snapshot {
 		s.byte(tagJournal)
 		c.writeJournal(&s)
+	}
+	if s.version > level2Snapshot {
+		s.byte(tagBackups)
+		c.config.writeBackupSchedule(&s)
 	}
 	s.byte(tagKeys)
 	if s.err == nil {
@@ -216,9 +222,11 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 		{tagUploads, c.readUploads},
 		{tagAuth, c.readAuth},
 		{tagJournal, c.readJournal},
+		{tagBackups, c.config.readBackupSchedule},
 		{tagKeys, func(*sectionReader) {}},
 	} {
-		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot {
+		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot ||
+			section.tag == tagBackups && s.version <= level2Snapshot {
 			continue
 		}
 		if tag := s.byte(); s.err == nil && tag != section.tag {
