@@ -209,6 +209,12 @@ func useWatchCompacted(t *testing.T, ctx context.Context, c *clientv3.Client) {
 	first := put(t, ctx, c, "compacted/a", "1").Header.Revision
 	rev := put(t, ctx, c, "compacted/a", "2").Header.Revision
 	get[*clientv3.CompactResponse](t)(c.Compact(ctx, rev, clientv3.WithCompactPhysical()))
+	// A watch does not wait until its member has applied the compaction, as in etcd. A linearizable read does.
+	for _, endpoint := range c.Endpoints() {
+		member := get[*clientv3.Client](t)(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()}))
+		value(t, ctx, member, "compacted/a")
+		must(t, member.Close())
+	}
 	r := next(t, ctx, c.Watch(ctx, "compacted/a", clientv3.WithRev(first)))
 	if !errors.Is(r.Err(), rpctypes.ErrCompacted) || r.CompactRevision != rev {
 		t.Fatalf("got %+v, want a watch that ends with compact revision %d", r, rev)
