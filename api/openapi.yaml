@@ -278,6 +278,48 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: postClusterRotateKeys
+  /v1/cluster/backups:
+    get:
+      summary: Get the stored backup schedule, and the test of its destination by each member.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/BackupSchedule'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterBackups
+    put:
+      summary: Store or change the backup schedule. Missing fields keep their value.
+      description: |-
+        The first schedule starts with the settings of the members, or with the defaults.
+        The member that receives the request tests the destination, and changes nothing if the
+        test fails. The other members test it afterwards. The cluster needs feature level 3.
+
+        Requires the role root.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/BackupScheduleChange'}, example: {"destination": "s3://backups/prod", "recipients": ["age1..."]}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/BackupSchedule'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putClusterBackups
+    delete:
+      summary: Remove the stored backup schedule. The backups remain, and the settings of the members apply again.
+      description: Requires the role root.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/BackupSchedule'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteClusterBackups
   /v1/auth/tokens:
     get:
       summary: List the access tokens, without their secrets.
@@ -1868,6 +1910,40 @@ components:
         revoked: {type: array, items: {type: string}, description: The names of the revoked tokens.}
         authorities: {type: string, description: 'The certificates that clients must trust, as PEM.'}
         dir: {type: string, description: The directory with the current keys on the member that responds.}
+    BackupSchedule:
+      type: object
+      required: [destination, recipients, interval_ms, keep_all_ms, keep_daily, keep_weekly, keep_monthly, keep_forever, paused, members]
+      properties:
+        destination: {type: string, description: A directory or an S3 URL; empty if the cluster stores no schedule.}
+        recipients: {type: array, items: {type: string}, description: The public keys for which backups are encrypted.}
+        interval_ms: {type: integer, format: int64, description: The time between two full backups.}
+        keep_all_ms: {type: integer, format: int64, description: The time for which every moment can be restored.}
+        keep_daily: {type: integer, description: The number of days whose last full backup is kept.}
+        keep_weekly: {type: integer}
+        keep_monthly: {type: integer}
+        keep_forever: {type: boolean, description: Whether no backup is ever deleted.}
+        paused: {type: boolean, description: Whether the schedule waits for a confirmation after a restore or a recovery.}
+        members: {type: array, items: {$ref: '#/components/schemas/BackupMember'}}
+    BackupMember:
+      type: object
+      required: [name, test]
+      properties:
+        name: {type: string}
+        test: {type: string, enum: [passed, failed, pending, unknown], description: 'unknown: the member does not respond.'}
+        error: {type: string, description: The reason why the test has failed.}
+        own_destination: {type: string, description: The setting backup-to of the member.}
+    BackupScheduleChange:
+      type: object
+      properties:
+        destination: {type: string, description: 'An absolute path on the members, or s3://BUCKET/PREFIX. It implies confirm.'}
+        recipients: {type: array, items: {type: string}, description: Public keys of age. An empty list turns the encryption off.}
+        interval_ms: {type: integer, format: int64}
+        keep_all_ms: {type: integer, format: int64}
+        keep_daily: {type: integer}
+        keep_weekly: {type: integer}
+        keep_monthly: {type: integer}
+        keep_forever: {type: boolean}
+        confirm: {type: boolean, description: 'Resume a paused schedule, and accept a directory that was replaced or emptied.'}
     Tokens:
       type: object
       required: [tokens, revision, time_ms]

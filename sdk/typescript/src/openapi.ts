@@ -279,6 +279,35 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/backups": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the stored backup schedule, and the test of its destination by each member. */
+        get: operations["getClusterBackups"];
+        /**
+         * Store or change the backup schedule. Missing fields keep their value.
+         * @description The first schedule starts with the settings of the members, or with the defaults.
+         *     The member that receives the request tests the destination, and changes nothing if the
+         *     test fails. The other members test it afterwards. The cluster needs feature level 3.
+         *
+         *     Requires the role root.
+         */
+        put: operations["putClusterBackups"];
+        post?: never;
+        /**
+         * Remove the stored backup schedule. The backups remain, and the settings of the members apply again.
+         * @description Requires the role root.
+         */
+        delete: operations["deleteClusterBackups"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/auth/tokens": {
         parameters: {
             query?: never;
@@ -1612,6 +1641,59 @@ export interface components {
             authorities: string;
             /** @description The directory with the current keys on the member that responds. */
             dir: string;
+        };
+        BackupSchedule: {
+            /** @description A directory or an S3 URL; empty if the cluster stores no schedule. */
+            destination: string;
+            /** @description The public keys for which backups are encrypted. */
+            recipients: string[];
+            /**
+             * Format: int64
+             * @description The time between two full backups.
+             */
+            interval_ms: number;
+            /**
+             * Format: int64
+             * @description The time for which every moment can be restored.
+             */
+            keep_all_ms: number;
+            /** @description The number of days whose last full backup is kept. */
+            keep_daily: number;
+            keep_weekly: number;
+            keep_monthly: number;
+            /** @description Whether no backup is ever deleted. */
+            keep_forever: boolean;
+            /** @description Whether the schedule waits for a confirmation after a restore or a recovery. */
+            paused: boolean;
+            members: components["schemas"]["BackupMember"][];
+        };
+        BackupMember: {
+            name: string;
+            /**
+             * @description unknown: the member does not respond.
+             * @enum {string}
+             */
+            test: "passed" | "failed" | "pending" | "unknown";
+            /** @description The reason why the test has failed. */
+            error?: string;
+            /** @description The setting backup-to of the member. */
+            own_destination?: string;
+        };
+        BackupScheduleChange: {
+            /** @description An absolute path on the members, or s3://BUCKET/PREFIX. It implies confirm. */
+            destination?: string;
+            /** @description Public keys of age. An empty list turns the encryption off. */
+            recipients?: string[];
+            /** Format: int64 */
+            interval_ms?: number;
+            /** Format: int64 */
+            keep_all_ms?: number;
+            keep_daily?: number;
+            keep_weekly?: number;
+            keep_monthly?: number;
+            keep_forever?: boolean;
+            /** @description Resume a paused schedule, and accept a directory that was replaced or emptied. */
+            confirm?: boolean;
         };
         Tokens: {
             tokens: components["schemas"]["Token"][];
@@ -3377,6 +3459,84 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["KeyRotationResult"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getClusterBackups: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupSchedule"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    putClusterBackups: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "destination": "s3://backups/prod",
+                 *       "recipients": [
+                 *         "age1..."
+                 *       ]
+                 *     }
+                 */
+                "application/json": components["schemas"]["BackupScheduleChange"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupSchedule"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    deleteClusterBackups: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupSchedule"];
                 };
             };
             default: components["responses"]["Error"];
