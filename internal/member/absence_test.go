@@ -86,3 +86,18 @@ func TestRaiseLevelWithAbsentLearner(t *testing.T) {
 		t.Errorf("promote a member with NeverVote: %v, want code %v", err, kv.FailedPrecondition)
 	}
 }
+
+// A higher level does not take the votes that an operator has given.
+func TestRaiseLevelKeepsVoters(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 3, fastElections(), func(c *Config) { c.InitialLevel = 1 })
+	c.openAll()
+	for range 2 {
+		id := c.nodes[c.openNew()].id
+		c.waitFor(func() error { return c.nodes[0].PromoteMember(t.Context(), id) })
+	}
+	c.waitFor(func() error { return levelAdmin(c.nodes[0]).RaiseLevel(t.Context(), machine.Level3) })
+	if got := c.nodes[0].machine.VoterTarget(); got != 5 {
+		t.Errorf("the autopilot maintains %d voters, want 5", got)
+	}
+}

@@ -56,7 +56,7 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	for a.Machine.ClusterLevel() < level {
 		changed := a.Machine.ConfigChanged()
 		if a.Machine.LowestMemberLevel() >= level {
-			_, err := a.Propose(ctx, func(dst []byte) []byte { return machine.EncodeSettings(dst, machine.SettingsChange{Level: &level}) })
+			_, err := a.Propose(ctx, func(dst []byte) []byte { return machine.EncodeSettings(dst, a.change(level)) })
 			if err != nil {
 				return err
 			}
@@ -70,6 +70,17 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 		}
 	}
 	return nil
+}
+
+// change returns the settings for a higher level. From level 3, the autopilot demotes the voters above its target. A
+// default target therefore rises to the number of voters that an operator has promoted.
+func (a *Admin) change(level uint32) machine.SettingsChange {
+	c := machine.SettingsChange{Level: &level}
+	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))
+	if odd := (voters - 1) | 1; level >= machine.Level3 && a.Machine.Settings().Voters == 0 && odd > a.Machine.VoterTarget() {
+		c.Voters = &odd
+	}
+	return c
 }
 
 // below returns the members that have started with a program that does not support the level.
