@@ -107,6 +107,34 @@ func TestOpenRecoveredDirectory(t *testing.T) {
 	}
 }
 
+// TestOpenDirectoryOfLevel3 opens a data directory with the state format 7.
+func TestOpenDirectoryOfLevel3(t *testing.T) {
+	t.Parallel()
+	for _, replay := range []bool{false, true} {
+		dir := t.TempDir()
+		extract(t, filepath.Join("testdata", "level3.tar.gz"), dir)
+		if replay { // the log repeats the changes of the newest snapshot
+			if err := os.Remove(filepath.Join(dir, "d", "snap", "0000000000000006.snap")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n := open(t, filepath.Join(dir, "d"), func(c *Config) { c.Zone = "b" })
+		tokens, _, err := n.AccessTokens(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		settings, schedule := n.Settings(), n.machine.BackupSchedule()
+		got := []any{n.machine.ClusterLevel(), n.machine.Members()[0].Zone, settings.LeaderZone, settings.RemoveAfter,
+			schedule.KeepDaily, schedule.KeepWeekly, schedule.Paused}
+		for _, token := range tokens {
+			got = append(got, token.Machine)
+		}
+		if diff := cmp.Diff([]any{uint32(3), "b", "b", 120 * time.Hour, 9, 2, false, "n2", "n1"}, got); diff != "" {
+			t.Errorf("replay %v (-want +got):\n%s", replay, diff)
+		}
+	}
+}
+
 // checkReleasedData opens the member in dir and compares its data with what was written. many is the number of
 // keys with the prefix many/, and more contains keys that only some directories have.
 func checkReleasedData(t *testing.T, dir string, many int, port string, more ...string) {
