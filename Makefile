@@ -142,6 +142,10 @@ formations: ## form FORMATIONS (20) clusters of processes in network namespaces,
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED)
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED) -processes 3 -expect 1
 
+.PHONY: soak
+soak: ## check that seven members in zones return to their planned shape after FAULTS (30) failures, with seed SEED (1); needs root, iproute2 and nftables
+	go -C test/programs run ./soak -faults $(or $(FAULTS),30) -seed $(SEED)
+
 silences: ## pause or disconnect the leader SILENCES (200) times under load, with seed SEED (1), and print the outages in election timeouts
 	go -C test/programs run ./faults -kinds pause,cut -round 25 -faults $(SILENCES) -seed $(SEED)
 

@@ -84,12 +84,17 @@ func Addr(subnet, host int) string { return fmt.Sprintf("10.77.%d.%d", subnet, 1
 
 // SetSubnet moves all hosts to another subnet: host i gets the IP address Addr(subnet, i).
 func (n *Network) SetSubnet(subnet int) error {
-	for i, host := range n.Hosts {
-		if err := errors.Join(host.IP("addr flush dev eth0 scope global"), host.IP("addr add "+Addr(subnet, i)+"/24 dev eth0")); err != nil {
+	for i := range n.Hosts {
+		if err := n.SetAddr(i, Addr(subnet, i)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// SetAddr replaces the IP address of a host.
+func (n *Network) SetAddr(host int, addr string) error {
+	return errors.Join(n.Hosts[host].IP("addr flush dev eth0 scope global"), n.Hosts[host].IP("addr add "+addr+"/24 dev eth0"))
 }
 
 // Attach connects a host to another bridge.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/cluster"
 )
 
@@ -18,11 +17,11 @@ const writers = 8
 // writer writes new keys through all members until its function stop is called. Its client retries
 // a failed write until the timeout of this write expires.
 type writer struct {
-	stop func()
+	stop   func()
+	writes cluster.Writes
 
 	mu      sync.Mutex
-	acked   []string      // keys of the acknowledged writes
-	failed  []error       // errors of the other writes
+	failed  []error       // errors of the writes that were not acknowledged
 	longest time.Duration // of the acknowledged writes
 }
 
@@ -38,8 +37,8 @@ func startWriter(ctx context.Context, members []*cluster.Member) (*writer, error
 	ctx, cancel := context.WithCancel(ctx)
 	w := &writer{}
 	var running sync.WaitGroup
-	for i := range writers {
-		running.Go(func() { w.write(ctx, c, i) })
+	for range writers {
+		running.Go(func() { w.write(ctx, c) })
 	}
 	w.stop = sync.OnceFunc(func() {
 		cancel()
@@ -49,13 +48,13 @@ func startWriter(ctx context.Context, members []*cluster.Member) (*writer, error
 	return w, nil
 }
 
-func (w *writer) write(ctx context.Context, c *client.Client, number int) {
-	for i := 0; ctx.Err() == nil; i++ {
-		key, start := fmt.Sprintf("write/%d/%06d", number, i), time.Now()
-		_, err := kv.Put(ctx, c, key, []byte(key))
+func (w *writer) write(ctx context.Context, c *client.Client) {
+	for ctx.Err() == nil {
+		start := time.Now()
+		err := w.writes.Put(ctx, c)
 		w.mu.Lock()
 		if err == nil {
-			w.acked, w.longest = append(w.acked, key), max(w.longest, time.Since(start))
+			w.longest = max(w.longest, time.Since(start))
 		} else if ctx.Err() == nil {
 			w.failed = append(w.failed, err)
 		}
@@ -65,7 +64,7 @@ func (w *writer) write(ctx context.Context, c *client.Client, number int) {
 
 // check returns an error if a write failed, or if a member does not return a write. Call it after stop.
 func (w *writer) check(ctx context.Context, members []*cluster.Member) error {
-	if len(w.acked) == 0 {
+	if w.writes.Acknowledged() == 0 {
 		return errors.New("no write was acknowledged during the upgrade")
 	}
 	if len(w.failed) > 0 {
@@ -76,7 +75,7 @@ func (w *writer) check(ctx context.Context, members []*cluster.Member) error {
 			return fmt.Errorf("cannot read the recorded writes from %s: %w", m.Name, err)
 		}
 	}
-	fmt.Printf("each of the %d members returns all %d writes; no write failed, and the longest took %v\n", len(members), len(w.acked), w.longest.Round(time.Millisecond))
+	fmt.Printf("each of the %d members returns all %d writes; no write failed, and the longest took %v\n", len(members), w.writes.Acknowledged(), w.longest.Round(time.Millisecond))
 	return nil
 }
 
@@ -86,18 +85,5 @@ func (w *writer) checkMember(ctx context.Context, m *cluster.Member) error {
 		return err
 	}
 	defer c.Close()
-	got, err := c.Range(ctx, kv.Range{Key: []byte("write/"), End: []byte("write0")})
-	if err != nil {
-		return err
-	}
-	values := map[string]string{}
-	for _, k := range got.KVs {
-		values[string(k.Key)] = string(k.Value)
-	}
-	for _, key := range w.acked {
-		if values[key] != key {
-			return fmt.Errorf("acknowledged write lost: key %s has value %q, want %q", key, values[key], key)
-		}
-	}
-	return nil
+	return w.writes.Check(ctx, c)
 }

@@ -1,0 +1,46 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/test/cluster"
+)
+
+// Each writer has one write in progress at most, and pauses after it.
+const (
+	writers    = 3
+	writePause = 100 * time.Millisecond
+)
+
+// startLoad writes through all members in turn, also through those that have failed.
+func (c *testCluster) startLoad(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	for writer := range writers {
+		running.Go(func() {
+			for i := 2 * writer; cluster.Pause(ctx, writePause) == nil; i++ {
+				short, cancel := context.WithTimeout(ctx, electionTimeout)
+				_ = c.writes.Put(short, c.members[i%len(c.members)].client.Load()) // only acknowledged writes must survive
+				cancel()
+			}
+		})
+	}
+	return func() { cancel(); running.Wait() }
+}
+
+// checkWrites returns an error unless each member returns all acknowledged writes.
+func (c *testCluster) checkWrites(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for _, m := range c.members {
+		if err := c.writes.Check(ctx, m.client.Load()); err != nil {
+			return fmt.Errorf("read the acknowledged writes from %s: %w", m.Name, err)
+		}
+	}
+	return c.checkProcesses()
+}

@@ -1,0 +1,90 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/test/cluster"
+)
+
+// siteDelay is the time that a packet needs to or from the distant site.
+const siteDelay = 40 * time.Millisecond
+
+// network connects the main site at the bridge br0 with the last host at br1. The bridges are in the
+// namespace of this program. Faults drop only forwarded packets, so the program still reaches all members.
+type network struct {
+	*cluster.Network
+	link  *delayedLink
+	moves int // number of addresses that newAddr has returned
+}
+
+func (n *network) create(hosts int) (err error) {
+	if n.Network, err = cluster.NewNetwork("", hosts, 2); err != nil {
+		return err
+	}
+	if n.link, err = newDelayedLink("site0", "site1", siteDelay); err != nil {
+		return err
+	}
+	return errors.Join(
+		n.Hub.IP("addr add 10.77.0.1/24 dev br0"),
+		n.Hub.IP("link set site0 master br0 up"),
+		n.Hub.IP("link set site1 master br1 up"),
+		n.Attach(hosts-1, 1),
+		nft("add table bridge soak", "add chain bridge soak faults { type filter hook forward priority 0; }"),
+		n.drop(),
+	)
+}
+
+func (n *network) close() error {
+	if n.Network == nil {
+		return nil
+	}
+	return errors.Join(n.link.close(), n.Close())
+}
+
+// drop replaces the filter of the bridges. They drop multicast, and the packets that match one of the nft expressions.
+func (n *network) drop(matches ...string) error {
+	commands := []string{"flush chain bridge soak faults"}
+	for _, match := range append(matches, "ip daddr 224.0.0.0/4", "ip6 daddr ff00::/8") {
+		commands = append(commands, "add rule bridge soak faults "+match+" drop")
+	}
+	return nft(commands...)
+}
+
+func nft(commands ...string) error {
+	_, err := cluster.Run("nft", strings.Join(commands, "; "))
+	return err
+}
+
+// ports returns the nft set of the ports of br0 that lead to the members.
+func ports(members []*member) string {
+	var names []string
+	for _, m := range members {
+		if m.zone == distantZone {
+			names = append(names, "site0")
+		} else {
+			names = append(names, fmt.Sprint("p", m.host))
+		}
+	}
+	return "{ " + strings.Join(names, ", ") + " }"
+}
+
+// cut separates the members from all others. They still reach each other.
+func (n *network) cut(members []*member) error {
+	return n.drop(fmt.Sprintf("iifname %s oifname != %[1]s", ports(members)), fmt.Sprintf("iifname != %s oifname %[1]s", ports(members)))
+}
+
+// blockIncoming closes the ports of the members for Raft and gossip, like a firewall. Their own connections still work.
+func (n *network) blockIncoming(members []*member) error {
+	return n.drop("oifname " + ports(members) + " meta l4proto { tcp, udp } th dport { 2380, 7946 }")
+}
+
+// newAddr returns an IP address that differs from the first addresses of the hosts, and from the last 199 results.
+func (n *network) newAddr() string {
+	n.moves++
+	return cluster.Addr(0, len(n.Hosts)+n.moves%200)
+}

@@ -1,0 +1,105 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/concord-kv/concord/client"
+)
+
+// role is the true state of one entry of the member list.
+type role struct {
+	name, zone    string
+	voter, failed bool
+}
+
+func (r role) String() string {
+	return fmt.Sprintf("%s (voter %t, failed %t)", r.name, r.voter, r.failed)
+}
+
+// checkClaims requests the status from all running members, and compares it with the true state, which it returns.
+//
+// The failed members do not change during the call, but the autopilot can replace a failed voter. That never lowers
+// the tolerance. The member list is therefore read after the responses: it permits every claim that was true when it was made.
+func (c *testCluster) checkClaims(ctx context.Context, f *fault) ([]role, error) {
+	claims := make([]*client.ClusterStatus, len(c.members))
+	var requests sync.WaitGroup
+	for i, m := range c.members {
+		if m.Process == nil || m.paused {
+			continue
+		}
+		requests.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, 2*electionTimeout)
+			defer cancel()
+			if s, err := m.client.Load().ClusterStatus(ctx); err == nil { // an error claims nothing
+				claims[i] = &s
+			}
+		})
+	}
+	requests.Wait()
+	members, err := c.trueState(ctx, f)
+	if err != nil {
+		return nil, fmt.Errorf("read the member list: %w", err)
+	}
+	for i, s := range claims {
+		if s == nil {
+			continue
+		}
+		if err := checkClaim(s, members); err != nil {
+			return nil, fmt.Errorf("%s %w; the members are %v", c.members[i].Name, err, members)
+		}
+		if c.claims++; tolerance(members, "") < 1 {
+			c.claimsAtRisk++
+		}
+	}
+	return members, nil
+}
+
+// trueState combines the failed members with a linearizable read of the member list, through a member that works.
+func (c *testCluster) trueState(ctx context.Context, f *fault) (members []role, err error) {
+	source := c.members[slices.IndexFunc(c.members, func(m *member) bool { return !slices.Contains(f.victims, m) })]
+	err = c.await(ctx, func(ctx context.Context) error {
+		list, err := source.client.Load().ClusterMembers(ctx)
+		members = nil
+		for _, m := range list {
+			members = append(members, role{name: m.Name, zone: m.Zone, voter: !m.Learner, failed: slices.Contains(f.failed, m.ID.String())})
+		}
+		return err
+	})
+	return members, err
+}
+
+// checkClaim returns an error if a status promises to survive more failures than the members do, or the loss of any zone.
+func checkClaim(s *client.ClusterStatus, members []role) error {
+	if have := tolerance(members, ""); s.Health.Survives > have {
+		return fmt.Errorf("claims %q, but the tolerance is %d", s.Health.Summary, have)
+	}
+	if s.Zones == nil || s.Zones.Summary == "" || slices.ContainsFunc(s.Zones.List, func(z client.ClusterZone) bool { return z.Critical }) {
+		return nil
+	}
+	for _, zone := range voterZones {
+		if tolerance(members, zone) < 0 {
+			return fmt.Errorf("claims %q (%s), but the cluster needs zone %s", s.Zones.Summary, s.Health.Summary, zone)
+		}
+	}
+	return nil
+}
+
+// tolerance returns how many more voters can fail after the loss of a zone, or of none if lost is empty. It is
+// negative without a majority.
+func tolerance(members []role, lost string) int {
+	voters, up := 0, 0
+	for _, m := range members {
+		if !m.voter {
+			continue
+		}
+		if voters++; !m.failed && (lost == "" || m.zone != lost) {
+			up++
+		}
+	}
+	return up - (voters/2 + 1)
+}
