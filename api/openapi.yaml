@@ -1801,7 +1801,7 @@ components:
       type: object
       required: [summary, list]
       properties:
-        summary: {type: string, description: 'For example: survives the loss of any one zone. Empty if the cluster does not serve requests.'}
+        summary: {type: string, description: 'For example: survives the loss of any one zone. Empty if the cluster does not serve requests, or if its tolerance is unknown.'}
         list: {type: array, items: {$ref: '#/components/schemas/Zone'}}
     Zone:
       type: object

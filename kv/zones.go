@@ -68,7 +68,7 @@ func (m *MemberOverview) CurrentZone() string {
 }
 
 // Zones returns the zones of the members, and a sentence about the loss of a zone. Both are empty if no member
-// has a zone. The sentence is also empty if the cluster does not serve requests.
+// has a zone. The sentence is also empty if the cluster does not serve requests, or if its tolerance is unknown.
 func (o *Overview) Zones() (zones []Zone, summary string) {
 	members, level := make([]Member, len(o.Members)), uint32(0)
 	for i := range o.Members {
@@ -78,8 +78,8 @@ func (o *Overview) Zones() (zones []Zone, summary string) {
 			level = max(level, m.Report.ClusterLevel)
 		}
 	}
-	zones = ZonesOf(members, func(i int) bool { return o.Members[i].Up() })
-	if h := o.Health(); zones == nil || !h.Serving() {
+	zones = ZonesOf(members, func(i int) bool { return o.Members[i].votes() })
+	if h := o.Health(); zones == nil || !h.Serving() || h.Unknown {
 		return zones, ""
 	}
 	var critical []string

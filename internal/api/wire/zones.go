@@ -4,7 +4,7 @@ import "github.com/concord-kv/concord/kv"
 
 // Zones describes how the voters are spread over the zones.
 type Zones struct {
-	Summary string `json:"summary" doc:"For example: survives the loss of any one zone. Empty if the cluster does not serve requests."`
+	Summary string `json:"summary" doc:"For example: survives the loss of any one zone. Empty if the cluster does not serve requests, or if its tolerance is unknown."`
 	List    []Zone `json:"list"`
 }
 

@@ -1501,7 +1501,7 @@ export interface components {
             problem: string;
         };
         Zones: {
-            /** @description For example: survives the loss of any one zone. Empty if the cluster does not serve requests. */
+            /** @description For example: survives the loss of any one zone. Empty if the cluster does not serve requests, or if its tolerance is unknown. */
             summary: string;
             list: components["schemas"]["Zone"][];
         };
