@@ -143,8 +143,8 @@ type fault struct {
 	failed  []string // member IDs that cannot acknowledge the log during the fault
 }
 
-// newFault selects the victims in a cluster that has the planned shape. Two of three faults of one member hit a voter by
-// design. The same seed selects the same zones and roles; the cluster decides which member of a zone has the vote.
+// newFault selects the victims in a cluster that has the planned shape. Two of three faults of one member hit a voter.
+// The same seed selects the same zones and roles; the cluster decides which member of a zone has the vote.
 func (c *testCluster) newFault(k kind, shape *client.ClusterStatus, rng *rand.Rand) *fault {
 	f := &fault{kind: k}
 	if k.length == untilEither {
@@ -159,12 +159,22 @@ func (c *testCluster) newFault(k kind, shape *client.ClusterStatus, rng *rand.Ra
 			continue
 		}
 		f.victims = append(f.victims, c.members[slices.Index(memberNames, s.Name)])
-		f.labels = append(f.labels, fmt.Sprintf("%s (%s)", s.Name, s.Role))
+		f.labels = append(f.labels, label(&s, shape.Leader))
 		if !k.mayRecover {
 			f.failed = append(f.failed, s.ID)
 		}
 	}
 	return f
+}
+
+func label(m *client.MemberStatus, leader string) string {
+	switch {
+	case m.ID == leader:
+		return m.Name + " (leader)"
+	case m.Learner:
+		return m.Name + " (learner)"
+	}
+	return m.Name + " (voter)"
 }
 
 // inject begins the fault, checks the status of all members while it lasts, and ends it.

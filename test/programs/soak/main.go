@@ -122,7 +122,7 @@ func test(ctx context.Context, o options) (err error) {
 // injectAll injects the faults. It uses each kind once, in random order, before it repeats one.
 func (o options) injectAll(ctx context.Context, c *testCluster) error {
 	rng := rand.New(rand.NewPCG(o.seed, 0))
-	shape, err := c.awaitShape(ctx)
+	shape, last, err := c.awaitShape(ctx)
 	if err != nil {
 		return fmt.Errorf("before the first fault: %w", err)
 	}
@@ -136,13 +136,16 @@ func (o options) injectAll(ctx context.Context, c *testCluster) error {
 		if err = c.inject(ctx, f); err == nil {
 			fmt.Printf(" lasted %-6v", since(begin))
 			begin = time.Now()
-			shape, err = c.awaitShape(ctx)
+			shape, last, err = c.awaitShape(ctx)
 		}
 		if err != nil {
 			fmt.Println()
 			return fmt.Errorf("fault %d (%s): %w", i+1, f.name, err)
 		}
 		fmt.Printf(" planned shape after %v\n", since(begin))
+		if time.Since(begin) > timeout/3 {
+			fmt.Printf("   slow recovery; the last difference was: %s\n", last)
+		}
 	}
 	return nil
 }

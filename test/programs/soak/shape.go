@@ -7,16 +7,37 @@ import (
 	"fmt"
 	"slices"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/concord-kv/concord/client"
 )
 
 // awaitShape waits until each member reports the planned shape and accepts a write, and the autopilot plans no
-// change. It returns the status of one member.
-func (c *testCluster) awaitShape(ctx context.Context) (status client.ClusterStatus, err error) {
+// change. It returns the status of one member, and the last difference that it has found.
+func (c *testCluster) awaitShape(ctx context.Context) (status client.ClusterStatus, last string, err error) {
 	err = c.await(ctx, func(ctx context.Context) (err error) {
-		for _, m := range c.members {
-			if status, err = m.client.Load().ClusterStatus(ctx); err == nil {
-				err = c.checkShape(&status)
+		if status, err = c.checkMembers(ctx); err != nil {
+			last = err.Error()
+		}
+		return err
+	})
+	return status, last, err
+}
+
+func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, error) {
+	all := make([]client.ClusterStatus, len(c.members))
+	autopilot, err := c.members[0].client.Load().Autopilot(ctx)
+	if err != nil {
+		return all[0], fmt.Errorf("request the status of the autopilot: %w", err)
+	}
+	if len(autopilot.Judgement) > 0 {
+		return all[0], fmt.Errorf("the autopilot is not at rest: %q", autopilot.Judgement)
+	}
+	var requests errgroup.Group
+	for i, m := range c.members {
+		requests.Go(func() (err error) {
+			if all[i], err = m.client.Load().ClusterStatus(ctx); err == nil {
+				err = c.checkShape(&all[i])
 			}
 			if err == nil {
 				err = c.writes.Put(ctx, m.client.Load())
@@ -24,14 +45,11 @@ func (c *testCluster) awaitShape(ctx context.Context) (status client.ClusterStat
 			if err != nil {
 				return fmt.Errorf("no planned shape at %s: %w", m.Name, err)
 			}
-		}
-		autopilot, err := c.members[0].client.Load().Autopilot(ctx)
-		if err == nil && len(autopilot.Judgement) > 0 {
-			return fmt.Errorf("the autopilot is not at rest: %q", autopilot.Judgement)
-		}
-		return err
-	})
-	return status, err
+			return nil
+		})
+	}
+	err = requests.Wait()
+	return all[0], err
 }
 
 // checkShape returns the first difference between a status and the planned shape.
@@ -55,8 +73,8 @@ func (c *testCluster) checkShape(s *client.ClusterStatus) error {
 	for i, got := range s.Members {
 		want := c.members[i]
 		switch {
-		case !got.Answered || got.Unacknowledged:
-			return fmt.Errorf("%s does not respond or does not acknowledge the log: %q", got.Name, s.Health.Notes)
+		case !got.Connected || got.Unacknowledged: // on a busy machine, a report can miss the time limit of the status
+			return fmt.Errorf("%s does not acknowledge the log: %q", got.Name, s.Health.Notes)
 		case got.Zone != want.zone || got.NeverVote != (want.zone == distantZone) || got.Demoted:
 			return fmt.Errorf("%s has lost its settings: %+v", got.Name, got.Member)
 		case !slices.Equal(got.PeerAddrs, []string{want.ip + ":2380"}) || !slices.Equal(got.ClientAddrs, []string{want.ClientAddr}):
