@@ -32,6 +32,7 @@ type length int
 
 const (
 	untilChecked length = iota // after one check of the status
+	untilDead                  // after --dead-after
 	untilDemoted               // after --dead-after, when no failed member has a vote
 	untilRemoved               // after --remove-after, when the autopilot has removed the failed members
 	untilEither                // untilDemoted or untilRemoved, at random
@@ -61,7 +62,8 @@ var kinds = []kind{
 	{name: "site-link", scope: distantSite, length: untilEither, begin: cut, end: heal},
 	{name: "move-stopped", begin: each(kill), end: each(move, start)},
 	{name: "move-running", begin: each(move), mayRecover: true},
-	{name: "one-way", length: untilDemoted, begin: blockIncoming, end: heal},
+	// A voter that receives nothing still sends pre-votes, so the autopilot does not replace it.
+	{name: "one-way", length: untilDead, begin: blockIncoming, end: heal},
 	{name: "disk", begin: each(kill, eraseData, start)},
 }
 
@@ -206,6 +208,8 @@ func (c *testCluster) inject(ctx context.Context, f *fault) error {
 
 func (f *fault) isOver(elapsed time.Duration, members []role) bool {
 	switch f.length {
+	case untilDead:
+		return elapsed > deadAfter
 	case untilDemoted:
 		return elapsed > deadAfter && !slices.ContainsFunc(members, func(m role) bool { return m.failed && m.voter })
 	case untilRemoved:

@@ -52,7 +52,8 @@ func (c *testCluster) checkClaims(ctx context.Context, f *fault) ([]role, error)
 		if err := checkClaim(s, members); err != nil {
 			return nil, fmt.Errorf("%s %w; the members are %v", c.members[i].Name, err, members)
 		}
-		if c.claims++; tolerance(members, "") < 1 {
+		c.claims++
+		if tolerance(members, "") < 1 {
 			c.claimsAtRisk++
 		}
 	}
@@ -97,7 +98,8 @@ func tolerance(members []role, lost string) int {
 		if !m.voter {
 			continue
 		}
-		if voters++; !m.failed && (lost == "" || m.zone != lost) {
+		voters++
+		if !m.failed && (lost == "" || m.zone != lost) {
 			up++
 		}
 	}
