@@ -1,7 +1,7 @@
 # "make" without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help build test race lint fuzz sim sim-long kills powercut silences rolls formations chaos-short bench-embedded bench-writer bench-restart ci
+.PHONY: help build test race lint fuzz sim shape sim-long kills powercut silences rolls formations chaos-short bench-embedded bench-writer bench-restart ci
 
 # Variables set seeds and sizes, for example: make sim SEEDS=5000 START=1000
 SEEDS ?= 1000
@@ -97,6 +97,9 @@ sim: ## simulate SEEDS (1000) clusters for one minute of simulated time each, fr
 FORMS ?= 1000
 
 .PHONY: formation
+shape: ## check that SEEDS (1000) simulated clusters return to their planned shape after outages, from seed START (1)
+	go test ./test/simulator -run '^TestShape$$' -count=1 -timeout 0 -sim.start=$(START) -sim.seeds=$(SEEDS)
+
 formation: ## simulate the formation of FORMS (1000) clusters of each kind, from seed START (1)
 	go test ./test/simulator -run '^TestFormation$$' -count=1 -v -timeout 0 -sim.start=$(START) -form.seeds=$(FORMS)
 
@@ -138,6 +141,10 @@ clients: ## run Go, Python, TypeScript and shell clients together during FAULTS 
 formations: ## form FORMATIONS (20) clusters of processes in network namespaces, lose a disk and change all addresses, with seed SEED (1); needs root and iproute2
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED)
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED) -processes 3 -expect 1
+
+.PHONY: soak
+soak: ## check that seven members in zones return to their planned shape after FAULTS (30) failures, with seed SEED (1); needs root, iproute2 and nftables
+	go -C test/programs run ./soak -faults $(or $(FAULTS),30) -seed $(SEED)
 
 silences: ## pause or disconnect the leader SILENCES (200) times under load, with seed SEED (1), and print the outages in election timeouts
 	go -C test/programs run ./faults -kinds pause,cut -round 25 -faults $(SILENCES) -seed $(SEED)

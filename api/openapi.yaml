@@ -170,6 +170,24 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: postClusterPromote
+  /v1/cluster/demote:
+    post:
+      summary: Make a member a learner that the autopilot does not promote.
+      description: |-
+        Needs feature level 3. Rejected if the remaining voters would have no quorum.
+
+        Requires the role root or concord:cluster.
+      requestBody:
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/MemberRef'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/MemberChange'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterDemote
   /v1/cluster/remove:
     post:
       summary: Remove a member permanently. Rejected if the remaining members would have no quorum.
@@ -189,7 +207,7 @@ paths:
     post:
       summary: Transfer leadership to a voter. Returns the new leader.
       description: |-
-        If member is missing, the leader selects the most up-to-date voter.
+        If member is missing, the leader selects a voter that is up to date and near.
 
         Requires the role root or concord:cluster.
       requestBody:
@@ -241,6 +259,67 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: postClusterClearAlarm
+  /v1/cluster/rotate-keys:
+    post:
+      summary: Make one step of the replacement of the secret, the authority and the root tokens of the machines.
+      description: |-
+        The caller needs the role root. The command concord cluster rotate-keys repeats this request
+        until the step is transition or check. No response contains a secret.
+
+        Requires the role root or concord:cluster.
+      requestBody:
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/KeyRotation'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/KeyRotationResult'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterRotateKeys
+  /v1/cluster/backups:
+    get:
+      summary: Get the stored backup schedule, and the test of its destination by each member.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/BackupSchedule'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterBackups
+    put:
+      summary: Store or change the backup schedule. Missing fields keep their value.
+      description: |-
+        The first schedule starts with the settings of the members, or with the defaults.
+        The member that receives the request tests the destination, and changes nothing if the
+        test fails. The other members test it afterwards. The cluster needs feature level 3.
+
+        Requires the role root.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/BackupScheduleChange'}, example: {"destination": "s3://backups/prod", "recipients": ["age1..."]}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/BackupSchedule'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putClusterBackups
+    delete:
+      summary: Remove the stored backup schedule. The backups remain, and the settings of the members apply again.
+      description: Requires the role root.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/BackupSchedule'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteClusterBackups
   /v1/auth/tokens:
     get:
       summary: List the access tokens, without their secrets.
@@ -1580,6 +1659,7 @@ components:
         alarms: {type: array, items: {$ref: '#/components/schemas/Alarm'}}
         members: {type: array, items: {$ref: '#/components/schemas/MemberStatus'}}
         backups: {$ref: '#/components/schemas/Backups', description: Missing if no member has scheduled backups.}
+        zones: {$ref: '#/components/schemas/Zones', description: Missing if no member has a zone.}
     Health:
       type: object
       required: [summary, next, notes, voters, voters_up, survives, serving]
@@ -1590,6 +1670,7 @@ components:
         voters: {type: integer}
         voters_up: {type: integer}
         survives: {type: integer, description: The number of voters that may fail; -1 without a leader.}
+        unknown: {type: boolean, description: True if no working leader has reported its voters; survives is then at most 0.}
         serving: {type: boolean, description: Whether the cluster serves writes and linearizable reads.}
     Alarm:
       type: object
@@ -1607,11 +1688,15 @@ components:
         learner: {type: boolean, description: Whether the member is a learner.}
         peer_addrs: {type: array, items: {type: string}}
         client_addrs: {type: array, items: {type: string}}
+        zone: {type: string, description: The failure domain of the member; missing if it has none.}
+        never_vote: {type: boolean, description: Whether the member was started with --never-vote.}
+        demoted: {type: boolean, description: Whether an operator has demoted the member.}
         feature_level: {type: integer, description: The highest feature level that the program of the member supports; 0 if unknown.}
         answered: {type: boolean, description: 'If false, role and the following fields are missing.'}
         error: {type: string, description: The reason why the member did not respond.}
         silent_ms: {type: integer, format: int64, description: The time since another member last received a message from this member.}
         connected: {type: boolean, description: Whether the leader is connected to this member.}
+        unacknowledged: {type: boolean, description: True if the leader receives no acknowledgements from this member.}
         lag_entries: {type: integer, format: int64, description: The number of entries that the leader has committed and the member has not applied.}
         lag_ms: {type: integer, format: int64, description: 'The age of the oldest of these entries, with a precision of 0.1 s.'}
         round_trip_us: {type: integer, format: int64, description: The round-trip time from the leader; 0 if unknown.}
@@ -1627,6 +1712,7 @@ components:
         disk: {$ref: '#/components/schemas/Disk'}
         memory: {$ref: '#/components/schemas/Memory'}
         load: {$ref: '#/components/schemas/Load'}
+        copy: {$ref: '#/components/schemas/Copy', description: Missing unless the member copies the data from the leader.}
         wrong: {type: array, items: {$ref: '#/components/schemas/Problem'}, description: The conditions that affect the member; see /readyz.}
     Disk:
       type: object
@@ -1644,7 +1730,7 @@ components:
         resident_bytes: {type: integer, format: int64, description: The memory of the process; -1 if unknown.}
         limit_bytes: {type: integer, format: int64, description: The memory limit; 0 if none.}
         used_bytes: {type: integer, format: int64, description: The memory that counts for the limit.}
-        full: {type: boolean, description: Whether all members reject writes that need memory.}
+        full: {type: boolean, description: 'Whether writes that need memory are rejected; for a voter, by all members.'}
     Load:
       type: object
       description: Counters since the start of the member, whose names end with _total, and current values.
@@ -1687,6 +1773,12 @@ components:
         count_total: {type: integer, format: int64}
         sum_us_total: {type: integer, format: int64}
         cells: {type: array, items: {$ref: '#/components/schemas/Bucket'}, description: 'The non-empty histogram buckets, in ascending order.'}
+    Copy:
+      type: object
+      required: [received_bytes, size_bytes]
+      properties:
+        received_bytes: {type: integer, format: int64}
+        size_bytes: {type: integer, format: int64, description: 0 if unknown.}
     Problem:
       type: object
       required: [name, reason, next, minor]
@@ -1705,6 +1797,21 @@ components:
         verified_age_ms: {type: integer, format: int64, description: The age of the newest verified full backup; -1 if none is known.}
         upload_age_ms: {type: integer, format: int64, description: The age of the newest upload; -1 if none is known.}
         problem: {type: string, description: The reason why backups fail or are too old; empty if there is no problem.}
+    Zones:
+      type: object
+      required: [summary, list]
+      properties:
+        summary: {type: string, description: 'For example: survives the loss of any one zone. Empty if the cluster does not serve requests, or if its tolerance is unknown.'}
+        list: {type: array, items: {$ref: '#/components/schemas/Zone'}}
+    Zone:
+      type: object
+      required: [name, voters, voters_up, spares, critical]
+      properties:
+        name: {type: string, description: Empty for the members without a zone.}
+        voters: {type: integer}
+        voters_up: {type: integer}
+        spares: {type: integer, description: The number of learners that the autopilot may promote.}
+        critical: {type: boolean, description: Whether the loss of this zone would stop the cluster.}
     Members:
       type: object
       required: [members]
@@ -1719,6 +1826,9 @@ components:
         learner: {type: boolean, description: Whether the member is a learner.}
         peer_addrs: {type: array, items: {type: string}}
         client_addrs: {type: array, items: {type: string}}
+        zone: {type: string, description: The failure domain of the member; missing if it has none.}
+        never_vote: {type: boolean, description: Whether the member was started with --never-vote.}
+        demoted: {type: boolean, description: Whether an operator has demoted the member.}
     Autopilot:
       type: object
       required: [enabled, voters, dead_after_ms, leader, judgement]
@@ -1726,6 +1836,8 @@ components:
         enabled: {type: boolean}
         voters: {type: integer, description: The target number of voters.}
         dead_after_ms: {type: integer, format: int64, description: How long a member may be unreachable before it is replaced.}
+        remove_after_ms: {type: integer, format: int64, description: How long a learner may be unreachable before it is removed; missing below feature level 3.}
+        leader_zone: {type: string, description: The zone to which the leadership is transferred.}
         leader: {type: string, description: The ID of the leader; empty without one.}
         judgement: {type: array, items: {type: string}, description: 'The next action and its reason, or the reason why it is not possible.'}
     AutopilotChange:
@@ -1734,6 +1846,8 @@ components:
         enabled: {type: boolean}
         voters: {type: integer, description: 'An odd number; 0 means 3, or 5 if the cluster was formed with 5 or more members.'}
         dead_after_ms: {type: integer, format: int64, description: How long a member may be unreachable before it is replaced.}
+        remove_after_ms: {type: integer, format: int64, description: How long a learner may be unreachable before it is removed. Needs feature level 3.}
+        leader_zone: {type: string, description: The zone to which the leadership is transferred; empty for none. Needs feature level 3.}
     Reads:
       type: object
       required: [leader_reads, history_ms, history_bytes]
@@ -1779,6 +1893,57 @@ components:
       required: [cleared]
       properties:
         cleared: {type: boolean, description: False if the alarm was not active.}
+    KeyRotation:
+      type: object
+      properties:
+        start: {type: boolean, description: 'Begin a replacement, unless one is in progress.'}
+        now: {type: boolean, description: 'Omit the transition period. With start, discard the new keys of a planned replacement.'}
+        finish: {type: boolean, description: End the transition period.}
+        skip: {type: array, items: {type: string}, description: Names or IDs of members that receive no keys.}
+    KeyRotationResult:
+      type: object
+      required: [step, authorities, dir]
+      properties:
+        step: {type: string, enum: [wait, distribute, use, retire_secret, transition, revoke_tokens, retire_authority, check]}
+        members: {type: array, items: {type: string}, description: The members that the step concerns.}
+        reasons: {type: array, items: {type: string}, description: 'For the step wait: one sentence for each member.'}
+        revoked: {type: array, items: {type: string}, description: The names of the revoked tokens.}
+        authorities: {type: string, description: 'The certificates that clients must trust, as PEM.'}
+        dir: {type: string, description: The directory with the current keys on the member that responds.}
+    BackupSchedule:
+      type: object
+      required: [destination, recipients, interval_ms, keep_all_ms, keep_daily, keep_weekly, keep_monthly, keep_forever, paused, members]
+      properties:
+        destination: {type: string, description: A directory or an S3 URL; empty if the cluster stores no schedule.}
+        recipients: {type: array, items: {type: string}, description: The public keys for which backups are encrypted.}
+        interval_ms: {type: integer, format: int64, description: The time between two full backups.}
+        keep_all_ms: {type: integer, format: int64, description: The time for which every moment can be restored.}
+        keep_daily: {type: integer, description: The number of days whose last full backup is kept.}
+        keep_weekly: {type: integer}
+        keep_monthly: {type: integer}
+        keep_forever: {type: boolean, description: Whether no backup is ever deleted.}
+        paused: {type: boolean, description: Whether the schedule waits for a confirmation after a restore or a recovery.}
+        members: {type: array, items: {$ref: '#/components/schemas/BackupMember'}}
+    BackupMember:
+      type: object
+      required: [name, test]
+      properties:
+        name: {type: string}
+        test: {type: string, enum: [passed, failed, pending, unknown], description: 'unknown: the member does not respond.'}
+        error: {type: string, description: The reason why the test has failed.}
+        own_destination: {type: string, description: The setting backup-to of the member.}
+    BackupScheduleChange:
+      type: object
+      properties:
+        destination: {type: string, description: 'An absolute path on the members, or s3://BUCKET/PREFIX. It implies confirm.'}
+        recipients: {type: array, items: {type: string}, description: Public keys of age. An empty list turns the encryption off.}
+        interval_ms: {type: integer, format: int64}
+        keep_all_ms: {type: integer, format: int64}
+        keep_daily: {type: integer}
+        keep_weekly: {type: integer}
+        keep_monthly: {type: integer}
+        keep_forever: {type: boolean}
+        confirm: {type: boolean, description: 'Resume a paused schedule, and accept a directory that was replaced or emptied.'}
     Tokens:
       type: object
       required: [tokens, revision, time_ms]
@@ -1798,6 +1963,9 @@ components:
         age_ms: {type: integer, format: int64, description: The age in cluster time.}
         left_ms: {type: [integer, "null"], format: int64, description: The remaining lifetime; null if it does not expire.}
         last_used: {type: string, description: The hour in which this member last received the token (RFC 3339); empty if never since the member started.}
+        machine: {type: string, description: The machine whose root token this is. Missing if the token was created below feature level 3.}
+        creator: {type: string, description: 'The user that has created the token, or token:NAME. Missing below feature level 3.'}
+        origin: {type: string, description: 'The machine whose root token has created the token, directly or through other tokens.'}
     Permission:
       type: object
       description: Access to one key, to the keys from key to end (exclusive), or, only in requests, to all keys with a prefix. An end that is one zero byte means all keys from key on. Keys that are not valid UTF-8 use the fields with _base64.
@@ -1818,6 +1986,7 @@ components:
         permissions: {type: array, items: {$ref: '#/components/schemas/Permission'}, description: Additional permissions.}
         ttl_ms: {type: integer, format: int64, description: The lifetime; 0 means that it does not expire.}
         sha256: {type: string, description: 'SHA-256 of the secret, 64 hexadecimal digits. A secret consists of "sk_concord_", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret.'}
+        machine: {type: string, description: The machine whose root token this is. Requires the role root and no ttl_ms.}
     CreatedToken:
       type: object
       required: [token, revision, time_ms]

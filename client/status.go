@@ -18,6 +18,10 @@ type (
 	ClusterAlarm = wire.Alarm
 	// ClusterBackups is the state of the scheduled backups.
 	ClusterBackups = wire.Backups
+	// ClusterZones describes how the voters are spread over the zones.
+	ClusterZones = wire.Zones
+	// ClusterZone is one zone of ClusterZones.
+	ClusterZone = wire.Zone
 	// MemberStatus is the status of one member. Report is nil if the member did not respond.
 	MemberStatus = wire.MemberStatus
 	// MemberInfo contains the ID, the name and the addresses of a member.
@@ -28,6 +32,8 @@ type (
 	MemberDisk = wire.Disk
 	// MemberMemory is the memory usage of a member.
 	MemberMemory = wire.Memory
+	// MemberCopy is the progress of a member that copies the data from the leader.
+	MemberCopy = wire.Copy
 	// MemberProblem is a health condition that a member does not meet.
 	MemberProblem = wire.Problem
 	// MemberLoad contains counters since the start of a member, and current values.

@@ -71,6 +71,11 @@ type Capabilities struct {
 	// of its access token. For the role [RootName], it returns no permissions. It reads only local memory.
 	CallerPermissions func(ctx context.Context) (roles []string, permissions []Permission, err error)
 
+	// BackupScheduler reads and changes the stored backup schedule.
+	BackupScheduler BackupScheduler
+	// ReportSettings sets [MemberReport.Settings]. The caller must not modify the map afterwards.
+	ReportSettings func(map[string]string)
+
 	// History reads the journal and changes its settings.
 	History History
 	// MemberLevel returns the lowest [Member.Level] of all members that have started, according to the local
@@ -78,6 +83,11 @@ type Capabilities struct {
 	MemberLevel func() uint32
 	// Level reads and raises the feature level of the cluster.
 	Level LevelAdmin
+	// DemoteMember takes the vote of a member until [Cluster.PromoteMember] is called for it. It needs
+	// feature level 3, and fails if the other voters would have no majority.
+	DemoteMember func(ctx context.Context, id MemberID) error
+	// RotateKeys makes one step of the replacement of the keys. The caller needs the role root.
+	RotateKeys func(context.Context, KeyRotation) (KeyRotationResult, error)
 }
 
 // CapabilitiesOf returns the capabilities of the member that a server uses through

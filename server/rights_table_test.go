@@ -205,6 +205,8 @@ var pageRows = map[string]page{
 
 	"GET /v1/openapi.yaml": {need: nothing, open: true},
 
+	"POST /v1/cluster/rotate-keys": {need: root, body: `{}`},
+
 	"GET /v1/cluster/status":       {need: anyUser},
 	"GET /v1/cluster/identity":     {need: anyUser},
 	"POST /v1/cluster/join":        {need: nothing, body: invalidBody},
@@ -216,12 +218,16 @@ var pageRows = map[string]page{
 	"GET /v1/cluster/level":        {need: anyUser},
 	"PUT /v1/cluster/level":        {need: cluster, body: invalidBody},
 	"POST /v1/cluster/add":         {need: cluster, body: invalidBody},
+	"POST /v1/cluster/demote":      {need: cluster, body: invalidBody},
 	"POST /v1/cluster/promote":     {need: cluster, body: invalidBody},
 	"POST /v1/cluster/remove":      {need: cluster, body: invalidBody},
 	"POST /v1/cluster/move-leader": {need: cluster, body: invalidBody},
 	"POST /v1/cluster/leave":       {need: cluster, body: invalidBody},
 
 	"POST /v1/cluster/clear-alarm": {need: cluster, body: invalidBody},
+	"GET /v1/cluster/backups":      {need: anyUser},
+	"PUT /v1/cluster/backups":      {need: root, body: invalidBody},
+	"DELETE /v1/cluster/backups":   {need: root},
 	"GET /v1/cluster/samples":      {need: anyUser},
 
 	"POST /v1/login":           {need: nothing, body: invalidBody},

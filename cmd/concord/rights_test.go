@@ -68,6 +68,8 @@ func commandCases(etcd, consul string) []commandCase {
 			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "cluster retention", "cluster level", "cluster history", "top --once --interval 100ms", "alarm ls",
 			"alarm clear", "login --tls-ca= --profile PROFILE", // without an alarm, the command only reads
 		}},
+		{anyCaller, []string{"backup schedule"}},
+		{rootOnly, []string{"backup schedule --off", "backup schedule --confirm"}},
 		{anyAccessToken, []string{"token ls"}},
 		{canRead, []string{
 			"history in/key", "diff in/key --rev 1", "blame in/key", "undo --prefix in/ --rev 1 --dry-run",
@@ -79,7 +81,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{otherKeys, []string{"get out/key", "put out/new x"}},
 		{clusterAdmin, []string{
 			"purge in/nothing", "cluster history --max-age 1d",
-			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster retention --time=-1s", "cluster add nowhere", "cluster promote nosuch",
+			"log-level debug", "cluster autopilot --voters 2", "cluster reads --history=-1s", "cluster retention --time=-1s", "cluster add nowhere", "cluster promote nosuch", "cluster demote nosuch",
 			"cluster remove nosuch", "cluster move-leader nosuch", "cluster leave nosuch", "compact 1",
 		}},
 		{authAdmin, []string{
@@ -93,6 +95,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{telemetryReader, []string{"log-level"}},
 		{rootOnly, []string{
 			"get --prefix ''", "import etcd --endpoint " + etcd, "auth disable", "user grant insider root", "token create --role root", "cluster invite",
+			"cluster rotate-keys",
 			// The script service.txtar tests tokens for one service.
 			"service ls", "service register web --port 1", "service deregister web nosuch", "service watch web", "service run web --port 1 -- true",
 			"service disable web nosuch", "service enable web nosuch",
@@ -107,7 +110,7 @@ func commandCases(etcd, consul string) []commandCase {
 
 // onlyDenied contains commands that would affect the result of later commands. The test
 // runs them only with callers that lack the permission.
-var onlyDenied = []string{"service register", "service watch", "import etcd", "import consul", "compact 1", "auth disable", "user grant insider root", "token create --role root"}
+var onlyDenied = []string{"cluster rotate-keys", "service register", "service watch", "import etcd", "import consul", "compact 1", "auth disable", "user grant insider root", "token create --role root"}
 
 type callerCase struct {
 	name, token string
@@ -341,7 +344,7 @@ func (c *commandCase) run(t *testing.T, addr string, by *callerCase, situation s
 			args[i] = filepath.Join(t.TempDir(), "profile.json")
 		}
 	}
-	if !strings.HasPrefix(c.args, "backup") {
+	if !strings.HasPrefix(c.args, "backup create") {
 		args = append(args, "--timeout", "1m")
 	}
 	if by.token != "" {

@@ -29,7 +29,7 @@ groups:
           summary: 'A member has no leader, but other members of the cluster have one. It probably cannot reach them.'
           next: 'Check that the member can reach the peer addresses of the other members, and read its log output.'
       - alert: ConcordMajorityAtRisk
-        expr: 'concord_voters > 2 and concord_voters_connected <= floor(concord_voters / 2) + 1 and on (job, instance) concord_role{role="leader"} == 1'
+        expr: 'concord_voters > 2 and concord_voters_connected <= floor(concord_voters / 2) + 1 and on (job, instance) concord_role{role="leader"} == 1 or concord_voters > 2 and concord_failures_tolerated == 0'
         for: 1m
         labels:
           severity: critical
@@ -44,6 +44,14 @@ groups:
         annotations:
           summary: 'The leader is not connected to {{ $labels.peer }}.'
           next: 'Restart {{ $labels.peer }}. If it is permanently lost, run ''concord cluster remove {{ $labels.peer }}''.'
+      - alert: ConcordZoneCritical
+        expr: 'concord_zones_critical > 0 and concord_zones > 2 and on (job, instance) concord_role{role="leader"} == 1'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The cluster has three or more zones, but the loss of one zone would stop it.'
+          next: 'Run concord cluster status to find the zone, and start the missing members of the other zones.'
       - alert: ConcordMemberBehind
         expr: 'concord_peer_lag_entries > 10000'
         for: 1m
@@ -110,7 +118,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The memory limit is reached. All members reject writes that need more memory.'
+          summary: 'The memory limit is reached. If the member is a voter, all members reject writes that need more memory.'
           next: 'Delete keys, retain fewer old revisions, or increase the memory limit of the members (--memory-limit).'
       - alert: ConcordMemoryNearLimit
         expr: 'concord_memory_used_bytes > 0.85 * concord_memory_limit_bytes and concord_memory_limit_bytes > 0'

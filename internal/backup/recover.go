@@ -37,14 +37,14 @@ type Recovered struct {
 // clusters that have permanently lost their majority.
 //   - The member retains its whole log, including entries that it does not know to be
 //     committed, because they may have been acknowledged to clients.
-//   - Keys, leases, settings, the cluster ID and the member ID do not change.
+//   - Keys, leases, settings, the cluster ID and the member ID do not change. The backup schedule is paused.
 //   - If members are removed and now is not zero, the revision increases as with [Plan].Now, because
 //     they may have used higher revisions. Otherwise, the revision and the old revisions do not change.
 //   - All other members are removed and can join only as new members. Data that only the
 //     lost members had is lost.
 //
-// The removed members must never start again with their old data, because together they
-// could form a majority of the old cluster. Recover may be repeated, also after a crash.
+// The removed members can still form a majority of the old cluster. The recovery is therefore recorded in
+// [memberfile.Branches], with which both sides detect each other. Recover may be repeated, also after a crash.
 // A single durable write completes the recovery; before this write, the member is
 // unchanged.
 func Recover(dir string, now time.Time) (Recovered, error) {
@@ -185,6 +185,10 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	at := wal.Position{Index: last + 1, Term: max(term, state.Term) + 1}
+	if err := r.saveBranch(m, memberfile.Recovery{Commit: state.Commit, Index: last, Term: term}); err != nil {
+		return err
+	}
+	m.PauseBackups()
 	if err := r.removeOtherMembers(m, machine.Position{Index: at.Index, Term: at.Term, Now: now}); err != nil {
 		return err
 	}
@@ -211,6 +215,25 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	return r.finishPending()
+}
+
+// saveBranch records the start of a new history, if the cluster has other members.
+func (r *recovery) saveBranch(m *machine.Machine, next memberfile.Recovery) error {
+	next.ID, next.Member = randomID(), r.done.Member.ID
+	for _, other := range m.Members() {
+		if uint64(other.ID) != next.Member {
+			next.Removed, next.Addrs = append(next.Removed, uint64(other.ID)), append(next.Addrs, other.PeerAddrs...)
+		}
+	}
+	if len(next.Removed) == 0 {
+		return nil
+	}
+	b, err := memberfile.LoadBranches(r.fs, r.dir)
+	if _, damaged := errors.AsType[*memberfile.CorruptError](err); err != nil && !damaged {
+		return err
+	}
+	b.Recoveries = append(b.Completed(next.Member, func(id uint64) bool { return m.Removed(kv.MemberID(id)) }), next)
+	return memberfile.SaveBranches(r.fs, r.dir, b)
 }
 
 // replay restores m from the newest valid snapshot and the whole log, and returns the cluster time
@@ -250,7 +273,10 @@ func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) e
 			changes = append(changes, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: member.ID}})
 			continue
 		case member.Learner:
-			first = []machine.MemberChange{{Op: machine.PromoteMember, Member: kv.Member{ID: self}}}
+			if member.NeverVote { // the member sets it again at its start, and votes until another member can take the vote
+				first = []machine.MemberChange{{Op: machine.PlaceMember, Member: kv.Member{ID: self, Zone: member.Zone}}}
+			}
+			first = append(first, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: self, Demoted: member.Demoted}})
 		}
 		found = true
 	}

@@ -14,15 +14,16 @@ func (n *Node) Capabilities() kv.Capabilities {
 		ClusterAdmin: n, Autopilot: n, ReadSettings: n, Alarms: n,
 		Health: n, Stats: n, ServerStats: n, Observe: n.Listen, ReportLimit: n.TellLimit,
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,
+		BackupScheduler: n.Backups, ReportSettings: func(s map[string]string) { n.equalSettings.Store(&s) },
 		CallerPermissions: n.callerPermissions,
 		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel, History: n.History(),
-		Level: levelAdmin(n),
+		Level: levelAdmin(n), DemoteMember: placement{n}.demote, RotateKeys: n.Keys.Rotate,
 	}
 }
 
 func levelAdmin(n *Node) *levels.Admin {
 	return &levels.Admin{
-		Machine: n.machine, Barrier: n.barrier, Authorize: n.Authorize,
+		Machine: n.machine, Barrier: n.barrier, Authorize: n.Authorize, RemoveIfAbsent: placement{n}.removeIfAbsent,
 		Propose: func(ctx context.Context, encode func([]byte) []byte) (kv.Header, error) {
 			return n.proposeHeader(ctx, nil, encode)
 		},

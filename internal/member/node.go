@@ -13,8 +13,10 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/journaling"
+	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
 	"github.com/concord-kv/concord/internal/member/peertls"
@@ -45,9 +47,13 @@ type Node struct {
 	replica   *replica.Replica
 	transport *transport.Transport // nil for a member without peers
 	discovery *peerDiscovery       // nil unless the cluster was configured by name
+	addresses *contacts.Addresses
+	histories *contacts.Histories
+	contacts  *contacts.Exchange // nil without a transport, and if an operator manages the members
 	autopilot *autopilot.Autopilot
 	watches   *watch.Set
 	Backups   *backups.Host
+	Keys      *keyhost.Host
 	memory    *memlimit.Monitor
 	heap      memlimit.Heap
 	// memoryScarce signals that the history must be compacted immediately to free memory.
@@ -62,8 +68,11 @@ type Node struct {
 		file memberfile.File
 	}
 	conflicts      conflicts
+	unfit          unfitLearners
+	secretFile     atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
 	service        service
 	serverStats    atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
+	equalSettings  atomic.Pointer[map[string]string]     // see kv.MemberReport.Settings
 	renewingTokens sync.Map                              // IDs of login tokens that a call is renewing
 
 	closers       []closer           // run by Close in reverse order
@@ -131,7 +140,9 @@ func (n *Node) start(loops ...func(context.Context) error) {
 			if err != nil && !errors.Is(err, context.Canceled) && !(n.closing.left.Load() && errors.Is(err, ErrRemoved)) {
 				once.Do(func() { n.closing.failed = err })
 				n.events.MemberFailed(err)
-				n.log.Error("member failed", "error", err)
+				if !errors.Is(err, ErrRemovedWhileAbsent) {
+					n.log.Error("member failed", "error", err)
+				}
 				cancel()
 			}
 		})

@@ -48,8 +48,13 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		switch exists := (*bootstrap.ClusterExistsError)(nil); {
 		case err == nil:
 			return n, nil
+		case errors.Is(err, ErrRemovedWhileAbsent):
+			if err := prepareRejoin(&cfg); err != nil {
+				return nil, err
+			}
 		case errors.Is(err, ErrRemoved) && (cfg.Cluster.Name != "" || cfg.Rejoin), cfg.Rejoin && kv.CodeOf(err) == kv.DataLoss:
 			cfg.Logger.Warn("the data directory cannot be used; renaming it", "error", err)
+			cfg.seekOtherHistory()
 			renamed, err := datadir.SetAside(cfg.Hooks.Files, cfg.Dir)
 			if err != nil {
 				return nil, err
@@ -115,8 +120,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}
 	loops := append(n.leaderTasks(), n.runReplica, n.sampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
-		n.publishMember, n.followSettings, n.journal.Write, n.journal.Maintain,
-		n.watchAlarms, n.reportStatus, n.watches.Run)
+		n.publishMember, placement{n}.publish, n.followSettings, n.journal.Write, n.journal.Maintain,
+		n.watchAlarms, n.reportStatus, n.watches.Run, contactLoop(n))
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
 		if err != nil {
@@ -127,6 +132,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill)
 	}
 	n.start(loops...)
+	searchHistories(ctx, n)
 	if n.transport != nil && !cfg.ServeConflict {
 		if err := n.searchConflict(ctx); err != nil {
 			return nil, err
@@ -150,7 +156,7 @@ func (n *Node) logStart(id memberfile.File) {
 	slices.Sort(others)
 	message, size := "member starts", n.cfg.Cluster.Size
 	switch {
-	case id.ClusterID == 0 && n.cfg.Cluster.JoinOnly:
+	case id.ClusterID == 0 && (n.cfg.Cluster.JoinOnly || n.cfg.NeverVote || len(id.RejoinAt) > 0):
 		message = "member starts; it searches for its cluster, and never forms a new one"
 	case id.ClusterID == 0 && size > 1:
 		message = fmt.Sprintf("member starts; it searches for its cluster, or for %d other members to form one", size-1)
@@ -263,17 +269,21 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.transport != nil {
 		cfg.Transport = n.transport
 	}
+	if n.transport != nil && !n.cfg.OperatorManaged {
+		cfg.Rank = managedCluster{n}.rank
+	}
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.corruptionError(fmt.Errorf("cannot restore the state from disk: %w", err))
 	}
 	n.onClose("journal", n.journal.Close)
 	n.events.OnTiming(n.replica.SetTiming)
 	n.Backups = newBackupHost(n)
+	n.Keys = newKeyHost(n)
 	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
 		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+
 			"one of them was copied from another directory", cluster, id.ClusterID)
 	}
-	return nil
+	return openContacts(n, id)
 }
 
 // checkComplete returns an error if the log or the snapshots are missing. A member without its log

@@ -6,14 +6,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/journaling"
+	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -26,11 +28,17 @@ const (
 )
 
 // A request to another member is a JSON object. The name of its first field identifies the request
-// type. The response contains either the fields of the response type or an error.
+// type. The field "sender" is a [contacts.Sender], except in requests of older programs and of processes without a
+// cluster. The response contains either the fields of the response type or an error.
 type (
 	// joinRequest requests that the receiver adds a new member as a learner.
 	joinRequest struct {
 		Member kv.Member `json:"join"`
+	}
+	// neverVoteRequest is the joinRequest of a member that never votes. An older program rejects it, whereas
+	// it would ignore the field NeverVote of a joinRequest.
+	neverVoteRequest struct {
+		Member kv.Member `json:"join-never-vote"`
 	}
 	// claimRequest asks for the ID of the member that an operator has added with the sender's peer
 	// address. The field Member contains that address.
@@ -47,6 +55,10 @@ type (
 		Cluster kv.ClusterID `json:"cluster,string,omitempty"`
 		Members []kv.Member  `json:"members,omitempty"`
 	}
+	joinResponse struct {
+		membersResponse
+		Recoveries []memberfile.Recovery `json:"recoveries,omitempty"`
+	}
 
 	statusRequest struct {
 		Status bool `json:"figures"`
@@ -60,6 +72,24 @@ type (
 	}
 	autopilotResponse struct {
 		Report *autopilot.Report `json:"judgement,omitempty"`
+	}
+
+	// leadRequest asks whether the receiver can take over the leadership.
+	leadRequest struct {
+		Lead bool `json:"lead"`
+	}
+	leadResponse struct {
+		Member  kv.MemberID `json:"member,string"`
+		CanLead bool        `json:"can_lead"`
+	}
+
+	// removalRequest asks why a member was removed.
+	removalRequest struct {
+		Member kv.MemberID `json:"removal,string"`
+	}
+	removalResponse struct {
+		Cause     machine.Removal `json:"cause"`
+		DeadAfter time.Duration   `json:"dead_after"`
 	}
 
 	// memoryRequest reports to another member whether the sender has reached its memory limit.
@@ -101,7 +131,17 @@ var peerMethods = []struct {
 	name   string
 	handle func(ctx context.Context, n *Node, request []byte) (any, error)
 }{
-	{"join", handler((*Node).admitMember)},
+	{"join", handler(serveJoin)},
+	{"join-never-vote", handler(func(n *Node, ctx context.Context, r neverVoteRequest) (joinResponse, error) {
+		return serveJoin(n, ctx, joinRequest(r))
+	})},
+	{"lead", handler(func(n *Node, _ context.Context, _ leadRequest) (leadResponse, error) {
+		return leadResponse{n.id, managedCluster{n}.canLead()}, nil
+	})},
+	{"removal", handler(func(n *Node, _ context.Context, r removalRequest) (removalResponse, error) {
+		return removalResponse{n.machine.RemovalOf(r.Member), n.machine.Settings().DeadAfter}, nil
+	})},
+	{"contact", handler(serveContact)},
 	{"claim", handler((*Node).confirmClaim)},
 	{"meet", handler(func(n *Node, _ context.Context, _ membersRequest) (membersResponse, error) {
 		return membersResponse{n.machine.Cluster(), n.machine.Members()}, nil
@@ -116,6 +156,7 @@ var peerMethods = []struct {
 	{"journal", handler(func(n *Node, ctx context.Context, r journaling.Request) (journaling.Response, error) {
 		return n.journal.Serve(ctx, r)
 	})},
+	{"keys", handler(func(n *Node, ctx context.Context, r keyhost.Request) (any, error) { return n.Keys.Serve(ctx, r) })},
 	{"memory", handler((*Node).setPeerMemory)},
 	{"hashes", handler(func(n *Node, _ context.Context, r hashesRequest) (hashesResponse, error) {
 		return hashesResponse{n.stateHashes(r.Indexes)}, nil
@@ -148,6 +189,11 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	if err := json.Unmarshal(data, &fields); err != nil {
 		return nil, fmt.Errorf("decode request: %w", err)
 	}
+	// A recovered member keeps its ID, so its old cluster would accept its status, hashes and journal.
+	var sender contacts.Sender
+	if fields["contact"] == nil && json.Unmarshal(fields["sender"], &sender) == nil && n.histories.Excludes(sender, knownMembers(n)) {
+		return encodeError(errOtherHistory)
+	}
 	ctx, cancel := context.WithTimeout(asCluster(context.Background()), peerCallTimeout)
 	defer cancel()
 	for _, m := range peerMethods {
@@ -171,6 +217,10 @@ func (n *Node) callPeer(ctx context.Context, addr string, request, response any)
 	data, err := json.Marshal(request)
 	if err != nil {
 		return fmt.Errorf("encode request: %w", err)
+	}
+	if n.histories != nil {
+		sender, _ := json.Marshal(n.histories.Sender()) // two numbers
+		data = fmt.Appendf(data[:len(data)-1], `,"sender":%s}`, sender)
 	}
 	data, err = n.transport.Call(ctx, addr, append([]byte{callRequest}, data...))
 	if err != nil {
@@ -206,7 +256,7 @@ var errNoAddr = errors.New("the member has no known address")
 func callMember[Response any](
 	ctx context.Context, n *Node, m kv.Member, request any, member func(*Response) kv.MemberID,
 ) (*Response, error) {
-	addrs := slices.Compact(n.peerAddrs(m))
+	addrs := n.peerAddrs(m)
 	if len(addrs) == 0 || n.transport == nil {
 		return nil, errNoAddr
 	}

@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/stats"
@@ -96,9 +97,7 @@ func (n *Node) Figures() kv.Stats {
 		Journal: n.journal.Stats(),
 	}
 	out.Memory = n.MemoryUsage()
-	if backups := n.Backups.Stats(); backups != nil {
-		out.Backups = *backups
-	}
+	out.Backups = n.Backups.Stats()
 	out.Members = n.membershipStats(&s, out.Peers)
 	return out
 }
@@ -119,6 +118,17 @@ func (n *Node) membershipStats(s *replica.Status, peers []kv.PeerStats) kv.Membe
 			out.Reached++
 		}
 	}
+	members := n.machine.Members()
+	for _, z := range kv.ZonesOf(members, func(i int) bool { return connected[uint64(members[i].ID)] }) {
+		if z.Voters+z.Spares > 0 {
+			out.Zones++
+		}
+		if z.Critical {
+			out.CriticalZones++
+		}
+	}
+	votes := slices.DeleteFunc(acknowledging(n), func(id kv.MemberID) bool { return !slices.Contains(s.Voters, uint64(id)) })
+	out.Tolerance = int64(max(-1, len(votes)-len(s.Voters)/2-1))
 	if d := n.discovery; d != nil {
 		out.Known, out.Strangers, out.Problems = int64(len(d.Processes())), int64(len(d.Foreign())), int64(len(d.Problems()))
 	}

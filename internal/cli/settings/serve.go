@@ -21,6 +21,9 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 	if err := s.Check(); err != nil {
 		return err
 	}
+	if err := s.openKeys(); err != nil {
+		return err
+	}
 	log, level, err := daemon.NewLogger(std, s.Log.Level, s.Log.Format)
 	if err != nil {
 		return err
@@ -44,7 +47,7 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 		if !again {
 			return p.waitAfterRemoval(ctx, s, err)
 		}
-		if errors.Is(err, concord.ErrRemoved) {
+		if errors.Is(err, concord.ErrRemoved) && !errors.Is(err, concord.ErrRemovedWhileAbsent) { // Open logs the other case
 			log.Warn("the cluster removed this member while it was stopped; joining as a new member", "error", err)
 		}
 	}
@@ -94,6 +97,8 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	opened := false
 	m.Serving = func(node *concord.Node) []daemon.Task {
 		opened = true
+		s.attachKeys(node, p)
+		node.Capabilities().ReportSettings(s.equal())
 		s.reportClientAddr(p.std, p.log, node.Name(), clients)
 		if s.OnServing != nil {
 			s.OnServing()
@@ -103,6 +108,9 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	wasReady, err := m.Run(ctx, p.systemd)
 	if !opened {
 		return s.Cluster.findPorts && errors.Is(err, backup.ErrInUse), err
+	}
+	if errors.Is(err, concord.ErrRemovedWhileAbsent) {
+		return true, err
 	}
 	return s.Cluster.Name != "" && !wasReady && errors.Is(err, concord.ErrRemoved), err
 }

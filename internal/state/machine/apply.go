@@ -87,6 +87,10 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 		return m.runLoginToken(d)
 	case kindAccessToken:
 		return m.runAccessToken(d)
+	case kindMachineToken:
+		return m.runMachineToken(d)
+	case kindBackupSchedule:
+		return m.runBackupSchedule(d)
 	case kindHistory:
 		return m.runHistory(d)
 	case kindPurge:

@@ -12,7 +12,7 @@ var kindNames = [256]string{
 	kindGrant: "lease grant", kindKeepAlive: "lease keep-alive", kindRevoke: "lease revoke",
 	kindCompact: "compact", kindExpire: "expire", kindSettings: "settings", kindMembers: "member update",
 	kindAlarm: "alarm", kindDowngrade: "downgrade", kindAuth: "auth", kindLoginToken: "token", kindAccessToken: "access token",
-	kindHistory: "history settings", kindPurge: "purge",
+	kindHistory: "history settings", kindPurge: "purge", kindMachineToken: "machine token", kindBackupSchedule: "backup schedule",
 }
 
 // KindName returns the name of a command's kind, or "unknown".
@@ -21,6 +21,19 @@ func KindName(command []byte) string {
 		return kindNames[command[0]]
 	}
 	return "unknown"
+}
+
+// IsClientWrite reports whether a client can lose data if the command is discarded. That is not the case for
+// expiry, renewals, compactions, logins, alarms and changes of members.
+func IsClientWrite(command []byte) bool {
+	if len(command) == 0 {
+		return false
+	}
+	switch kind(command[0]) {
+	case kindExpire, kindKeepAlive, kindCompact, kindLoginToken, kindAlarm, kindMembers:
+		return false
+	}
+	return true
 }
 
 // CommandDetails describes what a command changes: leases, keys with a TTL, history or

@@ -25,6 +25,7 @@ var kindLevels = [256]uint8{
 	kindCompact: 1, kindExpire: 1, kindSettings: 1, kindMembers: 1,
 	kindAlarm: 1, kindDowngrade: 1, kindAuth: 1, kindLoginToken: 1, kindAccessToken: 1,
 	kindHistory: HistoryLevel, kindPurge: HistoryLevel,
+	kindMachineToken: Level3, kindBackupSchedule: Level3,
 }
 
 // LevelError reports that a program does not support the cluster level.
@@ -50,7 +51,11 @@ func (m *Machine) SetInitialLevel(level uint32) {
 
 // RequireLevel returns [kv.ErrLevelTooLow] unless the cluster has the level. feature is the subject of the message.
 func (m *Machine) RequireLevel(level uint32, feature string) error {
-	if has := m.ClusterLevel(); has < level {
+	return requireLevel(m.ClusterLevel(), level, feature)
+}
+
+func requireLevel(has, level uint32, feature string) error {
+	if has < level {
 		return kv.Errorf(kv.FailedPrecondition, "%s needs feature level %d, but the cluster has level %d: %w",
 			feature, level, has, kv.ErrLevelTooLow)
 	}

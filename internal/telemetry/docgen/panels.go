@@ -17,6 +17,7 @@ var dashboard = []row{
 				{`concord_voters_connected$S`, legendInstance},
 				{`max(concord_voters$S)`, "voters"},
 				{`floor(max(concord_voters$S) / 2) + 1`, "majority"},
+				{`max(concord_failures_tolerated$S)`, "failures tolerated"},
 			},
 		},
 		{
@@ -33,6 +34,9 @@ var dashboard = []row{
 		}},
 		{"Uptime", "Time since each member started.", "s", []series{{`concord_up_seconds$S`, legendInstance}}},
 		{"Versions and learners", "", "none", []series{{`max(concord_learners$S)`, "learners"}, {`concord_info$S`, "{{name}} {{version}}"}}},
+		{"Zones", "The loss of a critical zone would stop the cluster.", "none", []series{
+			{`max(concord_zones$S)`, "zones"}, {`max(concord_zones_critical$S)`, "critical"},
+		}},
 		{"Membership changes per hour", "", "none", []series{
 			{`sum by (change) (increase(concord_membership_changes_total$S[1h]))`, "{{change}}"},
 		}},

@@ -90,13 +90,28 @@ var clusterFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Members.Reached) },
 	},
 	{
+		Name: "concord_failures_tolerated", Kind: Gauge, Topic: topicCluster,
+		Help:  "Number of voters that can still fail, counting only voters that acknowledge the log. NaN on all members except the leader.",
+		value: func(s *sample) float64 { return nanIfNegative(s.member.Members.Tolerance) },
+	},
+	{
 		Name: "concord_learners", Help: "Number of learners.", Kind: Gauge, Topic: topicCluster,
 		value: func(s *sample) float64 { return float64(s.member.Members.Learners) },
 	},
 	{
+		Name: "concord_zones", Kind: Gauge, Topic: topicCluster,
+		Help:  "Number of zones with a voter or with a learner that can become one. 0 if no member has a zone.",
+		value: func(s *sample) float64 { return float64(s.member.Members.Zones) },
+	},
+	{
+		Name: "concord_zones_critical", Kind: Gauge, Topic: topicCluster,
+		Help:  "Number of zones without which the voters that this member is connected to are no majority.",
+		value: func(s *sample) float64 { return float64(s.member.Members.CriticalZones) },
+	},
+	{
 		Name: "concord_membership_changes_total", Topic: topicCluster, Labels: []string{"change"},
 		Help:   "Membership changes that this member applied, by type.",
-		values: labeledCounters(membersAdded, "added", "promoted", "removed", "updated"),
+		values: labeledCounters(membersAdded, "added", "promoted", "removed", "updated", "demoted"),
 	},
 	{
 		Name: "concord_alarm", Kind: Gauge, Topic: topicCluster, Labels: []string{"alarm"},

@@ -147,6 +147,28 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/demote": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Make a member a learner that the autopilot does not promote.
+         * @description Needs feature level 3. Rejected if the remaining voters would have no quorum.
+         *
+         *     Requires the role root or concord:cluster.
+         */
+        post: operations["postClusterDemote"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/remove": {
         parameters: {
             query?: never;
@@ -178,7 +200,7 @@ export interface paths {
         put?: never;
         /**
          * Transfer leadership to a voter. Returns the new leader.
-         * @description If member is missing, the leader selects the most up-to-date voter.
+         * @description If member is missing, the leader selects a voter that is up to date and near.
          *
          *     Requires the role root or concord:cluster.
          */
@@ -229,6 +251,58 @@ export interface paths {
          */
         post: operations["postClusterClearAlarm"];
         delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/rotate-keys": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Make one step of the replacement of the secret, the authority and the root tokens of the machines.
+         * @description The caller needs the role root. The command concord cluster rotate-keys repeats this request
+         *     until the step is transition or check. No response contains a secret.
+         *
+         *     Requires the role root or concord:cluster.
+         */
+        post: operations["postClusterRotateKeys"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/backups": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the stored backup schedule, and the test of its destination by each member. */
+        get: operations["getClusterBackups"];
+        /**
+         * Store or change the backup schedule. Missing fields keep their value.
+         * @description The first schedule starts with the settings of the members, or with the defaults.
+         *     The member that receives the request tests the destination, and changes nothing if the
+         *     test fails. The other members test it afterwards. The cluster needs feature level 3.
+         *
+         *     Requires the role root.
+         */
+        put: operations["putClusterBackups"];
+        post?: never;
+        /**
+         * Remove the stored backup schedule. The backups remain, and the settings of the members apply again.
+         * @description Requires the role root.
+         */
+        delete: operations["deleteClusterBackups"];
         options?: never;
         head?: never;
         patch?: never;
@@ -1180,6 +1254,8 @@ export interface components {
             members: components["schemas"]["MemberStatus"][];
             /** @description Missing if no member has scheduled backups. */
             backups?: components["schemas"]["Backups"];
+            /** @description Missing if no member has a zone. */
+            zones?: components["schemas"]["Zones"];
         };
         Health: {
             /** @description For example: 3 of 3 voters, survives 1 failure. */
@@ -1192,6 +1268,8 @@ export interface components {
             voters_up: number;
             /** @description The number of voters that may fail; -1 without a leader. */
             survives: number;
+            /** @description True if no working leader has reported its voters; survives is then at most 0. */
+            unknown?: boolean;
             /** @description Whether the cluster serves writes and linearizable reads. */
             serving: boolean;
         };
@@ -1209,6 +1287,12 @@ export interface components {
             learner: boolean;
             peer_addrs: string[];
             client_addrs: string[];
+            /** @description The failure domain of the member; missing if it has none. */
+            zone?: string;
+            /** @description Whether the member was started with --never-vote. */
+            never_vote?: boolean;
+            /** @description Whether an operator has demoted the member. */
+            demoted?: boolean;
             /** @description The highest feature level that the program of the member supports; 0 if unknown. */
             feature_level: number;
             /** @description If false, role and the following fields are missing. */
@@ -1222,6 +1306,8 @@ export interface components {
             silent_ms: number;
             /** @description Whether the leader is connected to this member. */
             connected: boolean;
+            /** @description True if the leader receives no acknowledgements from this member. */
+            unacknowledged?: boolean;
             /**
              * Format: int64
              * @description The number of entries that the leader has committed and the member has not applied.
@@ -1257,6 +1343,8 @@ export interface components {
             disk?: components["schemas"]["Disk"];
             memory?: components["schemas"]["Memory"];
             load?: components["schemas"]["Load"];
+            /** @description Missing unless the member copies the data from the leader. */
+            copy?: components["schemas"]["Copy"];
             /** @description The conditions that affect the member; see /readyz. */
             wrong?: components["schemas"]["Problem"][];
         };
@@ -1295,7 +1383,7 @@ export interface components {
              * @description The memory that counts for the limit.
              */
             used_bytes: number;
-            /** @description Whether all members reject writes that need memory. */
+            /** @description Whether writes that need memory are rejected; for a voter, by all members. */
             full: boolean;
         };
         /** @description Counters since the start of the member, whose names end with _total, and current values. */
@@ -1374,6 +1462,15 @@ export interface components {
             /** @description The non-empty histogram buckets, in ascending order. */
             cells: components["schemas"]["Bucket"][];
         };
+        Copy: {
+            /** Format: int64 */
+            received_bytes: number;
+            /**
+             * Format: int64
+             * @description 0 if unknown.
+             */
+            size_bytes: number;
+        };
         Problem: {
             name: string;
             reason: string;
@@ -1403,6 +1500,21 @@ export interface components {
             /** @description The reason why backups fail or are too old; empty if there is no problem. */
             problem: string;
         };
+        Zones: {
+            /** @description For example: survives the loss of any one zone. Empty if the cluster does not serve requests, or if its tolerance is unknown. */
+            summary: string;
+            list: components["schemas"]["Zone"][];
+        };
+        Zone: {
+            /** @description Empty for the members without a zone. */
+            name: string;
+            voters: number;
+            voters_up: number;
+            /** @description The number of learners that the autopilot may promote. */
+            spares: number;
+            /** @description Whether the loss of this zone would stop the cluster. */
+            critical: boolean;
+        };
         Members: {
             members: components["schemas"]["Member"][];
         };
@@ -1414,6 +1526,12 @@ export interface components {
             learner: boolean;
             peer_addrs: string[];
             client_addrs: string[];
+            /** @description The failure domain of the member; missing if it has none. */
+            zone?: string;
+            /** @description Whether the member was started with --never-vote. */
+            never_vote?: boolean;
+            /** @description Whether an operator has demoted the member. */
+            demoted?: boolean;
         };
         Autopilot: {
             enabled: boolean;
@@ -1424,6 +1542,13 @@ export interface components {
              * @description How long a member may be unreachable before it is replaced.
              */
             dead_after_ms: number;
+            /**
+             * Format: int64
+             * @description How long a learner may be unreachable before it is removed; missing below feature level 3.
+             */
+            remove_after_ms?: number;
+            /** @description The zone to which the leadership is transferred. */
+            leader_zone?: string;
             /** @description The ID of the leader; empty without one. */
             leader: string;
             /** @description The next action and its reason, or the reason why it is not possible. */
@@ -1438,6 +1563,13 @@ export interface components {
              * @description How long a member may be unreachable before it is replaced.
              */
             dead_after_ms?: number;
+            /**
+             * Format: int64
+             * @description How long a learner may be unreachable before it is removed. Needs feature level 3.
+             */
+            remove_after_ms?: number;
+            /** @description The zone to which the leadership is transferred; empty for none. Needs feature level 3. */
+            leader_zone?: string;
         };
         Reads: {
             /** @description The leader serves reads at the level leader without contacting a quorum. */
@@ -1486,6 +1618,83 @@ export interface components {
             /** @description False if the alarm was not active. */
             cleared: boolean;
         };
+        KeyRotation: {
+            /** @description Begin a replacement, unless one is in progress. */
+            start?: boolean;
+            /** @description Omit the transition period. With start, discard the new keys of a planned replacement. */
+            now?: boolean;
+            /** @description End the transition period. */
+            finish?: boolean;
+            /** @description Names or IDs of members that receive no keys. */
+            skip?: string[];
+        };
+        KeyRotationResult: {
+            /** @enum {string} */
+            step: "wait" | "distribute" | "use" | "retire_secret" | "transition" | "revoke_tokens" | "retire_authority" | "check";
+            /** @description The members that the step concerns. */
+            members?: string[];
+            /** @description For the step wait: one sentence for each member. */
+            reasons?: string[];
+            /** @description The names of the revoked tokens. */
+            revoked?: string[];
+            /** @description The certificates that clients must trust, as PEM. */
+            authorities: string;
+            /** @description The directory with the current keys on the member that responds. */
+            dir: string;
+        };
+        BackupSchedule: {
+            /** @description A directory or an S3 URL; empty if the cluster stores no schedule. */
+            destination: string;
+            /** @description The public keys for which backups are encrypted. */
+            recipients: string[];
+            /**
+             * Format: int64
+             * @description The time between two full backups.
+             */
+            interval_ms: number;
+            /**
+             * Format: int64
+             * @description The time for which every moment can be restored.
+             */
+            keep_all_ms: number;
+            /** @description The number of days whose last full backup is kept. */
+            keep_daily: number;
+            keep_weekly: number;
+            keep_monthly: number;
+            /** @description Whether no backup is ever deleted. */
+            keep_forever: boolean;
+            /** @description Whether the schedule waits for a confirmation after a restore or a recovery. */
+            paused: boolean;
+            members: components["schemas"]["BackupMember"][];
+        };
+        BackupMember: {
+            name: string;
+            /**
+             * @description unknown: the member does not respond.
+             * @enum {string}
+             */
+            test: "passed" | "failed" | "pending" | "unknown";
+            /** @description The reason why the test has failed. */
+            error?: string;
+            /** @description The setting backup-to of the member. */
+            own_destination?: string;
+        };
+        BackupScheduleChange: {
+            /** @description An absolute path on the members, or s3://BUCKET/PREFIX. It implies confirm. */
+            destination?: string;
+            /** @description Public keys of age. An empty list turns the encryption off. */
+            recipients?: string[];
+            /** Format: int64 */
+            interval_ms?: number;
+            /** Format: int64 */
+            keep_all_ms?: number;
+            keep_daily?: number;
+            keep_weekly?: number;
+            keep_monthly?: number;
+            keep_forever?: boolean;
+            /** @description Resume a paused schedule, and accept a directory that was replaced or emptied. */
+            confirm?: boolean;
+        };
         Tokens: {
             tokens: components["schemas"]["Token"][];
             /**
@@ -1519,6 +1728,12 @@ export interface components {
             left_ms: number | null;
             /** @description The hour in which this member last received the token (RFC 3339); empty if never since the member started. */
             last_used: string;
+            /** @description The machine whose root token this is. Missing if the token was created below feature level 3. */
+            machine?: string;
+            /** @description The user that has created the token, or token:NAME. Missing below feature level 3. */
+            creator?: string;
+            /** @description The machine whose root token has created the token, directly or through other tokens. */
+            origin?: string;
         };
         /** @description Access to one key, to the keys from key to end (exclusive), or, only in requests, to all keys with a prefix. An end that is one zero byte means all keys from key on. Keys that are not valid UTF-8 use the fields with _base64. */
         Permission: {
@@ -1546,6 +1761,8 @@ export interface components {
             ttl_ms?: number;
             /** @description SHA-256 of the secret, 64 hexadecimal digits. A secret consists of "sk_concord_", 43 random letters and digits and a checksum. If sha256 is missing, the member creates a secret. */
             sha256?: string;
+            /** @description The machine whose root token this is. Requires the role root and no ttl_ms. */
+            machine?: string;
         };
         CreatedToken: {
             token: components["schemas"]["Token"];
@@ -3086,6 +3303,32 @@ export interface operations {
             "4XX": components["responses"]["Error"];
         };
     };
+    postClusterDemote: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["MemberRef"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["MemberChange"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
     postClusterRemove: {
         parameters: {
             query?: never;
@@ -3190,6 +3433,110 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["ClearedAlarm"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    postClusterRotateKeys: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["KeyRotation"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["KeyRotationResult"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getClusterBackups: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupSchedule"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    putClusterBackups: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "destination": "s3://backups/prod",
+                 *       "recipients": [
+                 *         "age1..."
+                 *       ]
+                 *     }
+                 */
+                "application/json": components["schemas"]["BackupScheduleChange"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupSchedule"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    deleteClusterBackups: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupSchedule"];
                 };
             };
             default: components["responses"]["Error"];

@@ -199,8 +199,8 @@ func (c *Config) checkName(ctx context.Context, name string) (members []wire.Mem
 		return nil, errNoMajority
 	}
 	if slices.ContainsFunc(o.Members, func(m kv.MemberOverview) bool { return m.Name == name && m.Up() }) {
-		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "a running member already has the name %s", name),
-			"repeat the command with --name and another name")
+		running := &kv.Error{Code: kv.Exists, Message: "a running member already has the name " + name, Err: kv.ErrMemberExists}
+		return nil, kv.WithNextStep(running, "repeat the command with --name and another name")
 	}
 	for i := range o.Members {
 		members = append(members, wire.FromMember(&o.Members[i].Member))
@@ -223,7 +223,7 @@ func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
 }
 
 func (c *Config) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
-	token := kv.NewAccessToken{ID: id, Name: "machine-" + member, Roles: []string{kv.RootName}}
+	token := kv.NewAccessToken{ID: id, Name: kv.MachineTokenPrefix + member, Roles: []string{kv.RootName}, Machine: member}
 	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)
 	if errors.Is(err, kv.ErrTokenExists) { // an earlier machine had this name
 		token.Name += "-" + id.String()
