@@ -197,7 +197,7 @@ func (s *service) send(ctx context.Context, p *participant, r request) error {
 
 // distribute creates the keys if necessary, and makes a member that has them send them to the others.
 func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, members []participant, tokens []kv.AccessToken) error {
-	if d.create && r.Now || !d.create && d.version.Now {
+	if d.now {
 		if err := checkStrangers(members, tokens); err != nil {
 			return err
 		}
@@ -208,10 +208,11 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 			return s.send(ctx, p, request{Share: true, Version: d.version, Skip: r.Skip})
 		})
 	}
-	keys, err := generate(s.Cluster, d.version.Number+1, r.Now)
+	keys, err := generate(s.Cluster, d.version.Number+1, d.now)
 	if err != nil {
 		return err
 	}
+	keys.Version.Recipients = recipients(members)
 	return each(members, func(p *participant) error { return s.send(ctx, p, request{Keys: &keys}) })
 }
 
@@ -235,7 +236,11 @@ func (s *service) share(ctx context.Context, v version, skip []string) error {
 		return errSuperseded
 	}
 	members, tokens, err := s.survey(ctx, skip)
-	if err == nil && v.Now {
+	switch {
+	case err != nil || !v.Now:
+	case v.Recipients != recipients(members):
+		err = errExposed
+	default:
 		err = checkStrangers(members, tokens)
 	}
 	if err != nil {

@@ -3,6 +3,7 @@ package rotation
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -41,19 +42,34 @@ func (p *participant) phaseIn(v version) phase {
 	return unaware
 }
 
+// recipients returns a text that is equal for equal sets of members.
+func recipients(members []participant) string {
+	ids := make([]string, len(members))
+	for i := range members {
+		ids[i] = members[i].ID.String()
+	}
+	slices.Sort(ids)
+	return strings.Join(ids, ",")
+}
+
 // decision is the next step of a rotation.
 type decision struct {
 	step kv.KeyRotationStep
 	// version is the newest rotation. If create is true, a newer one takes its place.
 	version version
 	create  bool
+	now     bool // of the rotation that the step creates or continues
 	// targets are the members that must enter the phase to.
 	targets []participant
 	to      phase
 	revoke  []kv.AccessToken
 }
 
-var errNoRotation = kv.Errorf(kv.FailedPrecondition, "no replacement of the keys is in progress")
+var (
+	errNoRotation = kv.Errorf(kv.FailedPrecondition, "no replacement of the keys is in progress")
+	errExposed    = kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the members have changed since the new keys were sent"),
+		"repeat the command with --now, which creates other keys")
+)
 
 // decide returns the next step. members contains all members that are not skipped.
 func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d decision, err error) {
@@ -62,11 +78,16 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	for i := range members {
 		lowest, highest = min(lowest, members[i].phaseIn(d.version)), max(highest, members[i].phaseIn(d.version))
 	}
+	// After a theft, a removed or skipped machine must not have the keys. It can have those of a planned rotation.
+	d.now = d.version.Now && lowest < checked
+	exposed := d.now && d.version.Recipients != recipients(members)
 	switch none := d.version == (version{}); {
-	case r.Start && (none || lowest == checked || r.Now && !d.version.Now): // a thief has the keys of a planned rotation
-		return decision{step: kv.KeysDistributed, version: d.version, create: true, targets: members, to: accepted}, nil
+	case r.Start && (none || lowest == checked || exposed || r.Now && !d.now):
+		return decision{step: kv.KeysDistributed, version: d.version, create: true, now: r.Now || d.now, targets: members, to: accepted}, nil
 	case none:
 		return d, errNoRotation
+	case exposed:
+		return d, errExposed
 	}
 	d.to = min(lowest+1, checked)
 	d.targets = slices.DeleteFunc(slices.Clone(members), func(p participant) bool { return p.phaseIn(d.version) >= d.to })

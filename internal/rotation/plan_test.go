@@ -2,6 +2,7 @@ package rotation
 
 import (
 	"encoding/json"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -40,6 +41,7 @@ func TestPartialSteps(t *testing.T) {
 			}
 			if d.create {
 				keys, _ := generate("prod", d.version.Number+1, round >= theftAt)
+				keys.Version.Recipients = recipients(members)
 				d.version, created[keys.Version] = keys.Version, keys
 			}
 			for _, p := range d.targets {
@@ -51,6 +53,28 @@ func TestPartialSteps(t *testing.T) {
 					t.Fatalf("seed %d: %v", seed, err)
 				}
 			}
+		}
+	}
+}
+
+// A machine that is removed or skipped after the first step has the new keys.
+func TestTheftRotationNeedsItsRecipients(t *testing.T) {
+	members := []participant{{Member: kv.Member{ID: 1}}, {Member: kv.Member{ID: 2}}, {Member: kv.Member{ID: 3}}}
+	v := version{Number: 1, Now: true, Secret: "s", Authority: "a", Recipients: recipients(members)}
+	for at := accepted; at < checked; at++ {
+		for i := range members {
+			members[i].report = report{Version: v, Phase: at}
+		}
+		if d, err := decide(kv.KeyRotation{Start: true, Now: true}, members, nil); err != nil || d.create {
+			t.Errorf("phase %d, all members: got %+v and %v, want the next step", at, d, err)
+		}
+		for _, now := range []bool{false, true} {
+			if d, err := decide(kv.KeyRotation{Start: true, Now: now}, members[:2], nil); err != nil || !d.create || !d.now {
+				t.Errorf("phase %d, without a member: got %+v and %v, want other keys without a transition period", at, d, err)
+			}
+		}
+		if _, err := decide(kv.KeyRotation{Finish: true}, members[:2], nil); !errors.Is(err, errExposed) {
+			t.Errorf("phase %d, without a member: got the error %v, want %v", at, err, errExposed)
 		}
 	}
 }

@@ -39,6 +39,8 @@ type version struct {
 	// Secret and Authority are the IDs of the new keys.
 	Secret    string `json:"secret"`
 	Authority string `json:"authority"`
+	// Recipients is the result of [recipients] for the members to which the keys were sent.
+	Recipients string `json:"recipients,omitempty"`
 }
 
 // compare orders rotations by age. Two commands at the same time can create the same number.

@@ -60,7 +60,7 @@ func newClusterRotateKeysCommand(std cmdutil.Streams) *cobra.Command {
 			"the new ca.pem to all other clients, and then run the command with --finish.\n\n" +
 			"After a theft, remove the machine with 'concord cluster remove', and use --now. Clients then\n" +
 			"cannot connect until they trust the new authority.\n\n" +
-			"All members must respond, except those in --skip. A skipped member is locked out until you\n" +
+			"All members must respond, except those in --skip. To bring a skipped member back,\n" +
 			"stop it and run 'concord join' on its machine with a new token.",
 		Example: "  concord cluster rotate-keys\n  concord cluster rotate-keys --finish\n  concord cluster rotate-keys --now --skip n4",
 	}
@@ -138,7 +138,11 @@ func (r *keyRotation) confirm(ctx context.Context, c *client.Client) error {
 		}
 	}
 	slices.Sort(names)
-	text := "These members receive the new keys: " + cmdutil.NameList(names) + "."
+	text := "These members receive the new keys: "
+	if r.request.Finish {
+		text = "These members give up the old keys: "
+	}
+	text += cmdutil.NameList(names) + "."
 	if r.request.Now || r.request.Finish {
 		text += " Clients that trust only the old authority then cannot connect."
 	}
@@ -209,8 +213,13 @@ func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) 
 			return err
 		})
 	}
+	skipped := "Locked out: "
+	if !r.request.Now {
+		skipped = "Skipped: "
+		lines = append(lines, "A machine that is removed or skipped after step 1 has the new keys. Only --now locks it out.")
+	}
 	if len(summary.Skipped) > 0 {
-		lines = append(lines, "Locked out: "+strings.Join(summary.Skipped, ", ")+
+		lines = append(lines, skipped+strings.Join(summary.Skipped, ", ")+
 			". To bring a member back, stop it, and run 'concord join' on its machine with a token of 'concord cluster invite'.")
 	}
 	for i := range lines {
