@@ -127,7 +127,7 @@ func (e *Exchange) Run(ctx context.Context) error {
 		}
 		began := time.Now()
 		e.Round(ctx)
-		if ctx.Err() == nil && h.Histories.endRound(began, h.Raft().Leaderless) {
+		if ctx.Err() == nil && h.Histories.endRound(began, h.Raft().Leaderless, h.Machine.Members()) {
 			return ErrSuperseded
 		}
 		if pause = min(2*pause, slowRounds*h.Interval); h.Histories.Conflict() != nil || len(h.Copies()) > 0 {

@@ -279,8 +279,8 @@ func (h *Histories) selected() bool {
 }
 
 // endRound removes the members that no longer count after a round of contacts. It reports whether this member
-// must discard its data and join a newer history.
-func (h *Histories) endRound(began time.Time, leaderless bool) (superseded bool) {
+// must discard its data and join a newer history. members is the member list of its own history.
+func (h *Histories) endRound(began time.Time, leaderless bool, members []kv.Member) (superseded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	maps.DeleteFunc(h.neighbours, func(_ kv.MemberID, n neighbour) bool { return began.Sub(n.at) > neighbourRounds*h.cfg.Interval })
@@ -305,7 +305,23 @@ func (h *Histories) endRound(began time.Time, leaderless bool) (superseded bool)
 		removed := kv.MemberID(o.branch.Member) != h.cfg.Member && !o.Older
 		superseded = superseded || removed && o.accepts && !o.last.Before(began) && began.Sub(o.first) >= graceRounds*h.cfg.Interval
 	}
-	return superseded && !selected && !h.writes && !h.anyNeighbour(func(c *Card) bool { return c.Leader || c.Writes })
+	return superseded && !selected && !h.writes && !h.majorityResponds(began, members) &&
+		!h.anyNeighbour(func(c *Card) bool { return c.Leader || c.Writes })
+}
+
+// majorityResponds reports whether enough voters of this history run to elect a leader, however slowly.
+func (h *Histories) majorityResponds(now time.Time, members []kv.Member) bool {
+	lead := 0
+	for _, m := range members {
+		switch n, known := h.neighbours[m.ID]; {
+		case m.Learner:
+		case m.ID == h.cfg.Member || known && now.Sub(n.at) <= graceRounds*h.cfg.Interval:
+			lead++
+		default:
+			lead--
+		}
+	}
+	return lead > 0
 }
 
 // update computes the conflict, and saves the state if it has changed. mu must be held.
