@@ -50,6 +50,29 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 	return &p, nil
 }
 
+// partDistance is the number of revisions after a transaction in which [Plan.findOtherParts] expects the next one.
+const partDistance = 200
+
+// findOtherParts sets p.partOf.
+func (p *Plan) findOtherParts(ctx context.Context) error {
+	for i := range p.Records {
+		if first := p.Records[i].Author.Continues; first != 0 && !slices.Contains(p.Request.Revisions, first) {
+			p.partOf = first
+			return nil
+		}
+	}
+	newest := &p.Records[0]
+	first := cmp.Or(newest.Author.Continues, newest.Revision)
+	page, err := p.store.Records(ctx, kv.HistoryQuery{
+		Key: p.Request.Key, End: p.Request.End, Series: keySeries, NoChanges: true,
+		MinRevision: newest.Revision + 1, MaxRevision: newest.Revision + partDistance, Limit: partDistance,
+	})
+	if slices.ContainsFunc(page.Records, func(r kv.HistoryRecord) bool { return r.Author.Continues == first }) {
+		p.partOf = first
+	}
+	return err
+}
+
 // readLargeValues reads the old values that did not fit into the journal from memory, unless they are compacted.
 func (p *Plan) readLargeValues(ctx context.Context, keys []*keyUndo) error {
 	events, names := map[kv.Revision][]*keyEvent{}, map[kv.Revision][][]byte{}

@@ -116,6 +116,8 @@ type Plan struct {
 	clockRead time.Time
 	// oldRecords contains the records of apply in the restored state. It is nil until they are needed.
 	oldRecords map[string]*kv.KeyValue
+	// partOf is the first revision of a change with several transactions, if the request contains only some of them.
+	partOf kv.Revision
 }
 
 // ErrConflict is wrapped by the error of an undo that would overwrite a later change.
@@ -147,7 +149,11 @@ func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
 	case r.To != 0:
 		return empty.forRange(ctx)
 	case len(r.Revisions) > 0:
-		return empty.forRevisions(ctx, r.Revisions...)
+		p, err := empty.forRevisions(ctx, r.Revisions...)
+		if err != nil {
+			return nil, err
+		}
+		return p, p.findOtherParts(ctx)
 	}
 	return empty.forLastChange(ctx)
 }
@@ -293,6 +299,10 @@ var cautions = map[kv.KeyClass]string{
 // Cautions describes, for people, the effects of the undo that its differences do not show.
 func (p *Plan) Cautions() []string {
 	all := map[string]bool{}
+	if p.partOf != 0 {
+		all[fmt.Sprintf("this is only a part of a change that has several revisions, from revision %d; "+
+			"to revert all of them, restore its keys to revision %d", p.partOf, p.partOf-1)] = true
+	}
 	for _, c := range p.Changes {
 		if text, ok := cautions[keyclass.OfChange(c.Old, c.New)]; ok {
 			all[text] = true

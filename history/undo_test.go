@@ -200,7 +200,15 @@ func TestLastChangeIsAllTransactionsOfALoad(t *testing.T) {
 		f.write("p/7=old")
 		_, err := load.Run(f.ctx, f, strings.NewReader(lines.String()), load.Request{ID: id})
 		f.check(err)
-		f.equal(len(f.plan(last).Changes), 50)
+		whole := f.plan(last)
+		f.equal(len(whole.Changes), 50)
+		all := whole.Request.Revisions
+		f.equal(f.plan(revisions(all...)).Cautions(), []string{})
+		for _, part := range [][]kv.Revision{all[:1], all[1:], all[:len(all)-1]} {
+			if got := fmt.Sprint(f.plan(revisions(part...)).Cautions()); !strings.Contains(got, fmt.Sprint("from revision ", all[0])) {
+				t.Errorf("the undo of %v, a part of %v, has the cautions %s", part, all, got)
+			}
+		}
 		f.undo(last)
 		f.expect("p/7=old")
 		f.undo(last)
