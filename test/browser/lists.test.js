@@ -100,6 +100,12 @@ test('the history selects by author and time', async (t) => {
     await click(page, 'Clear', 'link');
     await shows('cy,bob,ann');
   }
+  await page.getByLabel('Since').fill(times.cy[0].replace(/\.\d+/, ''));
+  await page.getByLabel('Until').fill(times.cy[0].replace(/\.\d+/, ''));
+  await page.keyboard.press('Enter');
+  await page.waitForURL(/until=/);
+  await see(page, 'by/cy');
+  await click(page, 'Clear', 'link');
   await cluster.put('by/bob', '2');
   await shows('cy,ann');
   await see(page, 'Hidden: 1 key that a client has created again');

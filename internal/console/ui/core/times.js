@@ -13,6 +13,12 @@ export function durationProblem(text) {
 }
 
 /**
+ * Extends a parameter of parsePastTime to the last millisecond that lists display like it.
+ * @param {string | undefined} param
+ */
+export const endOfSecond = (param) => param?.replace(/(T\d\d:\d\d:\d\d)(?!\.)/, '$1.999');
+
+/**
  * Converts a duration before now, or a time, to the form for the API. A time without a zone is local.
  * The note names the zone, which matters for an hour that has occurred twice.
  * @param {string} text @param {number} now @returns {{time?: Date, param?: string, note?: string, problem?: string}}

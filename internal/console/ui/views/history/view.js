@@ -4,6 +4,7 @@ import { concord, curl, sequence } from '../../core/commands.js';
 import { useStream } from '../../core/live.js';
 import { contains, may, prefixScope, readableScopes } from '../../core/rights.js';
 import { go, link } from '../../core/route.js';
+import { endOfSecond } from '../../core/times.js';
 import { useDialog } from '../../parts/dialog.js';
 import { InternalSwitch, showsInternal } from '../../parts/filter.js';
 import { Icon } from '../../parts/icon.js';
@@ -38,7 +39,7 @@ export function View({ params }) {
   useStream(may('read', scope) ? [scope] : readableScopes());
   const { since, until } = periodOf(params);
   const selection = { author, since: since.param && toBytes(since.param), until: until.param && toBytes(until.param) };
-  const filter = { ...selection, 'hide-routine': !showsInternal(), 'only-deletions': tab === 'deleted' };
+  const filter = { ...selection, until: endOfSecond(selection.until), 'hide-routine': !showsInternal(), 'only-deletions': tab === 'deleted' };
   const tabs = [['changes', 'Changes'], ['deleted', 'Deleted keys'], ['compare', 'Compare']]
     .map(([id, name]) => ({ name, href: link('history', { ...params, tab: id !== 'changes' && id }), current: id === tab }));
   const choose = async (/** @type {string} */ time) => go(link('history', { ...params, at: time }));
