@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -128,7 +129,7 @@ func (s *Systemd) report(ctx context.Context) time.Duration {
 	switch {
 	case s.started:
 		s.notify(status)
-	case err != nil:
+	case err != nil && !failedCheck(err, operatorChecks...):
 		s.notify(status, fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", startExtension.Microseconds()))
 		return time.Second / 4
 	default:
@@ -156,11 +157,19 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 	}
 }
 
+// operatorChecks fail until an operator acts, so 'systemctl start' must not wait for them. The member serves reads.
+var operatorChecks = []string{"cluster_conflict", "memory", "disk_space"}
+
+func failedCheck(err error, names ...string) bool {
+	failed, ok := errors.AsType[*pages.CheckError](err)
+	return ok && slices.Contains(names, failed.Check)
+}
+
 // Ready returns the reason why the member is not ready, such as the missing members of a quorum.
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
 	// With etcd's rules, /readyz rejects learners. A learner can remain one, and 'systemctl start' would never return.
-	if failed, ok := errors.AsType[*pages.CheckError](err); ok && failed.Check == pages.LearnerCheck {
+	if failedCheck(err, pages.LearnerCheck) {
 		ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 		defer cancel()
 		err = m.node.Ready(ctx)
