@@ -97,7 +97,7 @@ func TestEveryMetricChanges(t *testing.T) {
 
 // replication restarts and partitions a cluster of three members.
 func replication(l *metricsWatcher) {
-	c := concordtest.Start(l.T, 3, concord.SnapshotEvery(256<<10), concord.EnableHistory())
+	c := concordtest.Start(l.T, 3, concord.SnapshotEvery(256<<10), concord.EnableHistory(), concord.Zone("a"))
 	for i := range 3 {
 		l.serve(c.Node(i), server.Config{Etcd: server.EtcdConfig{Quota: 1 << 40}})
 	}

@@ -52,7 +52,7 @@ func TestUnixSocket(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		got := []string{r.URL.Path, string(body), r.Header.Get("Content-Type"), r.Header.Get("Authorization")}
-		want := []string{"/v1/cluster/remove", `{"member":"n2"}`, "application/json", "Bearer me"}
+		want := []string{"/v1/cluster/promote", `{"member":"n2"}`, "application/json", "Bearer me"}
 		if strings.Join(got, " ") != strings.Join(want, " ") {
 			t.Errorf("request %q, want %q", got, want)
 		}
@@ -62,8 +62,8 @@ func TestUnixSocket(t *testing.T) {
 	s.Listener = l
 	s.Start()
 	defer s.Close()
-	code, out, errOut := runOn(t, "127.0.0.1:1,unix://"+path, "cluster", "remove", "n2", "--token", "me")
-	checkRun(t, code, out, errOut, clierr.ExitOK, "n2 (a2) removed\n", "")
+	code, out, errOut := runOn(t, "127.0.0.1:1,unix://"+path, "cluster", "promote", "n2", "--token", "me")
+	checkRun(t, code, out, errOut, clierr.ExitOK, "n2 (a2) is a voter\n", "")
 }
 
 // After a lost response, the client sends a read to another member, but not a change.
@@ -84,7 +84,7 @@ func TestLostResponse(t *testing.T) {
 	}))
 	defer good.Close()
 	both := broken.URL + "," + good.URL
-	code, out, errOut := runOn(t, both, "cluster", "remove", "n2")
+	code, out, errOut := runOn(t, both, "cluster", "promote", "n2")
 	checkRun(t, code, out, errOut, clierr.ExitUnavailable, "", "the outcome is unknown")
 	if got := requests.Load(); got != 1 {
 		t.Errorf("the first member received %d requests, want 1", got)

@@ -110,7 +110,7 @@ func commandCases(etcd, consul string) []commandCase {
 
 // onlyDenied contains commands that would affect the result of later commands. The test
 // runs them only with callers that lack the permission.
-var onlyDenied = []string{"cluster rotate-keys", "service register", "service watch", "import etcd", "import consul", "compact 1", "auth disable", "user grant insider root", "token create --role root"}
+var onlyDenied = []string{"cluster rotate-keys", "backup schedule --confirm", "service register", "service watch", "import etcd", "import consul", "compact 1", "auth disable", "user grant insider root", "token create --role root"}
 
 type callerCase struct {
 	name, token string

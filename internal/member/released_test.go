@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -126,10 +128,11 @@ func TestOpenDirectoryOfLevel3(t *testing.T) {
 		settings, schedule := n.Settings(), n.machine.BackupSchedule()
 		got := []any{n.machine.ClusterLevel(), n.machine.Members()[0].Zone, settings.LeaderZone, settings.RemoveAfter,
 			schedule.KeepDaily, schedule.KeepWeekly, schedule.Paused}
+		slices.SortFunc(tokens, func(a, b kv.AccessToken) int { return strings.Compare(a.Machine, b.Machine) })
 		for _, token := range tokens {
 			got = append(got, token.Machine)
 		}
-		if diff := cmp.Diff([]any{uint32(3), "b", "b", 120 * time.Hour, 9, 2, false, "n2", "n1"}, got); diff != "" {
+		if diff := cmp.Diff([]any{uint32(3), "b", "b", 120 * time.Hour, 9, 2, false, "n1", "n2"}, got); diff != "" {
 			t.Errorf("replay %v (-want +got):\n%s", replay, diff)
 		}
 	}

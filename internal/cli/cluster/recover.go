@@ -42,7 +42,7 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			"If the cluster still has a quorum, do not use this command for a damaged member. Start it\n" +
 			"with 'concord serve --rejoin'.",
 		Example:     "  concord cluster recover data\n  concord cluster recover data --yes",
-		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir")),
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir", "secret-file")),
 	}
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "run the recovery")
 	cmd.Flags().BoolVar(&opts.force, "force", false, "with --yes, recover although the old cluster has a leader, or its state is unknown")

@@ -250,7 +250,13 @@ func TestRights(t *testing.T) {
 		if strings.HasPrefix(r.Path, "/v1/auth/") {
 			continue // see TestTokenRights
 		}
-		if want := r.Method != http.MethodGet; (r.Right == kv.ManageCluster) != want || !want && r.Right != kv.AnyUser {
+		want := kv.ManageCluster
+		if r.Method == http.MethodGet {
+			want = kv.AnyUser
+		} else if r.Path == "/v1/cluster/backups" { // a schedule sends all data to its destination
+			want = kv.ScheduleBackups
+		}
+		if r.Right != want {
 			t.Errorf("%s %s asks for %v", r.Method, r.Path, r.Right)
 		}
 	}
