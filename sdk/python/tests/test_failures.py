@@ -1,8 +1,11 @@
 import multiprocessing
+import tempfile
+import threading
 import warnings
 from contextlib import suppress
+from pathlib import Path
 
-from support import ADDRESS, LONG, Case, some, until
+from support import ADDRESS, LONG, Case, Relay, command, some, until
 
 import concord
 
@@ -21,6 +24,28 @@ class Failures(Case):
         with some(queue.claim()):
             relay.loses_responses = True
         self.assertIsNone(queue.claim(wait=0))
+
+    def test_write_is_not_repeated_with_another_token(self) -> None:
+        def create_token(name: str) -> None:
+            file.write_text(command("token", "create", "--name", name, "--prefix", self.name, "--allow", "all"))
+
+        def replace_token() -> None:
+            until(lambda: self.client.get(self.name))
+            create_token("python-new")
+            command("token", "revoke", "python-old")
+            relay.loses_responses = False
+
+        file = Path(self.enterContext(tempfile.NamedTemporaryFile()).name)
+        create_token("python-old")
+        relay = self.enterContext(Relay())
+        client = self.enterContext(concord.Client([relay.address], profile="test", token_file=file, timeout=LONG))
+        client.get(self.name)
+        relay.loses_responses = True
+        threading.Thread(target=replace_token).start()
+        with self.assertRaises(concord.UnavailableError) as raised:
+            client.put(self.name, "1")
+        self.assertTrue(raised.exception.outcome_unknown)
+        self.assertEqual(some(self.client.get(self.name)).version, 1)
 
     def test_outcome(self) -> None:
         relay, client = self.relayed(timeout=2)

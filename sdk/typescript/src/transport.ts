@@ -70,7 +70,7 @@ export class Transport {
     const scope = new Scope(limits.signal, this.#closed.signal);
     const timeoutMs = (limits.timeoutMs ?? this.timeoutMs) + delayMs(request);
     try {
-      return await this.retry({ ...limits, timeoutMs, signal: scope.signal, writes: request.method !== 'GET' }, async (attempt) => {
+      return await this.retry({ ...limits, timeoutMs, signal: scope.signal, request }, async (attempt) => {
         const sentAt = performance.now();
         const response = await this.connections.open(request, attempt);
         return { body: await response.json<T>(attempt.patienceMs), sentAt };
@@ -82,20 +82,25 @@ export class Transport {
   }
 
   /** Calls `run` for one member after another, until it succeeds, fails permanently or times out. */
-  async retry<T>(limits: Limits & { signal: AbortSignal; writes?: boolean }, run: (attempt: Attempt) => Promise<T>): Promise<T> {
-    const { signal, timeoutMs = this.timeoutMs, patienceMs = defaultPatienceMs, writes = false } = limits;
+  async retry<T>(limits: Limits & { signal: AbortSignal; request?: Request }, run: (attempt: Attempt) => Promise<T>): Promise<T> {
+    const { signal, timeoutMs = this.timeoutMs, patienceMs = defaultPatienceMs, request } = limits;
+    const writes = request !== undefined && request.method !== 'GET';
     const started = performance.now();
     const elapsed = () => performance.now() - started;
     const leastMs = Math.min(patienceMs, timeoutMs / Math.min(3, this.#endpoints.length));
     const failures = new Map<URL, ConcordError>();
-    let [outcomeUnknown, rejections, tries] = [false, 0, 0];
+    let [outcomeUnknown, rejections, tries, lastToken] = [false, 0, 0, this.#token];
     let untried = this.#endpoints; // the failures of other calls must not keep this call from a member
     while (elapsed() < timeoutMs && !signal.aborted) {
+      if (outcomeUnknown && request?.once && lastToken !== this.#token && !this.#settings.user) {
+        // Members store the result of a request ID for one token or user, so another token would repeat the write.
+        throw unavailable('the token was replaced during the call; the write may or may not have happened', { outcomeUnknown });
+      }
       const endpoint = untried.reduce((best, other) => (this.#failuresOf(other) < this.#failuresOf(best) ? other : best));
       const attempt = { endpoint, signal, token: '', patienceMs: Math.min(timeoutMs - elapsed(), Math.max(leastMs, elapsed() / 2)) };
       try {
         if (this.#settings.user) await unlessAborted((this.#login ??= this.#logIn(attempt)), signal);
-        attempt.token = this.#token;
+        attempt.token = lastToken = this.#token;
         const result = await run(attempt);
         this.lastSuccess = performance.now();
         this.#failureCounts.delete(endpoint);

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
 import { after, test } from 'node:test';
 import { unavailable } from '../src/errors.js';
 import { Transport } from '../src/transport.js';
-import { address, open, relayed, until } from './support.js';
+import { address, command, keys, open, relayed, until } from './support.js';
 
 const direct = open();
 after(() => direct.close());
@@ -36,6 +37,23 @@ test('a call tries each member, although other calls fail', async ({ signal }) =
   };
   assert.deepEqual(await call(2, () => call(2)), ['1', '2', '3']);
   assert.deepEqual(await call(1), ['1', '3']); // only member 2 has not responded since its failure
+});
+
+test('a write is not repeated with another token', async (t) => {
+  const tokenFile = `${keys}/replaced.token`;
+  const createToken = async (name: string) =>
+    writeFileSync(tokenFile, await command('token', 'create', '--name', name, '--role', 'root'), { mode: 0o600 });
+  await createToken('typescript-old');
+  const { relay, client } = await relayed(t, [], { tokenFile });
+  const watch = await direct.watch({ key: t.name });
+  relay.losesResponses = true;
+  const rejected = assert.rejects(client.put(t.name, '1'), { name: 'UnavailableError', outcomeUnknown: true });
+  await watch.next();
+  await createToken('typescript-new');
+  await command('token', 'revoke', 'typescript-old');
+  relay.losesResponses = false;
+  await rejected;
+  assert.equal((await direct.get(t.name))?.version, 1);
 });
 
 test('outcome', async (t) => {

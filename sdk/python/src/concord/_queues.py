@@ -1,5 +1,6 @@
 """Queues of jobs."""
 
+import inspect
 import json
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -104,7 +105,8 @@ class AsyncQueue:
             while job := await self.claim():
                 with logged_failure(self.name, job):
                     async with job:
-                        await handler(job)
+                        if inspect.isawaitable(result := handler(job)):  # a plain function has done its work already
+                            await result
 
 
 @contextmanager

@@ -113,19 +113,27 @@ class Transport:
             request = replace(request, query={**request.query, "request-id": next(ids)})
         try:
             limit = (self.timeout if timeout is None else timeout) + request.delay
-            return await self.retry(attempt, timeout=limit, patience=patience, writes=request.method != "GET")
+            return await self.retry(attempt, timeout=limit, patience=patience, request=request)
         finally:
             if ids:
                 self._sequences.append(ids)
 
     async def retry(
-        self, attempt: Callable[[Endpoint, float], Awaitable[T]], *, timeout: float, patience: float = PATIENCE, writes: bool = False
+        self,
+        attempt: Callable[[Endpoint, float], Awaitable[T]],
+        *,
+        timeout: float,
+        patience: float = PATIENCE,
+        request: Request | None = None,
     ) -> T:
         """Call ``attempt`` for one member after another, until it succeeds, fails permanently or times out."""
-        started, unknown, rejections, tries = now(), False, 0, 0
+        started, unknown, rejections, tries, token = now(), False, 0, 0, self._token
         failures: dict[Endpoint, ConcordError] = {}
         untried: list[Endpoint] = []
         while (left := started + timeout - now()) > 0 and not self._closed:
+            if unknown and request and request.once and token != self._token and not self._settings.user:
+                # Members store the result of a request ID for one token or user, so another token would repeat the write.
+                raise unavailable("the token was replaced during the call; the write may or may not have happened", outcome_unknown=True)
             untried = untried or list(self._endpoints)  # the failures of other calls must not keep this call from a member
             endpoint, token = min(untried, key=self._failure_counts.__getitem__), self._token
             limit = min(left, max(min(patience, timeout / min(3, len(self._endpoints))), (now() - started) / 2))
@@ -133,7 +141,7 @@ class Transport:
                 token = await self._log_in(endpoint, limit)
                 result = await attempt(endpoint, limit)
             except ConcordError as error:
-                unknown |= writes and error.outcome_unknown
+                unknown |= request is not None and request.method != "GET" and error.outcome_unknown
                 if isinstance(error, AccessError) and (rejections := rejections + 1) <= 3 and self._replace_token(token, error):
                     continue
                 if not is_temporary(error):
