@@ -502,7 +502,7 @@ paths:
       parameters:
         - {name: name, in: path, required: true, schema: {type: string}, description: 'The name of the lock. It is the rest of the path, and can contain slashes.'}
         - {name: ttl, in: query, schema: {type: string}, example: 30s, description: Time after which the lock is released unless the client renews it; default 10s.}
-        - {name: wait, in: query, schema: {type: string}, example: 30s, description: 'Maximum time to wait for the lock. Without this parameter, the request does not wait.'}
+        - {name: wait, in: query, schema: {type: string}, example: 30s, description: 'Time to wait for the lock, at most 1h. Without it, the request does not wait.'}
         - {name: lease, in: query, schema: {type: string}, description: Use this lease from POST /v1/leases instead of a new one. It excludes ttl.}
         - {name: value, in: query, schema: {type: string, maxLength: 4096}, description: Publish this text as the leader of an election. The lock must be exclusive.}
         - {name: shared, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Share the lock with other clients that request a shared lock.}
@@ -619,7 +619,7 @@ paths:
         - {name: name, in: path, required: true, schema: {type: string}, description: The name of the queue. It is the rest of the path. The caller needs a permission for the prefix NAME/.}
         - {name: lease, in: query, required: true, schema: {type: string}, description: A lease from POST /v1/leases that the worker uses for this job only.}
         - {name: max-attempts, in: query, schema: {type: integer, minimum: 1}, description: 'After this number of failures or crashes, the job becomes a dead letter. By default, there is no limit.'}
-        - {name: wait, in: query, schema: {type: string}, example: 5s, description: 'Maximum time to wait for a job. Without this parameter, the request does not wait.'}
+        - {name: wait, in: query, schema: {type: string}, example: 5s, description: 'Time to wait for a job, at most 1h. Without it, the request does not wait.'}
       responses:
         "200":
           description: Done.

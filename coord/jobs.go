@@ -178,9 +178,9 @@ func (q *Queue) next(ctx context.Context) (*Job, error) {
 		return j, err
 	}
 	// Idle workers wait for a lock, and only its holder watches the queue. A new job therefore
-	// wakes only one worker.
+	// wakes only one worker. If the holder crashes, the others wait for the TTL of this lock.
 	var j *Job
-	l, err := Acquire(ctx, q.store, q.name+waiterLock, TTL(q.opts.ttl))
+	l, err := Acquire(ctx, q.store, q.name+waiterLock, TTL(min(q.opts.ttl, DefaultTTL)))
 	if err != nil {
 		return nil, err
 	}

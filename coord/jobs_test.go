@@ -82,6 +82,34 @@ func TestQueueRedelivers(t *testing.T) {
 	})
 }
 
+// A long TTL is for long jobs. It must not let a worker without a job delay the others.
+func TestLostIdleWorker(t *testing.T) {
+	onCluster(t, 3, func(t *testing.T, c *concordtest.Cluster) {
+		lost := (c.Leader() + 1) % 3
+		healthy := NewQueue(c.Node(c.Leader()), "mails", TTL(time.Hour))
+		ctx, cancel := context.WithTimeout(t.Context(), 2*DefaultTTL)
+		var workers sync.WaitGroup
+		defer workers.Wait()
+		defer cancel()
+		workers.Go(func() { _, _ = NewQueue(c.Node(lost), "mails", TTL(time.Hour)).Next(ctx) })
+		time.Sleep(time.Second)
+		c.Partition([]int{lost})
+		workers.Go(func() {
+			time.Sleep(time.Second)
+			if _, err := healthy.Add(ctx, nil); err != nil {
+				t.Error(err)
+			}
+		})
+		j, err := healthy.Next(ctx)
+		if err == nil {
+			err = j.Done(ctx)
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // TestQueueWork runs workers that fail at random while members are killed. Every job must be
 // finished, and only one worker may have a job at any time.
 func TestQueueWork(t *testing.T) {

@@ -49,6 +49,8 @@ type process struct {
 	ended   bool      // whether the program has ended; other processes can still run
 	// sent contains the signals that Run has sent to the program for the user or to terminate it.
 	sent map[syscall.Signal]bool
+	// finishingSince is the time of the signal that has called Finish.
+	finishingSince time.Time
 	// stopping is true if the user has asked the program to end.
 	stopping bool
 	// halted is true if the program was suspended and this process has not continued it.

@@ -46,6 +46,9 @@ func (p *process) releaseSignals() {
 	signal.Stop(p.children)
 }
 
+// repeatedSignal is the time in which two SIGTERMs count as one: timeout(1) signals both its child and its process group.
+const repeatedSignal = 50 * time.Millisecond
+
 // forward handles a signal that this process has received. The whole process group receives the signals
 // that a terminal sends, and SIGTERM. Only the program receives the others: a server can handle
 // SIGHUP or SIGUSR1, but the signal would end its workers.
@@ -60,10 +63,14 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 	case syscall.SIGWINCH:
 		p.signalGroup(s)
 	case syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT:
+		if s == syscall.SIGTERM && time.Since(p.finishingSince) < repeatedSignal {
+			return
+		}
 		if p.BeforeStop != nil {
 			p.BeforeStop()
 		}
 		if p.Finish != nil && s != syscall.SIGQUIT {
+			p.finishingSince = time.Now()
 			p.report(p.Finish)
 			p.Finish = nil
 			return

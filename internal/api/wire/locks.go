@@ -65,7 +65,7 @@ it revokes the lease. Without lease, only a request that does not wait can have 
 		Result: lockHeld,
 		Params: []Param{
 			{Name: "ttl", Example: "30s", Description: "Time after which the lock is released unless the client renews it; default 10s."},
-			{Name: "wait", Example: "30s", Description: "Maximum time to wait for the lock. Without this parameter, the request does not wait."},
+			{Name: "wait", Example: "30s", Description: "Time to wait for the lock, at most 1h. Without it, the request does not wait."},
 			{Name: "lease", Description: "Use this lease from POST /v1/leases instead of a new one. It excludes ttl."},
 			lockValue,
 			{Name: "shared", Schema: Flag, Description: "Share the lock with other clients that request a shared lock."},

@@ -61,7 +61,7 @@ var (
 member. The worker renews the lease while it waits and works. If the lease ends, the job is delivered again.`,
 		Params: []Param{
 			workerLease, maxAttempts,
-			{Name: "wait", Example: "5s", Description: "Maximum time to wait for a job. Without this parameter, the request does not wait."},
+			{Name: "wait", Example: "5s", Description: "Time to wait for a job, at most 1h. Without it, the request does not wait."},
 		},
 	}
 	RenewClaim = Endpoint[None, GrantedLease]{

@@ -210,7 +210,8 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 	case status.Code > 128:
 		retry.Sleep(w.stopping, signalWait)
 	}
-	finished := withheld.Load() && signals.Load() == 1 && status.Code <= 128
+	stopped := status.Code == 128+int(syscall.SIGINT) || status.Code == 128+int(syscall.SIGTERM) // by a terminal or a service manager
+	finished := withheld.Load() && signals.Load() == 1 && !stopped
 	if w.stopping.Err() != nil && !finished {
 		return w.stopWith(status, nil)
 	}

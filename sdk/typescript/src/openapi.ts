@@ -3897,7 +3897,7 @@ export interface operations {
                  */
                 ttl?: string;
                 /**
-                 * @description Maximum time to wait for the lock. Without this parameter, the request does not wait.
+                 * @description Time to wait for the lock, at most 1h. Without it, the request does not wait.
                  * @example 30s
                  */
                 wait?: string;
@@ -4154,7 +4154,7 @@ export interface operations {
                 /** @description After this number of failures or crashes, the job becomes a dead letter. By default, there is no limit. */
                 "max-attempts"?: number;
                 /**
-                 * @description Maximum time to wait for a job. Without this parameter, the request does not wait.
+                 * @description Time to wait for a job, at most 1h. Without it, the request does not wait.
                  * @example 5s
                  */
                 wait?: string;
