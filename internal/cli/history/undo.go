@@ -139,6 +139,8 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 		err = clierr.WithHint(err, "--partial reverts the other keys. "+otherSources(ctx, env, c, &p.Request))
 	case len(p.Changes) == 0 && len(p.Skipped) > 0:
 		fmt.Fprintln(env.Err, "nothing to undo, except for the skipped keys; nothing was written")
+	case len(p.Changes) == 0 && len(p.Gaps) > 0:
+		fmt.Fprintln(env.Err, "no known key needs to be written, but a key with a lease or TTL can have been deleted in the gap")
 	case len(p.Changes) == 0:
 		fmt.Fprintln(env.Err, "nothing to undo: no key needs to be written")
 		if r.To == 0 && len(r.Revisions) == 0 {
