@@ -89,6 +89,7 @@ type Decision struct {
 //   - A learner with the name and address of a voter is a member that has lost its
 //     data. When it has caught up, it replaces its old identity immediately.
 //   - Another learner replaces a voter if the voter is dead. The dead voter becomes a learner.
+//     A learner with the name of a silent voter replaces only this voter.
 //   - One or two learners are promoted at a time, up to the target, so that the number
 //     of voters is odd.
 //   - A dead voter without a replacement remains a voter.
@@ -136,10 +137,12 @@ type cluster struct {
 	votersInContact  int
 	deadVoters       []*Member // longest silence first
 	promotable       []*Member // learners that can replace any voter, smallest lag first
+	// namesakes are learners with the name of a silent voter, but another address. Each can replace only that voter.
+	namesakes map[*Member]*Member // by voter
 }
 
 func newCluster(v *View) *cluster {
-	c := &cluster{View: v}
+	c := &cluster{View: v, namesakes: map[*Member]*Member{}}
 	for i := range v.Members {
 		m := &v.Members[i]
 		if m.Learner {
@@ -155,7 +158,12 @@ func newCluster(v *View) *cluster {
 		}
 	}
 	for _, m := range c.learners {
-		if v.inContact(m) && m.CaughtUp && mayVote(m) && c.oldIdentity(m) == nil {
+		silent := slices.IndexFunc(c.voters, func(o *Member) bool { return o.Name != "" && o.Name == m.Name && !v.inContact(o) })
+		switch {
+		case !v.inContact(m) || !m.CaughtUp || !mayVote(m) || c.oldIdentity(m) != nil:
+		case silent >= 0:
+			c.namesakes[c.voters[silent]] = m
+		default:
 			c.promotable = append(c.promotable, m)
 		}
 	}
@@ -290,15 +298,18 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 			dead = append(dead, m)
 		}
 	}
-	switch {
-	case len(dead) == 0:
+	if len(dead) == 0 {
 		return nil
-	case len(c.promotable) == 0:
+	}
+	spare := c.mostUseful(c.promotable, without(c.voters, dead...))
+	if i := slices.IndexFunc(dead, func(m *Member) bool { return c.namesakes[m] != nil }); i >= 0 {
+		spare, dead = c.namesakes[dead[i]], dead[i:]
+	}
+	if spare == nil {
 		d.explain("%s, and there is no learner that has caught up and can replace it: restart it, or start another member",
 			formatSilence(dead[:1]))
 		return nil
 	}
-	spare := c.mostUseful(c.promotable, without(c.voters, dead...))
 	action := &Action{Promote: ids(spare), Reason: fmt.Sprintf("%s: %s replaces it", formatSilence(dead[:1]), label(spare))}
 	c.takeVote(action, dead[0])
 	return action
@@ -329,9 +340,16 @@ func (c *cluster) promoteLearners(d *Decision) *Action {
 		d.explain("%s caught up, and will be promoted together with one more learner, "+
 			"because an even number of voters does not tolerate more failures", labels(c.promotable, "has", "have"))
 	} else {
-		d.explain("the cluster has %d voters and needs %d: start another member", n, c.TargetVoters)
+		d.explain("the cluster has %d voters and needs %d: start another member%s", n, c.TargetVoters, c.demotedAdvice())
 	}
 	return nil
+}
+
+func (c *cluster) demotedAdvice() string {
+	if i := slices.IndexFunc(c.learners, func(m *Member) bool { return m.Demoted && c.inContact(m) }); i >= 0 {
+		return ", or promote " + label(c.learners[i])
+	}
+	return ""
 }
 
 // removeDeadLearner removes a learner that is dead and silent for RemoveAfter, or that a running member with its
