@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -114,6 +115,12 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	group.Wait()
 }
 
+// statesProtection reports whether c takes neither the encryption nor the retention from the settings of the members.
+func statesProtection(c *kv.BackupScheduleChange) bool {
+	periods := c.KeepAll != nil && c.KeepDaily != nil && c.KeepWeekly != nil && c.KeepMonthly != nil
+	return c.Recipients != nil && (periods || c.KeepForever != nil && *c.KeepForever)
+}
+
 // config sets the intervals of its result even after an error. Errors omit the recipients, which could be private keys.
 func (r *Runner) config(s *kv.BackupSchedule) (cfg Config, err error) {
 	cfg = Config{
@@ -151,6 +158,12 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 		p := &peers{host: r.Host}
 		p.refresh(ctx)
 		next.BackupSchedule = p.inherited(r.Own)
+		if unknown := p.unknown(); len(unknown) > 0 && !statesProtection(&c) {
+			return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+				"the backup settings of %s are unknown, and can require encryption or a longer retention; nothing was changed",
+				strings.Join(unknown, ", ")),
+				"start all members, or specify the recipients and all four periods of the retention")
+		}
 	}
 	c.Apply(&next.BackupSchedule)
 	if err := next.Check(); err != nil {

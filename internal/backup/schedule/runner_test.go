@@ -265,6 +265,21 @@ func TestFirstScheduleInheritsSettings(t *testing.T) {
 	})
 }
 
+func TestFirstScheduleNeedsAllSettings(t *testing.T) {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		leader := f.Leader()
+		f.startRunner(leader, f.settings(), f.store.Store)
+		f.startRunner((leader+1)%3, f.settings(), f.store.Store)
+		f.Kill((leader + 2) % 3)
+		c := kv.BackupScheduleChange{Destination: new(f.store.String())}
+		if err := f.change(leader, c); kv.CodeOf(err) != kv.FailedPrecondition {
+			t.Errorf("got the error %v, want a refusal while a member is down", err)
+		}
+		c.Recipients, c.KeepForever = &[]string{f.newRecipient()}, new(true)
+		must(t, f.change(leader, c))
+	})
+}
+
 // silentStore is a directory on a file server that does not respond.
 type silentStore struct {
 	destination.Store
