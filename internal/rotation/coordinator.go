@@ -204,9 +204,14 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	}
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
-		return each(members[at:at+1], func(p *participant) error {
-			return s.send(ctx, p, request{Share: true, Version: d.version, Skip: r.Skip})
-		})
+		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
+			failed := &awaited{reasons: []string{err.Error()}} // the sender has responded, so it must not be skipped
+			for i := range d.targets {
+				failed.members = append(failed.members, label(&d.targets[i].Member))
+			}
+			return failed
+		}
+		return nil
 	}
 	keys, err := generate(s.Cluster, d.version.Number+1, d.now)
 	if err != nil {

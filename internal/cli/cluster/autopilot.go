@@ -72,7 +72,7 @@ func newClusterAutopilotCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printAutopilot(&env.Printer, &a)
+		return printAutopilot(&env.Printer, &a, change != (client.AutopilotChange{}))
 	})
 }
 
@@ -83,7 +83,8 @@ func valueIfSet[T any](cmd *cobra.Command, flag string, value T) *T {
 	return &value
 }
 
-func printAutopilot(printer *cmdutil.Printer, a *kv.AutopilotStatus) error {
+// printAutopilot omits the plan if the settings have just changed, because the leader has made it for the old ones.
+func printAutopilot(printer *cmdutil.Printer, a *kv.AutopilotStatus, changed bool) error {
 	state := "off"
 	if a.Enabled {
 		state = "on"
@@ -98,6 +99,10 @@ func printAutopilot(printer *cmdutil.Printer, a *kv.AutopilotStatus) error {
 	}
 	if a.LeaderZone != "" {
 		fmt.Fprintf(printer.Out, "It keeps the leader in zone %s.\n", a.LeaderZone)
+	}
+	if changed {
+		fmt.Fprintln(printer.Out, "  'concord cluster autopilot' shows the planned changes.")
+		return nil
 	}
 	for _, line := range a.Judgement {
 		fmt.Fprintf(printer.Out, "  %s\n", line)

@@ -216,7 +216,9 @@ func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) 
 	skipped := "Locked out: "
 	if !r.request.Now {
 		skipped = "Skipped: "
-		lines = append(lines, "A machine that is removed or skipped after step 1 has the new keys. Only --now locks it out.")
+	}
+	if r.request.Finish {
+		lines = append(lines, "A machine that was removed or skipped after step 1 has the new keys. Only --now locks it out.")
 	}
 	if len(summary.Skipped) > 0 {
 		lines = append(lines, skipped+strings.Join(summary.Skipped, ", ")+

@@ -39,7 +39,9 @@ export function View({ params }) {
   useStream(may('read', scope) ? [scope] : readableScopes());
   const { since, until } = periodOf(params);
   const selection = { author, since: since.param && toBytes(since.param), until: until.param && toBytes(until.param) };
-  const filter = { ...selection, until: endOfSecond(selection.until), 'hide-routine': !showsInternal(), 'only-deletions': tab === 'deleted' };
+  const filter = {
+    ...selection, until: endOfSecond(selection.until), 'hide-routine': !showsInternal(), 'only-deletions': tab === 'deleted',
+  };
   const tabs = [['changes', 'Changes'], ['deleted', 'Deleted keys'], ['compare', 'Compare']]
     .map(([id, name]) => ({ name, href: link('history', { ...params, tab: id !== 'changes' && id }), current: id === tab }));
   const choose = async (/** @type {string} */ time) => go(link('history', { ...params, at: time }));
