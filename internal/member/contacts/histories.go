@@ -305,7 +305,9 @@ func (h *Histories) endRound(began time.Time, leaderless bool, members []kv.Memb
 		removed := kv.MemberID(o.branch.Member) != h.cfg.Member && !o.Older
 		superseded = superseded || removed && o.accepts && !o.last.Before(began) && began.Sub(o.first) >= graceRounds*h.cfg.Interval
 	}
-	return superseded && !selected && !h.writes && !h.majorityResponds(began, members) &&
+	// A learner is often at a second site, and cannot distinguish a failover from a rehearsal behind a broken link.
+	learner := slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == h.cfg.Member && m.Learner })
+	return superseded && !learner && !selected && !h.writes && !h.majorityResponds(began, members) &&
 		!h.anyNeighbour(func(c *Card) bool { return c.Leader || c.Writes })
 }
 

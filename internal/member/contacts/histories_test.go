@@ -25,7 +25,7 @@ func TestMajorityWithoutLeaderKeepsItsData(t *testing.T) {
 	}{
 		"two of three voters": {1, 2, false},
 		"voter and learner":   {1, 5, true},
-		"learner and voter":   {5, 1, true},
+		"learner and voter":   {5, 1, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h := NewHistories(HistoriesConfig{
