@@ -366,5 +366,5 @@ packages-test: packages ## run the packages and the image on new Debian systems 
 	apt-get install -y --no-install-recommends debootstrap
 	.ci/packages --fresh
 
-ci: ## run all checks for a change; takes about 40 minutes on two CPU cores
+ci: ## run all checks for a change; takes 25 to 40 minutes on two CPU cores
 	.ci/run
