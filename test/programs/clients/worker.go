@@ -111,7 +111,7 @@ func (w *worker) count(ctx context.Context) error {
 }
 
 func (w *worker) hold(ctx context.Context) error {
-	l, err := coord.Acquire(ctx, w.store, "s/lock", coord.TTL(ttl))
+	l, err := coord.Acquire(ctx, w.store, "s/lock", coord.TTL(ttl), coord.KeepWaiting())
 	if err == nil {
 		defer func() { _ = l.Release(ctx) }() // if this fails, the lease expires
 		for i := 0; i < 4 && err == nil && l.Context().Err() == nil; i++ {
