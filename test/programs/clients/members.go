@@ -92,7 +92,8 @@ func (s *scenario) connect(ctx context.Context, endpoints []string) error {
 		}
 		return strings.TrimSpace(string(output)), err
 	}
-	for _, command := range []string{"user add root", "user grant root root", "auth enable"} {
+	// checkFence needs all revisions at the end of the run.
+	for _, command := range []string{"user add root", "user grant root root", "cluster retention --time 1d", "auth enable"} {
 		if _, err := concord(strings.Fields(command)...); err != nil {
 			return err
 		}
