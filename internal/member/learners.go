@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -43,6 +44,20 @@ func (u *unfitLearners) reason(id kv.MemberID) string {
 	return u.reasons[id].text
 }
 
+// statusAttempts is the number of requests for the status of a connected learner. Scarce memory makes a member slow.
+const statusAttempts = 5
+
+// learnerStatus returns nil if the learner does not respond.
+func learnerStatus(ctx context.Context, n *Node, m kv.Member) *memberStatus {
+	connected := func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID && p.Connected }
+	for attempt := 1; ; attempt++ {
+		s := requestStatus(ctx, n, m).status
+		if s != nil || attempt == statusAttempts || n.transport == nil || !slices.ContainsFunc(n.transport.Peers(), connected) {
+			return s
+		}
+	}
+}
+
 // checkPromotions returns an error if changes promote a learner that reports a full disk or memory. As a voter, it
 // could stop the writes of the cluster.
 func checkPromotions(ctx context.Context, n *Node, changes []machine.MemberChange) error {
@@ -55,7 +70,7 @@ func checkPromotions(ctx context.Context, n *Node, changes []machine.MemberChang
 			continue
 		}
 		reason := ""
-		switch s := requestStatus(ctx, n, m).status; {
+		switch s := learnerStatus(ctx, n, m); {
 		case s == nil: // the replica refuses a learner that is not in contact
 		case s.Report.DiskFull:
 			reason = "its disk is full"
