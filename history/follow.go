@@ -219,7 +219,7 @@ type journals interface {
 	EachJournal(context.Context) iter.Seq[context.Context]
 }
 
-// fill replaces each series of p whose records have expired only on its member with that of the member that has retained most.
+// fill completes p with records that the queried member has deleted. For each such series, it asks the member with the most records.
 // If the client cannot reach this member, the gap remains, and names it.
 func (f *Follower) fill(ctx context.Context, q kv.HistoryQuery, p *part) error {
 	others, ok := f.journal.(journals)

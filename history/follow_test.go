@@ -68,8 +68,8 @@ func TestFollowSplitsBatchesButNotRecords(t *testing.T) {
 	f.equal(all, "[10000 1 10001]")
 }
 
-// smallJournal is a client whose first member has lost the series main up to a revision. others are the results of further members:
-// nil for one that has all records.
+// smallJournal simulates a cluster whose first member has deleted its oldest records of the series main. others contains the
+// error that each further member returns, or nil if that member has all records.
 type smallJournal struct {
 	kv.History
 	expired kv.Revision

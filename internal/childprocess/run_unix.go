@@ -49,7 +49,7 @@ type process struct {
 	ended   bool      // whether the program has ended; other processes can still run
 	// sent contains the signals that Run has sent to the program for the user or to terminate it.
 	sent map[syscall.Signal]bool
-	// finishingSince is the time of the signal that has called Finish.
+	// finishingSince is when Run received the first SIGINT or SIGTERM and called Finish instead of forwarding it.
 	finishingSince time.Time
 	// stopping is true if the user has asked the program to end.
 	stopping bool

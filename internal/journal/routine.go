@@ -65,7 +65,7 @@ func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 const timesAhead, maxTimes = 1000, 32_000
 
 // timeOf returns the cluster time at which a revision was written. known is false if the journal lacks that revision.
-// The journal blocks that it reads are charged to the scan owner.
+// The blocks that it reads count towards the limit of the scanner owner, after which the page ends.
 func (q *query) timeOf(owner *scanner, rev kv.Revision) (_ kv.Time, known bool, _ error) {
 	if t, ok := q.times[rev]; ok {
 		return t, true, nil

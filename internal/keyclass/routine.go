@@ -75,8 +75,8 @@ func ClaimOf(job []byte) string {
 	return strings.TrimSuffix(dir, "jobs/") + "claims/" + entry
 }
 
-// Intervention returns a context whose changes are not routine traffic: if ctx has no message, it adds this one. It is for
-// operations of people that write the same keys as the program that owns them.
+// Intervention returns a context whose changes are not routine traffic: if ctx has no message, it adds this one. Commands
+// such as 'lock break' need it, because their writes look like those of the client that holds the lock.
 func Intervention(ctx context.Context, message string) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {

@@ -75,8 +75,8 @@ func (c *FileClaim) Hold(path, source string) error {
 // turnSuffix follows the name of the marker in the name of the file that [FileClaim.AwaitTurn] locks.
 const turnSuffix = "-turn"
 
-// AwaitTurn waits until no other process that shares the file has its turn, or until ctx ends. A process reads the keys and
-// writes the file in one turn, so it cannot replace the result of a later read. Without a reservation, AwaitTurn does not wait.
+// AwaitTurn waits for an exclusive lock among the processes that write this file, or until ctx ends. The caller holds the lock
+// while it reads the keys and writes the file, so old values cannot overwrite newer ones. If c has no marker file, there is no lock.
 func (c *FileClaim) AwaitTurn(ctx context.Context) (end func()) {
 	if c.marker == nil || touch(c.marker.Name()+turnSuffix) != nil { // the write reports the cause
 		return func() {}

@@ -83,7 +83,7 @@ func valueIfSet[T any](cmd *cobra.Command, flag string, value T) *T {
 	return &value
 }
 
-// printAutopilot omits the plan if the settings have just changed, because the leader has made it for the old ones.
+// printAutopilot omits the planned membership changes after a change of the settings: they still reflect the old settings.
 func printAutopilot(printer *cmdutil.Printer, a *kv.AutopilotStatus, changed bool) error {
 	state := "off"
 	if a.Enabled {

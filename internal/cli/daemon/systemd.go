@@ -157,7 +157,8 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 	}
 }
 
-// operatorChecks fail until an operator acts, so 'systemctl start' must not wait for them. The member serves reads.
+// operatorChecks are the checks of /readyz that only an operator can repair. The member reports its start to systemd
+// although they fail, because 'systemctl start' would otherwise never return.
 var operatorChecks = []string{"cluster_conflict", "memory", "disk_space"}
 
 func failedCheck(err error, names ...string) bool {
