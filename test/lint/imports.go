@@ -25,6 +25,7 @@ var mayImport = map[string]string{
 	"internal/keyfiles":     "kv internal/atomicfile internal/configfile",
 	"internal/childprocess": "",
 	"internal/spelling":     "",
+	"internal/keyschema":    "",
 	"internal/envvar":       "",
 	"internal/duration":     "",
 	"internal/pasttime":     "internal/duration",

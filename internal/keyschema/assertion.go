@@ -1,0 +1,230 @@
+package keyschema
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"math/big"
+	"regexp"
+	"regexp/syntax"
+	"slices"
+	"strings"
+
+	"github.com/google/jsonschema-go/jsonschema"
+)
+
+// assertion is a keyword without subschemas.
+type assertion struct {
+	keyword, expected string
+	accepts           func(*budget, *value) bool
+	// onlyFor is the type to which the keyword applies, or "" for all types.
+	onlyFor string
+}
+
+var typeNames = map[string]string{
+	"string": "text", "integer": "an integer", "number": "a number", "boolean": "true or false",
+	"null": "an empty value (null)", "array": "a list in JSON", "object": "a map",
+}
+
+func (t *visit) checkValue() {
+	actual := t.v.jsonType()
+	n, isNumber := t.v.number()
+	if integer := isNumber && n == math.Trunc(n) && t.n.allows("integer"); !integer && !t.n.allows(actual) {
+		t.fail("type", t.n.expectedType)
+	}
+	for _, a := range t.n.assertions {
+		if t.failed() || a.onlyFor != "" && a.onlyFor != actual {
+			continue
+		}
+		if t.certain = t.certain && t.v.kind == exact; !a.accepts(&t.budget, t.v) {
+			t.fail(a.keyword, a.expected)
+		}
+	}
+}
+
+func (c *compiler) types(n *node, v *value) {
+	if name, ok := v.data.(string); ok {
+		n.types = []string{name}
+	} else {
+		n.types = slices.Compact(slices.Sorted(slices.Values(c.texts(v))))
+	}
+	var names []string
+	for _, name := range n.types {
+		names = append(names, typeNames[name])
+	}
+	c.expect(len(names) > 0 && !slices.Contains(names, ""), v, "string, integer, number, boolean, null, array or object")
+	n.expectedType = strings.Join(names, " or ")
+}
+
+// assertion adds the keyword v to n, and ignores an unknown keyword.
+func (c *compiler) assertion(n *node, v *value) {
+	add := func(onlyFor, expected string, accepts func(*budget, *value) bool) {
+		var text strings.Builder
+		encoder := json.NewEncoder(&text)
+		encoder.SetEscapeHTML(false)
+		_ = encoder.Encode(v.data) // the data was JSON before
+		expected = strings.Replace(expected, "%s", shorten(strings.TrimSpace(text.String())), 1)
+		n.assertions = append(n.assertions, assertion{v.name, expected, accepts, onlyFor})
+	}
+	switch currentKeyword(v) {
+	case "const":
+		add("", "%s", c.enum(v, []*value{v}))
+	case "enum":
+		add("", "one of %s", c.enum(v, c.list(v)))
+	case "minimum":
+		add("number", "at least %s", c.library(v, &jsonschema.Schema{Minimum: new(c.number(v))}))
+	case "maximum":
+		add("number", "at most %s", c.library(v, &jsonschema.Schema{Maximum: new(c.number(v))}))
+	case "exclusiveMinimum":
+		add("number", "more than %s", c.library(v, &jsonschema.Schema{ExclusiveMinimum: new(c.number(v))}))
+	case "exclusiveMaximum":
+		add("number", "less than %s", c.library(v, &jsonschema.Schema{ExclusiveMaximum: new(c.number(v))}))
+	case "multipleOf":
+		c.expect(c.number(v) > 0, v, "a number above 0")
+		add("number", "a multiple of %s", multipleOf(v))
+	case "minLength":
+		add("string", "text with a length of at least %s", c.library(v, &jsonschema.Schema{MinLength: new(c.count(v))}))
+	case "maxLength":
+		add("string", "text with a length of at most %s", c.library(v, &jsonschema.Schema{MaxLength: new(c.count(v))}))
+	case "pattern":
+		p := c.pattern(v, c.text(v))
+		add("string", "text that matches %s", func(b *budget, v *value) bool { return p.matches(b, v.data.(string)) })
+	case "minItems":
+		add("array", "a list with a length of at least %s", c.library(v, &jsonschema.Schema{MinItems: new(c.count(v))}))
+	case "maxItems":
+		add("array", "a list with a length of at most %s", c.library(v, &jsonschema.Schema{MaxItems: new(c.count(v))}))
+	case "uniqueItems":
+		c.expect(v.jsonType() == "boolean", v, "true or false")
+		add("array", "a list without repeated items", c.library(v, &jsonschema.Schema{UniqueItems: v.data == true}))
+	}
+}
+
+// currentKeyword translates the exclusive bounds of draft 4, which are flags for "minimum" and "maximum".
+func currentKeyword(v *value) string {
+	switch v.name {
+	case "minimum", "maximum":
+		if flag := v.parent.byName["exclusiveM"+v.name[1:]]; flag != nil && flag.data == true {
+			return flag.name
+		}
+	case "exclusiveMinimum", "exclusiveMaximum":
+		if v.jsonType() == "boolean" {
+			return ""
+		}
+	}
+	return v.name
+}
+
+// library returns the library's check for a schema with one keyword. It drops the errors, because they contain the value.
+func (c *compiler) library(keyword *value, schema *jsonschema.Schema) func(*budget, *value) bool {
+	c.spend(30)
+	resolved, err := schema.Resolve(nil)
+	if err != nil {
+		c.fail(keyword, "%v", err)
+	}
+	cost := keyword.cost
+	return func(b *budget, v *value) bool {
+		data := v.data
+		if n, ok := v.number(); ok && schema.Enum == nil {
+			data = n // rounded like the bound
+		}
+		return b.spend(2*(cost+v.cost)) && resolved.Validate(data) == nil
+	}
+}
+
+func (c *compiler) enum(keyword *value, members []*value) func(*budget, *value) bool {
+	data, hasMap := []any{}, false
+	for _, member := range members {
+		data, hasMap = append(data, member.data), hasMap || member.jsonType() == "object"
+	}
+	accepts := c.library(keyword, &jsonschema.Schema{Enum: data})
+	return func(b *budget, v *value) bool {
+		if v.kind != exact {
+			return hasMap
+		}
+		return accepts(b, v)
+	}
+}
+
+// multipleOf divides decimal numbers. The library divides binary numbers, for which 0.3 is no multiple of 0.1.
+func multipleOf(keyword *value) func(*budget, *value) bool {
+	divisor := fmt.Sprint(keyword.data)
+	return func(b *budget, v *value) bool {
+		x, _ := new(big.Rat).SetString(fmt.Sprint(v.data))
+		y, _ := new(big.Rat).SetString(divisor)
+		return b.spend(10) && x.Quo(x, y).IsInt()
+	}
+}
+
+const maxPatternBytes = 8192
+
+// pattern is a regular expression with the approximate number of its instructions.
+type pattern struct {
+	regexp *regexp.Regexp
+	size   int
+}
+
+func (p pattern) matches(b *budget, text string) bool {
+	steps := 1 + int64(p.size)*int64(1+len(text))/bytesPerStep
+	return b.spend(int(min(steps, unlimited))) && p.regexp.MatchString(text)
+}
+
+func (c *compiler) pattern(at *value, source string) pattern {
+	if len(source) > maxPatternBytes {
+		c.fail(at, "the pattern is longer than %d bytes", maxPatternBytes)
+	}
+	p, ok := c.patterns[source]
+	if ok || c.err != nil {
+		return p
+	}
+	translated, steps := translatePattern(source)
+	if !c.spend(steps) {
+		return p
+	}
+	tree, err := syntax.Parse(translated, syntax.Perl)
+	if err == nil {
+		if p.size = patternSize(tree); c.spend(2 * p.size) {
+			p.regexp, err = regexp.Compile(translated)
+		}
+	}
+	if err != nil {
+		c.fail(at, "%s; patterns have the syntax of RE2, without lookahead, lookbehind and backreferences", shorten(err.Error()))
+	}
+	c.patterns[source] = p
+	return p
+}
+
+// translatePattern replaces JavaScript's \uXXXX, and estimates the steps to parse the result.
+func translatePattern(source string) (_ string, steps int) {
+	var out strings.Builder
+	ignoresCase := false
+	for rest := source; rest != ""; {
+		part, size := rest[:1], 1
+		switch {
+		case strings.HasPrefix(rest, `\u`) && len(rest) >= 6:
+			part, size = `\x{`+rest[2:6]+"}", 6
+		case part == `\` && len(rest) >= 2:
+			part, size = rest[:2], 2
+		case strings.HasPrefix(rest, "(?"):
+			ignoresCase = ignoresCase || strings.HasPrefix(strings.TrimLeft(rest[2:], "msU"), "i")
+		case ignoresCase && part == "-" && len(rest) > 1 && (rest[1] == '\\' || rest[1] > '~'):
+			steps += 20_000 // the parser visits each character of the range
+		}
+		if strings.EqualFold(part, `\p`) {
+			steps += 500 // the parser copies a Unicode table
+		}
+		out.WriteString(part)
+		rest = rest[size:]
+	}
+	return out.String(), steps + len(source)
+}
+
+func patternSize(tree *syntax.Regexp) int {
+	size := 1
+	if tree.Op == syntax.OpLiteral {
+		size = len(tree.Rune)
+	}
+	for _, sub := range tree.Sub {
+		size += patternSize(sub)
+	}
+	return size * max(1, tree.Min, tree.Max)
+}

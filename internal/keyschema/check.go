@@ -1,0 +1,197 @@
+package keyschema
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// failure is a rule that a value violates.
+type failure struct {
+	at             *value
+	rule, expected string
+}
+
+func (f *failure) wrongType(v *value) bool { return f.at == v && f.rule == "type" }
+
+func (f *failure) violation(name string) *Violation {
+	expected, keyPath := f.expected, f.at.key().path()
+	if inner := f.at.path()[len(keyPath):]; len(inner) > 0 {
+		expected += fmt.Sprintf(" (at %s in the value)", quote("/"+strings.Join(inner, "/")))
+	} else if key := strings.Join(keyPath, "/"); key != name {
+		expected += fmt.Sprintf(" (at %s)", quote(key))
+	}
+	return &Violation{name, f.rule, expected}
+}
+
+func quote(text string) string { return shorten(fmt.Sprintf("%q", shorten(text))) }
+
+// result has three states, because keys do not determine their file. With failures, no possible file is valid. If certain is
+// true, all are valid. Otherwise the result is open, and its negation is open too.
+type result struct {
+	failures []failure
+	certain  bool
+	// evaluated contains the children to which a subschema may have applied.
+	evaluated []*value
+}
+
+func (r *result) failed() bool { return len(r.failures) > 0 }
+
+// checker is the state of one check. After its budget is exhausted, all results are open.
+type checker struct {
+	budget
+	schema               *Schema
+	nesting, emptyLevels int
+}
+
+func (s *Schema) newChecker(steps int) *checker { return &checker{budget: budget{steps}, schema: s} }
+
+// visit applies one subschema to one value.
+type visit struct {
+	*checker
+	result
+	n *node
+	v *value
+}
+
+// check applies n to v; a nil node accepts all values. The result can be certain only if prove is true, which costs more steps.
+func (c *checker) check(n *node, v *value, prove bool) result {
+	if c.nesting == maxNesting || !c.spend(1) {
+		c.exhaust()
+		return result{}
+	}
+	t := visit{c, result{certain: prove}, n, v}
+	switch {
+	case n == nil:
+	case n.forbiddenBy != "":
+		t.fail(n.forbiddenBy, "only names and items that the schema allows")
+	case v.kind == unknown:
+		t.certain = false
+	default:
+		c.nesting++
+		t.checkValue()
+		t.checkMap()
+		t.checkList()
+		t.checkCombinations()
+		t.checkUnevaluated()
+		c.nesting--
+	}
+	if c.exhausted() {
+		return result{}
+	}
+	return t.result
+}
+
+// descend is like check, but tries all readings of v.
+func (c *checker) descend(n *node, v *value, prove bool) result {
+	if len(v.readings) == 0 {
+		return c.check(n, v, prove)
+	}
+	out, valid := result{certain: prove}, false
+	for _, reading := range v.readings {
+		r := c.check(n, reading, prove)
+		out.certain = out.certain && r.certain
+		if valid = valid || !r.failed(); valid {
+			out.failures = nil
+		} else if !out.failed() || !r.failures[0].wrongType(reading) {
+			out.failures = r.failures
+		}
+	}
+	return out
+}
+
+// done reports whether further rules are irrelevant. Only CheckAll needs more than one failure.
+func (t *visit) done() bool { return t.exhausted() || t.failed() && t.v.kind != allKeys }
+
+func (t *visit) fail(rule, expected string) { t.failAt(t.v, rule, expected) }
+
+func (t *visit) failAt(v *value, rule, expected string) {
+	t.failures, t.certain = append(t.failures, failure{v, rule, expected}), false
+}
+
+// include adds a result that must also be valid.
+func (t *visit) include(r result) {
+	t.spend(len(r.failures) + len(r.evaluated))
+	t.failures, t.evaluated = append(t.failures, r.failures...), append(t.evaluated, r.evaluated...)
+	t.certain = t.certain && r.certain
+}
+
+func (t *visit) checkCombinations() {
+	for _, n := range t.n.allOf {
+		if t.done() {
+			break
+		}
+		t.include(t.check(n, t.v, t.certain))
+	}
+	t.checkAlternatives("anyOf", t.n.anyOf)
+	t.checkAlternatives("oneOf", t.n.oneOf)
+	if t.n.not != nil && !t.done() {
+		r := t.check(t.n.not, t.v, true)
+		if t.certain = t.certain && r.failed(); r.certain {
+			t.fail("not", `a value that does not match the schema in "not"`)
+		}
+	}
+	if t.n.condition != nil && !t.done() {
+		t.checkCondition()
+	}
+}
+
+func (t *visit) checkCondition() {
+	r := t.check(t.n.condition, t.v, true)
+	if r.failed() {
+		t.include(t.check(t.n.otherwise, t.v, t.certain))
+		return
+	}
+	t.include(r)
+	if r.certain {
+		t.include(t.check(t.n.then, t.v, t.certain))
+	} else {
+		t.checkAlternatives("if", []*node{t.n.then, t.n.otherwise})
+	}
+}
+
+func (t *visit) checkAlternatives(keyword string, alternatives []*node) {
+	if len(alternatives) == 0 || t.done() {
+		return
+	}
+	var failures []failure
+	possible, certain, onlyOne := 0, 0, keyword == "oneOf"
+	for _, n := range alternatives {
+		r := t.check(n, t.v, t.certain || onlyOne)
+		if r.failed() {
+			failures = append(failures, r.failures[0])
+			continue
+		}
+		if possible++; r.certain {
+			certain++
+		}
+		t.include(result{certain: true, evaluated: r.evaluated})
+	}
+	t.certain = t.certain && certain > 0 && (!onlyOne || possible == 1)
+	if possible == 0 {
+		t.failAlternatives(keyword, failures)
+	} else if onlyOne && certain > 1 {
+		t.fail(keyword, "a value that matches only one of the alternatives")
+	}
+}
+
+// failAlternatives combines the failures of all alternatives, and prefers those that expect the type of the value.
+func (t *visit) failAlternatives(keyword string, failures []failure) {
+	if near := slices.DeleteFunc(slices.Clone(failures), func(f failure) bool { return f.wrongType(t.v) }); len(near) > 0 {
+		failures = near
+	}
+	combined := failures[0]
+	for _, f := range failures[1:] {
+		if f.at != combined.at && t.v.kind != someKeys {
+			t.fail(keyword, "a value that matches one of the alternatives")
+			return
+		}
+		if f.at == combined.at && f.expected != combined.expected {
+			combined.expected = shorten(combined.expected + " or " + f.expected)
+			if f.rule != combined.rule {
+				combined.rule = keyword
+			}
+		}
+	}
+	t.failures = append(t.failures, combined)
+}

@@ -1,0 +1,149 @@
+package keyschema
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// probe checks a document of which only the value at path is known. It returns nil if the document can be valid.
+func (c *checker) probe(path []string, v *value) *failure {
+	for _, name := range slices.Backward(path) {
+		c.spend(1 + len(name)/bytesPerStep)
+		parent := &value{kind: someKeys}
+		parent.add(name, v)
+		v = parent
+	}
+	if r := c.check(c.schema.root, v, false); r.failed() {
+		return &r.failures[0]
+	}
+	return nil
+}
+
+// put checks one key. The path is nil if the key is no part of the document.
+func (c *checker) put(name, text string) ([]string, *Violation) {
+	if name == "" && text == "" { // a folder of Consul
+		return nil, nil
+	}
+	path, f := c.locate(name)
+	if path != nil {
+		// With a mistyped name, the alternative path often ends at a map. The first failure is then the true cause.
+		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
+			f = wrong
+		}
+	}
+	switch {
+	case c.exhausted():
+		return path, limitViolation(name)
+	case f != nil:
+		return path, f.violation(name)
+	}
+	return path, nil
+}
+
+func (c *checker) checkText(path []string, text string) (best *failure) {
+	for v := range c.readings(text) {
+		f := c.probe(path, v)
+		if f == nil {
+			return nil
+		}
+		if best == nil || !f.wrongType(v) {
+			best = f
+		}
+	}
+	return best
+}
+
+// validReadings returns nil if the budget does not suffice to find all.
+func (c *checker) validReadings(path []string, text string) (out []*value) {
+	for v := range c.readings(text) {
+		if c.probe(path, v) == nil {
+			out = append(out, v)
+		}
+	}
+	if c.exhausted() {
+		return nil
+	}
+	return out
+}
+
+// locate splits the name of a key into the names in the file, which can contain slashes. The path is nil if the schema allows
+// none. The failure belongs to the first path that was rejected. The value has no influence: otherwise a wrong value for db/port
+// would pass as the additional name "db/port".
+func (c *checker) locate(name string) ([]string, *failure) {
+	if name == "" {
+		return []string{}, nil
+	}
+	if strings.Count(name, "/") >= maxLevels {
+		c.exhaust()
+		return nil, nil
+	}
+	parts := strings.Split(name, "/")
+	if !c.schema.slashNames && !slices.Contains(parts, "") && c.probe(parts, &value{kind: unknown}) == nil {
+		return parts, nil
+	}
+	return c.locateBelow(nil, parts)
+}
+
+func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure) {
+	if len(parts) == 0 {
+		return parent, nil
+	}
+	for _, choice := range c.nextNames(parent, parts) {
+		if first = cmp.Or(first, choice.failure); choice.failure != nil {
+			continue
+		}
+		path, f := c.locateBelow(choice.path, choice.rest)
+		if first = cmp.Or(first, f); path != nil {
+			return path, first
+		}
+	}
+	return nil, first
+}
+
+// nameChoice is a path to the next level, with the remaining parts of the key.
+type nameChoice struct {
+	path, rest []string
+	failure    *failure
+}
+
+// nextNames returns the declared names at the start of parts, longest first. Without any, it returns all, shortest first.
+func (c *checker) nextNames(parent, parts []string) []nameChoice {
+	var declared, others []nameChoice
+	for i := 1; i <= len(parts) && !c.exhausted(); i++ {
+		v := &value{kind: someKeys}
+		if i == len(parts) {
+			v.kind = unknown
+		}
+		path := append(slices.Clip(parent), strings.Join(parts[:i], "/"))
+		if choice := (nameChoice{path, parts[i:], c.probe(path, v)}); v.declared {
+			declared = slices.Insert(declared, 0, choice)
+		} else {
+			others = append(others, choice)
+		}
+	}
+	if len(declared) > 0 {
+		return declared
+	}
+	if parts[0] == "" && len(others) > 1 { // "/api" is more likely than a map without a name
+		return append(others[1:], others[0])
+	}
+	return others
+}
+
+// maxEmptyLevels ends the search for required names in nested empty maps, which is endless in a recursive schema.
+const maxEmptyLevels = 4
+
+// mayContain reports whether the file can contain a name in the map v.
+func (c *checker) mayContain(v *value, name string) bool {
+	c.spend(1 + len(name)/bytesPerStep)
+	if child := v.byName[name]; child != nil {
+		return child.kind != absent
+	}
+	if v.kind != allKeys || c.emptyLevels == maxEmptyLevels || c.exhausted() {
+		return v.kind != exact
+	}
+	c.emptyLevels++
+	defer func() { c.emptyLevels-- }()
+	return c.probe(append(v.path(), name), &value{kind: allKeys}) == nil
+}

@@ -1,0 +1,141 @@
+// Package keyschema checks keys against a JSON Schema that describes the file from which "concord apply" creates them.
+// docs/reference/schemas.md has the rules.
+//
+// The library jsonschema-go compares values. This package follows references and subschemas itself, because the library can
+// neither count its steps nor check a document of which only one key is known.
+package keyschema
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// MaxSize is the size limit of a schema in bytes.
+const MaxSize = 1 << 20
+
+const (
+	maxSteps     = 1_000_000     // to compile a schema, or to check one key
+	maxAllSteps  = 10 * maxSteps // for CheckAll, in addition to stepsPerKey
+	stepsPerKey  = 500
+	bytesPerStep = 32
+	maxLevels    = 128  // of JSON, and of the name of a key
+	maxNesting   = 2000 // of subschemas and references
+	maxText      = 200  // bytes in each part of a message
+)
+
+// RuleLimit is the rule of a violation if the check would be too expensive.
+const RuleLimit = "limit"
+
+// Schema is a compiled schema. It is safe for concurrent use. Names are relative to the prefix, such as "db/port".
+type Schema struct {
+	root *node
+	// slashNames is true if the schema declares a name with a slash.
+	slashNames bool
+	// unevaluated is true if the schema contains unevaluatedProperties or unevaluatedItems.
+	unevaluated bool
+}
+
+// Violation describes why the schema rejects a key.
+type Violation struct {
+	// Name is the key. For a rule that relates several keys, it is their map, and "" for the top level.
+	Name string
+	// Rule is a keyword such as "maximum", or [RuleLimit].
+	Rule string
+	// Expected continues the word "expected", as in "at most 65535". It can contain a path in a JSON value, but no value of a key.
+	Expected string
+}
+
+func limitViolation(name string) *Violation {
+	return &Violation{name, RuleLimit, "less data, fewer levels or a simpler schema, because the check exceeds its limits"}
+}
+
+// CheckPut returns a violation if the key is invalid regardless of the other keys, otherwise nil.
+func (s *Schema) CheckPut(name string, value []byte) *Violation {
+	_, violation := s.newChecker(maxSteps).put(name, string(value))
+	return violation
+}
+
+// CheckDelete returns a violation if the map that contains the key requires it regardless of the other keys, otherwise nil.
+func (s *Schema) CheckDelete(name string) *Violation {
+	c := s.newChecker(maxSteps)
+	path, _ := c.locate(name)
+	// A key that is forbidden, or too expensive to check, must be removable.
+	if len(path) == 0 || c.probe(path, &value{kind: absent}) == nil || c.exhausted() {
+		return nil
+	}
+	return &Violation{name, "required", expectedRequired}
+}
+
+// CheckAll checks all keys of the prefix as one document. The result is sorted.
+func (s *Schema) CheckAll(values map[string][]byte) []Violation {
+	var out []Violation
+	all, root := s.newChecker(maxAllSteps+stepsPerKey*len(values)), &value{kind: allKeys}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		c, text := s.newChecker(maxSteps), string(values[name])
+		path, violation := c.put(name, text)
+		var readings []*value
+		if violation != nil {
+			out = append(out, *violation)
+		} else {
+			readings = c.validReadings(path, text)
+		}
+		if path != nil {
+			root.insert(path, readings)
+		}
+		if !all.spend(maxSteps - c.steps) {
+			break
+		}
+	}
+	for _, f := range all.descend(s.root, root, false).failures {
+		out = append(out, *f.violation(strings.Join(f.at.key().path(), "/")))
+	}
+	if all.exhausted() {
+		out = append(out, *limitViolation(""))
+	}
+	slices.SortFunc(out, func(a, b Violation) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Rule, b.Rule), cmp.Compare(a.Expected, b.Expected))
+	})
+	return slices.Compact(out)
+}
+
+// Relations returns the sorted keywords of this schema that relate several keys. Only CheckAll checks them completely.
+func (s *Schema) Relations() []string {
+	found, seen := map[string]bool{}, map[*node]bool{}
+	for queue := []*node{s.root}; len(queue) > 0; queue = queue[1:] {
+		n := queue[0]
+		if n == nil || seen[n] || !n.allows("object") {
+			continue
+		}
+		seen[n] = true
+		for _, keyword := range n.relations() {
+			found[keyword] = true
+		}
+		queue = append(append(queue, n.inPlace()...), n.additionalProperties, n.unevaluatedProperties)
+		queue = slices.AppendSeq(queue, maps.Values(n.properties))
+		for _, p := range n.patternProperties {
+			queue = append(queue, p.schema)
+		}
+	}
+	return slices.Sorted(maps.Keys(found))
+}
+
+// budget limits the work of one call.
+type budget struct{ steps int }
+
+func (b *budget) exhausted() bool { return b.steps < 0 }
+func (b *budget) exhaust()        { b.steps = -1 }
+
+// spend reports whether the work can continue.
+func (b *budget) spend(steps int) bool {
+	b.steps = max(b.steps-steps, -1)
+	return !b.exhausted()
+}
+
+func shorten(text string) string {
+	if len(text) > maxText {
+		text = text[:maxText] + "..."
+	}
+	return strings.ToValidUTF8(text, "")
+}

@@ -1,0 +1,242 @@
+package keyschema
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// kind states how much is known about a value.
+type kind uint8
+
+const (
+	exact    kind = iota // a JSON value
+	unknown              // one of its readings, or any value if it has none
+	absent               // a deleted key
+	someKeys             // a map that can have more names than its children
+	allKeys              // a map that can have more names only for empty maps, which create no key
+)
+
+// value is a part of a document.
+type value struct {
+	kind kind
+	// declared is set by a check that finds the name in "properties" or "required".
+	declared bool
+	name     string
+	parent   *value
+	children []*value
+	byName   map[string]*value
+	readings []*value
+	// data is an exact value as the library expects it, and cost is the number of steps to read it.
+	data any
+	cost int
+}
+
+func scalar(data any) *value {
+	text, _ := data.(string)
+	return &value{data: data, cost: 1 + len(text)/bytesPerStep}
+}
+
+func (v *value) add(name string, child *value) {
+	if v.byName == nil {
+		v.byName = map[string]*value{}
+	}
+	child.name, child.parent = name, v
+	v.children, v.byName[name] = append(v.children, child), child
+}
+
+// insert adds a key. The caller must insert it before the keys below it.
+func (v *value) insert(path []string, readings []*value) {
+	for _, name := range path {
+		if v.kind == unknown { // the value of this key can supply more names
+			v.kind, v.readings = someKeys, nil
+		}
+		if v.byName[name] == nil {
+			v.add(name, &value{kind: allKeys})
+		}
+		v = v.byName[name]
+	}
+	v.kind, v.readings = unknown, readings
+}
+
+func (v *value) path() (names []string) {
+	for ; v.parent != nil; v = v.parent {
+		names = append(names, v.name)
+	}
+	slices.Reverse(names)
+	return names
+}
+
+// key returns the whole JSON value of which v is a part, or else v.
+func (v *value) key() *value {
+	for v.parent != nil && v.parent.kind == exact {
+		v = v.parent
+	}
+	return v
+}
+
+func (v *value) number() (float64, bool) {
+	if n, ok := v.data.(int64); ok {
+		return float64(n), true
+	}
+	n, ok := v.data.(float64)
+	return n, ok
+}
+
+func (v *value) jsonType() string {
+	switch v.data.(type) {
+	case string:
+		return "string"
+	case bool:
+		return "boolean"
+	case []any:
+		return "array"
+	case int64, float64:
+		return "number"
+	}
+	if v.kind == exact && v.data == nil {
+		return "null"
+	}
+	return "object"
+}
+
+// readings yields the values that a file can contain if its key has this text.
+func (b *budget) readings(text string) iter.Seq[*value] {
+	return func(yield func(*value) bool) {
+		if !yield(scalar(text)) {
+			return
+		}
+		if start := strings.TrimSpace(text); strings.HasPrefix(start, "[") || strings.HasPrefix(start, "{") {
+			if v, err := b.parse(text); err == nil {
+				yield(v)
+			}
+			return
+		}
+		for _, data := range literals(strings.TrimRight(text, "\r\n")) {
+			if !yield(scalar(data)) {
+				return
+			}
+		}
+	}
+}
+
+// literals returns the meanings of a text without quotes in YAML, JSON and TOML, except strings.
+func literals(text string) (out []any) {
+	switch text {
+	case "", "null":
+		return []any{nil}
+	case "true", "True", "TRUE":
+		return []any{true}
+	case "false", "False", "FALSE":
+		return []any{false}
+	}
+	if !strings.Contains("+-.0123456789", text[:1]) {
+		return nil
+	}
+	text = strings.ReplaceAll(text, "_", "")
+	if n, ok := decimal(text); ok {
+		out = append(out, n)
+	}
+	// 0644 is decimal in YAML 1.2 and octal in YAML 1.1.
+	if n, err := strconv.ParseInt(text, 0, 64); err == nil {
+		out = append(out, n)
+	} else if n, err := strconv.ParseUint(text, 0, 64); err == nil {
+		out = append(out, float64(n))
+	}
+	return slices.Compact(out)
+}
+
+// decimal returns an int64 or the nearest finite float64, so the exponent does not affect the cost.
+func decimal(text string) (any, bool) {
+	if strings.Trim(text, "+-.0123456789eE") != "" {
+		return nil, false
+	}
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return n, true
+	}
+	n, err := strconv.ParseFloat(text, 64)
+	return max(-math.MaxFloat64, min(n, math.MaxFloat64)), !errors.Is(err, strconv.ErrSyntax)
+}
+
+var errTooComplex = errors.New("the schema is too complex; use fewer levels, rules or patterns")
+
+func (b *budget) parse(text string) (*value, error) {
+	if !b.spend(len(text) / bytesPerStep) {
+		return nil, errTooComplex
+	}
+	if !utf8.ValidString(text) {
+		return nil, errors.New("invalid JSON: the text is not UTF-8")
+	}
+	if err := json.Unmarshal([]byte(text), new(json.RawMessage)); err != nil {
+		return nil, fmt.Errorf("invalid JSON: %w", err)
+	}
+	decoder := json.NewDecoder(strings.NewReader(text))
+	decoder.UseNumber()
+	return b.decode(decoder, 0)
+}
+
+func (b *budget) decode(decoder *json.Decoder, level int) (*value, error) {
+	if level > maxLevels || !b.spend(4) {
+		b.exhaust()
+		return nil, errTooComplex
+	}
+	token, err := decoder.Token()
+	if n, ok := token.(json.Number); ok {
+		token, _ = decimal(string(n))
+	}
+	v := scalar(token)
+	switch token {
+	case json.Delim('['):
+		err = b.decodeList(decoder, v, level)
+	case json.Delim('{'):
+		err = b.decodeMap(decoder, v, level)
+	}
+	for _, child := range v.children {
+		v.cost += child.cost + len(child.name)/bytesPerStep
+	}
+	return v, err
+}
+
+func (b *budget) decodeList(decoder *json.Decoder, v *value, level int) error {
+	data := []any{}
+	for decoder.More() {
+		child, err := b.decode(decoder, level+1)
+		if err != nil {
+			return err
+		}
+		child.name, child.parent = strconv.Itoa(len(data)), v
+		v.children, data = append(v.children, child), append(data, child.data)
+	}
+	v.data = data
+	_, err := decoder.Token()
+	return err
+}
+
+func (b *budget) decodeMap(decoder *json.Decoder, v *value, level int) error {
+	data := map[string]any{}
+	for decoder.More() {
+		token, err := decoder.Token()
+		if err != nil {
+			return err
+		}
+		name, _ := token.(string)
+		if v.byName[name] != nil {
+			return fmt.Errorf("a JSON object contains the name %q twice", shorten(name))
+		}
+		child, err := b.decode(decoder, level+1)
+		if err != nil {
+			return err
+		}
+		v.add(name, child)
+		data[name] = child.data
+	}
+	v.data = data
+	_, err := decoder.Token()
+	return err
+}
