@@ -162,7 +162,8 @@ func (t *visit) checkAlternatives(keyword string, alternatives []*node) {
 			failures = append(failures, r.failures[0])
 			continue
 		}
-		if possible++; r.certain {
+		possible++
+		if r.certain {
 			certain++
 		}
 		t.include(result{certain: true, evaluated: r.evaluated})

@@ -43,6 +43,10 @@ func (c *checker) put(name, text string) ([]string, *Violation) {
 
 func (c *checker) checkText(path []string, text string) (best *failure) {
 	for v := range c.readings(text) {
+		if len(path) == 0 && c.schema.root.types == nil && c.schema.root.describesMap && v.jsonType() != "object" {
+			best = &failure{v, "type", typeNames["object"]} // many schemas omit the type of the file
+			continue
+		}
 		f := c.probe(path, v)
 		if f == nil {
 			return nil
@@ -82,23 +86,27 @@ func (c *checker) locate(name string) ([]string, *failure) {
 	if !c.schema.slashNames && !slices.Contains(parts, "") && c.probe(parts, &value{kind: unknown}) == nil {
 		return parts, nil
 	}
-	return c.locateBelow(nil, parts)
+	path, first, _ := c.locateBelow(nil, parts)
+	return path, first
 }
 
-func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure) {
+// locateBelow also reports whether it has found a declared name. That confirms parent, so that a mistake further down cannot
+// pass as a part of a longer name.
+func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
-		return parent, nil
+		return parent, nil, true
 	}
-	for _, choice := range c.nextNames(parent, parts) {
+	choices, declared := c.nextNames(parent, parts)
+	for _, choice := range choices {
 		if first = cmp.Or(first, choice.failure); choice.failure != nil {
 			continue
 		}
-		path, f := c.locateBelow(choice.path, choice.rest)
-		if first = cmp.Or(first, f); path != nil {
-			return path, first
+		path, f, confirmed := c.locateBelow(choice.path, choice.rest)
+		if first = cmp.Or(first, f); path != nil || confirmed {
+			return path, first, true
 		}
 	}
-	return nil, first
+	return nil, first, declared
 }
 
 // nameChoice is a path to the next level, with the remaining parts of the key.
@@ -108,7 +116,7 @@ type nameChoice struct {
 }
 
 // nextNames returns the declared names at the start of parts, longest first. Without any, it returns all, shortest first.
-func (c *checker) nextNames(parent, parts []string) []nameChoice {
+func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared bool) {
 	var declared, others []nameChoice
 	for i := 1; i <= len(parts) && !c.exhausted(); i++ {
 		v := &value{kind: someKeys}
@@ -123,12 +131,12 @@ func (c *checker) nextNames(parent, parts []string) []nameChoice {
 		}
 	}
 	if len(declared) > 0 {
-		return declared
+		return declared, true
 	}
 	if parts[0] == "" && len(others) > 1 { // "/api" is more likely than a map without a name
-		return append(others[1:], others[0])
+		return append(others[1:], others[0]), false
 	}
-	return others
+	return others, false
 }
 
 // maxEmptyLevels ends the search for required names in nested empty maps, which is endless in a recursive schema.

@@ -89,7 +89,11 @@ func (s *Schema) CheckAll(values map[string][]byte) []Violation {
 		}
 	}
 	for _, f := range all.descend(s.root, root, false).failures {
-		out = append(out, *f.violation(strings.Join(f.at.key().path(), "/")))
+		name := strings.Join(f.at.key().path(), "/")
+		if !all.spend(maxText + len(name)) {
+			break
+		}
+		out = append(out, *f.violation(name))
 	}
 	if all.exhausted() {
 		out = append(out, *limitViolation(""))

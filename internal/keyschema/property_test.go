@@ -1,0 +1,103 @@
+package keyschema
+
+import (
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/google/jsonschema-go/jsonschema"
+
+	"github.com/concord-kv/concord/internal/configfile"
+)
+
+type generator struct{ *rand.Rand }
+
+func pick[T any](g generator, choices ...T) T { return choices[g.IntN(len(choices))] }
+
+func (g generator) name() string { return pick(g, "a", "b", "cc") }
+
+func (g generator) file(depth int) map[string]any {
+	out := map[string]any{}
+	for range g.IntN(4) {
+		out[g.name()] = g.value(depth - 1)
+	}
+	return out
+}
+
+func (g generator) value(depth int) any {
+	switch n := g.IntN(6); {
+	case depth > 0 && n < 2:
+		return g.file(depth)
+	case depth > 0 && n == 2:
+		return []any{g.value(depth - 1), g.value(depth - 1)}[:g.IntN(3)]
+	}
+	return pick[any](g, nil, true, false, 0, 1, 2.5, "", "1", "a", "true", "[]", "{}")
+}
+
+func (g generator) schema(depth int) any {
+	if depth == 0 {
+		return pick[any](g, true, false, map[string]any{"type": pick(g, "string", "integer", "number", "boolean", "null", "array", "object")})
+	}
+	out, sub := map[string]any{}, func() any { return g.schema(g.IntN(depth)) }
+	for range 1 + g.IntN(3) {
+		switch g.IntN(10) {
+		case 0, 1:
+			out[pick(g, "properties", "properties", "patternProperties", "dependentSchemas")] = map[string]any{g.name(): sub(), g.name(): sub()}
+		case 2:
+			out[pick(g, "allOf", "anyOf", "oneOf", "prefixItems")] = []any{sub(), sub()}
+		case 3, 4:
+			out[pick(g, "not", "additionalProperties", "unevaluatedProperties", "propertyNames", "items", "contains", "unevaluatedItems")] = sub()
+		case 5:
+			out["if"], out[pick(g, "then", "else")] = sub(), sub()
+		case 6:
+			out["required"] = []string{g.name()}
+		case 7:
+			out[pick(g, "minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties")] = g.IntN(3)
+		case 8:
+			out["enum"] = []any{g.value(1), g.value(1)}
+		case 9:
+			out["dependentRequired"] = map[string]any{g.name(): []string{g.name()}}
+		}
+	}
+	return out
+}
+
+// The library judges whole files. The keys of a valid file must pass, and the file as one JSON value must get the same verdict.
+func TestValidFilesPass(t *testing.T) {
+	for seed := range uint64(400) {
+		g := generator{rand.New(rand.NewPCG(seed, 0))}
+		document, _ := json.Marshal(map[string]any{"type": "object", "$ref": "#/$defs/a", "$defs": map[string]any{"a": g.schema(4)}})
+		var parsed jsonschema.Schema
+		parseErr := json.Unmarshal(document, &parsed)
+		reference, err := parsed.Resolve(nil)
+		if err := errors.Join(parseErr, err); err != nil {
+			t.Fatal(err)
+		}
+		s := mustCompile(t, string(document))
+		for range 10 {
+			file := g.file(3)
+			text, _ := json.Marshal(file)
+			invalid := reference.Validate(file)
+			if got := s.CheckPut("", text); (got == nil) != (invalid == nil) {
+				t.Fatalf("seed %d: %s\n%s: got %v, want %v", seed, document, text, got, invalid)
+			}
+			if got := s.CheckAll(keysOf(t, configfile.JSON, text)); invalid == nil && got != nil {
+				t.Fatalf("seed %d: %s\n%s: %v", seed, document, text, got)
+			}
+		}
+	}
+}
+
+func keysOf(t *testing.T, format configfile.Format, text []byte) map[string][]byte {
+	t.Helper()
+	file, err := configfile.Parse(format, text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	keys := map[string][]byte{}
+	for _, e := range file.Entries {
+		keys[e.Key] = e.Value
+	}
+	return keys
+}
