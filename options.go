@@ -57,6 +57,10 @@ func Logger(l *slog.Logger) Option { return func(c *config) { c.Logger = l } }
 // Limits sets the largest requests that the member accepts. See [kv.Limits] for the defaults.
 func Limits(l kv.Limits) Option { return func(c *config) { c.Limits = l } }
 
+// Schemas lets the member check writes against the schemas of the cluster. Pass the function Compile of package
+// schema. Without this option, the member refuses to write keys that have an enforced schema.
+func Schemas(compile kv.SchemaCompiler) Option { return func(c *config) { c.CompileSchema = compile } }
+
 // MemoryLimit sets how much memory the process may use, in bytes, at least 64 MiB.
 // 0, the default, means no limit.
 //

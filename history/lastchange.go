@@ -91,7 +91,9 @@ func checkGapsAfter(gaps []kv.HistoryGap, rev kv.Revision) error {
 
 // examine returns the revisions to revert, or nil if the search continues with earlier records.
 func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]kv.Revision, error) {
-	if a := record.Admin; a != nil {
+	if a := record.Admin; a != nil && a.Action == "schema override" { // it accompanies a change of keys
+		return nil, nil
+	} else if a != nil {
 		return nil, inDoubt(nil, "the caller's last change, %q, cannot be undone", strings.TrimSpace(a.Action+" "+a.Target))
 	}
 	first := cmp.Or(record.Author.Continues, record.Revision)

@@ -76,6 +76,10 @@ type Capabilities struct {
 	// ReportSettings sets [MemberReport.Settings]. The caller must not modify the map afterwards.
 	ReportSettings func(map[string]string)
 
+	// Quotas and Schemas manage the rules for the keys with a prefix.
+	Quotas  QuotaAdmin
+	Schemas SchemaAdmin
+
 	// History reads the journal and changes its settings.
 	History History
 	// MemberLevel returns the lowest [Member.Level] of all members that have started, according to the local

@@ -27,6 +27,9 @@ type Author struct {
 	Reverts, Restores Revision
 	// Continues is the first revision of the undo or import to which this later transaction belongs, or 0. The client states it.
 	Continues Revision
+	// OverrideSchema exempts the change from all schemas. This needs the right [ManageCluster]. The history records it
+	// as a separate [AdminChange], so the field is false in results.
+	OverrideSchema bool
 }
 
 // Values of [Author.Interface]. Later versions can add values.

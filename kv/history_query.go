@@ -8,6 +8,9 @@ import (
 
 // Series is a class of records. Each series has its own share of the journal, so that the records of one
 // series cannot displace those of another. A query can combine several with |.
+//
+// The revisions that change only prefixes with a [Quota] have shares of their own within SeriesMain (3/16) and
+// SeriesBusy (1/16). The first quota takes both from the share of SeriesBusy.
 type Series uint8
 
 // The series.

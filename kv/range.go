@@ -98,3 +98,8 @@ func InRange(k, key, end []byte) bool {
 		return FromKey(end) || string(k) < string(end)
 	}
 }
+
+// OverlapsPrefix reports whether the range from key to end can contain a key with the prefix.
+func OverlapsPrefix(key, end []byte, prefix string) bool {
+	return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix || InRange([]byte(prefix), key, end)
+}

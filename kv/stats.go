@@ -41,6 +41,10 @@ type Stats struct {
 	Members   MembershipStats
 	Backups   BackupStats
 	Journal   JournalStats
+	// Quotas contains all quotas. They are equal on all members, so a [MemberReport] omits them.
+	Quotas []Quota
+	// SchemaRejections and SchemaWarnings count the transactions through this member that have violated a schema.
+	SchemaRejections, SchemaWarnings uint64
 	// Peers describes the other members, sorted by ID.
 	Peers []PeerStats
 	// Alarms contains the raised alarms of all members.

@@ -92,7 +92,7 @@ func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	if err != nil {
 		return false
 	}
-	for _, series := range [...]machine.Series{machine.Main, machine.Admin, machine.Busy} {
+	for _, series := range [...]machine.Series{machine.Main, machine.Admin, machine.QuotaMain, machine.Busy, machine.QuotaBusy} {
 		for _, g := range slices.Backward(s.gaps) {
 			if g.series == series && !g.expired && ctx.Err() == nil && j.fillGap(ctx, s.History, g, peers) {
 				copied = true
@@ -113,7 +113,7 @@ func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 		return nil, kv.Errorf(kv.FailedPrecondition, "this member does not have the history %x", id)
 	}
 	for _, g := range s.gaps {
-		if !g.expired && g.series != machine.Busy {
+		if !g.expired && g.series.Public() != kv.SeriesBusy {
 			missing = append(missing, ListRequest{ID: id, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
 		}
 	}

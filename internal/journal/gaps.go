@@ -121,10 +121,29 @@ func (s *series) all(withTail bool) []*segment {
 	return s.segments
 }
 
-// publicGaps returns the gaps that keep selects, newest first.
-func (s *snapshot) publicGaps(keep func(*kv.HistoryGap) bool) (gaps []kv.HistoryGap) {
+// Scope reports whether a query concerns a key with the prefix. Nil means all keys.
+type Scope func(prefix string) bool
+
+func rangeScope(key, end []byte) Scope {
+	return func(prefix string) bool { return kv.OverlapsPrefix(key, end, prefix) }
+}
+
+// affects reports whether g can hide changes of keys in the scope, other than reserved ones.
+func (s *snapshot) affects(g *gap, scope Scope) bool {
+	return scope == nil || !g.series.OfQuotas() || slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
+		return p.After < g.last.Revision && g.prev.Revision < p.Last && scope(p.Prefix)
+	})
+}
+
+// publicGaps returns the gaps in the scope that keep selects, newest first.
+func (s *snapshot) publicGaps(scope Scope, keep func(*kv.HistoryGap) bool) (gaps []kv.HistoryGap) {
 	for i := range s.gaps {
-		gaps = append(gaps, s.gaps[i].public())
+		if g := s.gaps[i].public(); s.affects(&s.gaps[i], scope) {
+			gaps = append(gaps, g)
+		} else if scope(kv.ReservedPrefix) {
+			g.Series = kv.SeriesBusy
+			gaps = append(gaps, g)
+		}
 	}
 	if h := s.History; h.Start > 1 {
 		gaps = append(gaps, kv.HistoryGap{From: 2, To: h.Start, Until: wallTime(h.Started), Reason: kv.GapDisabled})

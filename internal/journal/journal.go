@@ -308,7 +308,11 @@ func (j *Journal) SetSpace(s Space) {
 func (j *Journal) limit() int64 { return min(j.position.History.MaxBytes, j.space.Limit) }
 
 func (j *Journal) share(s machine.Series) int64 {
-	return j.limit() / 16 * [...]int64{machine.Main: 8, machine.Busy: 7, machine.Admin: 1}[s]
+	parts := [...]int64{machine.Main: 8, machine.Busy: 7, machine.Admin: 1, machine.QuotaMain: 3, machine.QuotaBusy: 1}
+	if len(j.position.History.Quotas) > 0 {
+		parts[machine.Busy] -= parts[machine.QuotaMain] + parts[machine.QuotaBusy]
+	}
+	return j.limit() / 16 * parts[s]
 }
 
 // segmentSize returns the size at which the segments of a series with this share end.

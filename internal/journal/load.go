@@ -24,7 +24,7 @@ const (
 )
 
 func segmentName(series machine.Series, id, number uint64) string {
-	return fmt.Sprintf("%v-%016x-%08d%s", series.Public(), id, number, segmentSuffix)
+	return fmt.Sprintf("%v-%016x-%08d%s", series, id, number, segmentSuffix)
 }
 
 func parseSegmentName(name string) (series machine.Series, id, number uint64, ok bool) {

@@ -77,14 +77,16 @@ func (p *pastRange) collect(ctx context.Context) error {
 	}
 	p.prune(limit)
 	if p.journal != nil {
-		p.result.Gaps = p.journal.publicGaps(func(g *kv.HistoryGap) bool {
+		p.result.Gaps = p.journal.publicGaps(rangeScope(p.Key, p.End), func(g *kv.HistoryGap) bool {
 			if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
 				return false
 			}
 			return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
 		})
-		if err := cmp.Or(p.findChanges(ctx, machine.Main, limit), p.findChanges(ctx, machine.Busy, limit)); err != nil {
-			return err
+		for _, series := range machine.KeySeries() {
+			if err := p.findChanges(ctx, series, limit); err != nil {
+				return err
+			}
 		}
 	}
 	return p.fillPage(p.prune(limit))

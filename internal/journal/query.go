@@ -93,6 +93,10 @@ func (j *Journal) Records(ctx context.Context, q *kv.HistoryQuery, v *Viewer) (k
 	if ownAdmin := q.Own && q.Series&kv.SeriesAdmin != 0; !q.Audit && !ownAdmin || len(q.Key) > 0 || q.OnlyDeletions {
 		series &^= kv.SeriesAdmin
 	}
+	scope := v.Scope
+	if len(q.Key) > 0 {
+		scope = rangeScope(q.Key, q.End)
+	}
 	return read(j, func(s *snapshot) (kv.HistoryPage, error) {
 		x := &query{HistoryQuery: q, snapshot: s, viewer: v, filter: f, series: series, memory: reservation{reserve: q.Reserve}}
 		if q.Own && v.Author.User != "" {
@@ -108,7 +112,7 @@ func (j *Journal) Records(ctx context.Context, q *kv.HistoryQuery, v *Viewer) (k
 		if x.page.Revision = s.Revision; end.revision != 0 {
 			x.page.Continue = end.String()
 		}
-		x.page.Gaps = s.publicGaps(func(g *kv.HistoryGap) bool { return x.reached(g, end.revision) })
+		x.page.Gaps = s.publicGaps(scope, func(g *kv.HistoryGap) bool { return x.reached(g, end.revision) })
 		return x.page, nil
 	})
 }

@@ -90,6 +90,7 @@ func (j *Journal) removeUnused() error {
 
 // Shrink removes the oldest segments of some series until the journal has at most size bytes, and reports whether
 // it has. The records count as missing, so that [Journal.Fill] copies them when the disk has space again.
+// The series of quotas are always selected, so that they cannot displace the series Main.
 func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -100,7 +101,8 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 		for series := range machine.SeriesCount {
 			s := &j.series[series]
 			total += s.bytes()
-			if which&series.Public() != 0 && s.bytes() > 0 && (oldest == nil || s.oldestTime() < oldest.oldestTime()) {
+			selected := which&series.Public() != 0 || series.OfQuotas()
+			if selected && s.bytes() > 0 && (oldest == nil || s.oldestTime() < oldest.oldestTime()) {
 				oldest = s
 			}
 		}
@@ -115,7 +117,7 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 		if !j.remove(g.name) {
 			return false
 		}
-		j.warn("removing the oldest history, because the disk is nearly full", "series", g.series.Public(), "revision", g.last.Revision)
+		j.warn("removing the oldest history, because the disk is nearly full", "series", g.series, "revision", g.last.Revision)
 		oldest.segments = oldest.segments[1:]
 	}
 }

@@ -270,7 +270,10 @@ func (j *Journal) finishPurge(h *machine.History) error {
 func (s *snapshot) purge(ctx context.Context, done uint64) error {
 	j := s.j
 	purges, complete := s.History.PurgesAfter(done)
-	for _, g := range slices.Concat(s.segments[machine.Main], s.segments[machine.Busy]) {
+	for _, g := range slices.Concat(s.segments[:]...) {
+		if g.series == machine.Admin {
+			continue
+		}
 		discard := !complete && g.prev.Revision < s.History.Forgotten
 		if found, err := s.hasValues(ctx, g, purges); err != nil {
 			return err

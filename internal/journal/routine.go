@@ -75,7 +75,7 @@ func (q *query) timeOf(owner *scanner, rev kv.Revision) (_ kv.Time, known bool, 
 	}
 	f := newFilter(nil, nil)
 	f.minRevision, f.maxRevision = rev-timesAhead, rev
-	for _, series := range []machine.Series{machine.Main, machine.Busy} {
+	for _, series := range machine.KeySeries() {
 		s := q.scan(owner.ctx, series, f)
 		err := s.next()
 		for ; err == nil && s.record != nil; err = s.next() {

@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RevisionAtTime implements [kv.History.RevisionAtTime], without permissions.
-func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, error) {
+// RevisionAtTime implements [kv.History.RevisionAtTime] for a caller that can read only the keys in the scope.
+func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope) (kv.Revision, error) {
 	return read(j, func(s *snapshot) (kv.Revision, error) {
 		f, found := newFilter(nil, nil), kv.Revision(0)
 		f.maxWall = t.UnixMilli()
@@ -35,18 +35,15 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision,
 				found = max(found, g.last.Revision)
 			}
 		}
-		for _, series := range [...]machine.Series{machine.Main, machine.Busy} {
-			f.minRevision = found
-			m, err := s.newest(ctx, series, f)
-			if err != nil {
-				return 0, err
-			}
-			found = max(found, m.Revision)
+		f.minRevision = found
+		recorded, err := s.newestRevision(ctx, f)
+		if err != nil {
+			return 0, err
 		}
-		if found == 0 {
+		if found = max(found, recorded); found == 0 {
 			return 0, kv.Errorf(kv.OutOfRange, "%w: it starts at %s, with revision %d", kv.ErrHistoryGap, timeText(h.Started), h.Start)
 		}
-		return found, s.checkNext(ctx, found)
+		return found, s.checkNext(ctx, found, scope)
 	})
 }
 
@@ -62,25 +59,37 @@ func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGa
 // Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
-// checkNext returns a [GapError] if the time of the revision after rev is unknown. It accepts a gap of the series Busy that is
-// compacted, because a read from the journal reports the keys that have changed in it.
-func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision) error {
+// checkNext returns a [GapError] if the time of the revision after rev is unknown. Outside of the series Main, it accepts a
+// gap that is compacted, because a read from the journal reports the keys that have changed in it.
+func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) error {
 	for _, g := range s.gaps {
-		if g.series == machine.Admin || g.records() == 1 || rev < g.prev.Revision || rev >= g.last.Revision {
+		if g.series == machine.Admin || g.records() == 1 || rev < g.prev.Revision || rev >= g.last.Revision || !s.affects(&g, scope) {
 			continue
 		}
-		if g.series == machine.Busy {
+		if g.series != machine.Main {
 			f := newFilter(nil, nil)
 			f.minRevision, f.maxRevision = rev+1, rev+1
-			if next, err := s.newest(ctx, machine.Main, f); err != nil {
+			if next, err := s.newestRevision(ctx, f); err != nil {
 				return err
-			} else if next.Seq != 0 || g.last.Revision <= s.j.feed.CompactRevision() {
+			} else if next != 0 || g.last.Revision <= s.j.feed.CompactRevision() {
 				continue
 			}
 		}
 		return &GapError{g.public(), rev}
 	}
 	return nil
+}
+
+// newestRevision returns the newest change of keys that f selects, or 0. It raises the lower bound of f.
+func (s *snapshot) newestRevision(ctx context.Context, f *filter) (found kv.Revision, _ error) {
+	for _, series := range machine.KeySeries() {
+		m, err := s.newest(ctx, series, f)
+		if err != nil {
+			return 0, err
+		}
+		found, f.minRevision = max(found, m.Revision), max(f.minRevision, m.Revision)
+	}
+	return found, nil
 }
 
 func timeText(wall int64) string { return wallTime(wall).Format("2006-01-02 15:04:05 MST") }
@@ -103,10 +112,12 @@ func (s *snapshot) newest(ctx context.Context, series machine.Series, f *filter)
 // the replicated settings.
 func (j *Journal) Status() (kv.HistoryStatus, error) {
 	return read(j, func(s *snapshot) (status kv.HistoryStatus, err error) {
-		if list := s.segments[machine.Main]; len(list) > 0 {
-			status.Oldest = wallTime(list[0].minWall)
+		for _, list := range [...][]*segment{s.segments[machine.Main], s.segments[machine.QuotaMain]} {
+			if len(list) > 0 && (status.Oldest.IsZero() || list[0].minWall < status.Oldest.UnixMilli()) {
+				status.Oldest = wallTime(list[0].minWall)
+			}
 		}
-		status.Gaps, status.Journal = s.publicGaps(func(*kv.HistoryGap) bool { return true }), j.Stats()
+		status.Gaps, status.Journal = s.publicGaps(nil, func(*kv.HistoryGap) bool { return true }), j.Stats()
 		return status, nil
 	})
 }

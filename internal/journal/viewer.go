@@ -17,6 +17,8 @@ type Viewer struct {
 	Created kv.Time
 	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
 	MayRead func(key []byte) bool
+	// Scope contains the keys of a query without a range.
+	Scope Scope
 	// Addresses is true if the caller may read the addresses of authors.
 	Addresses bool
 }

@@ -11,7 +11,7 @@ import (
 func (n *Node) Capabilities() kv.Capabilities {
 	return kv.Capabilities{
 		Owner: n, Auth: n, AccessTokens: n, CallbackWatcher: n, KeepAliveMany: n.keepAliveMany,
-		ClusterAdmin: n, Autopilot: n, ReadSettings: n, Alarms: n,
+		ClusterAdmin: n, Autopilot: n, ReadSettings: n, Alarms: n, Quotas: n.rules, Schemas: n.rules,
 		Health: n, Stats: n, ServerStats: n, Observe: n.Listen, ReportLimit: n.TellLimit,
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,
 		BackupScheduler: n.Backups, ReportSettings: func(s map[string]string) { n.equalSettings.Store(&s) },

@@ -34,6 +34,7 @@ type Config struct {
 	History         bool
 	InitialLevel    uint32
 	Compaction      *Compaction // nil: the cluster settings apply
+	CompileSchema   kv.SchemaCompiler
 	PeerTLS         TLSConfig
 	RegistryPrefix  string // see [RegistryHost.HasRegistryKeys]
 

@@ -10,7 +10,7 @@ import (
 
 // registerTxn replicates a transaction that registers service instances. If one of them is disabled, the same transaction
 // marks it as down. This cannot be left to the client: etcd clients and older programs do not know that the instance is disabled.
-func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.TxnResult, error) {
+func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return kv.TxnResult{}, err
 	}
@@ -28,7 +28,7 @@ func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.T
 	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil { // the leader marks the instance a moment later
 		extended = *t
 	}
-	res, err := n.writeTxn(ctx, c, &extended)
+	res, err := n.writeTxn(ctx, c, &extended, size)
 	requested := len(t.Failure)
 	if res.Succeeded {
 		requested = len(t.Success)

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
 	"github.com/concord-kv/concord/internal/member/peertls"
+	"github.com/concord-kv/concord/internal/member/rules"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/replica"
@@ -52,6 +53,7 @@ type Node struct {
 	contacts  *contacts.Exchange // nil without a transport, and if an operator manages the members
 	autopilot *autopilot.Autopilot
 	watches   *watch.Set
+	rules     *rules.Host
 	Backups   *backups.Host
 	Keys      *keyhost.Host
 	memory    *memlimit.Monitor

@@ -278,6 +278,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.onClose("journal", n.journal.Close)
 	n.events.OnTiming(n.replica.SetTiming)
 	n.Backups = newBackupHost(n)
+	n.rules = newRulesHost(n)
 	n.Keys = newKeyHost(n)
 	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
 		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+

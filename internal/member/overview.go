@@ -76,6 +76,7 @@ func (n *Node) memberStatus() *memberStatus {
 		Processor: stats.CPUTime(), Figures: n.Figures(), Served: n.loadServerStats(), Copy: copyProgress(n),
 		KeyIDs: n.Keys.Report(), Backups: n.Backups.Report(),
 	}
+	r.Figures.Quotas = nil
 	if settings := n.equalSettings.Load(); settings != nil {
 		r.Settings = *settings
 	}

@@ -96,6 +96,7 @@ func (n *Node) Figures() kv.Stats {
 		Alarms:  n.Alarms(),
 		Journal: n.journal.Stats(),
 	}
+	out.Quotas, out.SchemaRejections, out.SchemaWarnings = n.machine.Quotas(), n.rules.Rejections.Load(), n.rules.Warnings.Load()
 	out.Memory = n.MemoryUsage()
 	out.Backups = n.Backups.Stats()
 	out.Members = n.membershipStats(&s, out.Peers)

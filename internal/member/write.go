@@ -3,6 +3,7 @@ package member
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -128,13 +129,17 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 			return kv.TxnResult{}, err
 		}
 	}
+	write := n.writeTxn
 	if size > machine.DirectBytes {
-		return n.largeTxn(ctx, c, t)
+		write = n.largeTxn
+	} else if layout.Registers(t.Success) || layout.Registers(t.Failure) {
+		write = n.registerTxn
 	}
-	if layout.Registers(t.Success) || layout.Registers(t.Failure) {
-		return n.registerTxn(ctx, c, t)
+	for { // a member that receives ErrSchemasChanged has applied the new schemas
+		if res, err := write(ctx, c, t, size); !errors.Is(err, machine.ErrSchemasChanged) {
+			return res, err
+		}
 	}
-	return n.writeTxn(ctx, c, t)
 }
 
 func returnsKeys(t *kv.Txn) bool {
@@ -156,9 +161,10 @@ func (n *Node) reserveResult(t *kv.Txn) error {
 }
 
 // writeTxn replicates a transaction as one command.
-func (n *Node) writeTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.TxnResult, error) {
+func (n *Node) writeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
+	check := checkRules(ctx, n, t, size)
 	buf := commandBuffers.Get().(*[]byte)
-	cmd := n.appendTrailers(ctx, c, machine.EncodeTxn((*buf)[:0], t))
+	cmd := n.appendTrailers(ctx, c, check.Append(machine.EncodeTxn((*buf)[:0], t)))
 	result, err := n.submit(ctx, c, cmd, 0)
 	if cap(cmd) <= maxPooledBuffer {
 		*buf = cmd
@@ -167,7 +173,8 @@ func (n *Node) writeTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.TxnR
 	if err != nil {
 		return kv.TxnResult{}, mapError(err)
 	}
-	return txnResult(result)
+	res, err := txnResult(result)
+	return res, n.rules.Explain(&check, err)
 }
 
 func txnResult(result any) (kv.TxnResult, error) {

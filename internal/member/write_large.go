@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -18,12 +19,12 @@ const minStagedValue = 32 << 10
 // largeTxn runs a transaction with large values. It first uploads these values in pieces, one log
 // entry per piece, so that heartbeats and small writes are not delayed. It then proposes the
 // transaction itself, which makes the values visible.
-func (n *Node) largeTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.TxnResult, error) {
+func (n *Node) largeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
 	values := machine.UploadedValues(t, minStagedValue)
 	if len(values) == 0 {
-		return n.writeTxn(ctx, c, t)
+		return n.writeTxn(ctx, c, t, size)
 	}
-	if err := n.authorizeTxn(ctx, t); err != nil {
+	if err := cmp.Or(n.authorizeTxn(ctx, t), n.machine.CheckUpload(t)); err != nil {
 		return kv.TxnResult{}, err
 	}
 	var total int64
@@ -40,11 +41,12 @@ func (n *Node) largeTxn(ctx context.Context, c *events.Call, t *kv.Txn) (kv.TxnR
 		n.discardUpload(ctx, id)
 		return kv.TxnResult{}, kv.Errorf(kv.CodeOf(err), "cannot store a large value: %v; the transaction was not executed", err)
 	}
+	check := checkRules(ctx, n, t, size)
 	result, err := n.propose(ctx, c, func(dst []byte) []byte {
-		return machine.EncodeUploadTxn(dst, t, id, minStagedValue)
+		return check.Append(machine.EncodeUploadTxn(dst, t, id, minStagedValue))
 	})
 	if err != nil {
-		return kv.TxnResult{}, err
+		return kv.TxnResult{}, n.rules.Explain(&check, err)
 	}
 	return txnResult(result)
 }

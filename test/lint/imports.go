@@ -62,6 +62,7 @@ var mayImport = map[string]string{
 	"internal/member/memlimit":  "kv internal/resources",
 	"internal/member/password":  "kv",
 	"internal/member/peertls":   "",
+	"internal/member/rules":     "kv internal/state/machine",
 	"internal/member/stats":     "kv internal/replica internal/storage/snapshot",
 	"internal/member/watch":     "kv observe internal/state",
 	".":                         "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
@@ -75,6 +76,7 @@ var mayImport = map[string]string{
 	"internal/filter":    "kv internal/pager internal/spelling",
 	"internal/migrate":   "kv internal/migrate/etcdfile internal/pager internal/retry",
 	"config":             "internal/duration kv internal/keymirror internal/retry internal/textfile",
+	"schema":             "kv internal/keyschema",
 	"coord":              "kv internal/keyclass internal/lockkey internal/pager internal/retry",
 
 	// History and undo.
@@ -131,7 +133,7 @@ var mayImport = map[string]string{
 	"internal/setup": "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile " +
 		"internal/storage internal/textfile internal/atomicfile",
 	"internal/certs": "internal/storage/vfs internal/textfile internal/atomicfile",
-	"internal/cli": "internal/cmdline internal/envvar internal/server/pages " +
+	"internal/cli": "internal/cmdline internal/envvar internal/server/pages schema internal/keyschema " +
 		"internal/duration . kv client coord history service server internal/filter internal/pasttime " +
 		"internal/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/rotation internal/setup " +

@@ -45,6 +45,7 @@ func (s *checkedMachine) Apply(at replica.Position, commands [][]byte, results [
 	for i, bytes := range commands {
 		sim.model.applyCommand(sim, at.Term, bytes, results[i])
 	}
+	s.member.checkQuotas()
 }
 
 func (s *checkedMachine) ApplyMembers(at replica.Position, change []byte) any {

@@ -31,6 +31,7 @@ func (s *simulation) bootstrap() {
 	m := machine.New(machine.Options{})
 	defer m.Close()
 	s.enableHistory(m)
+	s.enableQuotas(m)
 	if shape := s.settings.autopilot.shape; shape != nil {
 		m.SetInitialLevel(shape.level)
 	}

@@ -8,7 +8,7 @@ import (
 
 // command is a command for the state machine. It contains the encoded command for the members, and
 // the decoded command for the reference model. Exactly one of the fields txn, piece, grant,
-// keepAlive, revoke, compact, expire, authChange and tokenChange is set.
+// keepAlive, revoke, compact, expire, quota, authChange and tokenChange is set.
 type command struct {
 	encoded []byte
 
@@ -20,6 +20,7 @@ type command struct {
 	revoke      kv.LeaseID
 	compact     kv.Revision
 	expire      *expiry
+	quota       *kv.QuotaChange
 	authChange  *auth.Change
 	tokenChange *tokenChange
 	caller      *kv.Caller // nil: the embedding program, which has all permissions
@@ -66,6 +67,8 @@ func (s *simulation) registerCommand(c *command) *command {
 		c.encoded = machine.EncodeCompact(nil, c.compact)
 	case c.expire != nil:
 		c.encoded = machine.EncodeExpire(nil, c.expire.term, c.expire.leases, c.expire.keys)
+	case c.quota != nil:
+		c.encoded = machine.EncodeQuota(nil, c.quota)
 	case c.authChange != nil:
 		c.encoded = machine.EncodeAuth(nil, c.authChange)
 	case c.tokenChange != nil:

@@ -18,6 +18,9 @@ func equalResult(want, got any) bool {
 	case *kv.LeaseResult:
 		got, ok := got.(*kv.LeaseResult)
 		return ok && got.Header == want.Header && got.ID == want.ID && got.TTL == want.TTL && got.Left == want.Left
+	case *kv.Quota:
+		got, ok := got.(*kv.Quota)
+		return ok && *got == *want
 	case *kv.Header:
 		got, ok := got.(*kv.Header)
 		return ok && *got == *want

@@ -25,6 +25,8 @@ func describeCommand(c *command) string {
 		return fmt.Sprintf("revoke %d", c.revoke)
 	case c.compact != 0:
 		return fmt.Sprintf("compact %d", c.compact)
+	case c.quota != nil:
+		return "quota of " + c.quota.Prefix
 	case c.authChange != nil:
 		return fmt.Sprintf("auth %+v", *c.authChange)
 	case c.tokenChange != nil:

@@ -57,7 +57,8 @@ type model struct {
 	leases              map[kv.LeaseID]*modelLease
 	uploads             map[machine.UploadID]map[int64]int64 // length of each piece, by upload and offset
 	requests            map[[16]byte]*clientRequests
-	auth                *auth.Tables // package auth has its own model test
+	auth                *auth.Tables        // package auth has its own model test
+	quotas              map[string]kv.Quota // without their use
 	tokens              map[kv.TokenID]*modelToken
 }
 
@@ -66,7 +67,7 @@ func newModel() *model {
 		revision: 1, keys: map[string]kv.KeyValue{}, history: map[string][]keyVersion{},
 		changes: make([][]keyChange, 2),
 		leases:  map[kv.LeaseID]*modelLease{}, uploads: map[machine.UploadID]map[int64]int64{}, requests: map[[16]byte]*clientRequests{},
-		auth: auth.New(), tokens: map[kv.TokenID]*modelToken{},
+		auth: auth.New(), tokens: map[kv.TokenID]*modelToken{}, quotas: map[string]kv.Quota{},
 	}
 }
 
@@ -149,6 +150,9 @@ func (m *model) runTxn(t *kv.Txn, complete bool) (*kv.TxnResult, error) {
 	res, err := txn.runTxn(t)
 	if err != nil {
 		return nil, err
+	}
+	if txn.exceedsQuota() {
+		return nil, kv.ErrQuotaExceeded
 	}
 	m.commit(txn.changes)
 	res.Header = m.header()

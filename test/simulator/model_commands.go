@@ -70,6 +70,8 @@ func (m *model) execute(s *simulation, c *command, term kv.Term) any {
 		}
 	case c.expire != nil && c.expire.term == term:
 		m.expire(s, c.expire)
+	case c.quota != nil:
+		return m.changeQuota(c.quota)
 	case c.authChange != nil:
 		next, err := m.auth.With(c.authChange)
 		if err != nil {

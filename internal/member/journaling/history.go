@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/journal"
@@ -94,6 +93,10 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 	case len(q.Key) > 0:
 		return v, subject.CheckKeys(kv.ReadAccess, q.Key, q.End)
 	}
+	if permitted, err := subject.Prefixes(q.Own); err == nil {
+		// A revision in a series of quotas always has a key with a quota, so only the writers of such keys can own it.
+		v.Scope = func(prefix string) bool { return permitted(prefix) && (!q.Own || prefix != kv.ReservedPrefix) }
+	}
 	err := subject.CheckKeys(kv.ReadAccess, []byte{0}, []byte{0})
 	if errors.Is(err, kv.ErrPermissionDenied) {
 		v.MayRead = func(key []byte) bool { return subject.CheckKeys(kv.ReadAccess, key, nil) == nil }
@@ -122,8 +125,9 @@ func (s *Service) RangeAt(ctx context.Context, r kv.PastRange) (res kv.PastRange
 func (s *Service) RevisionAtTime(ctx context.Context, t time.Time) (rev kv.Revision, err error) {
 	err = s.query(ctx, kv.Strong, func() error {
 		subject := s.machine.Subject(s.host.Caller(ctx))
-		if err = subject.CheckRight(kv.AnyUser); err == nil {
-			rev, err = s.journal.RevisionAtTime(ctx, t)
+		permitted, err := subject.Prefixes(false)
+		if err == nil {
+			rev, err = s.journal.RevisionAtTime(ctx, t, permitted)
 		}
 		return err
 	})
@@ -139,7 +143,7 @@ func (s *Service) RevisionAtTime(ctx context.Context, t time.Time) (rev kv.Revis
 func (s *Service) HistoryStatus(ctx context.Context) (out kv.HistoryStatus, err error) {
 	err = s.query(ctx, kv.Strong, func() error {
 		subject := s.machine.Subject(s.host.Caller(ctx))
-		_, permissions, err := subject.Permissions()
+		permitted, err := subject.Prefixes(false)
 		if err != nil {
 			return err
 		}
@@ -152,9 +156,7 @@ func (s *Service) HistoryStatus(ctx context.Context) (out kv.HistoryStatus, err 
 			out.Started = time.UnixMilli(state.Started).UTC()
 		}
 		out.Exclude = slices.DeleteFunc(slices.Clone(out.Exclude), func(prefix string) bool {
-			return subject.CheckRight(kv.ManageCluster) != nil && !slices.ContainsFunc(permissions, func(p kv.Permission) bool {
-				return kv.InRange([]byte(prefix), p.Key, p.End) || strings.HasPrefix(string(p.Key), prefix)
-			})
+			return subject.CheckRight(kv.ManageCluster) != nil && !permitted(prefix)
 		})
 		return nil
 	})

@@ -37,3 +37,14 @@ func (s *Subject) TokenCreated() kv.Time {
 	}
 	return s.accessToken.export().Created
 }
+
+// Prefixes returns a function that reports whether the caller has a permission for some key with a prefix.
+// With onlyWrites, permissions to read do not count.
+func (s *Subject) Prefixes(onlyWrites bool) (permitted func(prefix string) bool, err error) {
+	roles, permissions, err := s.Permissions()
+	return func(prefix string) bool {
+		return slices.Contains(roles, kv.RootName) || slices.ContainsFunc(permissions, func(p kv.Permission) bool {
+			return (!onlyWrites || p.Access != kv.ReadAccess) && kv.OverlapsPrefix(p.Key, p.End, prefix)
+		})
+	}, err
+}

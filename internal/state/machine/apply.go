@@ -16,7 +16,7 @@ const maxKeyBytes = 64 << 10
 func (m *Machine) run(command []byte, wantResult bool) any {
 	d := decoder{data: command}
 	k, flags := kind(d.byte()), d.byte()
-	if flags&^(flagRequestID|callerFlags|flagAuthor|flagTrace) != 0 || flags&flagRequestID != 0 && k != kindTxn && k != kindUploadTxn {
+	if flags&^k.flags() != 0 {
 		d.fail(errUnknown)
 	}
 	if flags&flagTrace != 0 {
@@ -35,6 +35,7 @@ func (m *Machine) run(command []byte, wantResult bool) any {
 	case k == kindPut:
 		var op kv.Op
 		d.put(&op)
+		m.verdict = d.verdict(flags)
 		if d.end() == nil && !d.uploadIncomplete {
 			return m.runPut(&op, wantResult)
 		}
@@ -91,6 +92,10 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 		return m.runMachineToken(d)
 	case kindBackupSchedule:
 		return m.runBackupSchedule(d)
+	case kindQuota:
+		return m.runQuota(d)
+	case kindSchema:
+		return m.runSchema(d)
 	case kindHistory:
 		return m.runHistory(d)
 	case kindPurge:
@@ -147,6 +152,13 @@ func (m *Machine) runPut(op *kv.Op, wantResult bool) any {
 		if err := m.authorizePut(op); err != nil {
 			return err
 		}
+	}
+	if m.config.Load().hasRule(op.Key) {
+		t := &m.txn
+		t.Compare, t.Success, t.Failure = t.Compare[:0], append(t.Success[:0], *op), t.Failure[:0]
+		result := m.runNewTxn(t, false)
+		clearTxn(t)
+		return result
 	}
 	tx := m.store.Begin()
 	if err := m.checkPut(tx, op); err != nil {
@@ -212,7 +224,7 @@ func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
 	}
 	record, prev := tx.Put(op.Key, value, id, expires)
 	m.notePut(op.Key)
-	m.recorder.notePut(&record.KeyValue, &prev.KeyValue)
+	m.recorder.notePut(&record.KeyValue, &prev.KeyValue, m.account(op.Key, sizeOf(&prev), sizeOf(&record)))
 	m.updateLeaseTable(op.Key, &prev, id, expires)
 	m.applied.writtenBytes += int64(len(op.Key)+len(value)) + recordOverhead
 	m.applied.hash.put(op.Key, value, &record.KeyValue)
@@ -238,7 +250,7 @@ func (m *Machine) updateLeaseTable(key []byte, prev *mvcc.Record, id kv.LeaseID,
 
 func (m *Machine) delete(tx *mvcc.Tx, key []byte) (prev mvcc.Record, existed bool) {
 	if prev, existed = tx.Delete(key); existed {
-		m.recorder.noteDelete(&prev.KeyValue)
+		m.recorder.noteDelete(&prev.KeyValue, m.account(key, sizeOf(&prev), 0))
 		m.updateLeaseTable(key, &prev, 0, 0)
 		m.applied.writtenBytes += int64(len(key)) + recordOverhead
 		m.applied.hash.bytes(key)

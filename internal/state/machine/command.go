@@ -27,7 +27,7 @@ import (
 //	compact  = revision
 //	expire   = term, n × (zigzag id, generation), n × (key, mod revision)
 //
-// The other commands are described in settings.go, members.go, maintenance.go, auth.go, backup_schedule.go,
+// The other commands are described in settings.go, members.go, maintenance.go, auth.go, backup_schedule.go, quotas.go, schemas.go,
 // login_tokens.go, access_tokens.go and history.go, and the trailers in caller.go, author.go and trace.go.
 //
 // The meaning of a kind never changes; a new format needs a new kind. A member
@@ -55,6 +55,8 @@ const (
 	kindHistory
 	kindPurge
 	kindBackupSchedule
+	kindQuota
+	kindSchema
 )
 
 // Kinds for authentication.
@@ -65,8 +67,20 @@ const (
 	kindMachineToken
 )
 
-// flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go and trace.go.
+// flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go, trace.go and verdict.go.
 const flagRequestID = 1 << 1
+
+// flags returns the flags that a command of this kind can have.
+func (k kind) flags() byte {
+	const trailers = callerFlags | flagAuthor | flagTrace
+	switch k {
+	case kindPut:
+		return trailers | flagVerdict
+	case kindTxn, kindUploadTxn:
+		return trailers | flagVerdict | flagRequestID
+	}
+	return trailers
+}
 
 // Bits of put and delete operations.
 const (

@@ -11,6 +11,7 @@ var kindNames = [256]string{
 	kindPut: "put", kindTxn: "txn", kindUploadTxn: "large txn", kindUploadPiece: "piece",
 	kindGrant: "lease grant", kindKeepAlive: "lease keep-alive", kindRevoke: "lease revoke",
 	kindCompact: "compact", kindExpire: "expire", kindSettings: "settings", kindMembers: "member update",
+	kindQuota: "quota", kindSchema: "schema",
 	kindAlarm: "alarm", kindDowngrade: "downgrade", kindAuth: "auth", kindLoginToken: "token", kindAccessToken: "access token",
 	kindHistory: "history settings", kindPurge: "purge", kindMachineToken: "machine token", kindBackupSchedule: "backup schedule",
 }

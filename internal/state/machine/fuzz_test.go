@@ -20,6 +20,9 @@ func FuzzCommand(f *testing.F) {
 	f.Add(EncodeUpdateMember(nil, kv.Member{ID: 1, Name: "x"}))
 	f.Add(EncodeAlarm(nil, kv.Alarm{Member: 1, Type: kv.AlarmNoSpace}, true))
 	f.Add(EncodeBackupSchedule(nil, new(testSchedule())))
+	f.Add(EncodeQuota(nil, &kv.QuotaChange{Prefix: "k", MaxKeys: new(int64(1))}))
+	f.Add(EncodeSchema(nil, &kv.Schema{Prefix: "k/", Document: "{}"}))
+	f.Add((&Verdict{Schemas: 1, Invalid: []uint64{0}}).Append(EncodeTxn(nil, &kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte("k")}}})))
 	f.Add(EncodeDowngrade(nil, "3.6.0"))
 	for range 10 {
 		f.Add(g.withRandomCallerAndTrace(g.accessTokenCommand()))

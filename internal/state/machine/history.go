@@ -43,6 +43,8 @@ type History struct {
 	Forgotten  kv.Revision
 	// Losses contains an element for each recovery that has removed members, oldest first.
 	Losses []Loss
+	// Quotas contains the periods of all quotas since the start, oldest first.
+	Quotas []QuotaPeriod
 }
 
 // Loss is a period in which members that no longer exist may have changed keys. The cluster has skipped from the
@@ -139,15 +141,22 @@ func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	id := m.applied.hash
 	id.mix(uint64(m.Cluster()), uint64(m.applied.index))
 	id.mix(uint64(m.store.Revision()), m.History().ID)
-	return &History{HistorySettings: s, ID: uint64(id) | 1, Start: m.store.Revision(), Started: m.recorder.wall}
+	return &History{HistorySettings: s, ID: uint64(id) | 1, Start: m.store.Revision(), Started: m.recorder.wall, Quotas: m.currentQuotaPeriods()}
+}
+
+// firstMarks returns the marks before the first records.
+func (h *History) firstMarks() (marks Marks) {
+	for i := range marks {
+		marks[i].Revision = h.Start
+	}
+	return marks
 }
 
 func (m *Machine) setHistory(h *History) {
 	m.flushEvents()
 	c := *m.config.Load()
 	if h.ID != c.history.ID {
-		start := Mark{Revision: h.Start}
-		m.recorder.last = Marks{start, start, start}
+		m.recorder.last = h.firstMarks()
 	}
 	c.history = h
 	m.setConfig(&c)
@@ -343,7 +352,11 @@ func (h *History) append(dst []byte) []byte {
 func (c *stateSnapshot) writeJournal(s *sectionWriter) {
 	s.raw(string(c.config.history.append(nil)))
 	s.uint(uint64(c.wall))
-	for _, k := range c.last {
+	s.marks(c.last[:QuotaMain])
+}
+
+func (s *sectionWriter) marks(marks []Mark) {
+	for _, k := range marks {
 		for _, n := range [...]uint64{k.Seq, uint64(k.Revision), uint64(k.Wall), uint64(k.Time)} {
 			s.uint(n)
 		}
@@ -364,8 +377,12 @@ func (c *stateSnapshot) readJournal(s *sectionReader) {
 			h.Losses = append(h.Losses, Loss{kv.Revision(s.int()), kv.Revision(s.int()), s.int(), s.int()})
 		})
 	}
-	c.config.history, c.wall = h, s.int()
-	for i := range c.last {
-		c.last[i] = Mark{s.uint(), kv.Revision(s.int()), s.int(), kv.Time(s.int())}
+	c.config.history, c.wall, c.last = h, s.int(), h.firstMarks()
+	s.marks(c.last[:QuotaMain])
+}
+
+func (s *sectionReader) marks(marks []Mark) {
+	for i := range marks {
+		marks[i] = Mark{s.uint(), kv.Revision(s.int()), s.int(), kv.Time(s.int())}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Series is the position of a [kv.Series] in [Marks].
+// Series is a class of records with its own share of the journal, and its position in [Marks].
 type Series uint8
 
 // The series.
@@ -16,11 +16,28 @@ const (
 	Main Series = iota
 	Busy
 	Admin
+	// QuotaMain and QuotaBusy contain the revisions of Main and Busy that change only prefixes with quotas.
+	QuotaMain
+	QuotaBusy
 	SeriesCount
 )
 
 // Public returns s as a [kv.Series].
-func (s Series) Public() kv.Series { return 1 << s }
+func (s Series) Public() kv.Series { return 1 << (s % QuotaMain) }
+
+// OfQuotas reports whether s is QuotaMain or QuotaBusy.
+func (s Series) OfQuotas() bool { return s >= QuotaMain }
+
+// String returns the name that the files of s have.
+func (s Series) String() string {
+	if s.OfQuotas() {
+		return "quota" + s.Public().String()
+	}
+	return s.Public().String()
+}
+
+// KeySeries returns the series that contain changes of keys.
+func KeySeries() []Series { return []Series{Main, Busy, QuotaMain, QuotaBusy} }
 
 // Mark identifies a record. The records of each series have consecutive numbers from 1, which are equal on all
 // members. A member therefore knows exactly which records it lacks.
@@ -50,9 +67,9 @@ type Event struct {
 //
 //	event = series and flags (1 byte) [wall time] [author] [admin]
 const (
-	eventSeries = 3
-	eventTime   = 1 << 2
-	eventAuthor = 1 << 3
+	eventSeries = 7
+	eventTime   = 1 << 3
+	eventAuthor = 1 << 4
 )
 
 const (
@@ -75,8 +92,8 @@ type recorder struct {
 	on bool
 	// user and trailer are the author of the current command.
 	user, trailer []byte
-	// notable is true if the open transaction has a change that is not a heartbeat.
-	notable bool
+	// open describes the open transaction.
+	open changeKinds
 
 	// pending contains the events that the feed has not received yet. author is the last author in it.
 	pending      Batch
@@ -124,27 +141,47 @@ func reserved(key []byte) bool {
 // MayBeBusy reports whether a change of the series Busy can have created or deleted the key k.
 func MayBeBusy(k *kv.KeyValue) bool { return temporary(k) || reserved(k.Key) }
 
-func (r *recorder) notePut(now, prev *kv.KeyValue) {
-	if r.on && !r.notable {
-		r.notable = now.Version <= busyVersion && !(MayBeBusy(now) && (prev.Version == 0 || MayBeBusy(prev)))
+func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {
+	if r.on {
+		r.open.add(now.Key, hasQuota, now.Version <= busyVersion && !(MayBeBusy(now) && (prev.Version == 0 || MayBeBusy(prev))))
 	}
 }
 
-func (r *recorder) noteDelete(prev *kv.KeyValue) {
-	if r.on && !r.notable {
-		r.notable = !MayBeBusy(prev)
+func (r *recorder) noteDelete(prev *kv.KeyValue, hasQuota bool) {
+	if r.on {
+		r.open.add(prev.Key, hasQuota, !MayBeBusy(prev))
 	}
+}
+
+// changeKinds describes the changes of a revision.
+type changeKinds struct {
+	notable bool // one is not a heartbeat
+	inside  bool // one has a quota
+	outside bool // one has no quota, and is not reserved like the record of an apply
+}
+
+func (c *changeKinds) add(key []byte, hasQuota, notable bool) {
+	*c = changeKinds{c.notable || notable, c.inside || hasQuota, c.outside || !hasQuota && !reserved(key)}
+}
+
+func (c changeKinds) series() Series {
+	switch limited := c.inside && !c.outside; {
+	case limited && c.notable:
+		return QuotaMain
+	case limited:
+		return QuotaBusy
+	case c.notable:
+		return Main
+	}
+	return Busy
 }
 
 // commit commits a transaction that has changes.
 func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	revision := tx.Commit()
 	if r := &m.recorder; r.on {
-		series := Busy
-		if r.notable {
-			series, r.notable = Main, false
-		}
-		m.addEvent(series)
+		m.addEvent(r.open.series())
+		r.open = changeKinds{}
 	}
 	return revision
 }

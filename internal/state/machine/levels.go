@@ -25,6 +25,7 @@ var kindLevels = [256]uint8{
 	kindCompact: 1, kindExpire: 1, kindSettings: 1, kindMembers: 1,
 	kindAlarm: 1, kindDowngrade: 1, kindAuth: 1, kindLoginToken: 1, kindAccessToken: 1,
 	kindHistory: HistoryLevel, kindPurge: HistoryLevel,
+	kindQuota: Level3, kindSchema: Level3,
 	kindMachineToken: Level3, kindBackupSchedule: Level3,
 }
 

@@ -89,8 +89,10 @@ type Machine struct {
 
 // scratch contains memory that commands reuse.
 type scratch struct {
-	txn          kv.Txn // the decoded transaction
-	outcomes     []bool // see plan.outcomes
+	txn          kv.Txn   // the decoded transaction
+	outcomes     []bool   // see plan.outcomes
+	writes       []*kv.Op // see plan.writes
+	verdict      Verdict  // of the current transaction
 	keysToDelete [][]byte
 	freeResults  []putResult // allocated, but not yet returned
 }
@@ -110,6 +112,8 @@ type config struct {
 	settings Settings
 	history  *History
 	backups  kv.StoredBackupSchedule
+	quotas   prefixTable[quota]
+	schemas  Schemas
 	changed  chan struct{} // closed when another config replaces this one
 }
 
@@ -221,7 +225,7 @@ func (m *Machine) prefetch(commands [][]byte) {
 // more, it returns nil.
 func putKey(command []byte) []byte {
 	const header = 4 // kind, flags, op bits and key length
-	if len(command) < header || kind(command[0]) != kindPut || command[1]&^(callerFlags|flagAuthor|flagTrace) != 0 ||
+	if len(command) < header || kind(command[0]) != kindPut || command[1]&^kindPut.flags() != 0 ||
 		command[3] >= 0x80 || len(command)-header < int(command[3]) {
 		return nil
 	}

@@ -35,6 +35,7 @@ import (
 //	           a second string with their provenances since format version 7
 //	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history.go
 //	backups  = the backup schedule                         since format version 7; see backup_schedule.go
+//	quotas, schemas                                        optional since format version 7; see quotas.go and schemas.go
 //
 // A cluster writes the newest format that the programs of its level can read: version 5 at level 1, 6 at level 2,
 // and 7 at level 3.
@@ -61,6 +62,8 @@ const (
 	tagAuth
 	tagJournal
 	tagBackups
+	tagQuotas
+	tagSchemas
 )
 
 // stateSnapshot contains the state after one log entry. Any goroutine can encode it while
@@ -140,6 +143,10 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	if s.version > level2Snapshot {
 		s.byte(tagBackups)
 		c.config.writeBackupSchedule(&s)
+		s.byte(tagQuotas)
+		c.writeQuotas(&s)
+		s.byte(tagSchemas)
+		c.config.schemas.write(&s)
 	}
 	s.byte(tagKeys)
 	if s.err == nil {
@@ -169,6 +176,9 @@ func (m *Machine) Restore(r io.Reader) error {
 	if err := store.Load(buffered, m.options.LoadGoroutines); err != nil {
 		store.Close()
 		return fmt.Errorf("restore keys: %w", err)
+	}
+	for _, q := range c.config.quotas.rules {
+		q.count(store)
 	}
 	m.retainChanges()
 	old, replaced := m.store, m.storeReplaced
@@ -223,10 +233,12 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 		{tagAuth, c.readAuth},
 		{tagJournal, c.readJournal},
 		{tagBackups, c.config.readBackupSchedule},
+		{tagQuotas, c.readQuotas},
+		{tagSchemas, c.config.schemas.read},
 		{tagKeys, func(*sectionReader) {}},
 	} {
 		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot ||
-			section.tag == tagBackups && s.version <= level2Snapshot {
+			section.tag >= tagBackups && s.version <= level2Snapshot || section.tag > tagBackups && !s.startsWith(section.tag) {
 			continue
 		}
 		if tag := s.byte(); s.err == nil && tag != section.tag {

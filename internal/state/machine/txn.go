@@ -16,6 +16,7 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		d.upload = m.uploads.take(d.uploadID())
 	}
 	d.branches(t, 1)
+	m.verdict = d.verdict(flags)
 	defer clearTxn(t)
 	if d.end() != nil {
 		return nil
@@ -68,9 +69,18 @@ func (m *Machine) runNewTxn(t *kv.Txn, uploadIncomplete bool) any {
 		compacted: m.store.CompactRevision(),
 		checkPut:  m.checkPut,
 		outcomes:  m.outcomes[:0],
+		writes:    m.writes[:0],
 	}
 	err := p.check(t)
-	m.outcomes = p.outcomes
+	var overriding []*kv.Op
+	if err == nil {
+		overriding, err = m.checkSchemas(tx, t, p.writes)
+	}
+	if err == nil {
+		err = m.checkQuotas(tx, p.writes)
+	}
+	clear(p.writes)
+	m.outcomes, m.writes = p.outcomes, p.writes
 	if err != nil {
 		tx.Discard()
 		return err
@@ -82,6 +92,9 @@ func (m *Machine) runNewTxn(t *kv.Txn, uploadIncomplete bool) any {
 		m.commit(tx)
 	} else {
 		tx.Discard()
+	}
+	if overriding != nil {
+		m.auditOverride(overriding)
 	}
 	setHeaders(result, m.header())
 	return result
@@ -117,6 +130,8 @@ type plan struct {
 	// outcomes contains the result of the comparisons for the transaction and each
 	// nested transaction, in the order of execution.
 	outcomes []bool
+	// writes contains the puts and deletions of the selected branches, in the order of execution.
+	writes []*kv.Op
 }
 
 // check evaluates the comparisons of t, and checks the operations of the selected
@@ -134,8 +149,10 @@ func (p *plan) check(t *kv.Txn) error {
 		var err error
 		switch op := &ops[i]; op.Kind {
 		case kv.OpPut:
+			p.writes = append(p.writes, op)
 			err = p.checkPut(p.txnReader, op)
 		case kv.OpDelete:
+			p.writes = append(p.writes, op)
 			if len(op.End) == 0 {
 				err = checkKey(op.Key)
 			}

@@ -1,0 +1,133 @@
+// Package rules manages the quotas and schemas of a cluster, and checks writes against the schemas.
+package rules
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Host implements [kv.QuotaAdmin] and [kv.SchemaAdmin] with the parts of a member.
+type Host struct {
+	Machine *machine.Machine
+	Log     *slog.Logger
+	// Compile is nil in a program without a validator.
+	Compile kv.SchemaCompiler
+	// Barrier waits until the state is recent enough for a read.
+	Barrier   func(context.Context, kv.ReadLevel) error
+	Caller    func(context.Context) *kv.Caller
+	Authorize func(context.Context, kv.Right) error
+	Propose   func(ctx context.Context, encode func(dst []byte) []byte) (any, error)
+
+	// Rejections and Warnings count the transactions that have violated a schema.
+	Rejections, Warnings atomic.Uint64
+	loggedAt             atomic.Int64 // the second of the last warning
+}
+
+// hidden returns a function that reports whether the caller must not see the rule of a prefix.
+func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
+	if err := h.Barrier(ctx, kv.Strong); err != nil {
+		return nil, err
+	}
+	subject := h.Machine.Subject(h.Caller(ctx))
+	permitted, err := subject.Prefixes(false)
+	manages := subject.CheckRight(kv.ManageCluster) == nil
+	return func(prefix string) bool { return !manages && !permitted(prefix) }, err
+}
+
+// admit returns an error unless the caller can change the rule of a prefix. rule is the subject of the messages.
+func (h *Host) admit(ctx context.Context, rule, prefix string) error {
+	if len(prefix) > kv.MaxRulePrefix {
+		return kv.Errorf(kv.InvalidArgument, "the prefix of %s can have at most %d bytes", rule, kv.MaxRulePrefix)
+	}
+	if err := h.Barrier(ctx, kv.Strong); err != nil {
+		return err
+	}
+	return cmp.Or(h.Authorize(ctx, kv.ManageCluster), h.Machine.RequireLevel(machine.Level3, rule))
+}
+
+func (h *Host) Quotas(ctx context.Context) ([]kv.Quota, error) {
+	hidden, err := h.hidden(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(h.Machine.Quotas(), func(q kv.Quota) bool { return hidden(q.Prefix) }), nil
+}
+
+func (h *Host) SetQuota(ctx context.Context, c kv.QuotaChange) (kv.Quota, error) {
+	if c.MaxBytes == nil && c.MaxKeys == nil {
+		return kv.Quota{}, machine.ErrNoQuotaLimit
+	}
+	return h.changeQuota(ctx, &c)
+}
+
+func (h *Host) RemoveQuota(ctx context.Context, prefix string) error {
+	_, err := h.changeQuota(ctx, &kv.QuotaChange{Prefix: prefix})
+	return err
+}
+
+func (h *Host) changeQuota(ctx context.Context, c *kv.QuotaChange) (kv.Quota, error) {
+	if err := h.admit(ctx, "a quota", c.Prefix); err != nil {
+		return kv.Quota{}, err
+	}
+	result, err := h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeQuota(dst, c) })
+	if err != nil {
+		return kv.Quota{}, err
+	}
+	return *result.(*kv.Quota), nil
+}
+
+func (h *Host) Schemas(ctx context.Context) (all []kv.Schema, _ error) {
+	hidden, err := h.hidden(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range h.Machine.Schemas().All() {
+		if !hidden(s.Prefix) {
+			all = append(all, kv.Schema{Prefix: s.Prefix, Warn: s.Warn})
+		}
+	}
+	return all, nil
+}
+
+func (h *Host) Schema(ctx context.Context, prefix string) (kv.Schema, error) {
+	if hidden, err := h.hidden(ctx); err != nil || hidden(prefix) {
+		return kv.Schema{}, cmp.Or[error](err, kv.ErrPermissionDenied)
+	}
+	for _, s := range h.Machine.Schemas().All() {
+		if s.Prefix == prefix {
+			return s.Schema, nil
+		}
+	}
+	return kv.Schema{}, kv.ErrSchemaNotFound
+}
+
+func (h *Host) SetSchema(ctx context.Context, s kv.Schema) error {
+	if err := cmp.Or(h.admit(ctx, "a schema", s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
+		return err
+	}
+	if h.Compile == nil {
+		return errNoValidator
+	}
+	if _, err := h.Compile(s); err != nil {
+		return kv.Errorf(kv.InvalidArgument, "%v", err)
+	}
+	return h.changeSchema(ctx, &s)
+}
+
+func (h *Host) RemoveSchema(ctx context.Context, prefix string) error {
+	if err := h.admit(ctx, "a schema", prefix); err != nil {
+		return err
+	}
+	return h.changeSchema(ctx, &kv.Schema{Prefix: prefix})
+}
+
+func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
+	_, err := h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeSchema(dst, s) })
+	return err
+}

@@ -1,0 +1,77 @@
+package machine
+
+import (
+	"math"
+	"slices"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// The part of the section of the quotas that belongs to the history:
+//
+//	history = n (prefix after last)… 2 × (seq revision wall time)
+
+// QuotaPeriod contains the revisions in which a prefix has had a quota: from After+1 to Last. A gap in the series
+// [QuotaMain] or [QuotaBusy] hides only changes of such prefixes, and of reserved keys.
+type QuotaPeriod struct {
+	Prefix      string
+	After, Last kv.Revision
+}
+
+const (
+	// ongoing is the last revision of a quota that still exists.
+	ongoing kv.Revision = math.MaxInt64
+	// maxQuotaPeriods limits [History.Quotas]. Beyond it, two periods that have ended become one for all keys.
+	maxQuotaPeriods = 2 * kv.MaxQuotas
+)
+
+// currentQuotaPeriods returns the periods of a history that starts now.
+func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
+	for _, prefix := range m.config.Load().quotas.prefixes {
+		all = append(all, QuotaPeriod{prefix, m.store.Revision(), ongoing})
+	}
+	return all
+}
+
+// noteQuotaPeriod records that the quota of a prefix starts or ends at the current revision.
+func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
+	h := *m.History()
+	if !h.Enabled {
+		return
+	}
+	if h.Quotas = slices.Clone(h.Quotas); !ends {
+		h.Quotas = append(h.Quotas, QuotaPeriod{prefix, m.store.Revision(), ongoing})
+	}
+	var ended []int
+	for i := range h.Quotas {
+		if p := &h.Quotas[i]; p.Last != ongoing {
+			ended = append(ended, i)
+		} else if ends && p.Prefix == prefix {
+			p.Last = m.store.Revision()
+		}
+	}
+	if len(h.Quotas) > maxQuotaPeriods && len(ended) > 1 {
+		first := &h.Quotas[ended[0]]
+		first.Prefix, first.Last = "", max(first.Last, h.Quotas[ended[1]].Last)
+		h.Quotas = slices.Delete(h.Quotas, ended[1], ended[1]+1)
+	}
+	m.setHistory(&h)
+}
+
+func (c *stateSnapshot) writeQuotaHistory(s *sectionWriter) {
+	s.uint(uint64(len(c.config.history.Quotas)))
+	for _, p := range c.config.history.Quotas {
+		s.string(p.Prefix)
+		s.uint(uint64(p.After))
+		s.uint(uint64(p.Last))
+	}
+	s.marks(c.last[QuotaMain:])
+}
+
+func (c *stateSnapshot) readQuotaHistory(s *sectionReader) {
+	h := c.config.history
+	s.repeat(maxQuotaPeriods, func() {
+		h.Quotas = append(h.Quotas, QuotaPeriod{string(s.bytes(kv.MaxRulePrefix)), kv.Revision(s.int()), kv.Revision(s.int())})
+	})
+	s.marks(c.last[QuotaMain:])
+}

@@ -1,0 +1,136 @@
+package machine
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"strings"
+	"sync/atomic"
+
+	"github.com/concord-kv/concord/internal/state/mvcc"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Quotas need cluster level 3. A command without limits removes the quota. A member counts the use when it
+// reads a snapshot.
+//
+//	command = prefix limit limit                         bytes and keys
+//	limit   = changed (1 byte) [number]
+//	section = n (prefix maxBytes maxKeys)… history       see history_quotas.go
+
+type quota struct {
+	prefix            string
+	maxBytes, maxKeys int64
+	// Written by the goroutine that applies entries, read by any goroutine.
+	bytes, keys atomic.Int64
+}
+
+func (q *quota) export() kv.Quota {
+	return kv.Quota{Prefix: q.prefix, MaxBytes: q.maxBytes, MaxKeys: q.maxKeys, Bytes: q.bytes.Load(), Keys: q.keys.Load()}
+}
+
+// Quotas returns all quotas with their use, sorted by prefix.
+func (m *Machine) Quotas() (all []kv.Quota) {
+	for _, q := range m.config.Load().quotas.rules {
+		all = append(all, q.export())
+	}
+	return all
+}
+
+// HasQuota reports whether a quota applies to key.
+func (m *Machine) HasQuota(key []byte) bool { return m.config.Load().quotas.of(key) != nil }
+
+// count sets the use of q from the keys of a store.
+func (q *quota) count(store *mvcc.Store) {
+	var total growth
+	tx := store.Begin()
+	tx.Ascend([]byte(q.prefix), kv.Prefix([]byte(q.prefix)), func(r mvcc.Record) bool {
+		total.add(0, sizeOf(&r))
+		return true
+	})
+	tx.Discard()
+	q.bytes.Store(total.bytes)
+	q.keys.Store(total.keys)
+}
+
+// EncodeQuota encodes a command that sets a quota, whose result is a *kv.Quota. If both limits of c are nil,
+// the command removes the quota.
+func EncodeQuota(dst []byte, c *kv.QuotaChange) []byte {
+	dst = appendBytes(append(dst, byte(kindQuota), 0), c.Prefix)
+	for _, limit := range [...]*int64{c.MaxBytes, c.MaxKeys} {
+		if dst = append(dst, boolByte(limit != nil)); limit != nil {
+			dst = binary.AppendUvarint(dst, uint64(*limit))
+		}
+	}
+	return dst
+}
+
+// ErrNoQuotaLimit is the result of a change after which a quota would limit nothing.
+var ErrNoQuotaLimit = kv.Errorf(kv.InvalidArgument, "a quota needs a limit above 0 for bytes or for keys; 0 means no limit")
+
+func (m *Machine) runQuota(d *decoder) any {
+	c, next, remove := *m.config.Load(), &quota{prefix: string(d.bytes())}, true
+	old := c.quotas.get(next.prefix)
+	if old != nil {
+		next.maxBytes, next.maxKeys = old.maxBytes, old.maxKeys
+	}
+	for _, limit := range [...]*int64{&next.maxBytes, &next.maxKeys} {
+		if d.byte() == 1 {
+			*limit, remove = d.atMost(math.MaxInt64, errNegative), false
+		}
+	}
+	if d.end() != nil {
+		return nil
+	}
+	if err := m.RequireLevel(Level3, "a quota"); err != nil {
+		return err
+	}
+	action := "quota set"
+	switch err := c.quotas.admit(next.prefix, "quota", kv.MaxQuotas); {
+	case remove && old == nil:
+		return kv.ErrQuotaNotFound
+	case remove:
+		action, c.quotas = "quota remove", c.quotas.with(next.prefix, nil)
+	case err != nil:
+		return err
+	case next.maxBytes == 0 && next.maxKeys == 0:
+		return ErrNoQuotaLimit
+	default:
+		next.count(m.store)
+		c.quotas = c.quotas.with(next.prefix, next)
+	}
+	m.setConfig(&c)
+	if remove || old == nil {
+		m.noteQuotaPeriod(next.prefix, remove)
+	}
+	m.applied.hash.bytes([]byte(action + next.prefix))
+	m.applied.hash.mix(uint64(next.maxBytes), uint64(next.maxKeys))
+	m.audit(action, next.prefix, next.describe())
+	return new(next.export())
+}
+
+func (q *quota) describe() string {
+	var limits []string
+	if q.maxBytes > 0 {
+		limits = append(limits, fmt.Sprint("max bytes ", q.maxBytes))
+	}
+	if q.maxKeys > 0 {
+		limits = append(limits, fmt.Sprint("max keys ", q.maxKeys))
+	}
+	return strings.Join(limits, ", ")
+}
+
+func (c *stateSnapshot) writeQuotas(s *sectionWriter) {
+	c.config.quotas.write(s, func(q *quota) {
+		s.uint(uint64(q.maxBytes))
+		s.uint(uint64(q.maxKeys))
+	})
+	c.writeQuotaHistory(s)
+}
+
+func (c *stateSnapshot) readQuotas(s *sectionReader) {
+	c.config.quotas = readPrefixTable(s, kv.MaxQuotas, func(prefix string) *quota {
+		return &quota{prefix: prefix, maxBytes: s.int(), maxKeys: s.int()}
+	})
+	c.readQuotaHistory(s)
+}

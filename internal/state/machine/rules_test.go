@@ -1,0 +1,93 @@
+package machine
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+func quotaOf(prefix string, bytes, keys int64) []byte {
+	return EncodeQuota(nil, &kv.QuotaChange{Prefix: prefix, MaxBytes: &bytes, MaxKeys: &keys})
+}
+
+func schemaOf(prefix string) []byte {
+	return EncodeSchema(nil, &kv.Schema{Prefix: prefix, Document: "{}"})
+}
+
+// sized returns a put whose key and value have this size together.
+func sized(key string, size int) kv.Op {
+	return kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: make([]byte, size-len(key))}
+}
+
+func TestQuotaJudgesNetChange(t *testing.T) {
+	m := newTestMachine(t)
+	wantError(t, "at level 1", m.apply(quotaOf("a/", 100, 2)), kv.ErrLevelTooLow)
+	m.atLevel3().mustApply(encodeOps(sized("a/1", 50), sized("a0", 500)))
+	m.mustApply(quotaOf("a/", 100, 2))
+	worker := &Verdict{Worker: true}
+	for i, c := range []struct {
+		command     []byte
+		want        error
+		bytes, keys int64
+	}{
+		{encodeOps(sized("a/2", 51)), kv.ErrQuotaExceeded, 50, 1},
+		{encodeOps(sized("a/2", 5), sized("a/3", 5)), kv.ErrQuotaExceeded, 50, 1},
+		{encodeOps(sized("a/2", 50)), nil, 100, 2},
+		{encodeOps(sized("a/3", 50), deleteOf("a/1", "")), nil, 100, 2},
+		{encodeOps(deleteOf("a/2", ""), deleteOf("a/", "a/3"), sized("a/4", 60)), kv.ErrQuotaExceeded, 100, 2},
+		{encodeOps(deleteOf("a0", ""), nested(kv.Txn{Success: []kv.Op{sized("a/2", 51)}})), kv.ErrQuotaExceeded, 100, 2},
+		{encodeOps(nested(kv.Txn{Failure: []kv.Op{sized("a/2", 51)}})), nil, 100, 2},
+		{worker.Append(encodeOps(sized("a/4", 101))), kv.ErrQuotaExceeded, 100, 2},
+		{worker.Append(encodeOps(sized("a/4", 100))), nil, 200, 3},
+		{encodeOps(sized("a/4", 99)), nil, 199, 3},
+		{encodeOps(kv.Op{Kind: kv.OpPut, Key: []byte("a/4"), IgnoreValue: true}), nil, 199, 3},
+		{encodeOps(sized("a/5", 500), deleteOf("a/", "\x00")), nil, 0, 0},
+	} {
+		wantError(t, fmt.Sprint("command ", i), m.apply(c.command), c.want)
+		for range 2 {
+			wantEqual(t, fmt.Sprint("use ", i), m.Quotas(), []kv.Quota{{Prefix: "a/", MaxBytes: 100, MaxKeys: 2, Bytes: c.bytes, Keys: c.keys}})
+			m.restart()
+		}
+	}
+}
+
+func TestInvalidRules(t *testing.T) {
+	m := newAuthMachine(t).atLevel3()
+	for _, encode := range []func(string) []byte{schemaOf, func(prefix string) []byte { return quotaOf(prefix, 1, 0) }} {
+		m.mustApply(encode("a/b/"))
+		m.mustApply(encode("a/c/"))
+		for _, prefix := range []string{"a/", "a/b/c/"} {
+			wantCode(t, prefix, m.apply(encode(prefix)), kv.FailedPrecondition)
+		}
+		for _, prefix := range []string{"", "\xff/", strings.Repeat("/", kv.MaxRulePrefix+1)} {
+			wantCode(t, prefix, m.apply(encode(prefix)), kv.InvalidArgument)
+		}
+		wantError(t, "user", m.apply(m.asUser("u", encode("b/"))), kv.ErrPermissionDenied)
+	}
+	wantError(t, "no limit", m.apply(quotaOf("b/", 0, 0)), ErrNoQuotaLimit)
+	wantCode(t, "reserved", m.apply(schemaOf(kv.ReservedPrefix)), kv.InvalidArgument)
+	wantDistinctHashes(t, func() *testMachine { return newTestMachine(t).atLevel3() }, map[string][]byte{
+		"bytes": quotaOf("a/", 1, 0), "keys": quotaOf("a/", 0, 1), "prefix": quotaOf("b/", 1, 0), "a": schemaOf("a/"), "b": schemaOf("b/"),
+	})
+}
+
+func TestVerdictNeedsCurrentSchema(t *testing.T) {
+	m := newTestMachine(t).atLevel3()
+	m.mustApply(schemaOf("a/"))
+	m.mustApply(schemaOf("b/"))
+	m.Bootstrap(2, m.Members())
+	m.restart()
+	first := &Verdict{Schemas: 1}
+	wantError(t, "unchecked", m.apply(encodeOps(putOf("a/1"))), ErrSchemasChanged)
+	wantError(t, "unchanged schema", m.apply(first.Append(encodeOps(putOf("a/1")))), nil)
+	wantError(t, "newer schema", m.apply(first.Append(encodeOps(putOf("b/1")))), ErrSchemasChanged)
+	wantError(t, "exempt", m.apply(encodeOps(putOf("c"), deleteOf("b/", "b0"))), nil)
+
+	invalid := &Verdict{Schemas: 2, Invalid: []uint64{0}}
+	wantError(t, "invalid", m.apply(invalid.Append(encodeOps(deleteOf("a/1", "")))), kv.ErrSchemaViolation)
+	wantError(t, "absent key", m.apply(invalid.Append(encodeOps(deleteOf("a/2", "")))), nil)
+	m.mustApply(EncodeSchema(nil, &kv.Schema{Prefix: "a/"}))
+	wantError(t, "removed schema", m.apply(invalid.Append(encodeOps(putOf("a/1")))), nil)
+}

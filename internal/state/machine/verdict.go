@@ -1,0 +1,148 @@
+package machine
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/state/mvcc"
+	"github.com/concord-kv/concord/kv"
+)
+
+// flagVerdict is set if the body of a put or a transaction ends with a [Verdict], which needs cluster level 3.
+//
+//	verdict = bits (1 byte) schemas n position…
+const flagVerdict = 1 << 6
+
+const (
+	verdictOverride = 1 << iota
+	verdictWorker
+)
+
+// Verdict is the result of the checks by the member that proposes a transaction. All members follow it, so their
+// states stay equal even if their validators differ.
+type Verdict struct {
+	// Schemas is the [Schemas.Revision] that the member has used, or 0 if it has checked nothing.
+	Schemas uint64
+	// Invalid contains the positions of the writes that violate their schema, in the order of [EachWrite].
+	Invalid []uint64
+	// Override accepts all writes. It needs the right [kv.ManageCluster], and is audited.
+	Override bool
+	// Worker is true if the transaction claims or moves a job. It may use twice the quota, so that a full queue can be emptied.
+	Worker bool
+}
+
+// ErrSchemasChanged is the result of a write whose schema is newer than its [Verdict]. The member must check it again.
+var ErrSchemasChanged = kv.Errorf(kv.Unavailable, "the schema has changed during the write; nothing was done, try again")
+
+// InvalidWrite is the result of a transaction that would execute the write [Verdict.Invalid][i].
+type InvalidWrite int
+
+func (InvalidWrite) Error() string { return kv.ErrSchemaViolation.Message }
+
+// Unwrap returns [kv.ErrSchemaViolation].
+func (InvalidWrite) Unwrap() error { return kv.ErrSchemaViolation }
+
+// EachWrite calls f for the puts and deletions in all branches of t.
+func EachWrite(t *kv.Txn, f func(*kv.Op)) {
+	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
+		for i := range ops {
+			if op := &ops[i]; op.Kind == kv.OpTxn {
+				EachWrite(op.Txn, f)
+			} else if op.Kind != kv.OpRange {
+				f(op)
+			}
+		}
+	}
+}
+
+// Append adds v to an encoded transaction without trailers. The zero value adds nothing.
+func (v *Verdict) Append(cmd []byte) []byte {
+	if v.Schemas == 0 && !v.Worker {
+		return cmd
+	}
+	cmd[1] |= flagVerdict
+	cmd = append(cmd, boolByte(v.Override)*verdictOverride|boolByte(v.Worker)*verdictWorker)
+	cmd = binary.AppendUvarint(binary.AppendUvarint(cmd, v.Schemas), uint64(len(v.Invalid)))
+	for _, position := range v.Invalid {
+		cmd = binary.AppendUvarint(cmd, position)
+	}
+	return cmd
+}
+
+func (d *decoder) verdict(flags byte) (v Verdict) {
+	if flags&flagVerdict == 0 {
+		return v
+	}
+	bits := d.byte()
+	if bits >= verdictWorker<<1 {
+		d.fail(errUnknown)
+	}
+	v.Override, v.Worker, v.Schemas = bits&verdictOverride != 0, bits&verdictWorker != 0, d.uint()
+	for n := d.count(1); n > 0; n-- {
+		v.Invalid = append(v.Invalid, d.uint())
+	}
+	return v
+}
+
+// invalidWrites returns the error for each invalid write of t.
+func (v *Verdict) invalidWrites(t *kv.Txn) map[*kv.Op]error {
+	if len(v.Invalid) == 0 {
+		return nil
+	}
+	invalid, position := map[*kv.Op]error{}, uint64(0)
+	EachWrite(t, func(op *kv.Op) {
+		if i := len(invalid); i < len(v.Invalid) && v.Invalid[i] == position {
+			invalid[op] = InvalidWrite(i)
+		}
+		position++
+	})
+	return invalid
+}
+
+// hasRule reports whether key has a quota or a schema.
+func (c *config) hasRule(key []byte) bool {
+	return c.quotas.of(key) != nil || c.schemas.table.of(key) != nil
+}
+
+// checkSchemas applies the verdict to the writes that t will execute. It returns those that override a schema.
+func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, writes []*kv.Op) (overriding []*kv.Op, _ error) {
+	schemas, invalid := m.Schemas(), m.verdict.invalidWrites(t)
+	for _, op := range writes {
+		switch s := schemas.For(op); {
+		case s == nil || s.Warn:
+		case s.revision > m.verdict.Schemas:
+			return nil, ErrSchemasChanged
+		case m.verdict.Override:
+			overriding = append(overriding, op)
+		case invalid[op] != nil:
+			if _, exists := tx.Get(op.Key); exists || op.Kind == kv.OpPut {
+				return nil, invalid[op]
+			}
+		}
+	}
+	if overriding != nil {
+		if err := m.access.caller.CheckRight(kv.ManageCluster); err != nil {
+			return nil, fmt.Errorf("%w: the override of a schema needs the role %s or %s", err, kv.RootName, kv.ClusterRole)
+		}
+	}
+	return overriding, nil
+}
+
+// auditOverride records writes that were not checked.
+func (m *Machine) auditOverride(writes []*kv.Op) {
+	const listed = 10
+	var prefixes, keys []string
+	for _, op := range writes {
+		prefixes = append(prefixes, m.Schemas().For(op).Prefix)
+	}
+	for _, op := range writes[:min(len(writes), listed)] {
+		keys = append(keys, DescribeRange(op.Key, nil))
+	}
+	if len(writes) > listed {
+		keys = append(keys, fmt.Sprintf("and %d more", len(writes)-listed))
+	}
+	slices.Sort(prefixes)
+	m.audit("schema override", strings.Join(slices.Compact(prefixes), " "), strings.Join(keys, ", "))
+}

@@ -1,0 +1,56 @@
+package kv
+
+import "context"
+
+// Limits of quotas and schemas.
+const (
+	// MaxQuotas and MaxSchemas limit their numbers in a cluster.
+	MaxQuotas  = 10_000
+	MaxSchemas = 10_000
+	// MaxRulePrefix is the maximum length of the prefix of a quota or a schema, in bytes.
+	MaxRulePrefix = 256
+)
+
+// Errors of quotas.
+var (
+	// ErrQuotaExceeded: a transaction would take a prefix above its [Quota], and has changed nothing.
+	ErrQuotaExceeded = &Error{Code: ResourceExhausted, Message: "quota exceeded", Err: ErrNoSpace}
+	ErrQuotaNotFound = &Error{Code: NotFound, Message: "this prefix has no quota"}
+)
+
+// Quota limits the current keys with a prefix. Old revisions do not count.
+type Quota struct {
+	Prefix string
+	// MaxBytes limits the total length of the keys and values, and MaxKeys their number. 0 means no limit.
+	MaxBytes, MaxKeys int64
+	// Bytes and Keys are the use. They can exceed the limits, for example after these were lowered.
+	Bytes, Keys int64
+}
+
+// Used returns the fraction in use of the limit that is closer to being reached.
+func (q Quota) Used() (fraction float64) {
+	if q.MaxBytes > 0 {
+		fraction = float64(q.Bytes) / float64(q.MaxBytes)
+	}
+	if q.MaxKeys > 0 {
+		fraction = max(fraction, float64(q.Keys)/float64(q.MaxKeys))
+	}
+	return fraction
+}
+
+// QuotaChange creates or changes a [Quota]. Nil fields keep their values. At least one limit must remain.
+type QuotaChange struct {
+	Prefix            string
+	MaxBytes, MaxKeys *int64
+}
+
+// QuotaAdmin manages quotas. Changes need feature level 3 and the right [ManageCluster].
+type QuotaAdmin interface {
+	// Quotas returns the quotas, sorted by prefix. Without [ManageCluster], it omits the prefixes in which the caller
+	// has no permission. The read is linearizable.
+	Quotas(ctx context.Context) ([]Quota, error)
+	// SetQuota fails if the prefix contains that of another quota, or is contained in it.
+	SetQuota(ctx context.Context, c QuotaChange) (Quota, error)
+	// RemoveQuota returns [ErrQuotaNotFound] unless exactly this prefix has a quota.
+	RemoveQuota(ctx context.Context, prefix string) error
+}

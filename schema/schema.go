@@ -1,0 +1,30 @@
+// Package schema checks keys against JSON Schemas. A program that embeds a member needs it to write keys that
+// have an enforced schema:
+//
+//	db, err := concord.Open(ctx, "data", concord.Schemas(schema.Compile))
+package schema
+
+import (
+	"github.com/concord-kv/concord/internal/keyschema"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Compile is a [kv.SchemaCompiler]. It never reads files or the network.
+func Compile(s kv.Schema) (check func(*kv.Op) *kv.Violation, err error) {
+	compiled, err := keyschema.Compile([]byte(s.Document))
+	if err != nil {
+		return nil, err
+	}
+	return func(op *kv.Op) *kv.Violation {
+		var v *keyschema.Violation
+		if name := string(op.Key[len(s.Prefix):]); op.Kind == kv.OpPut {
+			v = compiled.CheckPut(name, op.Value)
+		} else {
+			v = compiled.CheckDelete(name)
+		}
+		if v == nil {
+			return nil
+		}
+		return &kv.Violation{Key: string(op.Key), Rule: v.Rule, Expected: v.Expected, Warn: s.Warn}
+	}, nil
+}

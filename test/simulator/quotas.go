@@ -1,0 +1,91 @@
+package simulator
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// quotaAdmin is a client that sets, changes and removes quotas near the current use.
+type quotaAdmin struct {
+	client
+	random random
+}
+
+// enableQuotas gives half of the ordinary runs feature level 3 and a quotaAdmin.
+func (s *simulation) enableQuotas(initial *machine.Machine) {
+	if r := newRandom(s.options.Seed, "quotas"); s.options.Bug == nil && s.settings.autopilot.shape == nil && r.chance(0.5) {
+		initial.SetInitialLevel(machine.Level3)
+		s.loop.after(s.settings.election, (&quotaAdmin{client{sim: s, id: 400}, r}).change)
+	}
+}
+
+func (a *quotaAdmin) change() {
+	s := a.sim
+	if s.clientsStopped {
+		return
+	}
+	a.switchMember()
+	c := &kv.QuotaChange{Prefix: pick(a.random, "k00", "k01", "k02")}
+	if use := usageOf(s.model.keys, kv.Quota{Prefix: c.Prefix}); a.random.chance(0.8) {
+		c.MaxBytes, c.MaxKeys = new(1+a.random.Int64N(3*use.Bytes+100)), new(a.random.Int64N(2*use.Keys+3))
+	}
+	a.propose(&command{quota: c}, func(bool) { s.loop.after(a.random.exponential(4*s.settings.election), a.change) })
+}
+
+// usageOf returns q with the use of these keys.
+func usageOf(keys map[string]kv.KeyValue, q kv.Quota) kv.Quota {
+	for key, k := range keys {
+		if strings.HasPrefix(key, q.Prefix) {
+			q.Keys, q.Bytes = q.Keys+1, q.Bytes+int64(len(key)+len(k.Value))
+		}
+	}
+	return q
+}
+
+func (m *model) changeQuota(c *kv.QuotaChange) any {
+	if c.MaxBytes != nil {
+		m.quotas[c.Prefix] = kv.Quota{Prefix: c.Prefix, MaxBytes: *c.MaxBytes, MaxKeys: *c.MaxKeys}
+		return new(usageOf(m.keys, m.quotas[c.Prefix]))
+	}
+	q, ok := m.quotas[c.Prefix]
+	if !ok {
+		return kv.ErrQuotaNotFound
+	}
+	delete(m.quotas, c.Prefix)
+	return &q
+}
+
+// exceedsQuota compares the use before and after the transaction.
+func (txn *modelTxn) exceedsQuota() bool {
+	if len(txn.model.quotas) == 0 {
+		return false
+	}
+	keys := maps.Clone(txn.model.keys)
+	for key, v := range txn.written {
+		if keys[key] = v.kv; v.deleted {
+			delete(keys, key)
+		}
+	}
+	for _, q := range txn.model.quotas {
+		before, after := usageOf(txn.model.keys, q), usageOf(keys, q)
+		if after.Bytes > max(before.Bytes, q.MaxBytes) || q.MaxKeys > 0 && after.Keys > max(before.Keys, q.MaxKeys) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkQuotas compares the counts of a member with the keys of the model.
+func (m *member) checkQuotas() {
+	var want []kv.Quota
+	for _, prefix := range slices.Sorted(maps.Keys(m.sim.model.quotas)) {
+		want = append(want, usageOf(m.sim.model.keys, m.sim.model.quotas[prefix]))
+	}
+	if got := m.process.machine.Quotas(); !slices.Equal(got, want) {
+		violate("%s has the quotas %+v, but the model has %+v", m, got, want)
+	}
+}
