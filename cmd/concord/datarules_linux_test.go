@@ -104,7 +104,7 @@ var ownershipCases = map[string][]ownershipCase{
 }
 
 // keepData contains the other commands, and groups of commands. They delete or replace no keys and no files of the user.
-var keepData = strings.Split("alarm,auth,backup dump,backup ls,backup schedule,backup verify,"+
+var keepData = strings.Split("alarm,auth,quota,schema,backup dump,backup ls,backup schedule,backup verify,"+
 	"can,check,cluster add,cluster autopilot,cluster discover,cluster leave,"+
 	"cluster members,cluster move-leader,cluster promote,cluster reads,cluster remove,cluster status,compact,completion,defrag,dns,du,find,"+
 	"get,help,lease grant,lease keep-alive,lease ls,lease ttl,lock ls,log-level,ls,role,service disable,service enable,service ls,"+

@@ -55,6 +55,7 @@ type commandCase struct {
 func commandCases(etcd, consul string) []commandCase {
 	cases := []commandCase{
 		{canReadWrite, "txn", "value(\"in/key\") = \"x\"\n\nput in/new x\n\nget in/key\n"},
+		{clusterAdmin, "schema set s/ -f -", "{}"},
 		{authAdmin, "user passwd nobody", "x\n"},
 		{canRead, "apply -f - --format env --prefix in/ --check", "key=y\n"},
 		{canWrite, "load -", "{\"key\":\"in/new\",\"value\":\"x\"}\n"},
@@ -68,7 +69,8 @@ func commandCases(etcd, consul string) []commandCase {
 			"lease grant 1h --id 1b59", "lease revoke 77", "lease ttl 1b59", "cluster status", "cluster members", "cluster autopilot", "cluster reads", "cluster retention", "cluster level", "cluster history", "top --once --interval 100ms", "alarm ls",
 			"alarm clear", "login --tls-ca= --profile PROFILE", // without an alarm, the command only reads
 		}},
-		{anyCaller, []string{"backup schedule"}},
+		{anyCaller, []string{"backup schedule", "quota ls", "schema ls"}},
+		{clusterAdmin, []string{"quota set q/ --max-keys 1", "quota rm nosuch", "schema rm nosuch/", "schema get nosuch/"}},
 		{rootOnly, []string{"backup schedule --off", "backup schedule --confirm"}},
 		{anyAccessToken, []string{"token ls"}},
 		{canRead, []string{

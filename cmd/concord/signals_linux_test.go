@@ -55,6 +55,8 @@ var inputCommands = map[string]string{
 	"queue add q":                         "locks/queue.go",
 	"txn":                                 "keys/txn.go",
 	"txn in.env":                          "keys/txn.go",
+	"schema set a/ -f -":                  "config/schema.go",
+	"schema set a/ -f in.env":             "config/schema.go",
 	"load -":                              "config/load.go",
 	"apply --prefix a/ -f - --format env": "config/inputs.go",
 	"load in.env":                         "config/load.go",

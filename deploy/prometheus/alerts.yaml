@@ -218,6 +218,14 @@ groups:
         annotations:
           summary: 'No changes were uploaded for ten minutes, so a restore would lose them.'
           next: '''concord cluster status'' shows the cause. Check the destination, and that all members have --backup-to.'
+      - alert: ConcordQuotaNearlyFull
+        expr: 'max by (job, prefix, limit) (concord_quota_used_ratio) >= 0.8'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The prefix {{ $labels.prefix }} uses at least 80 % of its quota.'
+          next: 'Find its largest keys with concord du, or raise the limit with concord quota set.'
       - alert: ConcordWatchBehind
         expr: 'concord_watch_lag_revisions > 10000'
         for: 5m

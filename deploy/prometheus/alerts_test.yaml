@@ -582,3 +582,17 @@ tests:
             exp_annotations:
               summary: "The cluster has three or more zones, but the loss of one zone would stop it."
               next: "Run concord cluster status to find the zone, and start the missing members of the other zones."
+  - interval: 1m
+    input_series:
+      - {series: 'concord_quota_used_ratio{job="concord", instance="n1", prefix="a/", limit="keys"}', values: '0.79x5 0.8x5'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: ConcordQuotaNearlyFull
+        exp_alerts: []
+      - eval_time: 9m
+        alertname: ConcordQuotaNearlyFull
+        exp_alerts:
+          - exp_labels: {"job": "concord", "prefix": "a/", "limit": "keys", "severity": "warning"}
+            exp_annotations:
+              summary: "The prefix a/ uses at least 80 % of its quota."
+              next: "Find its largest keys with concord du, or raise the limit with concord quota set."

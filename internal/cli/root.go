@@ -84,7 +84,7 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 		}},
 		{"Configuration:", constructors{
 			config.NewApplyCommand, config.NewDumpCommand, config.NewLoadCommand, config.NewEditCommand, config.NewRunCommand,
-			config.NewTemplateCommand,
+			config.NewTemplateCommand, config.NewSchemaCommand,
 		}},
 		{"Service discovery:", constructors{services.NewServiceCommand, services.NewDNSCommand}},
 		{"Start members:", constructors{
@@ -93,7 +93,7 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 			etcd.NewEtcdCommand,
 		}},
 		{"Operate a cluster:", constructors{
-			newClusterCommand, cluster.NewTopCommand, cluster.NewLogLevelCommand,
+			newClusterCommand, cluster.NewTopCommand, keys.NewQuotaCommand, cluster.NewLogLevelCommand,
 			cluster.NewAlarmCommand, cluster.NewCompactCommand, benchmark.NewBenchCommand,
 		}},
 		{"Backup and import:", constructors{backup.NewBackupCommand, backup.NewCheckCommand, backup.NewImportCommand}},

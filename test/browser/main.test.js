@@ -146,3 +146,19 @@ test('a restricted token shows its own keys, and a new login keeps unsaved text'
   await click(page, 'Log in');
   await row(page, 'other/').waitFor();
 });
+
+test('the console shows quotas, and violations of a schema before it writes', async (t) => {
+  const cluster = await startCluster(t);
+  const schema = { properties: { port: { type: 'integer' } }, required: ['port'] };
+  await cluster.put('app/port', '80');
+  await cluster.api('PUT', 'cluster/quotas', { prefix: 'app/', max_keys: 7 });
+  await cluster.api('PUT', 'cluster/schemas', { prefix: 'app/', document: JSON.stringify(schema) });
+  const page = await openPage(t, cluster.url);
+  await see(page, '1 of 7');
+  await visit(page, '#/keys?key=app/port');
+  await click(page, 'Edit');
+  await typeInLine(page, 0, 'x');
+  await click(page, 'Review and save');
+  await see(dialog(page), 'expected an integer (rule type)');
+  assert.ok(await dialog(page).getByRole('button', { name: 'Save' }).isDisabled());
+});

@@ -16,6 +16,7 @@ const (
 	RevertsHeader   = "concord-reverts"
 	RestoresHeader  = "concord-restores"
 	ContinuesHeader = "concord-continues"
+	OverrideHeader  = "concord-override-schema"
 )
 
 // AuthorHeaders returns the headers for the fields that a client states, or nil.
@@ -39,12 +40,15 @@ func AuthorHeaders(a *kv.Author) map[string]string {
 	if a.Continues > 0 {
 		h[ContinuesHeader] = strconv.FormatInt(int64(a.Continues), 10)
 	}
+	if a.OverrideSchema {
+		h[OverrideHeader] = "true"
+	}
 	return h
 }
 
 // HasStatedFields reports whether a, which can be nil, has a field that a client sends.
 func HasStatedFields(a *kv.Author) bool {
-	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0)
+	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0 || a.OverrideSchema)
 }
 
 // StatedAuthor returns the author in the headers of a request. header returns the values of a header. An invalid
@@ -72,6 +76,7 @@ func StatedAuthor(header func(name string) []string) kv.Author {
 	return kv.Author{
 		Name: text(AuthorHeader, kv.MaxAuthorName), Message: text(MessageHeader, kv.MaxAuthorMessage),
 		Reverts: revision(RevertsHeader), Restores: revision(RestoresHeader), Continues: revision(ContinuesHeader),
+		OverrideSchema: strings.EqualFold(text(OverrideHeader, 5), "true"),
 	}
 }
 

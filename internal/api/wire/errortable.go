@@ -53,6 +53,10 @@ var errorTable = []errorRow{
 		err: kv.ErrNoMemory, reason: "NO_MEMORY", grpc: like(rpctypes.ErrGRPCNoSpace),
 		oldMessage: "no memory left for what makes the state larger; delete keys or raise the memory limit; nothing was done",
 	},
+	{
+		err: kv.ErrQuotaExceeded, reason: "QUOTA_EXCEEDED", http: http.StatusConflict, // clients would repeat a request after 429
+		advice: "delete keys with this prefix, or raise its quota",
+	},
 	{err: kv.ErrNoSpace, reason: "NO_SPACE", grpc: etcd(rpctypes.ErrGRPCNoSpace)},
 	{
 		err: kv.ErrRateLimited, reason: "RATE_LIMITED", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests),
@@ -223,6 +227,9 @@ var errorTable = []errorRow{
 	},
 	{err: kv.ErrTooManyTokens, reason: "TOO_MANY_TOKENS"},
 	{err: kv.ErrLastRoot, reason: "LAST_ROOT"},
+	{err: kv.ErrQuotaNotFound, reason: "QUOTA_NOT_FOUND", advice: "check the prefix in the list of quotas"},
+	{err: kv.ErrSchemaNotFound, reason: "SCHEMA_NOT_FOUND", advice: "check the prefix in the list of schemas"},
+	{err: kv.ErrSchemaViolation, reason: "SCHEMA_VIOLATION", advice: "correct the write, or change the schema of its prefix"},
 	{err: kv.ErrLevelTooLow, reason: "LEVEL_TOO_LOW", advice: "upgrade all members, and raise the level with PUT /v1/cluster/level"},
 	{
 		err: kv.ErrHistoryDisabled, reason: "HISTORY_DISABLED",

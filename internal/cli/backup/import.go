@@ -62,7 +62,7 @@ func newImportEtcdCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord import etcd --from http://10.0.0.1:2379 --watch\n" +
 			"  concord import etcd --file snapshot.db --prefix /registry/ --delete",
 		Annotations: cmdutil.Properties(
-			cmdutil.Writes, cmdutil.LongRunningWith("watch"), cmdutil.Renamed("endpoint", "from"),
+			cmdutil.WritesKeys, cmdutil.LongRunningWith("watch"), cmdutil.Renamed("endpoint", "from"),
 			cmdutil.SingleValue("etcd-cacert", "etcd-cert", "etcd-key", "file", "prefix"),
 		),
 	}

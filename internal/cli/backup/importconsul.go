@@ -50,7 +50,7 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "consul ADDRESS", Short: "Copy keys from Consul", Long: importConsulHelp, Args: cobra.ExactArgs(1),
 		Example:     "  concord import consul 10.0.0.1:8500\n  concord import consul https://consul.example.com:8501 --prefix app/",
-		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.SingleValue("prefix")),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.SingleValue("prefix")),
 	}
 	cmd.Flags().StringVar(&opts.prefix, "prefix", "", "copy only keys that start with this prefix")
 	cmd.Flags().BoolVar(&opts.delete, "delete", false, "delete keys that Consul does not have; with --prefix, only keys with this prefix")

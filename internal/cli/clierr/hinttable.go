@@ -44,6 +44,10 @@ var hints = []hint{
 	// Errors of the store.
 	{is: kv.ErrNoLeader, text: "'concord cluster status' shows the members that do not respond; start them again."},
 	{is: kv.ErrNotMoved, text: "'concord cluster status' shows the health of the members."},
+	{is: kv.ErrQuotaExceeded, text: "Delete keys with this prefix, or raise its limit with 'concord quota set'."},
+	{is: kv.ErrQuotaNotFound, text: "'concord quota ls' lists the prefixes with a quota."},
+	{is: kv.ErrSchemaNotFound, text: "'concord schema ls' lists the prefixes with a schema."},
+	{is: kv.ErrSchemaViolation, text: "'concord schema get PREFIX' prints the rules. An administrator can add --override-schema."},
 	{is: kv.ErrKeyTooLarge, text: "Use a shorter key, or start the members with a larger --max-key-bytes."},
 	{is: kv.ErrRequestTooLarge, text: "Split the request, or start the members with a larger --max-request-bytes."},
 	{is: kv.ErrCompacted, text: "Use a later revision. 'concord cluster retention' prints how long old revisions are retained."},

@@ -76,13 +76,16 @@ func quoteArgument(arg string) string {
 	return "$'" + b.String() + "'"
 }
 
+// hintTimeout limits a request whose only purpose is a hint.
+const hintTimeout = 2 * time.Second
+
 // historyStatus returns the state of the history for a hint. It is the zero value if s has no history or does not respond.
 func historyStatus(ctx context.Context, s kv.KV) kv.HistoryStatus {
 	h, ok := s.(kv.History)
 	if !ok {
 		return kv.HistoryStatus{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
 	defer cancel()
 	status, err := h.HistoryStatus(ctx)
 	if err != nil {

@@ -18,6 +18,8 @@ type Property struct{ key, flags string }
 var (
 	// Writes marks a command whose changes the history records. It gets the flag --message.
 	Writes = Property{key: "writes"}
+	// WritesKeys is like [Writes], for a command that writes the keys of users. It also gets --override-schema.
+	WritesKeys = Property{"writes", "override-schema"}
 	// LongRunning marks a command that runs until it is interrupted. Its client also uses the members that are not in
 	// --endpoints, so a command that is meant for one member must not have this property.
 	LongRunning = LongRunningWithout()
@@ -83,7 +85,7 @@ func ApplyProperties(cmd *cobra.Command) {
 		ApplyProperties(sub)
 	}
 	if Has(cmd, Writes) {
-		addMessageFlag(cmd)
+		addAuthorFlags(cmd)
 	}
 	flagvalue.Prepare(cmd.Flags())
 	RejectRepeated(cmd.Flags(), SingleValue().flagsIn(cmd)...)
@@ -97,12 +99,16 @@ func ApplyProperties(cmd *cobra.Command) {
 	}
 }
 
-// addMessageFlag adds --message. The context of cmd then contains the message, and the client sends it with each call.
-func addMessageFlag(cmd *cobra.Command) {
+// addAuthorFlags adds the flags of [Writes]. The context of cmd then contains the author, and the client sends it with each call.
+func addAuthorFlags(cmd *cobra.Command) {
 	message, run := cmd.Flags().StringP("message", "m", "", "reason for the change, which the history records"), cmd.RunE
 	flagvalue.OnEmpty(cmd.Flags(), flagvalue.Accept, "message")
+	override := false
+	for _, name := range Writes.flagsIn(cmd) {
+		cmd.Flags().BoolVar(&override, name, false, "write in spite of a schema; only for administrators, and recorded in the audit")
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		author := kv.Author{Message: *message}
+		author := kv.Author{Message: *message, OverrideSchema: override}
 		if err := author.Check(); err != nil {
 			return clierr.Usagef("invalid value for --message: %v; nothing was done", err)
 		}

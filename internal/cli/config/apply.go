@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
@@ -57,7 +58,7 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord apply -f config/ --prefix app/\n  concord apply -f app.yaml --prefix app/ --prune\n" +
 			"  concord apply -f base.yaml -f prod.yaml --prefix app/ --check\n" +
 			"  concord apply -f application.yml --document base --document spring.config.activate.on-profile=prod --prefix app/",
-		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.SingleValue("prefix", "name")),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.SingleValue("prefix", "name")),
 	}
 	flags := cmd.Flags()
 	flags.VarP(&opts.files, "file", "f", "directory or file with the configuration; - means standard input; can be repeated")
@@ -113,7 +114,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		fmt.Fprintf(env.Err, "note: --prefix does not end with /, so the key of %s is %s\n", entries[0].Key,
 			output.Printable([]byte(o.prefix+entries[0].Key)))
 	}
-	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
+	return env.WithClient(ctx, func(ctx context.Context, s *client.Client) error {
 		p, err := apply.New(ctx, s, apply.Request{Prefix: o.prefix, Entries: entries, Name: o.name, Prune: o.prune, Adopt: o.adopt})
 		if err != nil {
 			return err
@@ -121,6 +122,9 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		slices.SortFunc(p.Changes, func(a, b apply.Change) int { return cmp.Compare(a.Key, b.Key) })
 		explainPlan(env.Streams, p)
 		warnOfVariables(env.Err, append(entries, similarKeys(ctx, s, o.prefix, entries, p)...))
+		if err := checkSchemas(ctx, env, s, o.prefix, entries, p); err != nil {
+			return err
+		}
 		if o.check || o.dryRun || p.Empty() {
 			if err := printChanges(&env.Printer, p, 0); err != nil || !o.check || len(p.Changes) == 0 {
 				return err

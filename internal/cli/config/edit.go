@@ -39,7 +39,7 @@ func NewEditCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "edit KEY", Short: "Change the value of a key in an editor",
 		Long: editHelp, Args: cobra.ExactArgs(1),
 		Example:     "  concord edit app/settings.json\n  EDITOR=nano concord edit motd",
-		Annotations: cmdutil.Properties(cmdutil.Writes),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys),
 	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if err := cmdutil.CheckKey("key", args[0]); err != nil {
 			return err
@@ -85,6 +85,7 @@ func runEdit(ctx context.Context, env *cmdutil.Env, s kv.Store, key string) erro
 	if old.Expires != 0 {
 		t.Success[0].TTL = max(time.Millisecond, old.Expires.Sub(header.Time)-time.Since(read))
 	}
+	env.WarnOfViolations(context.WithoutCancel(ctx), s, t.Success)
 	res, err := s.Txn(context.WithoutCancel(ctx), t) // Ctrl-C in the editor does not discard the text
 	if err == nil && !res.Succeeded {
 		err = fmt.Errorf("edit %s: another client has changed the key in the meantime: %w", output.Printable([]byte(key)), clierr.ErrConflict)

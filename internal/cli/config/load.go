@@ -45,7 +45,7 @@ func NewLoadCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "load FILE", Short: "Write any number of keys from JSON lines or an export of Consul",
 		Long: loadHelp, Args: cobra.ExactArgs(1),
 		Example:     "  concord load keys.jsonl\n  concord dump -o jsonl | concord load - --endpoints 10.0.0.1:2379",
-		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.Renamed("prefix", "add-prefix"), cmdutil.SingleValue("add-prefix")),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.Renamed("prefix", "add-prefix"), cmdutil.SingleValue("add-prefix")),
 	}
 	cmd.Flags().StringVar(&opts.prefix, "add-prefix", "", "add this prefix to all keys")
 	cmd.Flags().BoolVar(&opts.ignoreLeases, "ignore-leases", false, "write keys with a lease as permanent keys")

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -91,7 +92,7 @@ func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	starting := server.NewStarting(m.Server)
 	defer starting.Stop()
 	sd.state.Store(&memberState{starting})
-	opts := append(m.Options, concord.OnWaiting(starting.SetReason))
+	opts := append(m.Options, concord.OnWaiting(starting.SetReason), concord.Schemas(schema.Compile))
 	for _, l := range m.Server.Listeners {
 		opts = append(opts, concord.ExcludeFromHealthChecks(l.Addr().String()))
 	}

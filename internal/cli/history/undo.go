@@ -57,7 +57,7 @@ func NewUndoCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "undo [REV...]", Short: "Revert a change, or restore an earlier state of keys", Long: undoHelp,
 		Example:    "  concord undo\n  concord undo 17 --message 'deleted by mistake'\n  concord undo --prefix app/ --at 14:05",
 		SuggestFor: []string{"revert", "rollback", "undelete"}, Args: cobra.ArbitraryArgs,
-		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.SingleValue("key", "prefix")),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.SingleValue("key", "prefix")),
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&opts.prefix, "prefix", "", "change only the keys that start with this text")

@@ -38,7 +38,7 @@ func NewDelCommand(std cmdutil.Streams) *cobra.Command {
 			}
 			return cobra.RangeArgs(1, 2)(cmd, args)
 		},
-		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.AnyMember),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.AnyMember),
 	}
 	flags := cmd.Flags()
 	opts.keys.AddFlags(cmd)

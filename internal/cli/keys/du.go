@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/pager"
@@ -20,7 +22,8 @@ import (
 
 const usageHelp = `Display how much memory the keys use on each member. Keys with a common start up to the
 next / are one line. OLD is the memory of old values; 'concord cluster retention --time'
-limits it. The sizes are approximate, and include the index.
+limits it. The sizes are approximate, and include the index. A second table shows the quotas
+of these keys, which count only the length of the current keys and values.
 
 The command reads all keys with this prefix, and their old revisions.`
 
@@ -51,6 +54,7 @@ type usage struct {
 type usageTable struct {
 	prefix string
 	names  map[string]*usage
+	quotas []kv.Quota
 }
 
 // of returns the table entry in which key is counted. Each direct child of t.prefix has one entry.
@@ -100,6 +104,11 @@ func runUsage(ctx context.Context, printer *cmdutil.Printer, s kv.Store, prefix 
 	}
 	if err := table.addHistory(ctx, s, r, count); err != nil {
 		return err
+	}
+	if admin, ok := s.(kv.QuotaAdmin); ok {
+		all, _ := admin.Quotas(ctx) // etcd and older members return an error
+		keys := pager.Prefix(prefix)
+		table.quotas = slices.DeleteFunc(all, func(q kv.Quota) bool { return !kv.OverlapsPrefix(keys.Key, keys.End, q.Prefix) })
 	}
 	return printUsage(printer, &table)
 }
@@ -171,7 +180,12 @@ func printUsage(printer *cmdutil.Printer, t *usageTable) error {
 		out[i].usage = *u
 	}
 	if printer.Format == "json" {
-		return output.PrintJSON(printer.Out, map[string]any{"names": out, "total": total})
+		return output.PrintJSON(printer.Out, map[string]any{"names": out, "total": total, "quotas": wire.FromQuotas(t.quotas).Quotas})
 	}
-	return output.PrintTable(printer.Out, []string{"KEY", "KEYS", "CURRENT", "OLD"}, append(rows, row("total", &total)))
+	err := output.PrintTable(printer.Out, []string{"KEY", "KEYS", "CURRENT", "OLD"}, append(rows, row("total", &total)))
+	if err != nil || len(t.quotas) == 0 {
+		return err
+	}
+	fmt.Fprintln(printer.Out)
+	return printQuotas(printer.Out, t.quotas)
 }

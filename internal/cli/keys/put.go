@@ -37,7 +37,7 @@ func NewPutCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord put greeting hello\n  concord put cert < cert.pem\n" +
 			"  concord put lock me --if-absent --ttl 30s\n  concord put config v2 --if-rev 17",
 		Args:        cobra.RangeArgs(1, 2),
-		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.AnyMember),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.AnyMember),
 	}
 	flags := cmd.Flags()
 	flags.Var(&opts.ttl, "ttl", "delete the key after this time, unless it is written again; 0 means never")
@@ -116,6 +116,9 @@ func runWrite(
 		}
 		if !res.Succeeded {
 			return fmt.Errorf("%s %s: %w", verb, output.Printable(t.Success[0].Key), clierr.ErrConflict)
+		}
+		if output.IsTerminal(env.Err) { // scripts are spared the request
+			env.WarnOfViolations(ctx, s, t.Success)
 		}
 		if err := print(res); err != nil || t.Success[0].Kind != kv.OpDelete {
 			return err

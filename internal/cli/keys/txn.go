@@ -51,7 +51,7 @@ func NewTxnCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "txn [FILE]", Short: "Run several operations atomically, with conditions",
 		Long: txnHelp, Args: cobra.MaximumNArgs(1),
-		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.AnyMember),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.AnyMember),
 	}
 	var lock withlock.Condition
 	lock.AddFlag(cmd.Flags())

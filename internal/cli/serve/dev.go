@@ -24,6 +24,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -160,7 +161,7 @@ func (c *devCluster) run(ctx context.Context, ready func(*concord.Node)) error {
 func (c *devCluster) runMember(ctx context.Context, i int, ready func(*concord.Node)) error {
 	opts := []concord.Option{
 		concord.Name(devName(i)), concord.Logger(c.log.With("member", devName(i))),
-		concord.ClientAddrs(c.clients[i].Addr().String()), concord.EnableHistory(),
+		concord.ClientAddrs(c.clients[i].Addr().String()), concord.EnableHistory(), concord.Schemas(schema.Compile),
 	}
 	if i == 0 {
 		opts = append(opts, c.services.Options()...)

@@ -196,7 +196,7 @@ func allowOrigin(h http.Header, path, origin string) {
 	if strings.HasPrefix(path, httpapi.Prefix) {
 		methods += ", HEAD, PATCH"
 		headers += ", if-match, if-none-match, last-event-id, concord-author, concord-message"
-		headers += ", concord-cluster, concord-request-id, idempotency-key, concord-fence"
+		headers += ", concord-cluster, concord-request-id, idempotency-key, concord-fence, concord-override-schema"
 		h.Add("Access-Control-Expose-Headers", "ETag")
 	}
 	h.Add("Access-Control-Allow-Methods", methods)

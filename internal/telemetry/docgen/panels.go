@@ -81,6 +81,10 @@ var dashboard = []row{
 		}},
 		{"Applied entries per second", "", "ops", []series{{rate("concord_applied_entries_total", "instance"), legendInstance}}},
 	}},
+	{"Quotas and schemas", []panel{
+		{"Fullest quotas", "", "percentunit", []series{{`topk(10, max by (prefix) (concord_quota_used_ratio$S))`, "{{prefix}}"}}},
+		{"Schema violations per second", "", "ops", []series{{rate("concord_schema_violations_total", "mode"), "{{mode}}"}}},
+	}},
 	{"Disk and snapshots", []panel{
 		{"Log data written per second", "", "Bps", []series{{rate("concord_log_written_bytes_total", "instance"), legendInstance}}},
 		{"Disk problems", "1 means that the disk is full, or that a log write does not finish.", "none", []series{

@@ -47,7 +47,7 @@ type Family struct {
 func Families() []Family { return slices.Clone(families) }
 
 // families contains all metrics of this package.
-var families = slices.Concat(clusterFamilies, stateFamilies, backupFamilies, historyFamilies, serviceFamilies, httpFamilies,
+var families = slices.Concat(clusterFamilies, stateFamilies, ruleFamilies, backupFamilies, historyFamilies, serviceFamilies, httpFamilies,
 	etcdFamilies, grpcFamilies, etcdRequestFamilies, etcdUnusedFamilies)
 
 func (f *Family) collect(s *sample, desc *prometheus.Desc, to chan<- prometheus.Metric) {

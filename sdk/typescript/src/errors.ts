@@ -70,7 +70,7 @@ export function unavailable(message: string, details: Details = {}): Unavailable
 
 /** Reports whether the same request can succeed later, or at another member. */
 export function isTemporary(error: unknown): boolean {
-  if (!(error instanceof ConcordError) || hasReason(error, 'REQUEST_TOO_OLD', 'NO_SPACE')) return false;
+  if (!(error instanceof ConcordError) || hasReason(error, 'REQUEST_TOO_OLD', 'NO_SPACE', 'QUOTA_EXCEEDED')) return false;
   return ['unavailable', 'canceled', 'resource_exhausted', 'data_loss'].includes(error.code) || error.reason === 'AUTH_OLD_REVISION';
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/api"
+	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -68,6 +69,13 @@ var requests = []request{
 	{"PUT /v1/cluster/reads", jsonBody, `{"leader_reads":false}`, 200, ""},
 	{"GET /v1/cluster/level", "", "", 200, ""},
 	{"PUT /v1/cluster/level", jsonBody, `{"level":3}`, 200, ""},
+	{"PUT /v1/cluster/quotas", jsonBody, `{"prefix":"q/","max_keys":1}`, 200, ""},
+	{"GET /v1/cluster/quotas", "", "", 200, ""},
+	{"DELETE /v1/cluster/quotas?prefix=q/", "", "", 200, ""},
+	{"PUT /v1/cluster/schemas", jsonBody, `{"prefix":"s/","document":"{\"additionalProperties\":false}"}`, 200, ""},
+	{"GET /v1/cluster/schemas?prefix=s/", "", "", 200, ""},
+	{"POST /v1/cluster/schemas/check", jsonBody, `{"writes":[{"key":"s/a","value":"1"}]}`, 200, ""},
+	{"DELETE /v1/cluster/schemas?prefix=s/", "", "", 200, ""},
 	{"GET /v1/cluster/backups", "", "", 200, ""},
 	{"PUT /v1/cluster/backups", jsonBody, `{"interval_ms":9223372036854775807}`, 400, ""},
 	{"DELETE /v1/cluster/backups", "", "", 200, ""},
@@ -123,7 +131,7 @@ var requests = []request{
 // startMember returns the address of a new member.
 func startMember(t *testing.T) string {
 	t.Helper()
-	node, err := concord.Open(t.Context(), t.TempDir(), concord.Name("n1"))
+	node, err := concord.Open(t.Context(), t.TempDir(), concord.Name("n1"), concord.Schemas(schema.Compile))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -82,6 +82,6 @@ def unavailable(message: str, *, outcome_unknown: bool = False) -> UnavailableEr
 
 def is_temporary(error: ConcordError) -> bool:
     """Report whether the same request can succeed later, or at another member."""
-    if error.reason in ("REQUEST_TOO_OLD", "NO_SPACE"):
+    if error.reason in ("REQUEST_TOO_OLD", "NO_SPACE", "QUOTA_EXCEEDED"):
         return False
     return error.code in ("unavailable", "canceled", "resource_exhausted", "data_loss") or error.reason == "AUTH_OLD_REVISION"

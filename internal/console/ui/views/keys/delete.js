@@ -8,6 +8,7 @@ import { useQuery } from '../../core/query.js';
 import { Confirm } from '../../parts/dialog.js';
 import { Loaded, Notice, toast } from '../../parts/notices.js';
 import { changeKey, conditionOf, isLevel, nameOf, read, reservedPrefix } from './data.js';
+import { useSchemas } from './schemas.js';
 
 const listedItems = 8;
 
@@ -17,6 +18,7 @@ const ReservedWarning = ({ name, prefix }) => (name.startsWith(reservedPrefix) |
 
 /** @param {{name: Bytes, entry: Entry, onClose: () => void}} props */
 export function DeleteKey({ name: key, entry, onClose }) {
+  const schema = useSchemas(() => [{ key }], []);
   async function run() {
     try {
       await changeKey('DELETE', key, entry);
@@ -30,8 +32,8 @@ export function DeleteKey({ name: key, entry, onClose }) {
     curl: curl('DELETE', 'keys', { params: { key }, header: conditionOf(entry).join(': ') }),
   };
   return html`
-    <${Confirm} title="Delete a key" verb="Delete key" danger ...${{ run, onClose, equivalent }}>
-      <p>This deletes <code>${show(key)}</code>.</p><${ReservedWarning} name=${key} />
+    <${Confirm} title="Delete a key" verb="Delete key" danger disabled=${schema.rejected} ...${{ run, onClose, equivalent }}>
+      <p>This deletes <code>${show(key)}</code>.</p><${ReservedWarning} name=${key} />${schema.notice}
     <//>`;
 }
 

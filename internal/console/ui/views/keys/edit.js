@@ -17,6 +17,7 @@ import { changeKey, readEntry } from './data.js';
 import { drafts, setDraft } from './drafts.js';
 import { describe, formatNames, IndentButton, putCommands, useProblem, Validity } from './editparts.js';
 import { keysLink } from './links.js';
+import { useSchemas } from './schemas.js';
 
 const maxMessage = 250;
 
@@ -48,6 +49,7 @@ function Review({ name, draft, format, onSaved, onClose }) {
   const [before, after] = old === shown ? [textOf(base), text] : [old, shown]; // shows each CR if only line ends differ
   const problem = useQuery(() => check(format, shown), []).data;
   const recorded = useHistoryEnabled();
+  const schema = useSchemas(() => [{ key: name, value: toBytes(text) }], []);
   async function run() {
     const value = toBytes(text);
     let revision;
@@ -66,7 +68,8 @@ function Review({ name, draft, format, onSaved, onClose }) {
   }
   return html`
     <${Confirm} title="Save ${show(name)}" verb=${problem ? 'Save anyway' : 'Save'} danger=${Boolean(problem)} wide
-      equivalent=${putCommands(name, base)} ...${{ run, onClose }}>
+      equivalent=${putCommands(name, base)} disabled=${schema.rejected} ...${{ run, onClose }}>
+      ${schema.notice}
       ${problem && html`<${Notice} tone="warn">The text is not valid ${formatNames[format]}. ${describe(problem, shown)}<//>`}
       ${shown === '' && html`<${Notice} tone="warn">The new value is empty.<//>`}
       <${Diff} ...${{ before, after, format }} />

@@ -13,6 +13,7 @@ import { Loaded, Notice, toast } from '../../parts/notices.js';
 import { ChangeList } from '../history/changes.js';
 import { reservedPrefix } from './data.js';
 import { parseLines, putOf } from './jsonlines.js';
+import { useSchemas } from './schemas.js';
 
 /** @typedef {import('./jsonlines.js').Line & {old?: Item}} Write */
 /** @typedef {{ops: number, request_bytes: number}} Limits */
@@ -114,16 +115,18 @@ function preview({ writes, batches, unchanged, leased, repeated }) {
 export function Import({ onClose }) {
   const [{ file, turn }, setChoice] = useState({ file: /** @type {File | undefined} */ (undefined), turn: 0 });
   const query = useQuery(async (signal) => file && plan(file, signal), [turn]);
+  const schema = useSchemas(() => query.data?.writes ?? [], [turn, Boolean(query.data)]);
   const run = () => commit(query.data?.batches ?? []).catch((error) => {
     setChoice((old) => ({ ...old, turn: old.turn + 1 }));
     throw error;
   });
   const onFile = (/** @type {File | undefined} */ chosen) => setChoice((old) => ({ file: chosen, turn: old.turn + 1 }));
   return html`
-    <${Confirm} title="Import keys" verb="Import keys" wide disabled=${!query.data?.writes.length} ...${{ run, onClose }}
+    <${Confirm} title="Import keys" verb="Import keys" wide disabled=${!query.data?.writes.length || schema.rejected} ...${{ run, onClose }}
       equivalent=${{ concord: concord('load', ['keys.jsonl']) }}>
       <p>Choose an exported file. It has one key per line, as in <code>${'{"key":"app/port","value":"8080"}'}</code>.</p>
       <${FileField} onFile=${onFile} />
+      ${schema.notice}
       ${file && html`<${Loaded} query=${query}>${preview}<//>`}
     <//>`;
 }

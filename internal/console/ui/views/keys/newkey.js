@@ -15,6 +15,7 @@ import { changeKey } from './data.js';
 import { drafts, setDraft } from './drafts.js';
 import { IndentButton, useProblem, Validity } from './editparts.js';
 import { keysLink } from './links.js';
+import { useSchemas } from './schemas.js';
 
 /** @param {{prefix: Bytes}} props */
 export function NewKey({ prefix }) {
@@ -42,6 +43,7 @@ export function NewKey({ prefix }) {
   }
   const onText = (/** @type {string} */ value) => setDraft('', { ...draft, name, text: value });
   const forbidden = key !== '' && !mayChange(keyScope(key));
+  const schema = useSchemas(() => (text && !forbidden ? [{ key, value: toBytes(text) }] : []), [key, text], 400);
   return html`
     <form class="editor" ref=${form} onSubmit=${(/** @type {Event} */ event) => { event.preventDefault(); action.run(create); }}>
       <header class="detail-head"><h2>New key</h2></header>
@@ -53,6 +55,7 @@ export function NewKey({ prefix }) {
       </div>
       ${forbidden && html`<${Notice} tone="warn">You may not change a key with this name.<//>`}
       <${NameWarning} name=${name} />
+      ${schema.notice}
       <${Problem} error=${action.error} />
       <${Code} key="code" label="Value of the new key" ...${{ text, format, problem, onText }} />
       <div class="code-bar">

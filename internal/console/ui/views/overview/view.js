@@ -12,6 +12,7 @@ import { Page } from '../../parts/layout.js';
 import { Advice, Notice } from '../../parts/notices.js';
 import { Charts } from './charts.js';
 import { ClearAlarm, labelOf, Members } from './members.js';
+import { Quotas } from './quotas.js';
 import { headlineOf, useWorkloads, WorkloadCard } from './workloads.js';
 
 /** @param {{cluster: Status, failures: string}} props failures is the headline for services and queues. */
@@ -85,6 +86,7 @@ export function View() {
       ${alarms}
       <div class="workloads">${workloads.map((workload) => html`<${WorkloadCard} ...${workload} />`)}</div>
       <${Members} cluster=${cluster} open=${open} />
+      <${Quotas} />
       <${Charts} />
       ${!self.value?.auth_enabled && html`
         <${Notice} tone="warn">
