@@ -24,6 +24,8 @@ type Options struct {
 	// WholeGroup means that Run returns only after all processes in the process group have ended.
 	// Otherwise, Run returns when the program has ended, and its background processes continue.
 	WholeGroup bool
+	// OnStart, if not nil, is called in the goroutine of Run after the program has started. It must not block.
+	OnStart func()
 	// OnRemaining, if not nil, is called if the process group still runs one second after the end of the program.
 	OnRemaining func()
 	// Interrupted is an optional context that ends when this process receives a signal such as
@@ -89,6 +91,10 @@ func Run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	}
 	return run(ctx, cmd, o)
 }
+
+// RunHelper runs a short command, also while [Run] runs a program. The command has no terminal, and receives no forwarded
+// signals. Its process group and the descendants of that group are killed when the command or ctx ends.
+func RunHelper(ctx context.Context, cmd *exec.Cmd) (Status, error) { return runHelper(ctx, cmd) }
 
 // Prepare performs the one-time initialization of [Run], so that Run starts and returns faster.
 // Call it before acquiring a lock, so that the lock is held for a shorter time.

@@ -12,7 +12,7 @@ import (
 
 // Signals and child processes belong to the whole process, so this state is global.
 var (
-	// command is set by NotifyContext. Only Run starts child processes then, so this process can adopt
+	// command is set by NotifyContext. Only this package starts child processes then, so this process can adopt
 	// orphans and wait for any child.
 	command atomic.Pointer[interruption]
 	// running is locked during Run if command is set.
@@ -33,7 +33,7 @@ type interruption struct {
 // a second signal ends this process immediately. One signal is sufficient if the output is blocked.
 //
 // Only the main function may call NotifyContext, and the process must then start all its children with
-// [Run], one at a time. In return, Run adopts and reaps the orphans of the program.
+// [Run], one at a time, or with [RunHelper]. In return, Run adopts and reaps the orphans of the program.
 func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 	active, stop := context.WithCancel(parent)
 	ctx, cancel := context.WithCancel(active)

@@ -94,6 +94,9 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	if err := p.start(); err != nil {
 		return startStatus(err), err
 	}
+	if o.OnStart != nil {
+		o.OnStart()
+	}
 	p.wait(ctx)
 	p.cmd.WaitDelay = outputTime
 	_ = p.cmd.Wait() // only closes the pipes, because collect has read the status
@@ -176,8 +179,7 @@ func (p *process) collect(ctx context.Context) {
 		} else if p.ended {
 			target = -p.group // orphans, if this process has PID 1
 		}
-		var status syscall.WaitStatus
-		pid, err := syscall.Wait4(target, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
+		pid, status, err := pollChild(target, syscall.WUNTRACED)
 		switch {
 		case errors.Is(err, syscall.EINTR):
 		case pid <= 0:
@@ -209,7 +211,7 @@ var reapBetweenPrograms = sync.OnceFunc(func() {
 // reapChildren reaps all child processes that have ended, and reports whether others remain.
 func reapChildren() (remaining bool) {
 	for {
-		pid, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil)
+		pid, _, err := pollChild(-1, 0)
 		if pid <= 0 && !errors.Is(err, syscall.EINTR) {
 			return err == nil
 		}

@@ -39,11 +39,16 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 		_ = cmd.Wait()
 		return Status{Code: 126}, err
 	}
+	if o.OnStart != nil {
+		o.OnStart()
+	}
 	stop := context.AfterFunc(ctx, func() { _ = windows.TerminateJobObject(job, 1) })
 	defer stop()
 	_ = cmd.Wait() // ProcessState contains the exit code
 	return Status{Code: cmd.ProcessState.ExitCode()}, nil
 }
+
+func runHelper(ctx context.Context, cmd *exec.Cmd) (Status, error) { return run(ctx, cmd, Options{}) }
 
 // newJob returns a job object whose processes end when its handle is closed.
 func newJob() (windows.Handle, error) {
