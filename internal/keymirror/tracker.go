@@ -17,6 +17,10 @@ import (
 // revisions, so a Tracker uses them only to detect changes, and reads the keys again at one revision.
 // Its methods are not safe for concurrent use.
 type Tracker struct {
+	// OnError, if not nil, receives the errors of [Tracker.Read] and those that end a watch. Set it before the first read.
+	// It must be safe for concurrent use.
+	OnError func(error)
+
 	source  Source
 	changed chan struct{}
 
@@ -74,7 +78,7 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	default:
 	}
 	s := NewSnapshot(t.source)
-	err := read(s)
+	err := t.report(read(s))
 	if err != nil && s.failed {
 		t.cancelRepeat()
 		t.again = time.AfterFunc(failurePause, t.SetChanged)
@@ -100,10 +104,17 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 func (t *Tracker) follow(ctx context.Context, sp span) {
 	r, keys := Prefix(sp.key, kv.Strong), sp.keys()
 	r.Watch.Key, r.Watch.End = keys.Key, keys.End
-	for Run(ctx, t.source, r, notifier(t.SetChanged)) != nil {
+	for t.report(Run(ctx, t.source, r, notifier(t.SetChanged))) != nil {
 		t.SetChanged() // the next read reports the error
 		retry.Sleep(ctx, failurePause)
 	}
+}
+
+func (t *Tracker) report(err error) error {
+	if err != nil && t.OnError != nil {
+		t.OnError(err)
+	}
+	return err
 }
 
 func (t *Tracker) cancelRepeat() {
@@ -143,20 +154,23 @@ func (n notifier) Listed(kv.Revision) error {
 type Snapshot struct {
 	source   pager.Reader
 	origin   pager.Origin
+	started  time.Time
+	cluster  kv.ClusterID
 	revision kv.Revision
 	first    []byte
 	spans    map[span][]kv.KeyValue
+	denied   map[span]error
 	prefixes []string // of the spans
 	failed   bool     // a read has returned an error
 }
 
 // NewSnapshot returns a snapshot for a caller that does not follow the keys.
 func NewSnapshot(s pager.Reader) *Snapshot {
-	return &Snapshot{source: s, spans: map[span][]kv.KeyValue{}}
+	return &Snapshot{source: s, started: time.Now(), spans: map[span][]kv.KeyValue{}, denied: map[span]error{}}
 }
 
 // ClusterID returns the cluster of the keys. It is 0 before the first read, and for an embedded member.
-func (s *Snapshot) ClusterID() kv.ClusterID { return s.origin.Cluster() }
+func (s *Snapshot) ClusterID() kv.ClusterID { return s.cluster }
 
 // Revision returns the revision of the keys, or 0 before the first read.
 func (s *Snapshot) Revision() kv.Revision { return s.revision }
@@ -176,8 +190,8 @@ func (s *Snapshot) Prefix(ctx context.Context, prefix string) ([]kv.KeyValue, er
 
 func (s *Snapshot) read(ctx context.Context, sp span) ([]kv.KeyValue, error) {
 	keys, known := s.spans[sp]
-	if known {
-		return keys, nil
+	if err := s.denied[sp]; known || err != nil {
+		return keys, err
 	}
 	for _, prefix := range s.prefixes {
 		if strings.HasPrefix(sp.key, prefix) {
@@ -191,18 +205,25 @@ func (s *Snapshot) read(ctx context.Context, sp span) ([]kv.KeyValue, error) {
 	r.Revision, r.Limit = s.revision, firstPage
 	for page, err := range pager.Pages(s.origin.Bind(ctx), s.source, r) {
 		if err != nil {
-			s.failed = true
+			if s.failed = true; kv.CodeOf(err) == kv.PermissionDenied {
+				s.denied[sp] = err
+			}
 			return nil, err
 		}
 		s.revision, keys = page.Revision, append(keys, page.KVs...)
 	}
+	s.cluster = s.origin.Cluster()
+	s.add(sp, keys)
+	return keys, nil
+}
+
+func (s *Snapshot) add(sp span, keys []kv.KeyValue) {
 	if s.spans[sp] = keys; s.first == nil {
-		s.first = r.Key
+		s.first = sp.keys().Key
 	}
 	if sp.prefix {
 		s.prefixes = append(s.prefixes, sp.key)
 	}
-	return keys, nil
 }
 
 // within returns the part of the sorted keys that is in the span.

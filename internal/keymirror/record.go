@@ -1,0 +1,69 @@
+package keymirror
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Record contains the reads of a [Snapshot] and their results. Package lastgood stores it as JSON.
+type Record struct {
+	Cluster  kv.ClusterID
+	Revision kv.Revision
+	Time     time.Time // just before the first read
+	Reads    []Read
+}
+
+// Read is the result for one key or prefix.
+type Read struct {
+	Key    []byte
+	Prefix bool
+	// Denied is true if the caller lacked the permission. A template then tries another form of the key.
+	Denied bool
+	Keys   []kv.KeyValue
+}
+
+// Record returns the reads so far, in any order.
+func (s *Snapshot) Record() Record {
+	r := Record{Cluster: s.cluster, Revision: s.revision, Time: s.started}
+	for sp, keys := range s.spans { // the order has no effect
+		r.Reads = append(r.Reads, Read{Key: []byte(sp.key), Prefix: sp.prefix, Keys: keys})
+	}
+	for sp := range s.denied { // the order has no effect
+		r.Reads = append(r.Reads, Read{Key: []byte(sp.key), Prefix: sp.prefix, Denied: true})
+	}
+	return r
+}
+
+// Replay returns a snapshot with the recorded results. A read of other keys fails, because they may have existed.
+func (r *Record) Replay() *Snapshot {
+	s := NewSnapshot(pager.ReaderFunc(func(_ context.Context, keys kv.Range) (kv.RangeResult, error) {
+		return kv.RangeResult{}, fmt.Errorf("%q was not saved", keys.Key)
+	}))
+	s.cluster, s.revision, s.started = r.Cluster, r.Revision, r.Time
+	for _, read := range r.Reads {
+		if sp := (span{string(read.Key), read.Prefix}); read.Denied {
+			s.denied[sp] = kv.ErrPermissionDenied
+		} else {
+			s.add(sp, read.Keys)
+		}
+	}
+	return s
+}
+
+// Repeat sends the successful reads to source again. It returns the cluster that has responded, or 0, and the first error.
+func (r *Record) Repeat(ctx context.Context, source pager.Reader) (kv.ClusterID, error) {
+	s := NewSnapshot(source)
+	for _, read := range r.Reads {
+		if read.Denied {
+			continue
+		}
+		if _, err := s.read(ctx, span{string(read.Key), read.Prefix}); err != nil {
+			return s.cluster, err
+		}
+	}
+	return s.cluster, nil
+}

@@ -1,0 +1,193 @@
+// Package lastgood keeps the last keys that a program has accepted in a file, so that the program can start while the cluster is
+// unavailable or has invalid values.
+package lastgood
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// DefaultWait is how long a start waits for the cluster if the user has set no limit. It is longer than an election.
+const DefaultWait = 5 * time.Second
+
+// Options are the options of [Open].
+type Options struct {
+	// Path must be in an existing directory.
+	Path string
+	// Subject describes the keys, for example by their prefixes. A file with another subject is not used.
+	Subject string
+	// Cluster is the ID of the store's cluster if it is known without a request. Otherwise, the endpoints identify the cluster.
+	Cluster kv.ClusterID
+	// Wait is the time limit of [Cache.Limit]; 0 means that the requests of the store have their own limit.
+	Wait time.Duration
+	// Report receives messages for the operator, but not the same message twice in a row.
+	Report func(message string)
+}
+
+// Cache is one file. Its methods are safe for concurrent use. A nil Cache saves nothing and has no values.
+type Cache struct {
+	options Options
+	store   kv.KV
+
+	mu       sync.Mutex
+	denied   time.Time // of the last denial
+	inUse    bool      // from a successful Fallback until the next Save
+	reported string
+}
+
+// Open returns an error if the path cannot be a cache, for example because it is another file. It writes nothing.
+func Open(s kv.KV, o Options) (*Cache, error) {
+	if _, _, err := locate(o.Path); err != nil {
+		return nil, fmt.Errorf("use %s as the cache: %w", o.Path, err)
+	}
+	return &Cache{options: o, store: s}, nil
+}
+
+// Limit returns the context for the first read of the cluster. It has a time limit only if the file is an alternative.
+func (c *Cache) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
+	if c != nil && c.options.Wait > 0 {
+		if saved, err := readFile(c.options.Path); err == nil && c.mismatch(saved, 0) == nil {
+			return context.WithTimeout(ctx, c.options.Wait)
+		}
+	}
+	return ctx, func() {}
+}
+
+// Save stores keys from the cluster that the program has accepted. It only reports a failure, because the program can run
+// without the file. It does not compare revisions, because a restore lowers them.
+func (c *Cache) Save(s *keymirror.Snapshot) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	next := &content{Record: s.Record(), Subject: c.options.Subject, Endpoints: c.endpoints()}
+	if next.Time.Before(c.denied) { // access was denied while the values were checked
+		return
+	}
+	next.Cluster = cmp.Or(next.Cluster, c.options.Cluster)
+	if old, err := readFile(c.options.Path); err == nil {
+		if err := c.mismatch(old, next.Cluster); err != nil {
+			c.report("the cache %s is replaced: %v", err)
+		}
+	}
+	if err := writeFile(c.options.Path, next); err != nil {
+		c.report("the cache %s cannot be updated: %v", err)
+	} else {
+		c.reported = ""
+	}
+	if c.inUse {
+		c.inUse = false
+		c.report("switched from the cache %s to the values of the cluster at revision %d", next.Revision)
+	}
+}
+
+func isDenial(err error) bool {
+	return err != nil && (kv.CodeOf(err) == kv.PermissionDenied || kv.CodeOf(err) == kv.Unauthenticated)
+}
+
+// EraseIfDenied must receive the result of each read and watch. It erases the values if the cluster has denied access.
+func (c *Cache) EraseIfDenied(result error) {
+	if c == nil || !isDenial(result) {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.denied = time.Now()
+	if _, err := readFile(c.options.Path); errors.Is(err, errEmpty) || errors.Is(err, errErased) || errors.Is(err, errOtherFile) {
+		return
+	}
+	if err := writeFile(c.options.Path, &content{Erased: true}); err != nil {
+		c.report("delete the cache %s: the cluster has denied access, but the file cannot be erased: %v", err)
+	} else {
+		c.report("the cache %s was erased, because the cluster has denied access")
+	}
+}
+
+// Fallback is for a start that has failed with cause. It passes the saved keys to use, which must check them like keys from
+// the cluster. The result is nil if use has succeeded, and otherwise the error of the start.
+func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.Snapshot) error) error {
+	if c == nil || cause == nil || isDenial(cause) || ctx.Err() != nil {
+		return cause
+	}
+	saved, err := c.load(ctx, !retry.Temporary(cause))
+	if isDenial(err) {
+		return err
+	} else if err == nil {
+		err = use(saved.Replay())
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err != nil {
+		c.report("the cache %s is not used: %v", err)
+		return cause
+	}
+	c.inUse = true
+	age := max(0, time.Since(saved.Time)).Round(time.Second)
+	c.report("using the cache %s (revision %d, saved %v ago): %v", saved.Revision, age, cause)
+	return nil
+}
+
+// load returns the content if it may be used. If the cluster is available, it must still permit all reads: the failed
+// start can have ended before some of them.
+func (c *Cache) load(ctx context.Context, available bool) (*content, error) {
+	c.mu.Lock()
+	saved, err := readFile(c.options.Path)
+	if err == nil && !c.denied.IsZero() { // the file could not be erased
+		err = kv.ErrPermissionDenied
+	}
+	c.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	var cluster kv.ClusterID
+	if available && saved.Subject == c.options.Subject {
+		limited, cancel := context.WithTimeout(ctx, cmp.Or(c.options.Wait, DefaultWait))
+		defer cancel()
+		if cluster, err = saved.Repeat(limited, c.store); err != nil && !retry.Temporary(err) {
+			c.EraseIfDenied(err)
+			return nil, err
+		}
+	}
+	return saved, c.mismatch(saved, cluster)
+}
+
+// mismatch returns an error if the file is for other keys or another cluster. cluster is 0 unless a member has responded.
+func (c *Cache) mismatch(saved *content, cluster kv.ClusterID) error {
+	cluster, endpoints := cmp.Or(cluster, c.options.Cluster), c.endpoints()
+	shared := slices.ContainsFunc(endpoints, func(e string) bool { return slices.Contains(saved.Endpoints, e) })
+	switch {
+	case saved.Subject != c.options.Subject:
+		return fmt.Errorf("it was saved for %s", saved.Subject)
+	case cluster != 0 && cluster != saved.Cluster:
+		return fmt.Errorf("it belongs to the cluster %v, not %v", saved.Cluster, cluster)
+	case cluster == 0 && !shared && len(endpoints)+len(saved.Endpoints) > 0:
+		return fmt.Errorf("it belongs to the cluster %v with other endpoints (%s)", saved.Cluster, strings.Join(saved.Endpoints, ","))
+	}
+	return nil
+}
+
+func (c *Cache) endpoints() []string {
+	if client, ok := c.store.(interface{ Endpoints() []string }); ok {
+		return client.Endpoints()
+	}
+	return nil
+}
+
+// report formats the path, followed by args. The caller holds mu.
+func (c *Cache) report(format string, args ...any) {
+	if message := fmt.Sprintf(format, append([]any{c.options.Path}, args...)...); message != c.reported {
+		c.reported = message
+		c.options.Report(message)
+	}
+}

@@ -1,0 +1,154 @@
+package lastgood
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+var (
+	binaryKeys = []kv.KeyValue{{Key: []byte("a\xff/\x00"), Value: []byte("\x00\xfe\r\n"), ModRevision: 7, Lease: 1<<62 + 1}}
+	errInvalid = errors.New("invalid value")
+)
+
+// fixture is a store with binaryKeys, and a cache in which they were saved. Keys that start with / are denied.
+type fixture struct {
+	kv.KV
+	t         *testing.T
+	cluster   kv.ClusterID
+	err       error
+	cache     *Cache
+	path, log string
+}
+
+func (f *fixture) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	if r.Key[0] == '/' {
+		return kv.RangeResult{}, kv.ErrPermissionDenied
+	}
+	pager.SameOrigin(ctx, r.Level, f.cluster, 7)
+	return kv.RangeResult{Header: kv.Header{Revision: 7}, KVs: binaryKeys}, f.err
+}
+
+func (f *fixture) must(err error) {
+	f.t.Helper()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f *fixture) read(s *keymirror.Snapshot) *keymirror.Snapshot {
+	if _, err := s.Key(f.t.Context(), "/a"); !errors.Is(err, kv.ErrPermissionDenied) {
+		f.t.Errorf("read of /a: %v, want a denial", err)
+	}
+	if got, err := s.Prefix(f.t.Context(), "a\xff/"); !reflect.DeepEqual(got, binaryKeys) {
+		f.t.Errorf("read %v, %v; want %v", got, err, binaryKeys)
+	}
+	return s
+}
+
+func (f *fixture) open(o Options) {
+	var err error
+	o.Path, o.Report = f.path, func(message string) { f.log = message }
+	f.cache, err = Open(f, o)
+	f.must(err)
+}
+
+func (f *fixture) save() { f.cache.Save(f.read(keymirror.NewSnapshot(f))) }
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{t: t, cluster: 1, path: filepath.Join(t.TempDir(), "cache")}
+	f.open(Options{})
+	f.save()
+	return f
+}
+
+func TestFallback(t *testing.T) {
+	down := kv.ErrNoLeader
+	for name, c := range map[string]struct {
+		prepare     func(*fixture)
+		cause, want error
+		log         string
+	}{
+		"outage":            {func(*fixture) { time.Sleep(time.Hour) }, down, nil, "revision 7, saved 1h0m0s ago"},
+		"invalid values":    {func(*fixture) {}, errInvalid, nil, "invalid value"},
+		"other subject":     {func(f *fixture) { f.open(Options{Subject: "b"}) }, down, down, "saved for"},
+		"other profile":     {func(f *fixture) { f.open(Options{Cluster: 2}) }, down, down, "cluster 1, not 2"},
+		"other cluster":     {func(f *fixture) { f.cluster = 2 }, errInvalid, errInvalid, "cluster 1, not 2"},
+		"unread key denied": {func(f *fixture) { f.err = kv.ErrPermissionDenied }, errInvalid, kv.ErrPermissionDenied, "was erased"},
+		"damaged":           {func(f *fixture) { f.must(os.Truncate(f.path, 150)) }, down, down, "damaged"},
+		"repaired":          {func(f *fixture) { f.must(os.Truncate(f.path, 9)); f.save() }, down, nil, "using"},
+		"replaced by another file": {func(f *fixture) {
+			f.must(os.WriteFile(f.path, []byte("notes"), 0o600))
+			f.save()
+			f.cache.EraseIfDenied(kv.ErrPermissionDenied)
+		}, down, down, "not a cache"},
+		"denied during the check": {func(f *fixture) {
+			s := f.read(keymirror.NewSnapshot(f))
+			time.Sleep(time.Second)
+			f.cache.EraseIfDenied(kv.ErrInvalidAuthToken)
+			f.cache.Save(s)
+			f.open(Options{})
+		}, down, down, "were erased"},
+		"permitted again": {func(f *fixture) {
+			f.cache.EraseIfDenied(kv.ErrPermissionDenied)
+			time.Sleep(time.Second)
+			f.save()
+			f.open(Options{})
+		}, down, nil, "using"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, used := newFixture(t), false
+			c.prepare(f)
+			err := f.cache.Fallback(t.Context(), c.cause, func(s *keymirror.Snapshot) error {
+				used = f.read(s).Revision() == 7
+				return nil
+			})
+			if !errors.Is(err, c.want) || used != (c.want == nil) || !strings.Contains(f.log, c.log) {
+				t.Errorf("%s: error %v, used %t, message %q; want %v and %q", name, err, used, f.log, c.want, c.log)
+			}
+		})
+	}
+}
+
+func TestMode(t *testing.T) {
+	f, hasModes := newFixture(t), runtime.GOOS != "windows"
+	f.must(os.Chmod(f.path, 0o666))
+	if _, err := readFile(f.path); hasModes && err == nil {
+		t.Error("a file that all users can write was accepted")
+	}
+	f.save()
+	info, err := os.Stat(f.path)
+	f.must(err)
+	if hasModes && info.Mode() != 0o600 {
+		t.Errorf("mode %v, want 0600", info.Mode())
+	}
+}
+
+// FuzzDecode checks that a change of any byte is detected.
+func FuzzDecode(f *testing.F) {
+	for _, at := range []uint{0, uint(len(magic)), 60, 114} {
+		f.Add([]byte("\xff\n\n"), at, byte(1))
+	}
+	f.Fuzz(func(t *testing.T, key []byte, at uint, flip byte) {
+		_, _ = decode(key) // must not panic
+		data, err := encode(&content{Record: keymirror.Record{Reads: []keymirror.Read{{Key: key}}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		data[at%uint(len(data))] ^= flip
+		if got, err := decode(data); (err == nil) != (flip == 0) || err == nil && string(got.Reads[0].Key) != string(key) {
+			t.Errorf("decode(%q) = %v, %v after flipping the bits %x", data, got, err, flip)
+		}
+	})
+}

@@ -1,0 +1,110 @@
+package lastgood
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/atomicfile"
+	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// A file has three lines: magic and version, the hexadecimal SHA-256 of the third line, and [content] as JSON.
+const magic, version = "concord configuration cache, format ", "1"
+
+type content struct {
+	keymirror.Record
+	Subject   string
+	Endpoints []string
+	// Erased is true after the cluster has denied access. The other fields are then empty.
+	Erased bool
+}
+
+var (
+	errOtherFile = errors.New("the file exists and is not a cache of Concord")
+	errEmpty     = errors.New("no values were saved yet")
+	errDamaged   = errors.New("the file is damaged")
+	errErased    = errors.New("its values were erased, because the cluster has denied access")
+)
+
+func encode(c *content) ([]byte, error) {
+	body, err := json.Marshal(c)
+	return fmt.Appendf(nil, "%s%s\n%x\n%s", magic, version, sha256.Sum256(body), body), err
+}
+
+func decode(data []byte) (*content, error) {
+	c, lines := new(content), bytes.SplitN(data, []byte("\n"), 3)
+	switch {
+	case len(lines) < 3:
+		return nil, errDamaged
+	case string(lines[0]) != magic+version:
+		return nil, fmt.Errorf("this program cannot read the format %.20q", bytes.TrimPrefix(lines[0], []byte(magic)))
+	case string(lines[1]) != fmt.Sprintf("%x", sha256.Sum256(lines[2])), json.Unmarshal(lines[2], c) != nil:
+		return nil, errDamaged
+	case c.Erased:
+		return nil, errErased
+	}
+	return c, nil
+}
+
+// locate is like [atomicfile.Output.Target], but fails unless the file is missing, empty, or starts like a cache.
+func locate(path string) (string, fs.FileInfo, error) {
+	target, info, err := atomicfile.Output{Path: path}.Target()
+	if err != nil || info == nil {
+		return target, nil, err
+	}
+	f, err := os.Open(target)
+	if err != nil {
+		return "", nil, err
+	}
+	defer f.Close()
+	start, err := io.ReadAll(io.LimitReader(f, int64(len(magic))))
+	if err == nil && !strings.HasPrefix(magic, string(start)) {
+		err = errOtherFile
+	}
+	return target, info, err
+}
+
+func readFile(path string) (*content, error) {
+	target, info, err := locate(path)
+	if err != nil {
+		return nil, err
+	} else if info == nil || info.Size() == 0 {
+		return nil, errEmpty
+	}
+	// The author of the file controls variables such as PATH of the program.
+	if user, _, ok := vfs.Owner(info); ok && (user != os.Geteuid() && user != 0 || info.Mode()&0o002 != 0) {
+		return nil, errors.New("the file belongs to another user, or all users can write it")
+	}
+	data, err := os.ReadFile(target)
+	if err != nil {
+		return nil, err
+	}
+	return decode(data)
+}
+
+func writeFile(path string, c *content) error {
+	target, _, err := locate(path)
+	if err != nil {
+		return err
+	}
+	data, err := encode(c)
+	if err != nil {
+		return err
+	}
+	err = atomicfile.Write(target, atomicfile.Options{}, atomicfile.Bytes(data))
+	if err != nil && c.Erased {
+		return os.Truncate(target, 0) // also works on a full disk, and in a directory without write permission
+	}
+	if failure, ok := errors.AsType[*fs.PathError](err); ok {
+		return failure.Err // without the random name of the temporary file
+	}
+	return err
+}
