@@ -6,6 +6,7 @@ import (
 	"iter"
 	"reflect"
 	"sync"
+	"sync/atomic"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -16,8 +17,9 @@ type Validator interface{ Validate() error }
 
 // Binding contains a value that is updated when keys in a store change. Its methods are safe for concurrent use.
 type Binding[T any] struct {
-	cancel context.CancelFunc
-	done   chan struct{} // closed when the binding no longer follows the keys
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when the binding no longer follows the keys
+	hasValue atomic.Bool
 
 	mu       sync.Mutex
 	value    T
@@ -41,16 +43,24 @@ type Binding[T any] struct {
 // 0o or 0b; an [io/fs.FileMode] such as 0644 is octal. Slices, maps and all other types are JSON. Pointers
 // and the type any accept JSON, and otherwise the text. A value that does not fit its type is an error.
 func Bind[T any](ctx context.Context, s kv.Store, prefix string, defaults T) (*Binding[T], error) {
-	return bind(ctx, s, prefix, false, func(v *View) (T, error) {
+	return bind(ctx, s, prefix, false, fieldDecoder(prefix, defaults))
+}
+
+func fieldDecoder[T any](prefix string, defaults T) func(*View) (T, error) {
+	return func(v *View) (T, error) {
 		value := clone(defaults)
 		return value, errors.Join(fill(&value, prefix, v.Keys), validate(&value))
-	})
+	}
 }
 
 // BindJSON is like [Bind], but fills a value from one key, which contains JSON. If the key does not exist,
 // the value is defaults.
 func BindJSON[T any](ctx context.Context, s kv.Store, key string, defaults T) (*Binding[T], error) {
-	return bind(ctx, s, key, true, func(v *View) (T, error) {
+	return bind(ctx, s, key, true, jsonDecoder(key, defaults))
+}
+
+func jsonDecoder[T any](key string, defaults T) func(*View) (T, error) {
+	return func(v *View) (T, error) {
 		value := clone(defaults)
 		if k, ok := v.Keys[""]; ok {
 			if err := unmarshal(withoutMark(k.Value), reflect.ValueOf(&value).Elem()); err != nil {
@@ -58,7 +68,7 @@ func BindJSON[T any](ctx context.Context, s kv.Store, key string, defaults T) (*
 			}
 		}
 		return value, validate(&value)
-	})
+	}
 }
 
 func validate(value any) error {
@@ -68,37 +78,56 @@ func validate(value any) error {
 	return nil
 }
 
-// bind starts a binding and waits for its first value. The parameters prefix and single have the
+// bind returns a binding without a cache. The parameters prefix and single have the
 // same meaning as in the function follow.
 func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, decode func(*View) (T, error)) (*Binding[T], error) {
+	return start(ctx, func(ctx context.Context, b *Binding[T]) error {
+		for view, err := range follow(ctx, s, prefix, single) {
+			if err != nil {
+				return err
+			}
+			value, err := decode(view)
+			if err != nil && !b.hasValue.Load() {
+				return err
+			}
+			b.setResult(value, view.Revision, err)
+		}
+		return context.Cause(ctx)
+	})
+}
+
+// start calls run in a goroutine, and waits until it has set a value or has returned the reason for its end.
+func start[T any](ctx context.Context, run func(context.Context, *Binding[T]) error) (*Binding[T], error) {
 	ctx, cancel := context.WithCancel(ctx)
 	b := &Binding[T]{cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
 	first := b.changed
 	go func() {
 		defer close(b.done)
-		for view, err := range follow(ctx, s, prefix, single) {
-			if err != nil {
-				b.set(nil, 0, err)
-				return
-			}
-			value, err := decode(view)
-			b.set(&value, view.Revision, err)
-		}
-		b.set(nil, 0, context.Cause(ctx))
+		b.set(nil, 0, run(ctx, b))
 	}()
 	<-first
-	if err := b.Err(); err != nil {
+	if !b.hasValue.Load() {
 		b.Close()
-		return nil, err
+		return nil, b.Err()
 	}
 	return b, nil
 }
 
-// set stores the result of an update of the binding. After an error, the previous value remains.
+// setResult stores the result of decoding the keys. After an error, the previous value remains.
+func (b *Binding[T]) setResult(value T, revision kv.Revision, err error) {
+	if err != nil {
+		b.set(nil, 0, err)
+	} else {
+		b.set(&value, revision, nil)
+	}
+}
+
+// set stores the result of [Binding.Err], and the value unless it is nil.
 func (b *Binding[T]) set(value *T, revision kv.Revision, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.err = err; err == nil {
+	if b.err = err; value != nil {
+		b.hasValue.Store(true)
 		b.value, b.revision = *value, revision
 	}
 	close(b.changed)
@@ -120,7 +149,8 @@ func (b *Binding[T]) Revision() kv.Revision {
 }
 
 // Err returns nil if the value that [Binding.Get] returns is up to date. Otherwise the error
-// explains why it is not: the current values of the keys are invalid, or the binding has ended.
+// explains why it is not: the current values of the keys are invalid, the value is from a cache
+// (see [CachedError]), or the binding has ended.
 func (b *Binding[T]) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

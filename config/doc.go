@@ -3,6 +3,7 @@
 // package client.
 //
 //   - [Bind] fills a struct with the values of keys, and updates the struct when the keys change.
+//   - [BindCached] also saves the values in a file, so that the program can start without the cluster.
 //   - [Follow] yields all keys that start with a prefix, and yields them again after each change.
 //   - [Update] changes a JSON value. If several clients do this at the same time, no change is lost.
 package config

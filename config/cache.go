@@ -1,0 +1,164 @@
+package config
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/lastgood"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Cache describes a file with the last valid values of one binding. Only File is required.
+type Cache struct {
+	// File must be in an existing directory. It gets the mode 0600, and is not encrypted.
+	File string
+	// Wait is the longest time that the start waits for the store before it uses the file; 0 means 5s.
+	Wait time.Duration
+	// Logger receives a warning if the file is used, is erased, or cannot be read or written; nil means [slog.Default].
+	Logger *slog.Logger
+}
+
+// CachedError is the result of [Binding.Err] while the value is from the file of a [Cache].
+type CachedError struct {
+	// Saved is the time at which the value was read from the store.
+	Saved time.Time
+	// Err is the reason why the current values are not used.
+	Err error
+}
+
+// Error returns the time and the reason.
+func (e *CachedError) Error() string {
+	return fmt.Sprintf("the configuration is from the cache of %s: %v", e.Saved.Format(time.RFC3339), e.Err)
+}
+
+// Unwrap returns the reason.
+func (e *CachedError) Unwrap() error { return e.Err }
+
+// BindCached is like [Bind], but saves the keys of each valid value in a file. If the store is unavailable at the start, or
+// its values are invalid, the binding uses the saved keys until the store provides valid ones.
+//
+// A file that is damaged, or is for another cluster or prefix, is not used. If the store denies access, the saved keys are
+// erased. BindCached returns an error if the path contains a file that is not a cache.
+func BindCached[T any](ctx context.Context, s kv.Store, prefix string, defaults T, c Cache) (*Binding[T], error) {
+	f := &cachedFollower[T]{prefix: prefix, read: (*keymirror.Snapshot).Prefix, decode: fieldDecoder(prefix, defaults)}
+	return f.bind(ctx, s, c, fmt.Sprintf("the prefix %q", prefix))
+}
+
+// BindJSONCached is like [BindJSON], with a file as in [BindCached].
+func BindJSONCached[T any](ctx context.Context, s kv.Store, key string, defaults T, c Cache) (*Binding[T], error) {
+	f := &cachedFollower[T]{prefix: key, read: (*keymirror.Snapshot).Key, decode: jsonDecoder(key, defaults)}
+	return f.bind(ctx, s, c, fmt.Sprintf("the key %q", key))
+}
+
+// cachedFollower updates a binding and its cache. It reads the keys after each change, because a watch does not identify its cluster.
+type cachedFollower[T any] struct {
+	prefix string
+	read   func(*keymirror.Snapshot, context.Context, string) ([]kv.KeyValue, error)
+	decode func(*View) (T, error)
+	cache  *lastgood.Cache
+
+	last  *View     // of the store; nil before its first response
+	saved time.Time // zero unless the value of the binding is from the cache
+}
+
+func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subject string) (_ *Binding[T], err error) {
+	if c.File == "" || c.Wait < 0 {
+		return nil, kv.Errorf(kv.InvalidArgument, "invalid cache: File is required, and Wait must not be negative")
+	}
+	o := lastgood.Options{Path: c.File, Subject: subject, Wait: cmp.Or(c.Wait, lastgood.DefaultWait), Report: func(message string) {
+		cmp.Or(c.Logger, slog.Default()).Warn("configuration cache", "event", message)
+	}}
+	member, _ := s.(kv.Cluster)
+	if identity := kv.CapabilitiesOf(s, member).Identity; identity != nil {
+		o.Cluster, _, _ = identity()
+	}
+	if f.cache, err = lastgood.Open(s, o); err != nil {
+		return nil, err
+	}
+	return start(ctx, func(ctx context.Context, b *Binding[T]) error {
+		keys := keymirror.NewTracker(s)
+		keys.OnError = f.cache.EraseIfDenied
+		defer keys.Close()
+		for ctx.Err() == nil {
+			if err := f.update(ctx, keys, b); err != nil && ctx.Err() == nil {
+				return err
+			}
+			select {
+			case <-keys.Changed():
+			case <-ctx.Done():
+			}
+		}
+		return context.Cause(ctx)
+	})
+}
+
+// update reads the keys once. An error ends the binding.
+func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker, b *Binding[T]) error {
+	starting, limited := f.last == nil && f.saved.IsZero(), ctx
+	if starting {
+		var cancel context.CancelFunc
+		limited, cancel = f.cache.Limit(ctx)
+		defer cancel()
+	}
+	var view *View
+	var snapshot *keymirror.Snapshot
+	err := keys.Read(limited, func(s *keymirror.Snapshot) (err error) {
+		snapshot = s
+		view, err = f.view(limited, s)
+		return err
+	})
+	if err != nil {
+		if !retry.Temporary(err) && !errors.Is(err, kv.ErrCompacted) && !errors.Is(err, kv.ErrFutureRevision) {
+			return err
+		}
+		if starting {
+			_ = f.fallback(ctx, b, err) // without saved values, the start waits for the store
+		}
+		return nil
+	}
+	value, err := f.decode(view)
+	if err == nil {
+		f.cache.Save(snapshot)
+		f.saved = time.Time{}
+	} else if !f.saved.IsZero() {
+		err = &CachedError{Saved: f.saved, Err: err}
+	}
+	changed := f.last == nil || !reflect.DeepEqual(view.Keys, f.last.Keys) || err == nil && b.Err() != nil
+	if f.last = view; starting && err != nil {
+		return f.fallback(ctx, b, err)
+	} else if changed {
+		b.setResult(value, view.Revision, err)
+	}
+	return nil
+}
+
+func (f *cachedFollower[T]) fallback(ctx context.Context, b *Binding[T], cause error) error {
+	return f.cache.Fallback(ctx, cause, func(s *keymirror.Snapshot) error {
+		view, err := f.view(ctx, s)
+		if err != nil {
+			return err
+		}
+		value, err := f.decode(view)
+		if err == nil {
+			f.saved = s.Record().Time
+			b.set(&value, view.Revision, &CachedError{Saved: f.saved, Err: cause})
+		}
+		return err
+	})
+}
+
+func (f *cachedFollower[T]) view(ctx context.Context, s *keymirror.Snapshot) (*View, error) {
+	keys, err := f.read(s, ctx, f.prefix)
+	view := &View{Revision: s.Revision(), Keys: map[string]kv.KeyValue{}}
+	for _, k := range keys {
+		view.Keys[string(k.Key[len(f.prefix):])] = k
+	}
+	return view, err
+}
