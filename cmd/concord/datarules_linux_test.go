@@ -63,12 +63,15 @@ var ownershipCases = map[string][]ownershipCase{
 	},
 	"dump": {{"", "dump dir --prefix a/", ""}, {"", "dump file --prefix a/", ""}, {"rm dir/[cf]*; concord put a/.hidden 1", "dump dir --prefix a/", ""}},
 	"run": {
+		{"", "run --prefix a/ --cache file -- true", ""},
+		{"concord run --prefix a/ --files new -- true; concord del a/y", "run --prefix a/ --files new --check 'false {}' -- true", ""},
 		{"", "run --prefix a/ --files dir -- true", ""}, {"concord put a/../file 1", "run --prefix a/ --files new -- true", ""},
 		{"concord run --prefix a/ --files new -- true; concord del a/y", "run --prefix a/ --files new -- true", "./new/.concord-revision ./new/y"},
 		{"concord run --prefix a/ --files new -- true", "run --prefix a/ --files new -- concord run --prefix ab/ --files new -- true", ""},
 		{"concord run --prefix a/ --files new -- true; ln -sf ../file new/x; ln -s ../dir new/d", "run --prefix a/ --files new --mode 644 -- true", "./new/.concord-run"},
 	},
 	"template": {
+		{"", "template t.tmpl new --once --cache file", ""},
 		{"", "template t.tmpl file --once", "./file"}, {"", "template t.tmpl file --dry-run --check 'true {}'", ""},
 		{"", "template t.tmpl file --once --check 'false {}'", ""}, {"", "template file t.tmpl --once", ""}, {"", "template file ./file --once", ""},
 	},

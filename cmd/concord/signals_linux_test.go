@@ -90,6 +90,7 @@ func TestSignalTablesAreComplete(t *testing.T) {
 	t.Parallel()
 	// These files only pass the input on.
 	tested := []string{"root.go", "main.go", "cmdutil/completion.go", "cmdutil/streams.go", "daemon/logwriter.go"}
+	tested = append(tested, "config/shell.go") // the row "template" and the script lastgood.txtar
 	for _, c := range programCommands {
 		tested = append(tested, c.source)
 	}

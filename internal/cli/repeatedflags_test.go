@@ -16,7 +16,7 @@ import (
 var (
 	acceptOneValue = strings.Split("add-prefix,key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
 		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
-		"series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,template --check,template --reload", ",")
+		"series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,cache,concord run --check,template --check,template --reload", ",")
 	combineValues = []string{"apply --file", "run --prefix"}
 	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr from endpoints env
 		zone leader-zone
@@ -60,7 +60,7 @@ func checkRepeatedFlag(t *testing.T, cmd *cobra.Command, f *pflag.Flag) {
 		if err != nil || f.Value.String() != "first,second" {
 			t.Errorf("%s with two values: got %q and the error %v, want both", name, f.Value, err)
 		}
-	case slices.Contains(acceptOneValue, f.Name) || slices.Contains(acceptOneValue, cmd.Name()+" "+flag):
+	case slices.Contains(acceptOneValue, f.Name) || slices.Contains(acceptOneValue, name) || slices.Contains(acceptOneValue, cmd.Name()+" "+flag):
 		if err == nil || !strings.Contains(err.Error(), "only one value") {
 			t.Errorf("%s with two values: got the error %v, want a rejection", name, err)
 		}

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -24,6 +25,7 @@ import (
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/keyfiles"
 	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/lastgood"
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -39,23 +41,27 @@ Repeat --prefix to merge several prefixes. If they contain the same name, the la
 After a change of the keys, the command restarts the program. With --signal, it sends a
 signal to the program instead. It first waits for a random time, so that not all machines
 restart the program at the same time. All values are always from the same revision. If the
-new keys are invalid, the program continues with the old values.
+new keys are invalid or fail --check, the program continues with the old values. With --cache,
+the program can also start with its last good values, even while the cluster is unavailable.
 
 With --files and --signal, the files are symbolic links, and the command replaces all of
 them in one atomic step. The link DIR/.current refers to a directory whose files never change.
 
 The command returns the exit code of the program. Additional exit codes:
+  1    the values fail --check at the start
   3    no key starts with the prefix
   5    no member responds, or the cluster has no leader
   126  the program cannot be executed
   127  the program was not found`
 
 type runOptions struct {
-	prefixes           layers
-	files, signal      string
-	access             accessFlags
-	keepNames          bool
-	randomDelay, grace time.Duration
+	prefixes                layers
+	files, signal           string
+	checkCommand, cacheFile string
+	checkTimeout            time.Duration
+	access                  accessFlags
+	keepNames               bool
+	randomDelay, grace      time.Duration
 }
 
 // NewRunCommand returns the command 'concord run'.
@@ -67,7 +73,7 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 		Long: runHelp, Args: cobra.MinimumNArgs(1),
 		Example: "  concord run --prefix app/ -- ./app --verbose\n  concord run --prefix nginx/ --files /run/web --signal HUP -- " +
 			"nginx -c /run/web/nginx.conf -g 'daemon off;'",
-		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("files")),
+		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("files", "check", "cache")),
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // flags after PROGRAM belong to the program
@@ -78,6 +84,10 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&opts.signal, "signal", "", "send this signal after a change, for example HUP, and do not restart the program")
 	flags.Var(duration.Flag(&opts.randomDelay, 5*time.Second), "random-delay", "after a change, wait for a random time up to this limit")
 	flags.Var(duration.Flag(&opts.grace, 10*time.Second), "grace", "time from SIGTERM to SIGKILL when the program is restarted")
+	flags.StringVar(&opts.checkCommand, "check", "",
+		"shell command that must accept new values; it receives their variables, or with --files their directory as {}")
+	flags.Var(duration.Flag(&opts.checkTimeout, 30*time.Second), "command-timeout", "time limit of --check; 0 means no limit")
+	flags.StringVar(&opts.cacheFile, "cache", "", cacheUsage)
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return runProgram(cmd.Context(), env, &opts, args)
@@ -91,6 +101,11 @@ func (o *runOptions) check() error {
 		return clierr.Usage(errors.New("missing flag --prefix"), "Specify the start of the keys, for example --prefix app/.")
 	case o.randomDelay < 0 || o.grace <= 0:
 		return clierr.Usagef("invalid duration: --random-delay must not be negative, and --grace must be positive")
+	case o.checkTimeout < 0:
+		return clierr.Usagef("invalid duration: --command-timeout must not be negative")
+	case o.files != "" && o.checkCommand != "" && !strings.Contains(o.checkCommand, "{}"):
+		return clierr.Usage(errors.New("--check does not contain {}, so it would check the old files"),
+			"Write {} for the directory of the new files, for example --check 'nginx -t -c {}/nginx.conf'.")
 	case o.files != "" && o.keepNames:
 		return clierr.Usagef("--files and --keep-names cannot be combined")
 	case o.files == "" && o.access != (accessFlags{}):
@@ -128,10 +143,14 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 			dir: keyfiles.Files{Dir: o.files, Access: access}, noted: map[string]bool{}, profile: env.ProfileVariables(),
 		}
 		defer r.keys.Close()
-		if r.entries, r.revision, err = r.read(ctx); err != nil {
+		subject := fmt.Sprintf("the prefixes %q", slices.Sorted(slices.Values(o.prefixes)))
+		if r.cache, err = openCache(env, s, o.cacheFile, subject, o.files); err != nil {
 			return err
 		}
-		r.notePrefixes()
+		r.keys.OnError = r.cache.EraseIfDenied
+		if err := r.loadFirst(ctx); err != nil {
+			return err
+		}
 		if o.files != "" {
 			release, err := r.dir.Claim(fmt.Sprintf("cluster %v, prefixes %q, links %t, mode %q, owner %q",
 				r.cluster, o.prefixes.GetSlice(), o.signal != "", strings.TrimLeft(o.access.mode, "0o"), o.access.owner))
@@ -152,8 +171,9 @@ type runner struct {
 	profile []string // variables that select the cluster of this command
 	std     cmdutil.Streams
 	*runOptions
-	keys *keymirror.Tracker
-	dir  keyfiles.Files
+	keys  *keymirror.Tracker
+	dir   keyfiles.Files
+	cache *lastgood.Cache // nil without --cache
 	// noted contains the keys whose escaped file names were reported.
 	noted   map[string]bool
 	program []string
@@ -162,6 +182,8 @@ type runner struct {
 
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
+	// unsaved is the source of entries until the program has started with them. It is nil for old values.
+	unsaved *keymirror.Snapshot
 	// revision and cluster are those of the last read.
 	revision kv.Revision
 	cluster  kv.ClusterID
@@ -202,31 +224,30 @@ func (r *runner) run(ctx context.Context) error {
 		}
 		if err != nil && working != nil {
 			fmt.Fprintf(r.std.Err, "concord run: restart with the old configuration: %v\n", err)
-			r.entries, working = working, nil
+			r.entries, r.unsaved, working = working, nil, nil
 			continue
 		} else if err != nil {
 			return err
 		}
 		running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 		watching, endWatch := context.WithCancel(ctx)
-		watched := make(chan struct{})
-		go func() {
-			defer close(watched)
-			r.follow(watching, stop)
-		}()
+		var follower sync.WaitGroup
 		cmd := exec.Command(r.program[0], r.program[1:]...)
 		cmd.Env = append(append(os.Environ(), r.profile...), env...)
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = r.std.In, r.std.Out, r.std.Err
-		status, err := childprocess.Run(running, cmd, childprocess.Options{Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals})
+		status, err := childprocess.Run(running, cmd, childprocess.Options{
+			Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals,
+			OnStart: func() { follower.Go(func() { r.follow(watching, stop) }) },
+		})
 		endWatch()
-		<-watched
+		follower.Wait()
 		restart := errors.Is(context.Cause(running), errRestart)
 		stop(nil)
 		if errors.Is(err, syscall.E2BIG) {
 			err = errors.New("the values are too large for environment variables; use --files")
 			if working != nil {
 				fmt.Fprintf(r.std.Err, "concord run: restart with the old configuration: %v\n", err)
-				r.entries, working, restart = working, nil, true
+				r.entries, r.unsaved, working, restart = working, nil, nil, true
 			}
 		} else if err == nil {
 			working = entries
@@ -248,16 +269,25 @@ func (r *runner) run(ctx context.Context) error {
 // follow waits for changes of the keys. After a change, it either sends a signal to the user's
 // program, or calls the function stop so that the program restarts.
 func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
-	for problems := (problemLog{out: r.std.Err}); r.awaitChange(ctx); {
-		entries, revision, err := r.read(ctx)
+	if r.unsaved != nil {
+		r.cache.Save(r.unsaved)
+	}
+	var pause time.Duration // before a failed check is repeated; 0 if none has failed
+	for problems := (problemLog{out: r.std.Err}); r.awaitChange(ctx, pause); {
+		entries, snapshot, err := r.read(ctx)
 		if err == nil {
 			_, err = r.environment(entries)
+		}
+		revision, same := snapshot.Revision(), maps.Equal(r.received(entries), r.received(r.entries))
+		if err == nil && !same {
+			err, pause = r.runCheck(ctx, entries), nextPause(pause)
 		}
 		switch {
 		case ctx.Err() != nil:
 			r.keys.SetChanged() // for the next start of the program
 			return
 		case err == nil:
+			pause = 0
 			problems.clear()
 		case kv.CodeOf(err) == kv.Unavailable: // cmdutil.ReportOutages reports it
 			continue
@@ -268,12 +298,14 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 			problems.printf("concord run: the program continues with the old configuration: %v", err)
 			continue
 		}
-		if maps.Equal(r.received(entries), r.received(r.entries)) && (r.files == "" || !r.dir.Outdated(r.entries, revision)) {
+		if same && (r.files == "" || !r.dir.Outdated(r.entries, revision)) {
+			r.cache.Save(snapshot)
 			continue
 		}
 		old := r.entries
 		if r.entries, r.revision = entries, revision; r.signal == "" {
 			fmt.Fprintf(r.std.Err, "concord run: restart after a change at revision %d\n", revision)
+			r.unsaved = snapshot
 			stop(errRestart)
 			return
 		}
@@ -286,6 +318,7 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 		case r.signals <- r.reload:
 		default: // the program has yet to receive the previous signal
 		}
+		r.cache.Save(snapshot)
 	}
 }
 
@@ -305,9 +338,15 @@ func (r *runner) nameOf(e configfile.Entry) string {
 	return variableName(e.Key)
 }
 
-// awaitChange waits for a change of the keys, and then for the random delay. It returns false if ctx ends first.
-func (r *runner) awaitChange(ctx context.Context) bool {
+// awaitChange waits for a change of the keys, but at most for limit unless it is 0, and then for the random delay.
+// It returns false if ctx ends first.
+func (r *runner) awaitChange(ctx context.Context, limit time.Duration) bool {
+	var again <-chan time.Time
+	if limit > 0 {
+		again = time.After(limit)
+	}
 	select {
+	case <-again:
 	case <-r.keys.Changed():
 	case <-ctx.Done():
 		return false

@@ -19,43 +19,48 @@ type readError struct{ error }
 
 func (e *readError) Unwrap() error { return e.error }
 
-// read returns the keys of all prefixes at one revision, those of a later prefix last. The Source of an entry
-// is its complete key. A prefix can be empty, but not all of them.
-func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision kv.Revision, _ error) {
-	var all []configfile.Layer
+// read returns the current configuration in the cluster.
+func (r *runner) read(ctx context.Context) (entries []configfile.Entry, snapshot *keymirror.Snapshot, err error) {
 	if r.files != "" {
 		r.dir.BeforeRead()
 	}
-	err := r.keys.Read(ctx, func(s *keymirror.Snapshot) error {
-		r.emptyPrefixes, r.nameless = nil, nil
-		for _, prefix := range r.prefixes {
-			keys, err := s.Prefix(ctx, prefix)
-			if err != nil && kv.CodeOf(err) == kv.PermissionDenied {
-				err = fmt.Errorf("read the prefix %s: %w", output.Printable([]byte(prefix)), err)
-			}
-			if err != nil {
-				return &readError{err}
-			}
-			layer := configfile.Layer{Name: prefix, Directory: true}
-			for _, k := range cmdutil.WithoutReserved(slices.Clone(keys), []byte(prefix)) {
-				switch name := string(k.Key[len(prefix):]); {
-				case isFolder(&k):
-				case name == "":
-					r.nameless = append(r.nameless, prefix)
-				default:
-					layer.Entries = append(layer.Entries, configfile.Entry{Key: name, Value: k.Value, Source: string(k.Key)})
-				}
-			}
-			if all = append(all, layer); len(layer.Entries) == 0 && !slices.Contains(r.nameless, prefix) {
-				r.emptyPrefixes = append(r.emptyPrefixes, prefix)
+	err = r.keys.Read(ctx, func(s *keymirror.Snapshot) (err error) {
+		snapshot = s
+		entries, err = r.entriesOf(ctx, s)
+		return err
+	})
+	return entries, snapshot, err
+}
+
+// entriesOf returns the keys of all prefixes, those of a later prefix last. The Source of an entry
+// is its complete key. A prefix can be empty, but not all of them.
+func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]configfile.Entry, error) {
+	var all []configfile.Layer
+	r.emptyPrefixes, r.nameless = nil, nil
+	for _, prefix := range r.prefixes {
+		keys, err := s.Prefix(ctx, prefix)
+		if err != nil && kv.CodeOf(err) == kv.PermissionDenied {
+			err = fmt.Errorf("read the prefix %s: %w", output.Printable([]byte(prefix)), err)
+		}
+		if err != nil {
+			return nil, &readError{err}
+		}
+		layer := configfile.Layer{Name: prefix, Directory: true}
+		for _, k := range cmdutil.WithoutReserved(slices.Clone(keys), []byte(prefix)) {
+			switch name := string(k.Key[len(prefix):]); {
+			case isFolder(&k):
+			case name == "":
+				r.nameless = append(r.nameless, prefix)
+			default:
+				layer.Entries = append(layer.Entries, configfile.Entry{Key: name, Value: k.Value, Source: string(k.Key)})
 			}
 		}
-		revision, r.cluster = s.Revision(), s.ClusterID()
-		return nil
-	})
-	if err == nil {
-		entries, err = r.merge(all)
+		if all = append(all, layer); len(layer.Entries) == 0 && !slices.Contains(r.nameless, prefix) {
+			r.emptyPrefixes = append(r.emptyPrefixes, prefix)
+		}
 	}
+	r.cluster = s.ClusterID()
+	entries, err := r.merge(all)
 	if err == nil && len(entries) == 0 {
 		var names []string
 		for _, prefix := range r.prefixes {
@@ -67,7 +72,7 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, revision
 		}
 		err = &kv.Error{Code: kv.NotFound, Message: message, Err: kv.ErrKeyNotFound}
 	}
-	return entries, revision, err
+	return entries, err
 }
 
 func namelessText(key string) string {

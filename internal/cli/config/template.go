@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/keyfiles"
 	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/lastgood"
 	"github.com/concord-kv/concord/internal/render"
 	"github.com/concord-kv/concord/internal/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -43,12 +45,14 @@ keyExists, ls, tree, service, services, env, parseJSON, toJSON, parseYAML, toYAM
 If the output differs from FILE, the command writes a temporary file, runs --check with it,
 replaces FILE atomically, and runs --reload. If a key is missing or cannot be read, or the
 check fails, FILE keeps its content. A failed check or reload is repeated until it succeeds.
+With --cache, a start that cannot use the values of the cluster uses the last good values.
 
 With --once or --dry-run, the exit code is 3 if a key is missing, and 1 if the check or the
 reload fails.`
 
 type templateOptions struct {
 	check, reload, datacenter string
+	cacheFile                 string
 	access                    accessFlags
 	delimiters                render.Delimiters
 	once, dryRun              bool
@@ -64,11 +68,12 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 		Long: templateHelp, Args: cobra.RangeArgs(1, 2),
 		Example: "  concord template nginx.conf.tmpl /etc/nginx/nginx.conf --check 'nginx -t -c {}' --reload 'nginx -s reload'\n" +
 			"  concord template app.conf.tmpl app.conf --once --mode 0640 --owner root:app\n  concord template app.conf.tmpl --dry-run",
-		Annotations: cmdutil.Properties(cmdutil.LongRunningWithout("once", "dry-run"), cmdutil.SingleValue("check", "reload")),
+		Annotations: cmdutil.Properties(cmdutil.LongRunningWithout("once", "dry-run"), cmdutil.SingleValue("check", "reload", "cache")),
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&opts.check, "check", "", "shell command that must accept the new file; {} stands for its path")
 	flags.StringVar(&opts.reload, "reload", "", "shell command to run after FILE was replaced")
+	flags.StringVar(&opts.cacheFile, "cache", "", cacheUsage)
 	flags.StringVar(&opts.datacenter, "datacenter", "", "name that means this cluster in the template, as dc1 in \"app/port@dc1\"")
 	flags.StringVar(&opts.delimiters.Left, "left-delimiter", "{{", "text that starts an action of the template")
 	flags.StringVar(&opts.delimiters.Right, "right-delimiter", "}}", "text that ends an action of the template")
@@ -108,6 +113,8 @@ type renderer struct {
 	source   string // describes all inputs of the file
 	reserved keyfiles.FileClaim
 	file     atomicfile.Output // without a path for --dry-run without FILE
+	cache    *lastgood.Cache   // nil without --cache
+	started  bool              // the file has had an output of this process
 	rendered bool
 	replaced bool     // by this process, since the last successful reload
 	warned   []string // the warnings of the last output
@@ -186,36 +193,82 @@ func (r *renderer) render(ctx context.Context, snapshot *keymirror.Snapshot) ([]
 }
 
 func (r *renderer) run(ctx context.Context, s kv.Store) error {
-	if !r.once && !r.dryRun {
-		return r.follow(ctx, s)
-	}
-	snapshot := keymirror.NewSnapshot(s)
 	if r.dryRun {
-		output, err := r.render(ctx, snapshot)
+		output, err := r.render(ctx, keymirror.NewSnapshot(s))
 		if err != nil {
 			return err
 		}
 		return r.preview(ctx, output)
 	}
-	endTurn := r.awaitTurn(ctx)
-	output, err := r.render(ctx, snapshot)
-	if err = cmp.Or(err, ctx.Err()); err == nil {
-		err = r.install(ctx, output, snapshot.Revision())
+	path, err := filepath.Abs(r.file.Path)
+	if err != nil {
+		return err
 	}
-	endTurn()
+	if r.cache, err = openCache(r.env, s, r.cacheFile, fmt.Sprintf("the file %q", path), path); err != nil {
+		return err
+	}
+	if !r.once {
+		return r.follow(ctx, s)
+	}
+	_, err = r.update(ctx, func(use func(*keymirror.Snapshot) error) error {
+		err := use(keymirror.NewSnapshot(s))
+		r.cache.EraseIfDenied(err)
+		return err
+	})
 	if err != nil {
 		return err
 	}
 	return r.reloadIfPending(ctx)
 }
 
-// The pauses before a failed write, check or reload is repeated.
-const firstRepeat, maxRepeat = time.Second, 30 * time.Second
+// update renders the snapshot that read provides, and installs the output. Until that has succeeded once, it tries the cache
+// after a failure. rejected is true if the check or the write has failed for the values of the cluster.
+func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
+	defer r.awaitTurn(ctx)()
+	fallback := r.cache
+	if r.started {
+		fallback = nil
+	}
+	limited, cancel := fallback.Limit(ctx)
+	defer cancel()
+	var output []byte
+	var snapshot *keymirror.Snapshot
+	err = read(func(s *keymirror.Snapshot) (err error) {
+		snapshot = s
+		output, err = r.render(limited, s)
+		return err
+	})
+	if err = cmp.Or(err, ctx.Err()); err == nil {
+		err = r.install(ctx, output, snapshot.Revision())
+		rejected = err != nil
+	}
+	if err == nil {
+		r.cache.Save(snapshot)
+	}
+	err = fallback.Fallback(ctx, err, func(saved *keymirror.Snapshot) error {
+		output, err := r.render(ctx, saved)
+		if err != nil {
+			return err
+		}
+		if err := r.install(ctx, output, saved.Revision()); err != nil {
+			return errors.New(withoutTemporaryName(err))
+		}
+		return nil
+	})
+	r.started = r.started || err == nil
+	return rejected, err
+}
+
+// nextPause returns the time until a failed write, check or reload is repeated. last is 0 after the first failure.
+func nextPause(last time.Duration) time.Duration {
+	return min(max(2*last, time.Second), 30*time.Second)
+}
 
 // follow ends with an error only if its first reads show that the credentials are wrong. Later it keeps
 // trying, because an operator can correct the cause.
 func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 	keys := keymirror.NewTracker(s)
+	keys.OnError = r.cache.EraseIfDenied
 	defer keys.Close()
 	var stopReports func()
 	defer func() {
@@ -225,26 +278,19 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 	}()
 	problems := problemLog{out: r.env.Err}
 	for first, pause := true, time.Duration(0); ; first = false {
-		var output []byte
-		var revision kv.Revision
-		endTurn := r.awaitTurn(ctx)
-		err := keys.Read(ctx, func(snapshot *keymirror.Snapshot) (err error) {
-			output, err = r.render(ctx, snapshot)
-			if revision = snapshot.Revision(); revision != 0 && stopReports == nil { // before that, each read reports its error
-				stopReports = cmdutil.ReportOutages(ctx, r.env.Err, s, snapshot.FirstKey())
-			}
-			return err
+		repeat, err := r.update(ctx, func(use func(*keymirror.Snapshot) error) error {
+			return keys.Read(ctx, func(snapshot *keymirror.Snapshot) error {
+				err := use(snapshot)
+				if snapshot.Revision() != 0 && stopReports == nil { // before that, each read reports its error
+					stopReports = cmdutil.ReportOutages(ctx, r.env.Err, s, snapshot.FirstKey())
+				}
+				return err
+			})
 		})
 		var again <-chan time.Time
 		if r.template.UsesDNS() {
 			again = time.After(r.template.NextLookup())
 		}
-		repeat := false
-		if err = cmp.Or(err, ctx.Err()); err == nil {
-			err = r.install(ctx, output, revision)
-			repeat = err != nil
-		}
-		endTurn()
 		switch {
 		case err == nil:
 		case ctx.Err() != nil:
@@ -259,7 +305,7 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 			err, repeat = errors.Join(err, failure), true
 		}
 		if repeat {
-			pause = min(max(2*pause, firstRepeat), maxRepeat)
+			pause = nextPause(pause)
 			again = time.After(pause)
 		}
 		if err == nil {

@@ -8,13 +8,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
-	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/childprocess"
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/keyfiles"
 	"github.com/concord-kv/concord/kv"
 )
@@ -141,38 +137,19 @@ func (r *renderer) runCheck(ctx context.Context, path string) error {
 	if r.check == "" {
 		return nil
 	}
-	if runtime.GOOS != "windows" {
-		path = output.ShellQuote(path)
-	}
-	return r.runCommand(ctx, "--check", strings.NewReplacer(`'{}'`, path, `"{}"`, path, "{}", path).Replace(r.check))
+	// A check that handles a signal can exit with 0 before it is complete.
+	return cmp.Or(r.runCommand(ctx, "--check", withPath(r.check, path)), ctx.Err())
 }
 
 // runCommand runs the shell command of a flag. Its output goes to standard error, because --dry-run prints the file.
 // A daemon that the command starts continues.
 func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
-	name, args := cmdutil.ShellCommand(command)
-	cmd := exec.Command(name, args...)
-	cmd.Env = append(os.Environ(), r.env.ConnectionVariables()...)
-	cmd.Stdout, cmd.Stderr = r.env.Err, r.env.Err
-	limited := context.WithoutCancel(ctx)
-	if r.runTimeout > 0 {
-		var cancel context.CancelFunc
-		limited, cancel = context.WithTimeout(limited, r.runTimeout)
-		defer cancel()
-	}
-	status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
-	if flag == "--reload" { // Raise can end this process, and the temporary file of a check must be deleted
-		status.Raise()
-	}
-	switch {
-	case limited.Err() != nil:
-		return fmt.Errorf("the command of %s has not ended within the --command-timeout of %v", flag, r.runTimeout)
-	case err != nil:
-		return fmt.Errorf("the command of %s cannot start: %w", flag, err)
-	case status.Code != 0:
-		return fmt.Errorf("the command of %s has failed with exit code %d", flag, status.Code)
-	case flag == "--check":
-		return ctx.Err() // a check that handles a signal can exit with 0 before it is complete
-	}
-	return nil
+	c := shellCommand{flag: flag, text: command, variables: r.env.ConnectionVariables(), out: r.env.Err, timeout: r.runTimeout}
+	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {
+		status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
+		if flag == "--reload" { // Raise can end this process, and the temporary file of a check must be deleted
+			status.Raise()
+		}
+		return status, err
+	})
 }

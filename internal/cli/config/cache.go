@@ -1,0 +1,52 @@
+package config
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/concord-kv/concord/internal/atomicfile"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/keyfiles"
+	"github.com/concord-kv/concord/internal/lastgood"
+	"github.com/concord-kv/concord/kv"
+)
+
+const cacheUsage = "save the last good values in this file, and start with them if the cluster is unavailable or has invalid values"
+
+// openCache returns nil if path, the value of --cache, is empty. written is the file or directory that the command replaces.
+func openCache(env *cmdutil.Env, s kv.Store, path, subject, written string) (*lastgood.Cache, error) {
+	if path == "" {
+		return nil, nil
+	}
+	o := lastgood.Options{Path: path, Subject: subject, Report: func(message string) { fmt.Fprintf(env.Err, "note: %s\n", message) }}
+	if p, _ := env.Profile(); p != nil {
+		o.Cluster = p.ID()
+	}
+	if env.Timeout == 0 {
+		o.Wait = lastgood.DefaultWait
+	}
+	cache, err := lastgood.Open(s, o)
+	if err == nil {
+		err = checkSeparate(path, written)
+	}
+	if err != nil {
+		return nil, clierr.Usage(err, "For --cache, specify a new file in an existing directory.")
+	}
+	return cache, nil
+}
+
+// checkSeparate returns an error if this command or another one would delete the cache.
+func checkSeparate(path, written string) error {
+	cache, _, err := atomicfile.Output{Path: path}.Target()
+	if err != nil {
+		return err
+	}
+	file, _, _ := atomicfile.Output{Path: filepath.Clean(written)}.Target() // fails for a directory
+	dir, _ := os.Stat(written)
+	if parent, _ := os.Stat(filepath.Dir(cache)); file == cache || os.SameFile(dir, parent) {
+		return fmt.Errorf("use %s as the cache: the command replaces %s", path, written)
+	}
+	return keyfiles.CheckOutside(cache)
+}

@@ -1,0 +1,56 @@
+package config
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
+)
+
+// shellCommand is the command of --check or --reload.
+type shellCommand struct {
+	flag, text string
+	variables  []string      // in addition to those of this process
+	out        io.Writer     // for both of its outputs
+	timeout    time.Duration // 0 means no limit
+}
+
+// run returns nil if the command succeeds. execute must end the command when its context ends.
+func (c shellCommand) run(ctx context.Context, execute func(context.Context, *exec.Cmd) (childprocess.Status, error)) error {
+	name, args := cmdutil.ShellCommand(c.text)
+	cmd := exec.Command(name, args...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), c.variables...), c.out, c.out
+	limited := ctx
+	if c.timeout > 0 {
+		var cancel context.CancelFunc
+		limited, cancel = context.WithTimeout(ctx, c.timeout)
+		defer cancel()
+	}
+	switch status, err := execute(limited, cmd); {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case limited.Err() != nil:
+		return fmt.Errorf("the command of %s has not ended within the --command-timeout of %v", c.flag, c.timeout)
+	case err != nil:
+		return fmt.Errorf("the command of %s cannot start: %w", c.flag, err)
+	case status.Code != 0:
+		return fmt.Errorf("the command of %s has failed with exit code %d", c.flag, status.Code)
+	}
+	return nil
+}
+
+// withPath replaces {} in a shell command.
+func withPath(command, path string) string {
+	if runtime.GOOS != "windows" {
+		path = output.ShellQuote(path)
+	}
+	return strings.NewReplacer(`'{}'`, path, `"{}"`, path, "{}", path).Replace(command)
+}
