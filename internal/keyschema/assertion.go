@@ -33,10 +33,14 @@ func (t *visit) checkValue() {
 		t.fail("type", t.n.expectedType)
 	}
 	for _, a := range t.n.assertions {
-		if t.failed() || a.onlyFor != "" && a.onlyFor != actual {
+		v := t.v
+		if a.onlyFor == "number" && t.n.types == nil && v.asNumber != nil { // otherwise each number would pass as text
+			v = v.asNumber
+		}
+		if t.failed() || a.onlyFor != "" && a.onlyFor != v.jsonType() {
 			continue
 		}
-		if t.certain = t.certain && t.v.kind == exact; !a.accepts(&t.budget, t.v) {
+		if t.certain = t.certain && t.v.kind == exact; !a.accepts(&t.budget, v) {
 			t.fail(a.keyword, a.expected)
 		}
 	}

@@ -25,7 +25,9 @@ const (
 
 // value is a part of a document.
 type value struct {
-	kind kind
+	// asNumber is the number in the text of a key, or nil.
+	asNumber *value
+	kind     kind
 	// declared is set by a check that finds the name in "properties" or "required".
 	declared bool
 	name     string
@@ -109,7 +111,11 @@ func (v *value) jsonType() string {
 // readings yields the values that a file can contain if its key has this text.
 func (b *budget) readings(text string) iter.Seq[*value] {
 	return func(yield func(*value) bool) {
-		if !yield(scalar(text)) {
+		plain := scalar(text)
+		if n, ok := decimal(strings.TrimRight(text, "\r\n")); ok {
+			plain.asNumber = scalar(n)
+		}
+		if !yield(plain) {
 			return
 		}
 		if start := strings.TrimSpace(text); strings.HasPrefix(start, "[") || strings.HasPrefix(start, "{") {

@@ -72,11 +72,12 @@ var mayImport = map[string]string{
 	"internal/retry":     "kv",
 	"internal/pager":     "kv internal/retry",
 	"internal/keymirror": "kv internal/pager internal/retry",
+	"internal/lastgood":  "kv internal/atomicfile internal/keymirror internal/retry internal/storage/vfs",
 	"internal/bench":     "kv internal/retry",
 	"internal/filter":    "kv internal/pager internal/spelling",
 	"internal/migrate":   "kv internal/migrate/etcdfile internal/pager internal/retry",
-	"config":             "internal/duration kv internal/keymirror internal/retry internal/textfile",
 	"schema":             "kv internal/keyschema",
+	"config":             "internal/duration kv internal/keymirror internal/retry internal/textfile internal/lastgood",
 	"coord":              "kv internal/keyclass internal/lockkey internal/pager internal/retry",
 
 	// History and undo.
@@ -137,7 +138,7 @@ var mayImport = map[string]string{
 		"internal/duration . kv client coord history service server internal/filter internal/pasttime " +
 		"internal/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/rotation internal/setup " +
-		"internal/certs internal/childprocess internal/cli internal/configfile internal/keymirror internal/member internal/migrate " +
+		"internal/certs internal/childprocess internal/cli internal/lastgood internal/configfile internal/keymirror internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
 		"internal/keyclass internal/render internal/spelling internal/telemetry/tracing internal/textfile internal/atomicfile internal/keyfiles",
 	"cmd/concord": "internal/cli",

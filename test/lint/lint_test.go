@@ -158,7 +158,7 @@ const maxDependencies = 56
 // apiOnly lists dependencies of the API layer, which embedding programs must not need.
 var apiOnly = []string{
 	"google.golang.org/grpc", "go.etcd.io/etcd", "github.com/prometheus", "go.opentelemetry.io", "github.com/spf13",
-	"github.com/knadh", "github.com/anishathalye", "github.com/expr-lang",
+	"github.com/knadh", "github.com/anishathalye", "github.com/expr-lang", "github.com/google/jsonschema-go",
 }
 
 func TestCoreDependencies(t *testing.T) {

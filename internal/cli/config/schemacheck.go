@@ -117,19 +117,17 @@ func (c *planCheck) violations(ctx context.Context, prefix string) ([]kv.Violati
 	} else if err != nil {
 		return nil, err
 	}
-	tolerated, reported := map[kv.Violation]bool{}, map[string]bool{}
+	tolerated := map[kv.Violation]bool{}
 	for _, v := range s.violations(values) {
 		_, exists := values[v.Key[len(prefix):]]
 		tolerated[v] = !c.own[v.Key] && (exists || !strings.HasPrefix(v.Key+"/", c.prefix))
 	}
-	all := c.execute(s, values)
-	for _, v := range all {
-		reported[v.Key] = true
+	if rejected := c.execute(s, values); len(rejected) > 0 && !s.Warn {
+		c.plan.DeleteAsRanges(prefix)
 	}
-	for _, v := range s.violations(values) {
-		if v.Warn = v.Warn || tolerated[v]; !reported[v.Key] {
-			all = append(all, v)
-		}
+	all := s.violations(values)
+	for i, v := range all {
+		all[i].Warn = v.Warn || tolerated[v]
 	}
 	return all, nil
 }

@@ -198,6 +198,16 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	return nil
 }
 
+// DeleteAsRanges turns the deletions below prefix into deletions of ranges with one key, which schemas exempt. The
+// caller must have checked the result: a valid file can drop an optional map together with its required names.
+func (p *Plan) DeleteAsRanges(prefix string) {
+	for i := range p.ops {
+		if op := &p.ops[i]; op.Kind == kv.OpDelete && bytes.HasPrefix(op.Key, []byte(prefix)) {
+			op.End = append(bytes.Clone(op.Key), 0)
+		}
+	}
+}
+
 // onlyDeletes reports whether the plan deletes keys, and writes the record only to remove them from it.
 func (p *Plan) onlyDeletes() bool {
 	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
