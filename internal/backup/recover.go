@@ -185,7 +185,7 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	at := wal.Position{Index: last + 1, Term: max(term, state.Term) + 1}
-	if err := r.saveBranch(m, memberfile.Recovery{Commit: state.Commit, Index: last, Term: term}); err != nil {
+	if err := r.saveBranch(m); err != nil {
 		return err
 	}
 	m.PauseBackups()
@@ -218,8 +218,8 @@ func (r *recovery) run() (err error) {
 }
 
 // saveBranch records the start of a new history, if the cluster has other members.
-func (r *recovery) saveBranch(m *machine.Machine, next memberfile.Recovery) error {
-	next.ID, next.Member = randomID(), r.done.Member.ID
+func (r *recovery) saveBranch(m *machine.Machine) error {
+	next := memberfile.Recovery{ID: randomID(), Member: r.done.Member.ID}
 	for _, other := range m.Members() {
 		if uint64(other.ID) != next.Member {
 			next.Removed, next.Addrs = append(next.Removed, uint64(other.ID)), append(next.Addrs, other.PeerAddrs...)

@@ -27,11 +27,27 @@ const resolveConflict = "stop all members whose data is not needed, and then sta
 const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
+// resolveRecovery is the next step on both sides if a recovered cluster and its old members have found each other.
+const resolveRecovery = "to keep the old data, as after a rehearsal, stop all recovered members, and then start them with --rejoin " +
+	"(option Rejoin); to keep the recovered data, do this with all old members instead; " +
+	"if the old members are gone and writes are still rejected, restart one recovered member with --keep-data (option KeepData)"
+
+// rejoinIgnored explains the rule of [Node.saveMismatch].
+const rejoinIgnored = "this member keeps its data despite --rejoin, because that was set before the member found the conflict: " +
+	"first restart it without --rejoin, and wait until it reports the conflict again; then, "
+
 func (n *Node) conflictAdvice() string {
 	if n.cfg.OperatorManaged {
 		return resolveManagedConflict
 	}
-	return resolveConflict
+	advice := resolveConflict
+	if h := n.histories.Conflict(); h != nil && !h.BothRecovered {
+		advice = resolveRecovery
+	}
+	if n.cfg.Rejoin {
+		return rejoinIgnored + advice
+	}
+	return advice
 }
 
 // conflictSearch is how long Open searches for a conflicting cluster before a member that is the only voter
@@ -186,6 +202,8 @@ func (n *Node) conflictCondition() kv.Condition {
 	}
 	if reject {
 		c.Reason += "; writes are rejected"
+	} else if n.histories.Conflict() != nil && n.replica.Status().Leaderless {
+		c.Minor = false // the other voters may never return
 	} else if _, _, onlyCopy := duplicates(n); onlyCopy {
 		c.Reason, c.Next = "two processes have the ID of this member: "+reason, resolveCopy
 	}
@@ -201,7 +219,7 @@ func (n *Node) watchConflicts(ctx context.Context) error {
 		switch {
 		case c.Reason == logged:
 		case c.Reason == "":
-			n.log.Info("the conflict with another cluster of the same name has ended; writes are accepted")
+			n.log.Info("the conflict with another cluster of the same name has ended")
 		default:
 			n.log.Error(c.Reason, "next", c.Next)
 		}

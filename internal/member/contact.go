@@ -3,7 +3,6 @@ package member
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -39,9 +38,8 @@ func openContacts(n *Node, id memberfile.File) error {
 	})
 	n.histories = contacts.NewHistories(contacts.HistoriesConfig{
 		Member: n.id, Keep: n.cfg.KeepData, Rejoin: n.cfg.Rejoin, Interval: n.cfg.ElectionTimeout, Logger: n.log,
-		Save:      func(b memberfile.Branches) error { return memberfile.SaveBranches(n.cfg.Hooks.Files, n.cfg.Dir, b) },
-		HasWrites: func(r memberfile.Recovery) bool { return contacts.HasWrites(n.wal, r) },
-		Changed:   func() { n.conflicts.change(func() {}) },
+		Save:    func(b memberfile.Branches) error { return memberfile.SaveBranches(n.cfg.Hooks.Files, n.cfg.Dir, b) },
+		Changed: func() { n.conflicts.change(func() {}) },
 	}, saved)
 	if n.transport != nil && !n.cfg.OperatorManaged {
 		n.addPeers(n.machine.Members())
@@ -77,22 +75,13 @@ func serveContact(n *Node, _ context.Context, r contactMessage) (contactMessage,
 	return contactMessage{n.contacts.Serve(r.Card)}, nil
 }
 
-// contactLoop returns the loop that contacts other processes. It ends the member like a removal if a recovery has
-// superseded its data.
+// contactLoop returns the loop that contacts other processes.
 func contactLoop(n *Node) func(context.Context) error {
 	return func(ctx context.Context) error {
-		if n.contacts == nil {
-			return nil
+		if n.contacts != nil {
+			n.contacts.Run(ctx)
 		}
-		err := n.contacts.Run(ctx)
-		if err == nil {
-			return nil
-		}
-		if err := n.updateMemberFile(func(f *memberfile.File) { f.Left = true }); err != nil {
-			return err
-		}
-		n.log.Warn("the cluster was recovered without this member, and the recovered cluster has all writes of this member")
-		return fmt.Errorf("%w: %w", err, n.removedError())
+		return nil
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/loopback"
@@ -102,39 +101,94 @@ func TestHistoriesConflictUntilOperatorDecides(t *testing.T) {
 	}
 }
 
-func TestOldMemberDiscardsOnlyDataWithoutNewWrites(t *testing.T) {
+// A voter that reaches only the recovered member cannot know whether its own cluster still has a majority.
+func TestLoneVoterKeepsDataUntilOperatorDecides(t *testing.T) {
 	t.Parallel()
-	for _, wrote := range []bool{false, true} {
-		t.Run(fmt.Sprint("wrote=", wrote), func(t *testing.T) {
+	for name, decide := range map[string]func(*discoveryCluster){
+		"failover": func(f *discoveryCluster) {
+			f.close(0)
+			f.openMember(0, Rejoin(), noSeeds)
+		},
+		"rehearsal": func(f *discoveryCluster) {
+			f.openMember(1)
+			f.waitPut(0, true)
+			f.waitPut(3, false)
+			f.close(3)
+			f.openMember(3, Rejoin(), noSeeds)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := newTwoSites(t)
-			if wrote {
-				f.waitPut(0, true)
-			}
 			for i := range 3 {
 				f.close(i)
 			}
 			f.openMember(3)
 			f.openMember(0)
-			eventually(t, func() error {
-				if !wrote && f.nodes[0].Err() == nil {
-					return errors.New("the member without new writes still runs")
+			f.waitConflict(0, "a recovered copy")
+			f.waitConflict(3, "from before the recovery")
+			select {
+			case <-f.nodes[0].done:
+				t.Fatalf("the old voter has stopped: %v", f.nodes[0].Err())
+			case <-time.After(8 * f.nodes[0].cfg.ElectionTimeout):
+			}
+			f.waitPut(3, true)
+			for _, i := range []int{0, 3} {
+				if next := f.conflictCondition(i).Next; !strings.Contains(next, "to keep the recovered data") {
+					t.Errorf("next step of member %d: %q, want the choice between the histories", i+1, next)
 				}
-				if wrote && !f.nodes[0].contacts.Serve(new(contacts.Card)).Writes {
-					return errors.New("the member has not found its writes")
+			}
+			eventually(t, func() error {
+				if f.conflictCondition(0).Minor {
+					return errors.New("the conflict of the member without a leader is minor")
 				}
 				return nil
 			})
-			if wrote {
-				f.waitConflict(3, "from before the recovery")
-				f.waitPut(3, true)
-				checkErr(t, "member with new writes", f.nodes[0].Err(), nil)
-				return
+			decide(f)
+			for _, i := range []int{0, 3} {
+				f.waitPut(i, true)
+				f.waitConflict(i, "")
 			}
-			checkErr(t, "member without new writes", f.nodes[0].Err(), ErrRemoved)
-			f.close(0)
-			f.openMember(0, noSeeds)
-			f.waitPut(0, true)
+		})
+	}
+}
+
+// A forgotten setting is no decision about a later conflict.
+func TestRejoinFromBeforeConflictIsExplained(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(*testing.T) *discoveryCluster{
+		"two histories": newTwoSites,
+		"two clusters": func(t *testing.T) *discoveryCluster {
+			f := newSeparateStores(t, 2)
+			f.openMember(0, keepData)
+			return f
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := prepare(t)
+			i := len(f.nodes) - 1
+			for range 2 {
+				f.openMember(i, serveConflict, Rejoin())
+				f.waitPut(i, false)
+				_, err := f.nodes[i].Put(t.Context(), "k", "v")
+				for _, next := range []string{kv.NextStep(err), f.conflictCondition(i).Next} {
+					if !strings.Contains(next, "restart it without --rejoin") {
+						t.Fatalf("next step %q, want a restart without --rejoin", next)
+					}
+				}
+				f.close(i)
+			}
+			f.openMember(i, serveConflict)
+			eventually(t, func() error {
+				if n := f.nodes[i]; !n.savedMemberFile().DataMismatch && !hasDiscardableHistory(&n.cfg) {
+					return errors.New("the member has not saved the conflict")
+				}
+				return nil
+			})
+			f.close(i)
+			f.openMember(i, Rejoin())
+			f.waitPut(i, true)
 		})
 	}
 }

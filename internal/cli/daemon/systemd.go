@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/server/pages"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -129,7 +130,7 @@ func (s *Systemd) report(ctx context.Context) time.Duration {
 	switch {
 	case s.started:
 		s.notify(status)
-	case err != nil && !failedCheck(err, operatorChecks...):
+	case err != nil && !failedCheck(err, operatorChecks...) && !errors.Is(err, concord.ErrClusterConflict):
 		s.notify(status, fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", startExtension.Microseconds()))
 		return time.Second / 4
 	default:
@@ -158,8 +159,8 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 }
 
 // operatorChecks are the checks of /readyz that only an operator can repair. The member reports its start to systemd
-// although they fail, because 'systemctl start' would otherwise never return.
-var operatorChecks = []string{"cluster_conflict", "memory", "disk_space"}
+// although they fail, and during a conflict, because 'systemctl start' would otherwise never return.
+var operatorChecks = []string{"memory", "disk_space"}
 
 func failedCheck(err error, names ...string) bool {
 	failed, ok := errors.AsType[*pages.CheckError](err)
@@ -179,8 +180,11 @@ func (m runningMember) Ready(ctx context.Context) error {
 		return nil
 	}
 	for _, c := range m.node.Conditions() {
-		if c.Name == "leader" && c.Reason != "" {
-			return errors.New(c.Reason)
+		switch {
+		case c.Name == "cluster_conflict" && !c.Minor:
+			return &kv.Error{Code: kv.FailedPrecondition, Message: c.Reason + "; " + c.Next, Err: concord.ErrClusterConflict}
+		case c.Name == "leader" && c.Reason != "":
+			err = errors.New(c.Reason)
 		}
 	}
 	return err

@@ -215,7 +215,7 @@ func (m *started) accept(status client.ClusterStatus) error {
 	return nil
 }
 
-// statusError returns an error with the text reason, unless one of the members rejects writes because of a second cluster.
+// statusError returns an error with the text reason, unless a conflict with a second cluster stops one of the members.
 func statusError(reason string, members ...client.MemberStatus) error {
 	for _, m := range members {
 		if m.Report == nil {

@@ -5,7 +5,6 @@ package contacts
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -42,10 +41,6 @@ type Card struct {
 	Leader bool `json:"leader,omitempty"`
 	// Keep is true if an operator has selected the data of the member.
 	Keep bool `json:"keep,omitempty"`
-	// Rejects is true if the member rejects writes because of another history.
-	Rejects bool `json:"rejects,omitempty"`
-	// Writes is true if the log of the member may contain writes of clients that a newer history lacks.
-	Writes bool `json:"writes,omitempty"`
 }
 
 // Host gives an [Exchange] access to its member. All fields are required.
@@ -73,9 +68,6 @@ type Host struct {
 
 // slowRounds is the longest time between two rounds, in units of [Host.Interval].
 const slowRounds = 5
-
-// ErrSuperseded means that a recovery has removed this member, and that the member can discard its data without a loss.
-var ErrSuperseded = errors.New("the cluster was recovered without this member")
 
 // Exchange sends and receives the cards of one member. All methods are safe for concurrent use.
 type Exchange struct {
@@ -109,26 +101,26 @@ func (e *Exchange) Wake() {
 	}
 }
 
-// Run contacts other processes until ctx ends. Its only error is [ErrSuperseded].
-func (e *Exchange) Run(ctx context.Context) error {
+// Run contacts other processes until ctx ends.
+func (e *Exchange) Run(ctx context.Context) {
 	h := &e.host
 	for pause := h.Interval; ; {
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-e.wake:
 			pause = h.Interval
 			select { // most lost connections are open again by then
 			case <-ctx.Done():
-				return nil
+				return
 			case <-time.After(h.Interval / 2):
 			}
 		case <-wakeup.After(pause):
 		}
 		began := time.Now()
 		e.Round(ctx)
-		if ctx.Err() == nil && h.Histories.endRound(began, h.Raft().Leaderless, h.Machine.Members()) {
-			return ErrSuperseded
+		if ctx.Err() == nil {
+			h.Histories.endRound(began)
 		}
 		if pause = min(2*pause, slowRounds*h.Interval); h.Histories.Conflict() != nil || len(h.Copies()) > 0 {
 			pause = h.Interval

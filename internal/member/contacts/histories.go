@@ -22,12 +22,8 @@ const (
 	otherExpiry = 10 * time.Minute
 	maxOthers   = 64
 
-	// These times are in units of [HistoriesConfig.Interval].
-
-	// neighbourRounds is how long the card of another member of this history is valid.
+	// neighbourRounds is how long the card of another member of this history is valid, in units of [HistoriesConfig.Interval].
 	neighbourRounds = 6 * slowRounds
-	// graceRounds is how long a member waits for its leader and for the cards of its neighbours before it discards its data.
-	graceRounds = 3
 )
 
 // HistoriesConfig configures [Histories].
@@ -39,8 +35,6 @@ type HistoriesConfig struct {
 	Interval time.Duration
 	// Save durably replaces the saved state.
 	Save func(memberfile.Branches) error
-	// HasWrites reports whether the log may contain writes of clients that the recovered member did not have.
-	HasWrites func(memberfile.Recovery) bool
 	// Changed is called after a change of [Histories.Conflict]. It must not block.
 	Changed func()
 	Logger  *slog.Logger
@@ -52,9 +46,12 @@ type Conflict struct {
 	// Reject is true if this member must reject writes: it belongs to a recovered history, another history has had a
 	// leader, and no operator has selected the data.
 	Reject bool
+	// BothRecovered is true if this history and another one come from separate recoveries.
+	BothRecovered bool
 }
 
-// Histories tracks the history of a member, and the other histories of its cluster. All methods are safe for
+// Histories tracks the history of a member, and the other histories of its cluster. Only an operator selects one
+// of them: a member cannot distinguish a failover from a rehearsal behind a broken link. All methods are safe for
 // concurrent use.
 type Histories struct {
 	cfg      HistoriesConfig
@@ -66,18 +63,12 @@ type Histories struct {
 	neighbours map[kv.MemberID]neighbour
 	saved      memberfile.Branches
 	saveFailed bool
-	// writes is true if a client may have written to this history after another one has branched off.
-	writes bool
 }
 
 // other is a member of another history.
 type other struct {
 	memberfile.Other
-	first, last time.Time // of its cards since the start of this process
-	// branch is the recovery that has separated its history from this one, or nil.
-	branch *memberfile.Recovery
-	// accepts is true if its history accepted writes at the last contact.
-	accepts bool
+	last time.Time // of its last card, or the start of this process
 	// abandoned is true if another member of its history has discarded its data.
 	abandoned bool
 }
@@ -94,7 +85,7 @@ func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
 		cfg: cfg, recoveries: saved.Recoveries, saved: saved, others: map[kv.MemberID]*other{}, neighbours: map[kv.MemberID]neighbour{},
 	}
 	for _, o := range saved.Others {
-		h.others[kv.MemberID(o.Member)] = &other{Other: o, first: time.Now(), last: time.Now()}
+		h.others[kv.MemberID(o.Member)] = &other{Other: o, last: time.Now()}
 	}
 	h.update()
 	return h
@@ -193,16 +184,14 @@ func (h *Histories) observe(own, c *Card) relation {
 		if o == nil && len(h.others) >= maxOthers {
 			return r
 		} else if o == nil {
-			o = &other{first: now}
+			o = new(other)
 			h.others[c.Member] = o
 		}
 		o.Other = memberfile.Other{
 			Member: uint64(c.Member), Name: c.Name, Addrs: c.Address.Addrs, Older: len(mine) > 0, Newer: len(theirs) > 0,
 			HadLeader: o.HadLeader || c.Leader, Keep: c.Keep,
 		}
-		if o.last, o.accepts, o.branch = now, c.Leader && !c.Rejects, nil; o.Newer {
-			o.branch = &theirs[0]
-		}
+		o.last = now
 	}
 	h.update()
 	return r
@@ -230,9 +219,7 @@ func (h *Histories) forget(addrs []string) {
 func (h *Histories) describe(c *Card) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	conflict := h.Conflict()
-	c.Recoveries, c.Others, c.Keep, c.Writes = h.recoveries, h.ownOthers(), h.cfg.Keep, h.writes
-	c.Rejects = conflict != nil && conflict.Reject
+	c.Recoveries, c.Others, c.Keep = h.recoveries, h.ownOthers(), h.cfg.Keep
 }
 
 func (h *Histories) ownOthers() (all []memberfile.Other) {
@@ -264,23 +251,18 @@ func (h *Histories) targets() (addrs []string) {
 	return addrs
 }
 
-func (h *Histories) anyNeighbour(f func(*Card) bool) bool {
+// selected reports whether an operator has selected this history, on any of its members.
+func (h *Histories) selected() bool {
 	for _, n := range h.neighbours {
-		if f(n.Card) {
+		if n.Keep {
 			return true
 		}
 	}
-	return false
+	return h.cfg.Keep
 }
 
-// selected reports whether an operator has selected this history, on any of its members.
-func (h *Histories) selected() bool {
-	return h.cfg.Keep || h.anyNeighbour(func(c *Card) bool { return c.Keep })
-}
-
-// endRound removes the members that no longer count after a round of contacts. It reports whether this member
-// must discard its data and join a newer history. members is the member list of its own history.
-func (h *Histories) endRound(began time.Time, leaderless bool, members []kv.Member) (superseded bool) {
+// endRound removes the members that no longer count after a round of contacts.
+func (h *Histories) endRound(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	maps.DeleteFunc(h.neighbours, func(_ kv.MemberID, n neighbour) bool { return began.Sub(n.at) > neighbourRounds*h.cfg.Interval })
@@ -292,38 +274,6 @@ func (h *Histories) endRound(began time.Time, leaderless bool, members []kv.Memb
 		return began.Sub(o.last) > otherExpiry && !(o.Older && o.HadLeader)
 	})
 	h.update()
-	h.writes = h.writes && len(h.others) > 0
-	if !leaderless {
-		return false
-	}
-	for _, o := range h.others {
-		if o.branch == nil {
-			continue
-		}
-		h.writes = h.writes || h.cfg.HasWrites(*o.branch)
-		// The original of a recovered copy was not removed. A recovered member has an operator's decision.
-		removed := kv.MemberID(o.branch.Member) != h.cfg.Member && !o.Older
-		superseded = superseded || removed && o.accepts && !o.last.Before(began) && began.Sub(o.first) >= graceRounds*h.cfg.Interval
-	}
-	// A learner is often at a second site, and cannot distinguish a failover from a rehearsal behind a broken link.
-	learner := slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == h.cfg.Member && m.Learner })
-	return superseded && !learner && !selected && !h.writes && !h.majorityResponds(began, members) &&
-		!h.anyNeighbour(func(c *Card) bool { return c.Leader || c.Writes })
-}
-
-// majorityResponds reports whether enough voters of this history run to elect a leader, however slowly.
-func (h *Histories) majorityResponds(now time.Time, members []kv.Member) bool {
-	lead := 0
-	for _, m := range members {
-		switch n, known := h.neighbours[m.ID]; {
-		case m.Learner:
-		case m.ID == h.cfg.Member || known && now.Sub(n.at) <= graceRounds*h.cfg.Interval:
-			lead++
-		default:
-			lead--
-		}
-	}
-	return lead > 0
 }
 
 // update computes the conflict, and saves the state if it has changed. mu must be held.
@@ -334,6 +284,7 @@ func (h *Histories) update() {
 		next = &Conflict{Found: describeOthers(all), Reject: slices.ContainsFunc(all, func(o memberfile.Other) bool {
 			return o.Older && o.HadLeader && (!selected || o.Keep)
 		})}
+		next.BothRecovered = slices.ContainsFunc(all, func(o memberfile.Other) bool { return o.Older && o.Newer })
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
 	// A member that always runs with Rejoin must not discard its data at an ordinary restart.

@@ -31,10 +31,6 @@ type Recovery struct {
 	ID uint64 `json:"id,string"`
 	// Member is the ID of the recovered member.
 	Member uint64 `json:"member,string"`
-	// Commit was the commit index of that member. Index and Term describe its last log entry.
-	Commit uint64 `json:"commit"`
-	Index  uint64 `json:"index"`
-	Term   uint64 `json:"term"`
 	// Removed and Addrs are the IDs and the peer addresses of the other members.
 	Removed []uint64 `json:"removed"`
 	Addrs   []string `json:"addrs"`
