@@ -45,6 +45,7 @@ type peer struct {
 	link           atomic.Pointer[outboundLink] // nil if not connected
 	rtt            atomic.Int64
 	lastPong       atomic.Int64 // time of the last ping response, or of the creation of the peer
+	streamDelay    atomic.Int64 // see Transport.SendStream
 	dropped        atomic.Uint64
 	droppedControl atomic.Uint64 // messages dropped on Control
 	// Bytes, including frame headers.

@@ -18,6 +18,8 @@ const (
 	// closeTimeout is the timeout in two cases. After a write error, the sender waits this long for
 	// a response. The side that has sent a response waits this long for the other side to read it.
 	closeTimeout = time.Second
+	// maxStreamDelay limits the wait before a stream to a peer that has rejected the previous ones.
+	maxStreamDelay = 30 * time.Second
 )
 
 // RemoteError is an error that the handler of the other process has returned.
@@ -36,6 +38,9 @@ var errUnread = errors.New("transport: the handler did not read the whole stream
 // write. The transfer fails if ctx ends, the peer is removed, or no data can be sent for
 // StreamTimeout. Writes then also return an error. After all data was sent, only ctx
 // limits how long ReceiveStream may take.
+//
+// Each RemoteError doubles a delay before the next stream to the peer. A peer with a full disk would
+// otherwise receive the same snapshot without a pause. Any other result ends the delay.
 func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, write func(io.Writer) error) error {
 	p := (*t.peers.Load())[to]
 	switch {
@@ -47,6 +52,12 @@ func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, wr
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(p.ctx, func() { cancel(ErrClosed) })()
+	delay := time.Duration(p.streamDelay.Swap(0))
+	select {
+	case <-ctx.Done():
+		return contextError(ctx, ctx.Err())
+	case <-time.After(delay):
+	}
 	conn, err := t.dialStream(ctx, p)
 	if err != nil {
 		return contextError(ctx, err)
@@ -67,8 +78,11 @@ func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, wr
 		defer time.AfterFunc(closeTimeout, func() { conn.Close() }).Stop()
 	}
 	reader.Wait()
-	var remote *RemoteError
-	if err == nil || errors.As(responseErr, &remote) {
+	_, rejected := errors.AsType[*RemoteError](responseErr)
+	if rejected {
+		p.streamDelay.Store(int64(min(max(2*delay, firstRetry), maxStreamDelay)))
+	}
+	if err == nil || rejected {
 		err = responseErr
 	}
 	if err == nil {

@@ -303,3 +303,31 @@ func TestCallTimeout(t *testing.T) {
 		a.stop()
 	})
 }
+
+func TestRejectedStreamsAreDelayed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := pair(t, newMemory(), func(_ *Config, r *testHandler) {
+			r.stream = func(_ uint64, header []byte, in io.Reader) error {
+				if _, err := io.Copy(io.Discard, in); err != nil || string(header) == "small" {
+					return err
+				}
+				return errors.New("no space")
+			}
+		})
+		send := func(header string) time.Duration {
+			began := time.Now()
+			if err := a.SendStream(t.Context(), 2, []byte(header), func(io.Writer) error { return nil }); (err == nil) != (header == "small") {
+				t.Fatalf("%s stream: %v", header, err)
+			}
+			return time.Since(began)
+		}
+		for range 12 {
+			send("large")
+		}
+		for _, want := range []time.Duration{30 * time.Second, 0} {
+			if got := send("small"); got != want {
+				t.Errorf("the stream took %v, want %v", got, want)
+			}
+		}
+	})
+}
