@@ -56,6 +56,9 @@ func (o *Overview) Health() Health {
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, absence(silent))
 		h.Next = "start " + join(names(silent), "or") +
 			" again; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
+		if slices.ContainsFunc(o.Members, stoppedByConflict) { // more old voters would stop the writes of a recovered cluster
+			h.Next = "select the data to keep before you start further members"
+		}
 		if o.Unconfirmed {
 			h.Notes = append(h.Notes, "if the missing voters run, "+o.label(o.Asked)+" is cut off and cannot know the state of the cluster")
 		}
@@ -82,6 +85,10 @@ func (o *Overview) Health() Health {
 		}
 	}
 	return h
+}
+
+func stoppedByConflict(m MemberOverview) bool {
+	return m.Report != nil && slices.ContainsFunc(m.Report.Wrong, func(c Condition) bool { return c.Name == "cluster_conflict" && !c.Minor })
 }
 
 // summarized lists the conditions that [Overview.Health] describes with its own text. It does not

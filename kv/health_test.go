@@ -38,6 +38,12 @@ func wantPrefix(t *testing.T, what, got, want string) {
 	}
 }
 
+func TestHealthOfOldMemberAfterRecovery(t *testing.T) {
+	o := overviewOf("n1", "n2!", "n3!")
+	o.Members[0].Report.Wrong = []Condition{{Name: "cluster_conflict", Reason: "found a recovered copy"}}
+	wantPrefix(t, "next step", o.Health().Next, "select the data to keep")
+}
+
 func TestHealth(t *testing.T) {
 	for _, c := range []struct {
 		members       []string

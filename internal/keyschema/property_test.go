@@ -54,6 +54,9 @@ func (g generator) schema(depth int) any {
 			out["required"] = []string{g.name()}
 		case 7:
 			out[pick(g, "minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties")] = g.IntN(3)
+			if out["minimum"] != nil || out["maximum"] != nil { // without a type, a bound also applies to the text "1"
+				out["type"] = []string{"string", "number", "boolean", "null", "array", "object"}
+			}
 		case 8:
 			out["enum"] = []any{g.value(1), g.value(1)}
 		case 9:

@@ -4,10 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-
-	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
 // Format of the data of a log entry. Integers are little-endian; v is a
@@ -125,21 +121,6 @@ func appendCommands(dst [][]byte, g encodedGroup) ([][]byte, error) {
 		return dst, fmt.Errorf("%w: %d unexpected bytes after the last command", errInvalidEntry, len(rest))
 	}
 	return dst, nil
-}
-
-// Commands returns the commands of a log entry. A configuration change has none.
-func Commands(e wal.Entry) (commands [][]byte, err error) {
-	if raftpb.EntryType(e.Type) != raftpb.EntryNormal || len(e.Data) == 0 {
-		return nil, nil
-	}
-	_, _, rest, err := payloadTime(e.Data)
-	for err == nil && len(rest) > 0 {
-		var g encodedGroup
-		if g, rest, err = parseGroup(rest); err == nil {
-			commands, err = appendCommands(commands, g)
-		}
-	}
-	return commands, err
 }
 
 // encodedChange is the content of the field raftpb.ConfChangeV2.Context in a log entry.

@@ -24,19 +24,6 @@ func KindName(command []byte) string {
 	return "unknown"
 }
 
-// IsClientWrite reports whether a client can lose data if the command is discarded. That is not the case for
-// expiry, renewals, compactions, logins, alarms and changes of members.
-func IsClientWrite(command []byte) bool {
-	if len(command) == 0 {
-		return false
-	}
-	switch kind(command[0]) {
-	case kindExpire, kindKeepAlive, kindCompact, kindLoginToken, kindAlarm, kindMembers:
-		return false
-	}
-	return true
-}
-
 // CommandDetails describes what a command changes: leases, keys with a TTL, history or
 // members. It does not show whether Apply has rejected the command.
 type CommandDetails struct {
