@@ -22,6 +22,8 @@ type Entry struct {
 	Source string
 	// Null is true if the file contains null or no value. Value is then empty.
 	Null bool
+	// List is true if the file contains a list. Value is then JSON.
+	List bool
 
 	// outline is Key with each name in the form of [outlineOf]. It is empty if it is equal to Key.
 	outline string

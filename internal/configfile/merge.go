@@ -103,7 +103,7 @@ func Merge(layers ...Layer) (merged []Entry, notes []string, _ error) {
 	}
 	for _, e := range m.result {
 		if !e.gone() {
-			merged = append(merged, Entry{Key: e.Key, Value: e.value.Value, Source: e.value.Source, Null: e.value.Null})
+			merged = append(merged, Entry{Key: e.Key, Value: e.value.Value, Source: e.value.Source, Null: e.value.Null, List: e.value.List})
 		} else if !e.value.Null && m.byKey[e.Key].gone() {
 			m.note(e.replacement, "replaces", e)
 		}

@@ -104,7 +104,7 @@ func (n *node) flatten(path, outline []byte, out *collector) error {
 		}
 		value = b.String()
 	}
-	e := Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line), Null: n.null}
+	e := Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line), Null: n.null, List: n.kind == listNode}
 	n.warnOfChanges(e.Key, out)
 	return out.add(e.withOutline(string(outline)))
 }

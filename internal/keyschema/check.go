@@ -68,6 +68,7 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 	case v.kind == unknown:
 		t.certain = false
 	default:
+		v.describedAsMap = v.describedAsMap || n.describesMap || slices.Contains(n.types, "object")
 		c.nesting++
 		t.checkValue()
 		t.checkMap()

@@ -120,6 +120,14 @@ func (c *compiler) members(v *value) []*value {
 	return v.children
 }
 
+// knownKeywords contains the keywords that have an effect, and the annotations.
+const knownKeywords = " $schema $id id $ref $defs definitions $anchor $dynamicRef $dynamicAnchor $recursiveRef $recursiveAnchor " +
+	"type enum const allOf anyOf oneOf not if then else minimum maximum exclusiveMinimum exclusiveMaximum multipleOf " +
+	"minLength maxLength pattern properties patternProperties additionalProperties unevaluatedProperties propertyNames required " +
+	"minProperties maxProperties dependencies dependentRequired dependentSchemas items prefixItems additionalItems " +
+	"unevaluatedItems contains minContains maxContains minItems maxItems uniqueItems " +
+	"$comment title description default examples deprecated readOnly writeOnly "
+
 // node compiles the subschema v, which belongs to keyword.
 func (c *compiler) node(v *value, base *url.URL, keyword string) *node {
 	if n := c.nodes[v]; n != nil || !c.spend(10) {
@@ -140,6 +148,9 @@ func (c *compiler) node(v *value, base *url.URL, keyword string) *node {
 	for _, member := range c.members(v) {
 		if c.stopped() {
 			break
+		}
+		if !strings.Contains(knownKeywords, " "+member.name+" ") && !strings.HasPrefix(member.name, "x-") {
+			c.schema.ignored = append(c.schema.ignored, shorten(member.name))
 		}
 		c.referenceKeyword(n, member, base)
 		if !refOnly {

@@ -102,7 +102,7 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 			continue
 		}
 		path, f, confirmed := c.locateBelow(choice.path, choice.rest)
-		if first = cmp.Or(first, f); path != nil || confirmed {
+		if first = cmp.Or(first, f); path != nil || confirmed || !declared && choice.isMap {
 			return path, first, true
 		}
 	}
@@ -113,6 +113,8 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 type nameChoice struct {
 	path, rest []string
 	failure    *failure
+	// isMap is true if the schema describes a map at path. A mistake in that map must not pass as a longer name.
+	isMap bool
 }
 
 // nextNames returns the declared names at the start of parts, longest first. Without any, it returns all, shortest first.
@@ -124,7 +126,8 @@ func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared
 			v.kind = unknown
 		}
 		path := append(slices.Clip(parent), strings.Join(parts[:i], "/"))
-		if choice := (nameChoice{path, parts[i:], c.probe(path, v)}); v.declared {
+		f := c.probe(path, v)
+		if choice := (nameChoice{path, parts[i:], f, v.describedAsMap && parts[0] != ""}); v.declared {
 			declared = slices.Insert(declared, 0, choice)
 		} else {
 			others = append(others, choice)
@@ -153,5 +156,6 @@ func (c *checker) mayContain(v *value, name string) bool {
 	}
 	c.emptyLevels++
 	defer func() { c.emptyLevels-- }()
-	return c.probe(append(v.path(), name), &value{kind: allKeys}) == nil
+	empty := &value{kind: allKeys}
+	return c.probe(append(v.path(), name), empty) == nil && empty.describedAsMap
 }

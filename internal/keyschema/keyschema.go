@@ -35,6 +35,7 @@ type Schema struct {
 	slashNames bool
 	// unevaluated is true if the schema contains unevaluatedProperties or unevaluatedItems.
 	unevaluated bool
+	ignored     []string
 }
 
 // Violation describes why the schema rejects a key.
@@ -56,6 +57,21 @@ func (s *Schema) CheckPut(name string, value []byte) *Violation {
 	_, violation := s.newChecker(maxSteps).put(name, string(value))
 	return violation
 }
+
+// CheckList is like CheckPut for a value that is a list in its file, and therefore cannot pass as text.
+func (s *Schema) CheckList(name string, value []byte) *Violation {
+	c := s.newChecker(maxSteps)
+	path, _ := c.locate(name)
+	if list, err := c.parse(string(value)); err == nil && path != nil {
+		if f := c.probe(path, list); f != nil {
+			return f.violation(name)
+		}
+	}
+	return s.CheckPut(name, value)
+}
+
+// Ignored returns the sorted keywords that check nothing and are no mere annotations, such as mistyped ones.
+func (s *Schema) Ignored() []string { return slices.Compact(slices.Sorted(slices.Values(s.ignored))) }
 
 // CheckDelete returns a violation if the map that contains the key requires it regardless of the other keys, otherwise nil.
 func (s *Schema) CheckDelete(name string) *Violation {

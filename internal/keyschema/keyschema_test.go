@@ -197,7 +197,7 @@ func TestCostLimits(t *testing.T) {
 	const list = `{"type": "array", "uniqueItems": true}`
 	for name, c := range map[string]struct{ schema, key, text, rule string }{
 		"references": {`{"$ref": "#/$defs/0", "$defs": {` + doubling.String() + `"60": false}}`, "a", "1", RuleLimit},
-		"splits":     {`{"additionalProperties": {"$ref": "#"}, "propertyNames": {"pattern": "a$"}}`, strings.Repeat("a/", 60), "", RuleLimit},
+		"splits":     {`{"additionalProperties": {"$ref": "#"}, "propertyNames": {"pattern": "a$"}}`, strings.Repeat("a/", 60), "", "propertyNames"},
 		"deep name":  {`{}`, strings.Repeat("a/", 200), "1", RuleLimit},
 		"deep value": {list, "", strings.Repeat("[", 200) + strings.Repeat("]", 200), RuleLimit},
 		"long list":  {list, "", "[" + strings.Repeat("1,", 300_000) + "1]", RuleLimit},

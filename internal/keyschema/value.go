@@ -30,11 +30,13 @@ type value struct {
 	kind     kind
 	// declared is set by a check that finds the name in "properties" or "required".
 	declared bool
-	name     string
-	parent   *value
-	children []*value
-	byName   map[string]*value
-	readings []*value
+	// describedAsMap is set by a check with a subschema that has the type "object" or a keyword for maps.
+	describedAsMap bool
+	name           string
+	parent         *value
+	children       []*value
+	byName         map[string]*value
+	readings       []*value
 	// data is an exact value as the library expects it, and cost is the number of steps to read it.
 	data any
 	cost int
@@ -56,8 +58,12 @@ func (v *value) add(name string, child *value) {
 // insert adds a key. The caller must insert it before the keys below it.
 func (v *value) insert(path []string, readings []*value) {
 	for _, name := range path {
-		if v.kind == unknown { // the value of this key can supply more names
-			v.kind, v.readings = someKeys, nil
+		if v.kind == unknown {
+			v.kind = allKeys
+			if slices.ContainsFunc(v.readings, func(r *value) bool { return r.byName != nil }) { // this JSON supplies more names
+				v.kind = someKeys
+			}
+			v.readings = nil
 		}
 		if v.byName[name] == nil {
 			v.add(name, &value{kind: allKeys})

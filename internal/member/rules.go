@@ -1,9 +1,12 @@
 package member
 
 import (
+	"bytes"
 	"context"
+	"slices"
 
 	"github.com/concord-kv/concord/internal/member/rules"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -19,11 +22,31 @@ func newRulesHost(n *Node) *rules.Host {
 	}
 }
 
-// checkRules returns the verdict with which n proposes t. size is the size of t in bytes.
-func checkRules(ctx context.Context, n *Node, t *kv.Txn, size int64) rules.Check {
-	check := n.rules.Check(ctx, t)
-	if len(t.Compare) > 0 && n.machine.HasQuota(t.Compare[0].Key) {
-		_, check.Worker = n.jobMemory(t, size)
+// checkRules returns the verdict with which n proposes t. size is the size of t in bytes. It delays a prefix with a
+// quota whose writes are too fast.
+func checkRules(ctx context.Context, n *Node, t *kv.Txn, size int64) (rules.Check, error) {
+	check, prefix := n.rules.Check(ctx, t), n.machine.QuotaOf(t)
+	if prefix == "" {
+		return check, nil
 	}
-	return check
+	if a := kv.AuthorOf(ctx); a != nil && a.Interface == kv.InterfaceCluster {
+		check.Allowance = machine.AnySize
+		return check, nil
+	}
+	if _, isJob := n.jobMemory(t, size); isJob {
+		check.Allowance = machine.ClaimsJob
+		if slices.ContainsFunc(t.Success, func(op kv.Op) bool { return op.Kind == kv.OpDelete && bytes.Contains(op.Key, []byte("/jobs/")) }) {
+			check.Allowance = machine.MovesJob
+		}
+	}
+	if n.authorizeTxn(ctx, t) != nil { // other teams must not use up the pace
+		return check, nil
+	}
+	machine.EachWrite(t, func(op *kv.Op) {
+		if op.IgnoreValue { // the new version is a copy
+			old, _ := n.machine.Get(op.Key)
+			size += int64(len(old.Value))
+		}
+	})
+	return check, n.memory.Pace(ctx, prefix, size)
 }

@@ -162,7 +162,10 @@ func (n *Node) reserveResult(t *kv.Txn) error {
 
 // writeTxn replicates a transaction as one command.
 func (n *Node) writeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
-	check := checkRules(ctx, n, t, size)
+	check, err := checkRules(ctx, n, t, size)
+	if err != nil {
+		return kv.TxnResult{}, err
+	}
 	buf := commandBuffers.Get().(*[]byte)
 	cmd := n.appendTrailers(ctx, c, check.Append(machine.EncodeTxn((*buf)[:0], t)))
 	result, err := n.submit(ctx, c, cmd, 0)

@@ -27,6 +27,10 @@ func (n *Node) largeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int
 	if err := cmp.Or(n.authorizeTxn(ctx, t), n.machine.CheckUpload(t)); err != nil {
 		return kv.TxnResult{}, err
 	}
+	check, err := checkRules(ctx, n, t, size)
+	if err != nil {
+		return kv.TxnResult{}, err
+	}
 	var total int64
 	for _, value := range values {
 		total += int64(len(value))
@@ -41,7 +45,6 @@ func (n *Node) largeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int
 		n.discardUpload(ctx, id)
 		return kv.TxnResult{}, kv.Errorf(kv.CodeOf(err), "cannot store a large value: %v; the transaction was not executed", err)
 	}
-	check := checkRules(ctx, n, t, size)
 	result, err := n.propose(ctx, c, func(dst []byte) []byte {
 		return check.Append(machine.EncodeUploadTxn(dst, t, id, minStagedValue))
 	})

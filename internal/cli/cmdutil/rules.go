@@ -44,11 +44,17 @@ func PrintViolations(w io.Writer, all []kv.Violation) {
 
 // WarnOfViolations prints how writes violate schemas that only warn. The cluster itself reports the other violations.
 func (env *Env) WarnOfViolations(ctx context.Context, s kv.KV, writes []kv.Op) {
+	if all := Violations(ctx, s, writes); len(all) > 0 && all[0].Warn {
+		PrintViolations(env.Err, all)
+	}
+}
+
+// Violations checks writes for a hint. The result is empty if s cannot check them, like etcd and older members.
+func Violations(ctx context.Context, s kv.KV, writes []kv.Op) (all []kv.Violation) {
 	if admin, ok := s.(kv.SchemaAdmin); ok {
 		ctx, cancel := context.WithTimeout(ctx, hintTimeout)
 		defer cancel()
-		if all, _ := admin.CheckWrites(ctx, writes); len(all) > 0 && all[0].Warn { // etcd and older members return an error
-			PrintViolations(env.Err, all)
-		}
+		all, _ = admin.CheckWrites(ctx, writes)
 	}
+	return all
 }

@@ -110,6 +110,9 @@ func setSchema(ctx context.Context, env *cmdutil.Env, c *client.Client, s *compi
 		violations = s.violations(values)
 		result += "; " + output.Count(len(violations), "violation") + " in " + output.Count(len(values), "existing key")
 	}
+	if ignored := s.rules.Ignored(); len(ignored) > 0 {
+		fmt.Fprintf(env.Err, "warning: these keywords have no effect: %s\n", cmdutil.NameList(ignored[:min(len(ignored), 20)]))
+	}
 	relations := append([]string{}, s.rules.Relations()...)
 	if env.Format == "json" {
 		return output.PrintJSON(env.Out, map[string]any{

@@ -54,11 +54,12 @@ func (s *compiledSchema) violations(values map[string][]byte) (all []kv.Violatio
 
 // planCheck checks the result of an apply against the schemas.
 type planCheck struct {
-	env    *cmdutil.Env
-	client *client.Client
-	prefix string
-	plan   *apply.Plan
-	own    map[string]bool // the keys in the files, and those that the plan deletes
+	env     *cmdutil.Env
+	client  *client.Client
+	prefix  string
+	plan    *apply.Plan
+	entries []configfile.Entry
+	own     map[string]bool // the keys in the files, and those that the plan deletes
 }
 
 // checkSchemas prints the violations that the keys would have after the plan. It returns an error if one prevents the plan.
@@ -70,7 +71,7 @@ func checkSchemas(ctx context.Context, env *cmdutil.Env, c *client.Client, prefi
 	} else if err != nil && kv.CodeOf(err) != kv.Unsupported {
 		return fmt.Errorf("read the schemas: %w", err)
 	}
-	check := planCheck{env, c, prefix, p, map[string]bool{}}
+	check := planCheck{env, c, prefix, p, entries, map[string]bool{}}
 	keys := make([]string, 0, len(entries)+len(p.Changes))
 	for _, e := range entries {
 		keys = append(keys, prefix+e.Key)
@@ -113,7 +114,7 @@ func (c *planCheck) violations(ctx context.Context, prefix string) ([]kv.Violati
 	values, err := s.readKeys(ctx, c.client)
 	if kv.CodeOf(err) == kv.PermissionDenied {
 		fmt.Fprintf(c.env.Err, "note: without permission to read all of %q, rules that relate several keys are not checked\n", prefix)
-		return c.execute(s, map[string][]byte{}), nil
+		return c.addLists(s, c.execute(s, map[string][]byte{})), nil
 	} else if err != nil {
 		return nil, err
 	}
@@ -129,7 +130,19 @@ func (c *planCheck) violations(ctx context.Context, prefix string) ([]kv.Violati
 	for i, v := range all {
 		all[i].Warn = v.Warn || tolerated[v]
 	}
-	return all, nil
+	return c.addLists(s, all), nil
+}
+
+// addLists adds the lists in the files whose keys are valid only as text.
+func (c *planCheck) addLists(s *compiledSchema, all []kv.Violation) []kv.Violation {
+	for _, e := range c.entries {
+		if name, ok := strings.CutPrefix(c.prefix+e.Key, s.Prefix); ok && e.List && s.rules.CheckPut(name, e.Value) == nil {
+			if v := s.rules.CheckList(name, e.Value); v != nil {
+				all = append(all, s.public(v))
+			}
+		}
+	}
+	return all
 }
 
 // execute makes the planned changes in values, and returns the violations that a member would find in them.

@@ -71,6 +71,7 @@ type Monitor struct {
 	free atomic.Int64
 	// uploading is the total size of the large values that this member is writing.
 	uploading atomic.Int64
+	paces     paces
 
 	mu   sync.Mutex
 	used int64
@@ -92,6 +93,7 @@ type Monitor struct {
 func New(limit int64, state, heap func() int64) *Monitor {
 	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]time.Time{}}
 	m.free.Store(math.MaxInt64)
+	m.paces.until = map[string]time.Time{}
 	return m
 }
 

@@ -16,11 +16,12 @@ import (
 //
 //	command = prefix limit limit                         bytes and keys
 //	limit   = changed (1 byte) [number]
-//	section = n (prefix maxBytes maxKeys)… history       see history_quotas.go
+//	section = n (prefix maxBytes maxKeys initialBytes initialKeys)… history    see history_quotas.go
 
 type quota struct {
 	prefix            string
 	maxBytes, maxKeys int64
+	initial           growth // the use when the quota was set
 	// Written by the goroutine that applies entries, read by any goroutine.
 	bytes, keys atomic.Int64
 }
@@ -37,12 +38,20 @@ func (m *Machine) Quotas() (all []kv.Quota) {
 	return all
 }
 
-// HasQuota reports whether a quota applies to key.
-func (m *Machine) HasQuota(key []byte) bool { return m.config.Load().quotas.of(key) != nil }
+// QuotaOf returns the prefix of the quota that applies to the largest such put in t, or "".
+func (m *Machine) QuotaOf(t *kv.Txn) (prefix string) {
+	if quotas, largest := &m.config.Load().quotas, -1; quotas.filter != nil {
+		EachWrite(t, func(op *kv.Op) {
+			if q := quotas.of(op.Key); q != nil && op.Kind == kv.OpPut && len(op.Value) > largest {
+				prefix, largest = q.prefix, len(op.Value)
+			}
+		})
+	}
+	return prefix
+}
 
 // count sets the use of q from the keys of a store.
-func (q *quota) count(store *mvcc.Store) {
-	var total growth
+func (q *quota) count(store *mvcc.Store) (total growth) {
 	tx := store.Begin()
 	tx.Ascend([]byte(q.prefix), kv.Prefix([]byte(q.prefix)), func(r mvcc.Record) bool {
 		total.add(0, sizeOf(&r))
@@ -51,6 +60,7 @@ func (q *quota) count(store *mvcc.Store) {
 	tx.Discard()
 	q.bytes.Store(total.bytes)
 	q.keys.Store(total.keys)
+	return total
 }
 
 // EncodeQuota encodes a command that sets a quota, whose result is a *kv.Quota. If both limits of c are nil,
@@ -96,7 +106,7 @@ func (m *Machine) runQuota(d *decoder) any {
 	case next.maxBytes == 0 && next.maxKeys == 0:
 		return ErrNoQuotaLimit
 	default:
-		next.count(m.store)
+		next.initial = next.count(m.store)
 		c.quotas = c.quotas.with(next.prefix, next)
 	}
 	m.setConfig(&c)
@@ -122,15 +132,16 @@ func (q *quota) describe() string {
 
 func (c *stateSnapshot) writeQuotas(s *sectionWriter) {
 	c.config.quotas.write(s, func(q *quota) {
-		s.uint(uint64(q.maxBytes))
-		s.uint(uint64(q.maxKeys))
+		for _, n := range [...]int64{q.maxBytes, q.maxKeys, q.initial.bytes, q.initial.keys} {
+			s.uint(uint64(n))
+		}
 	})
 	c.writeQuotaHistory(s)
 }
 
 func (c *stateSnapshot) readQuotas(s *sectionReader) {
 	c.config.quotas = readPrefixTable(s, kv.MaxQuotas, func(prefix string) *quota {
-		return &quota{prefix: prefix, maxBytes: s.int(), maxKeys: s.int()}
+		return &quota{prefix: prefix, maxBytes: s.int(), maxKeys: s.int(), initial: growth{s.int(), s.int()}}
 	})
 	c.readQuotaHistory(s)
 }

@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"math"
+
 	"github.com/concord-kv/concord/internal/state/mvcc"
 	"github.com/concord-kv/concord/kv"
 )
@@ -29,13 +31,34 @@ func (m *Machine) account(key []byte, before, after int64) bool {
 	return q != nil
 }
 
-// admit returns an error if g increases a use, and the result exceeds factor times its limit.
-func (q *quota) admit(g growth, factor int64) error {
+// Allowance states how far a transaction may exceed a quota. A queue can only be emptied with further writes.
+type Allowance uint8
+
+const (
+	// WithinQuota is the allowance of ordinary writes.
+	WithinQuota Allowance = iota
+	// MovesJob permits twice the limit, or twice the use at the time when the quota was set.
+	MovesJob
+	// ClaimsJob permits claimKeys and claimBytes in addition, so that dead letters cannot stop the workers.
+	ClaimsJob
+	// AnySize is for the writes of the cluster itself, such as the results of health checks.
+	AnySize
+)
+
+const claimKeys, claimBytes = 1000, 1 << 20
+
+// admit returns an error if g increases a use beyond the allowance.
+func (q *quota) admit(g growth, a Allowance) error {
 	for _, x := range [...]struct {
-		unit               string
-		used, added, limit int64
-	}{{"keys", q.keys.Load(), g.keys, q.maxKeys}, {"bytes", q.bytes.Load(), g.bytes, q.maxBytes}} {
-		if x.limit > 0 && x.added > 0 && (x.used+x.added-1)/factor >= x.limit {
+		unit                                string
+		used, added, limit, initial, claims int64
+	}{
+		{"keys", q.keys.Load(), g.keys, q.maxKeys, q.initial.keys, claimKeys},
+		{"bytes", q.bytes.Load(), g.bytes, q.maxBytes, q.initial.bytes, claimBytes},
+	} {
+		twice := 2 * max(x.limit, x.initial) // overflows only for a limit that is never reached
+		allowed := [...]int64{WithinQuota: x.limit, MovesJob: twice, ClaimsJob: twice + x.claims, AnySize: math.MaxInt64}[a]
+		if x.limit > 0 && x.added > 0 && x.used+x.added > max(x.limit, allowed) {
 			return kv.Errorf(kv.ResourceExhausted, "%w: the prefix %q uses %d of %d %s, and this write needs %d more; nothing was written",
 				kv.ErrQuotaExceeded, q.prefix, x.used, x.limit, x.unit, x.added)
 		}
@@ -50,7 +73,7 @@ func (m *Machine) CheckUpload(t *kv.Txn) error {
 		op := &t.Success[i]
 		q, size := m.config.Load().quotas.of(op.Key), int64(len(op.Key)+len(op.Value))
 		if len(t.Compare) == 0 && op.Kind == kv.OpPut && q != nil && q.maxBytes > 0 && size > max(q.maxBytes, q.bytes.Load()) {
-			return q.admit(growth{bytes: size}, 1)
+			return q.admit(growth{bytes: size}, WithinQuota)
 		}
 	}
 	return nil
@@ -63,7 +86,7 @@ func (m *Machine) checkQuotas(tx *mvcc.Tx, writes []*kv.Op) error {
 	for _, op := range writes {
 		if op.Kind == kv.OpPut && quotas.of(op.Key) != nil {
 			f := forecast{tx: tx, quotas: quotas, sizes: map[string]int64{}, growth: map[*quota]growth{}}
-			return f.check(writes, 1+int64(boolByte(m.verdict.Worker)))
+			return f.check(writes, m.verdict.Allowance)
 		}
 	}
 	return nil
@@ -77,7 +100,7 @@ type forecast struct {
 	growth map[*quota]growth
 }
 
-func (f *forecast) check(writes []*kv.Op, factor int64) error {
+func (f *forecast) check(writes []*kv.Op, a Allowance) error {
 	for i, op := range writes {
 		switch {
 		case op.Kind == kv.OpPut && op.IgnoreValue:
@@ -92,7 +115,7 @@ func (f *forecast) check(writes []*kv.Op, factor int64) error {
 	}
 	for _, op := range writes {
 		if q := f.quotas.of(op.Key); q != nil && op.Kind == kv.OpPut {
-			if err := q.admit(f.growth[q], factor); err != nil {
+			if err := q.admit(f.growth[q], a); err != nil {
 				return err
 			}
 		}

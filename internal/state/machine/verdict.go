@@ -12,13 +12,8 @@ import (
 
 // flagVerdict is set if the body of a put or a transaction ends with a [Verdict], which needs cluster level 3.
 //
-//	verdict = bits (1 byte) schemas n position…
+//	verdict = override allowance (1 byte each) schemas n position…
 const flagVerdict = 1 << 6
-
-const (
-	verdictOverride = 1 << iota
-	verdictWorker
-)
 
 // Verdict is the result of the checks by the member that proposes a transaction. All members follow it, so their
 // states stay equal even if their validators differ.
@@ -28,9 +23,8 @@ type Verdict struct {
 	// Invalid contains the positions of the writes that violate their schema, in the order of [EachWrite].
 	Invalid []uint64
 	// Override accepts all writes. It needs the right [kv.ManageCluster], and is audited.
-	Override bool
-	// Worker is true if the transaction claims or moves a job. It may use twice the quota, so that a full queue can be emptied.
-	Worker bool
+	Override  bool
+	Allowance Allowance
 }
 
 // ErrSchemasChanged is the result of a write whose schema is newer than its [Verdict]. The member must check it again.
@@ -59,11 +53,11 @@ func EachWrite(t *kv.Txn, f func(*kv.Op)) {
 
 // Append adds v to an encoded transaction without trailers. The zero value adds nothing.
 func (v *Verdict) Append(cmd []byte) []byte {
-	if v.Schemas == 0 && !v.Worker {
+	if v.Schemas == 0 && v.Allowance == WithinQuota {
 		return cmd
 	}
 	cmd[1] |= flagVerdict
-	cmd = append(cmd, boolByte(v.Override)*verdictOverride|boolByte(v.Worker)*verdictWorker)
+	cmd = append(cmd, boolByte(v.Override), byte(v.Allowance))
 	cmd = binary.AppendUvarint(binary.AppendUvarint(cmd, v.Schemas), uint64(len(v.Invalid)))
 	for _, position := range v.Invalid {
 		cmd = binary.AppendUvarint(cmd, position)
@@ -75,11 +69,10 @@ func (d *decoder) verdict(flags byte) (v Verdict) {
 	if flags&flagVerdict == 0 {
 		return v
 	}
-	bits := d.byte()
-	if bits >= verdictWorker<<1 {
+	v.Override, v.Allowance, v.Schemas = d.byte() == 1, Allowance(d.byte()), d.uint()
+	if v.Allowance > AnySize {
 		d.fail(errUnknown)
 	}
-	v.Override, v.Worker, v.Schemas = bits&verdictOverride != 0, bits&verdictWorker != 0, d.uint()
 	for n := d.count(1); n > 0; n-- {
 		v.Invalid = append(v.Invalid, d.uint())
 	}

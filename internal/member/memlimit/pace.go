@@ -1,0 +1,60 @@
+package memlimit
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// paceTime is the time in which the writes to one prefix with a quota may use all free memory. Old values and log
+	// entries are freed sooner, even if several members accept such writes.
+	paceTime = 10 * time.Second
+	// A prefix can be paceBurst ahead of its pace without a delay. A write that would wait longer than maxPaceWait is rejected.
+	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
+)
+
+// paces contains the time until which each prefix has used its share of the free memory.
+type paces struct {
+	mu    sync.Mutex
+	until map[string]time.Time
+}
+
+// Pace delays a write of size bytes to a prefix with a quota. A quota counts only current values, so a fast writer could
+// otherwise fill the memory with old ones.
+func (m *Monitor) Pace(ctx context.Context, prefix string, size int64) error {
+	free := m.free.Load()
+	if m.limit == 0 || free < 0 {
+		return nil
+	}
+	wait := m.paces.reserve(prefix, time.Duration(float64(paceTime)*float64(size)/float64(max(free, m.limit/fullHistory, size))))
+	if wait <= 0 {
+		return nil
+	} else if wait > maxPaceWait {
+		return kv.Errorf(kv.ResourceExhausted, "the writes to %q are too fast for the free memory: %w", prefix, kv.ErrOverloaded)
+	}
+	select {
+	case <-time.After(wait):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// reserve returns how long a write must wait, and adds its cost unless that is too long.
+func (p *paces) reserve(prefix string, cost time.Duration) (wait time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if len(p.until) > 2*kv.MaxQuotas { // of removed quotas
+		maps.DeleteFunc(p.until, func(_ string, t time.Time) bool { return t.Before(now) })
+	}
+	ahead := max(0, p.until[prefix].Sub(now))
+	if wait = ahead - paceBurst; wait <= maxPaceWait {
+		p.until[prefix] = now.Add(ahead + cost)
+	}
+	return wait
+}

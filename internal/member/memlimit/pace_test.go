@@ -1,0 +1,30 @@
+package memlimit
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+func TestPaceDelaysOnlyFastPrefix(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := New(128<<20, func() int64 { return 12 << 20 }, func() int64 { return 0 }) // 100 MiB are free
+		m.Measure(time.Now())
+		for i, c := range []struct {
+			prefix string
+			size   int64
+			wait   time.Duration
+			err    error
+		}{
+			{"a/", 10 << 20, 0, nil}, {"a/", 50 << 20, 750 * time.Millisecond, nil}, {"a/", 1, 0, kv.ErrOverloaded}, {"b/", 1, 0, nil},
+		} {
+			began := time.Now()
+			if err := m.Pace(t.Context(), c.prefix, c.size); !errors.Is(err, c.err) || time.Since(began) != c.wait {
+				t.Errorf("write %d: got %v after %v, want %v after %v", i, err, time.Since(began), c.err, c.wait)
+			}
+		}
+	})
+}
