@@ -3,6 +3,7 @@ package extension
 import (
 	"errors"
 	"iter"
+	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -54,8 +55,8 @@ type Item struct {
 
 // Field numbers of the messages Batch and Item.
 const (
-	fieldItems                                       protowire.Number = 1
-	fieldCall, fieldKind, fieldTimeoutMs, fieldBytes protowire.Number = 1, 2, 3, 4
+	fieldItems                                       = 1
+	fieldCall, fieldKind, fieldTimeoutMs, fieldBytes = 1, 2, 3, 4
 )
 
 // maxItemOverhead is the maximum encoded size of an item without its data.
@@ -64,17 +65,23 @@ const maxItemOverhead = 48
 // Batch is the encoded message Batch.
 type Batch []byte
 
+var batchBuffers = sync.Pool{New: func() any { return new([MaxBatchBytes]byte) }}
+
+// NewBatch returns an empty message with the capacity MaxBatchBytes.
+func NewBatch() Batch { return batchBuffers.Get().(*[MaxBatchBytes]byte)[:0] }
+
+// Free makes the memory of b, which must come from NewBatch, available for other messages.
+func (b Batch) Free() { batchBuffers.Put((*[MaxBatchBytes]byte)(b[:MaxBatchBytes])) }
+
 // HasRoom reports whether an item with this many bytes of data fits into b.
 func (b Batch) HasRoom(bytes int) bool { return len(b)+maxItemOverhead+bytes <= MaxBatchBytes }
 
 // Append appends an item to b.
 func (b Batch) Append(item Item) Batch {
 	var room [maxItemOverhead]byte
-	head := protowire.AppendVarint(protowire.AppendTag(room[:0], fieldCall, protowire.VarintType), item.Call)
-	head = protowire.AppendVarint(protowire.AppendTag(head, fieldKind, protowire.VarintType), uint64(item.Kind))
-	if item.TimeoutMs != 0 {
-		head = protowire.AppendVarint(protowire.AppendTag(head, fieldTimeoutMs, protowire.VarintType), item.TimeoutMs)
-	}
+	head := AppendInteger(room[:0], fieldCall, item.Call)
+	head = AppendInteger(head, fieldKind, uint64(item.Kind))
+	head = AppendInteger(head, fieldTimeoutMs, item.TimeoutMs)
 	head = protowire.AppendVarint(protowire.AppendTag(head, fieldBytes, protowire.BytesType), uint64(len(item.Data)))
 	b = protowire.AppendVarint(protowire.AppendTag(b, fieldItems, protowire.BytesType), uint64(len(head)+len(item.Data)))
 	return append(append(b, head...), item.Data...)
@@ -100,15 +107,15 @@ var errMalformed = errors.New("a message with combined calls is malformed")
 func (b Batch) Items() iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		for rest := []byte(b); len(rest) > 0; {
-			var f field
-			if f, rest = consumeField(rest); f.number == 0 {
+			var f Field
+			if rest = f.Consume(rest); f.Tag == Malformed {
 				yield(Item{}, errMalformed)
 				return
 			}
-			if f.number != fieldItems || f.kind != protowire.BytesType {
+			if f.Tag != BytesField+fieldItems {
 				continue
 			}
-			if item, err := parseItem(f.bytes); !yield(item, err) || err != nil {
+			if item, err := parseItem(f.Bytes); !yield(item, err) || err != nil {
 				return
 			}
 		}
@@ -116,49 +123,19 @@ func (b Batch) Items() iter.Seq2[Item, error] {
 }
 
 func parseItem(b []byte) (item Item, err error) {
-	for len(b) > 0 {
-		var f field
-		f, b = consumeField(b)
-		switch integer := f.kind == protowire.VarintType; {
-		case f.number == 0:
+	for f := (Field{}); len(b) > 0; {
+		switch b = f.Consume(b); f.Tag {
+		case Malformed:
 			return Item{}, errMalformed
-		case f.number == fieldCall && integer:
-			item.Call = f.integer
-		case f.number == fieldKind && integer:
-			item.Kind = ItemKind(f.integer)
-		case f.number == fieldTimeoutMs && integer:
-			item.TimeoutMs = f.integer
-		case f.number == fieldBytes && f.kind == protowire.BytesType:
-			item.Data = f.bytes
+		case IntegerField + fieldCall:
+			item.Call = f.Integer
+		case IntegerField + fieldKind:
+			item.Kind = ItemKind(f.Integer)
+		case IntegerField + fieldTimeoutMs:
+			item.TimeoutMs = f.Integer
+		case BytesField + fieldBytes:
+			item.Data = f.Bytes
 		}
 	}
 	return item, nil
-}
-
-type field struct {
-	number  protowire.Number // 0 if the field is malformed
-	kind    protowire.Type
-	integer uint64
-	bytes   []byte
-}
-
-func consumeField(b []byte) (f field, rest []byte) {
-	var n int
-	if f.number, f.kind, n = protowire.ConsumeTag(b); n < 0 {
-		return field{}, nil
-	}
-	switch b = b[n:]; f.kind {
-	case protowire.VarintType:
-		f.integer, n = protowire.ConsumeVarint(b)
-	case protowire.BytesType:
-		f.bytes, n = protowire.ConsumeBytes(b)
-	case protowire.StartGroupType: // groups can be nested deeply, and proto3 has none
-		n = -1
-	default:
-		n = protowire.ConsumeFieldValue(f.number, f.kind, b)
-	}
-	if n < 0 {
-		return field{}, nil
-	}
-	return f, b[n:]
 }
