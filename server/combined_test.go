@@ -27,8 +27,8 @@ import (
 // waitingStore lets reads of the key "wait" wait until their context ends or release is closed.
 type waitingStore struct {
 	kv.Store
-	waiting atomic.Int64
-	release chan struct{}
+	waiting, canceled atomic.Int64
+	release           chan struct{}
 }
 
 func (s *waitingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -36,7 +36,8 @@ func (s *waitingStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, e
 		s.waiting.Add(1)
 		select {
 		case <-ctx.Done():
-			return kv.RangeResult{}, ctx.Err()
+			s.canceled.Add(1)
+			return kv.RangeResult{}, context.Cause(ctx)
 		case <-s.release:
 		}
 	}
@@ -124,6 +125,26 @@ func TestCombinedCallsHaveTheirOwnResults(t *testing.T) {
 	if last := receiveResults(t, stream, 1)[0]; last.Call != 1 || last.Kind != extension.KindResponse {
 		t.Errorf("the last result is %v, want the response of call 1", last)
 	}
+}
+
+func TestCombinedCallsExpireSeparately(t *testing.T) {
+	stream, store, _ := openCallStream(t, extension.CombinedMethod)
+	began := time.Now()
+	for _, ms := range []uint64{3_600_000, 40, 1, 20} {
+		item := readItem(ms, "wait")
+		item.TimeoutMs = ms
+		sendItems(t, stream, item)
+	}
+	for left := 3; left > 0; {
+		for _, result := range receiveResults(t, stream, 1) {
+			left--
+			if code, took := codeOfResult(t, result), time.Since(began); code != codes.DeadlineExceeded || took.Milliseconds() < int64(result.Call) {
+				t.Errorf("a call ended with %v after %v, want DeadlineExceeded after %d ms", code, took, result.Call)
+			}
+		}
+	}
+	sendItems(t, stream, extension.Item{Kind: extension.KindResponse})
+	poll.Until(t, "the end of the stream has canceled the last call", func() bool { return store.canceled.Load() == 4 })
 }
 
 func TestLargeCombinedResultDoesNotDelayOthers(t *testing.T) {

@@ -1,6 +1,7 @@
 package kvstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -21,8 +22,9 @@ import (
 // maxTimeout limits the timeout of a call, so that it does not overflow.
 const maxTimeout = 365 * 24 * time.Hour
 
-// combinedStream serves one stream of the method Combined. It starts all calls of a message at once, so that
-// the member writes them to one log entry or reads them with one read index.
+// combinedStream serves one stream of the method Combined. It queues all calls of a message, and a worker executes
+// them one after the other. If a call has to wait, another worker continues with the next call. The writes of a
+// message can therefore share a log entry, and its reads a read index.
 type combinedStream struct {
 	// Set by serveCombined, then read only.
 	*kvStreams
@@ -30,12 +32,20 @@ type combinedStream struct {
 	handlers            map[extension.ItemKind]grpc.MethodHandler
 	requests, responses grpc.ServerStream
 	memory              Memory
+	task                func() // executeAll, allocated once
 
 	mu sync.Mutex
 	// changed is signaled when calls have been removed, or closed has been set.
 	changed sync.Cond
 	// calls contains each call until its result has been passed to gRPC.
 	calls map[uint64]*combinedCall
+	// first and last are the ends of the list of calls that no worker has taken.
+	first, last *combinedCall
+	// workerRequested is true while a worker is about to run executeAll.
+	workerRequested bool
+	// timer calls expire at the time nextExpiry, unless that is zero.
+	timer      *time.Timer
+	nextExpiry time.Time
 	// finished contains the calls whose result waits to be sent.
 	finished []*combinedCall
 	// sending is true while a goroutine runs sendResults.
@@ -45,14 +55,20 @@ type combinedStream struct {
 }
 
 type combinedCall struct {
-	id     uint64
-	cancel context.CancelFunc
+	id      uint64
+	ctx     callContext
+	handle  grpc.MethodHandler
+	request mem.SliceBuffer
+	next    *combinedCall
 	// reserved is the counted memory in bytes.
 	reserved int64
 	// kind and result are set when the call has finished. unsent is the rest of result.
 	kind   extension.ItemKind
 	result mem.BufferSlice
 	unsent [][]byte
+	// These arrays save allocations for the lists with request and unsent.
+	requestList [1]mem.Buffer
+	unsentList  [1][]byte
 }
 
 func (k *kvStreams) serveCombined(srv any, handlers map[extension.ItemKind]grpc.MethodHandler, stream grpc.ServerStream) error {
@@ -61,10 +77,10 @@ func (k *kvStreams) serveCombined(srv any, handlers map[extension.ItemKind]grpc.
 			kvStreams: k, srv: srv, handlers: handlers, requests: requests, responses: responses,
 			memory: k.limits.CallMemory(stream.Context()), calls: map[uint64]*combinedCall{},
 		}
-		s.changed.L = &s.mu
+		s.changed.L, s.task, s.timer = &s.mu, s.executeAll, time.AfterFunc(maxTimeout, s.expire)
 		ctx := responses.Context()
-		defer context.AfterFunc(ctx, s.close)()
-		defer s.close()
+		defer context.AfterFunc(ctx, s.abort)()
+		defer s.abort()
 		done := make(chan error, 1)
 		k.limits.Go(func() { done <- s.receiveAll() })
 		var end error
@@ -90,6 +106,42 @@ func (s *combinedStream) close() {
 	defer s.mu.Unlock()
 	s.closed = true
 	s.changed.Broadcast()
+}
+
+// abort closes the stream and cancels its calls.
+func (s *combinedStream) abort() {
+	s.close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.timer.Stop()
+	for _, c := range s.calls {
+		c.ctx.cancel(cmp.Or(s.responses.Context().Err(), context.Canceled))
+	}
+}
+
+// expire cancels the calls whose deadline has passed.
+func (s *combinedStream) expire() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	s.nextExpiry = time.Time{}
+	for _, c := range s.calls {
+		switch {
+		case c.ctx.deadline.IsZero() || c.ctx.Err() != nil:
+		case c.ctx.deadline.After(now):
+			s.expireAt(c.ctx.deadline)
+		default:
+			c.ctx.cancel(context.DeadlineExceeded)
+		}
+	}
+}
+
+// expireAt makes sure that expire runs at the deadline or before. The caller holds s.mu.
+func (s *combinedStream) expireAt(deadline time.Time) {
+	if s.nextExpiry.IsZero() || deadline.Before(s.nextExpiry) {
+		s.nextExpiry = deadline
+		s.timer.Reset(max(time.Until(deadline), time.Millisecond)) // each run examines all calls
+	}
 }
 
 // waitForResults waits until all results are sent. It returns false if the stream has ended before.
@@ -127,6 +179,8 @@ func (s *combinedStream) receiveAll() error {
 func (s *combinedStream) startAll(batch extension.Batch) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	defer s.requestWorker()
+	received := time.Now()
 	for item, err := range batch.Items() {
 		running, handle := s.calls[item.Call], s.handlers[item.Kind]
 		switch {
@@ -134,55 +188,90 @@ func (s *combinedStream) startAll(batch extension.Batch) error {
 			return status.Error(codes.InvalidArgument, err.Error())
 		case item.Kind == extension.KindCancel:
 			if running != nil {
-				running.cancel()
+				running.ctx.cancel(context.Canceled)
 			}
 		case handle == nil:
 			return status.Errorf(codes.InvalidArgument, "combined call %d has the unknown kind %d", item.Call, item.Kind)
 		case running != nil:
 			return status.Errorf(codes.InvalidArgument, "combined call %d is already in progress", item.Call)
 		default:
-			s.start(item, handle)
+			s.enqueue(item, handle, received)
 		}
 	}
 	return nil
 }
 
-// start waits until the stream may have another call, and starts it. The caller holds s.mu.
-func (s *combinedStream) start(item extension.Item, handle grpc.MethodHandler) {
-	c := &combinedCall{id: item.Call}
+// enqueue waits until the stream may have another call, and queues it. The caller holds s.mu.
+func (s *combinedStream) enqueue(item extension.Item, handle grpc.MethodHandler, received time.Time) {
+	c := &combinedCall{id: item.Call, ctx: callContext{parent: s.responses.Context()}, handle: handle, request: item.Data}
 	for !s.closed && len(s.calls) > 0 { // the memory of the stream itself includes one call
 		if len(s.calls) < extension.MaxCombinedCalls {
 			if c.reserved = s.memory.ReserveCall(len(item.Data)); c.reserved > 0 {
 				break
 			}
 		}
+		s.requestWorker()
 		s.changed.Wait()
 	}
 	if s.closed {
 		return // nothing is reserved, because closed does not change while the caller holds s.mu
 	}
-	var ctx context.Context
-	if item.TimeoutMs == 0 {
-		ctx, c.cancel = context.WithCancel(s.responses.Context())
-	} else {
-		timeout := time.Duration(min(item.TimeoutMs, uint64(maxTimeout/time.Millisecond))) * time.Millisecond
-		ctx, c.cancel = context.WithTimeout(s.responses.Context(), timeout)
+	if item.TimeoutMs != 0 {
+		c.ctx.deadline = received.Add(time.Duration(min(item.TimeoutMs, uint64(maxTimeout/time.Millisecond))) * time.Millisecond)
+		s.expireAt(c.ctx.deadline)
 	}
-	s.calls[c.id] = c
-	request := item.Data
-	s.limits.Go(func() {
-		response, err := handle(s.srv, ctx, func(v any) error {
-			data := mem.BufferSlice{mem.SliceBuffer(request)}
-			request = nil // a call that waits must not retain the whole message
-			return s.decode(data, v)
-		}, nil)
-		c.cancel()
-		s.finish(c, response, err)
-	})
+	if s.first == nil {
+		s.first = c
+	} else {
+		s.last.next = c
+	}
+	s.last, s.calls[c.id] = c, c
 }
 
-// finish queues the result of a call, and sends the queue unless another goroutine does.
-func (s *combinedStream) finish(c *combinedCall, response any, err error) {
+// requestWorker makes sure that the queued calls do not depend on a worker that may wait. The caller holds s.mu.
+func (s *combinedStream) requestWorker() {
+	if s.first != nil && !s.workerRequested {
+		s.workerRequested = true
+		s.workers.run(s.task)
+	}
+}
+
+// executeAll executes calls until the queue is empty. It sends their results unless another worker does.
+func (s *combinedStream) executeAll() {
+	s.mu.Lock()
+	s.workerRequested = false
+	for s.first != nil {
+		c := s.first
+		s.first, c.next = c.next, nil
+		s.requestWorker()
+		s.mu.Unlock()
+		s.execute(c)
+		s.mu.Lock()
+		s.finished = append(s.finished, c)
+		if s.sending {
+			continue
+		}
+		s.sending = true
+		others := len(s.calls) > len(s.finished)
+		s.mu.Unlock()
+		if others {
+			runtime.Gosched() // calls that are about to finish can share the message
+		}
+		s.sendResults()
+		s.mu.Lock()
+	}
+	s.last = nil
+	s.mu.Unlock()
+}
+
+// execute passes a call to its handler, and encodes the result.
+func (s *combinedStream) execute(c *combinedCall) {
+	response, err := c.handle(s.srv, &c.ctx, func(v any) error {
+		defer func() { c.request = nil }() // a call that waits must not retain the whole message
+		return s.decode(append(c.requestList[:0], &c.request), v)
+	}, nil)
+	c.ctx.cancel(context.Canceled)
+	c.request, c.unsent = nil, c.unsentList[:0]
 	c.kind = extension.KindResponse
 	if err == nil {
 		c.result, err = s.codec.Marshal(response)
@@ -196,18 +285,6 @@ func (s *combinedStream) finish(c *combinedCall, response any, err error) {
 			c.unsent = append(c.unsent, buffer.ReadOnlyData())
 		}
 	}
-	s.mu.Lock()
-	s.finished = append(s.finished, c)
-	first, others := !s.sending, len(s.calls) > len(s.finished)
-	s.sending = true
-	s.mu.Unlock()
-	if !first {
-		return
-	}
-	if others {
-		runtime.Gosched() // calls that are about to finish can share the message
-	}
-	s.sendResults()
 }
 
 // encodeStatus encodes the status that gRPC would send for the error of a handler.
@@ -225,7 +302,8 @@ func (s *combinedStream) encodeStatus(failure error) mem.BufferSlice {
 // sendResults sends messages until no result waits. A large result is sent in parts, between which it waits
 // behind the other results.
 func (s *combinedStream) sendResults() {
-	var batch extension.Batch
+	batch := extension.NewBatch()
+	defer batch.Free()
 	var waiting, sent []*combinedCall
 	var unfinished *combinedCall
 	for {
@@ -269,7 +347,7 @@ func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, se
 		}
 		batch = batch.Append(extension.Item{Call: c.id, Kind: c.kind, Data: data})
 		c.result.Free()
-		c.result = nil
+		c.result, c.unsentList[0] = nil, nil
 	}
 	return batch, waiting, nil
 }

@@ -50,13 +50,14 @@ type kvStreams struct {
 	codec    encoding.CodecV2
 	limits   Limits
 	stopping context.Context
+	workers  *workers
 }
 
 // Add returns a registrar that registers services with s. With the service KV, it also registers
 // KVStream, whose streams end when stopping ends. codec must be the codec of the server. It must not
 // decode a message with a method KeepEncoded, but pass the data to this method.
 func Add(stopping context.Context, s grpc.ServiceRegistrar, codec encoding.CodecV2, l Limits) grpc.ServiceRegistrar {
-	return &kvStreams{s, codec, l, stopping}
+	return &kvStreams{s, codec, l, stopping, newWorkers(stopping, l.Go)}
 }
 
 func (k *kvStreams) RegisterService(desc *grpc.ServiceDesc, impl any) {
