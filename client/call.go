@@ -31,13 +31,13 @@ const (
 )
 
 // request is a function that sends one gRPC request over conn and returns the response.
-type request[R any] func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (R, error)
+type request[R any] func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (R, error)
 
 // unary returns the request for a method of a generated gRPC client, such as pb.KVClient.Range.
 func unary[C, Q, R any](
 	newClient func(grpc.ClientConnInterface) C, method func(C, context.Context, Q, ...grpc.CallOption) (R, error), req Q,
 ) request[R] {
-	return func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (R, error) {
+	return func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (R, error) {
 		return method(newClient(conn), ctx, req, opts...)
 	}
 }
@@ -49,12 +49,16 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 		res, err := call(ctx, c, alwaysRetry, f)
 		return res, wire.ForRead(err)
 	}
-	ctx, cancel := c.withTimeout(ctx)
-	defer cancel()
+	started := time.Now()
+	if _, ok := ctx.Deadline(); !ok {
+		timeout := &timeoutContext{parent: ctx, deadline: started.Add(c.cfg.Timeout)}
+		defer timeout.stop()
+		ctx = timeout
+	}
 	var none R
 	var unknown error  // the last error after which the outcome is unknown
 	var noLeader error // the response of a member without a leader, which explains more than the members that are down
-	pause, started, connected := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, time.Now(), false
+	pause, connected := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, false
 	for tries := 1; ; tries++ {
 		e := c.current.Load()
 		res, sent, err := callEndpoint(ctx, e, f)
@@ -230,7 +234,7 @@ func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 
 // fetchServerKind sends a status request. The header of the response shows whether the server is
 // Concord or etcd.
-func (c *Client) fetchServerKind(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.StatusResponse, error) {
+func (c *Client) fetchServerKind(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.StatusResponse, error) {
 	req := new(pb.StatusRequest)
 	extension.Set(req, &extension.Request{Wanted: true})
 	resp, err := pb.NewMaintenanceClient(conn).Status(ctx, req, opts...)

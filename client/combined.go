@@ -13,6 +13,8 @@ import (
 	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -40,6 +42,8 @@ type combinedStream struct {
 	// wake tells sendAll that messages wait.
 	wake chan struct{}
 
+	// unused contains values of the type *combinedCall.
+	unused sync.Pool
 	// spent is true if the stream has ended or has no room for a call. It changes only under mu.
 	spent atomic.Bool
 
@@ -50,9 +54,8 @@ type combinedStream struct {
 	lastCall, lastSent uint64
 	// room is the number of bytes that the stream may still carry.
 	room int64
-	// queue contains the unsent messages. spare is an empty buffer for the next one.
+	// queue contains the unsent messages.
 	queue []queuedBatch
-	spare extension.Batch
 	// sending is true while a goroutine is responsible for the queue.
 	sending bool
 	// retired is true if the stream accepts no further calls.
@@ -66,18 +69,41 @@ type queuedBatch struct {
 
 // combinedCall is a call that waits for its result.
 type combinedCall struct {
-	// done wakes the caller when the result has arrived or the stream has failed. Only then may it read the other fields.
-	done chan struct{}
-	kind extension.ItemKind // whether data is a response or an error status
-	data []byte
-	err  error // set if the stream has failed before the result arrived
+	// done receives true when the result has arrived or the stream has failed. Only then may the caller read kind, data
+	// and err. It receives false from timer, which implements the deadline of a timeoutContext.
+	done  chan bool
+	timer *time.Timer
+	kind  extension.ItemKind // whether data is a response or an error status
+	data  []byte
+	err   error // set if the stream has failed before the result arrived
+}
+
+func newCombinedCall() any {
+	c := &combinedCall{done: make(chan bool, 2)}
+	c.timer = time.AfterFunc(math.MaxInt64, func() { c.done <- false })
+	c.timer.Stop()
+	return c
+}
+
+// batchCodec receives a message into the memory of a [extension.Batch].
+type batchCodec struct{ encoding.CodecV2 }
+
+// Name is empty, so that the stream has the same content type as other calls.
+func (batchCodec) Name() string { return "" }
+
+func (batchCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	batch := v.(*extension.Batch)
+	*batch = slices.Grow((*batch)[:0], data.Len())[:data.Len()]
+	data.CopyTo(*batch)
+	return nil
 }
 
 // openCombined opens a stream. It returns nil if the server does not accept it.
 func openCombined(c *connection) *combinedStream {
 	ctx, cancel := context.WithCancel(context.Background())
 	timeout, credentials := time.AfterFunc(streamPeriod, cancel), c.session.current()
-	stream, err := c.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, extension.CombinedMethod)
+	stream, err := c.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, extension.CombinedMethod,
+		grpc.ForceCodecV2(batchCodec{encoding.GetCodecV2("proto")}))
 	var header metadata.MD // stays nil if the server rejects the stream
 	if err == nil {
 		header, _ = stream.Header()
@@ -88,7 +114,7 @@ func openCombined(c *connection) *combinedStream {
 	}
 	s := &combinedStream{
 		stream: stream, close: cancel, credentials: credentials, wake: make(chan struct{}, 1), calls: map[uint64]*combinedCall{},
-		room: math.MaxInt64,
+		room: math.MaxInt64, unused: sync.Pool{New: newCombinedCall},
 	}
 	if len(header.Get("date")) > 0 { // a proxy adds this header (RFC 9110, 6.6.1); a member does not send it
 		s.room = proxyStreamBytes
@@ -99,45 +125,50 @@ func openCombined(c *connection) *combinedStream {
 	return s
 }
 
-// call sends a request and waits for its response. It returns errNotSent if the request needs a unary call.
-func (s *combinedStream) call(ctx context.Context, kind extension.ItemKind, request, response proto.Message, opts []grpc.CallOption) error {
-	if proto.Size(request) > extension.MaxItemBytes {
-		return errNotSent
-	}
-	data, err := proto.MarshalOptions{UseCachedSize: true}.Marshal(request)
-	if err != nil {
-		return errNotSent // gRPC reports the error
-	}
-	item, c := extension.Item{Kind: kind, Data: data}, &combinedCall{done: make(chan struct{}, 1)}
+// call sends a request and waits for its response; see [connection.combine].
+func (s *combinedStream) call(ctx context.Context, kind extension.ItemKind, encode func([]byte) []byte, decode func([]byte) bool) error {
+	item := extension.Item{Kind: kind}
+	var left time.Duration
 	if deadline, ok := ctx.Deadline(); ok {
-		item.TimeoutMs = uint64(max(0, time.Until(deadline).Milliseconds()) + 1)
+		if left = time.Until(deadline); left <= 0 {
+			return errNotSent
+		}
+		item.TimeoutMs = uint64(left.Milliseconds() + 1)
 	}
+	c := s.unused.Get().(*combinedCall)
+	item.Data = encode(c.data[:0])
+	c.data = item.Data[:0] // start copies the request, so the result can use its memory
 	id := s.start(c, item)
 	if id == 0 {
+		s.unused.Put(c)
 		return errNotSent
 	}
+	_, timed := ctx.(*timeoutContext)
+	if timed {
+		c.timer.Reset(left)
+	}
+	var answered bool
 	select {
-	case <-c.done:
-		if err = c.result(response); errors.Is(err, errNotSent) {
-			return err
-		}
-	case <-ctx.Done():
+	case answered = <-c.done:
+	case <-withoutTimeout(ctx).Done():
+	}
+	expired := timed && !c.timer.Stop()
+	if !answered { // c cannot be reused, because its result can still arrive
 		s.cancel(id)
-		err = status.FromContextError(ctx.Err()).Err()
+		<-ctx.Done()
+		return status.FromContextError(ctx.Err()).Err()
 	}
-	for _, o := range opts {
-		if o, ok := o.(grpc.PeerCallOption); ok {
-			*o.PeerAddr = *s.peer
-		}
+	if !expired && c.err == nil && cap(c.data) <= extension.MaxBatchBytes {
+		defer s.unused.Put(c)
 	}
-	return err
+	return c.result(decode)
 }
 
-func (c *combinedCall) result(response proto.Message) error {
+func (c *combinedCall) result(decode func([]byte) bool) error {
 	if c.err != nil {
 		return c.err
 	}
-	if c.kind == extension.KindResponse && proto.Unmarshal(c.data, response) == nil {
+	if c.kind == extension.KindResponse && decode(c.data) {
 		return nil
 	}
 	if failure := new(spb.Status); c.kind == extension.KindStatus && proto.Unmarshal(c.data, failure) == nil && failure.Code != 0 {
@@ -146,11 +177,11 @@ func (c *combinedCall) result(response proto.Message) error {
 	return status.Error(codes.Internal, "the server has sent a malformed result")
 }
 
-// start sends or queues a call, and returns its number. It returns 0 if the stream accepts no call.
+// start sends or queues a call, and returns its number. It returns 0 if the stream does not accept the call.
 func (s *combinedStream) start(c *combinedCall, item extension.Item) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.retired || len(s.calls) >= extension.MaxCombinedCalls {
+	if s.retired || len(s.calls) >= extension.MaxCombinedCalls || len(item.Data) > extension.MaxItemBytes {
 		return 0
 	}
 	if s.room -= int64(len(item.Data) + callOverheadBytes); s.room < 0 {
@@ -182,7 +213,7 @@ func (s *combinedStream) cancel(id uint64) {
 // enqueue adds an item to the last message of the queue. The caller holds s.mu.
 func (s *combinedStream) enqueue(item extension.Item) {
 	if len(s.queue) == 0 || !s.queue[len(s.queue)-1].HasRoom(len(item.Data)) {
-		s.queue, s.spare = append(s.queue, queuedBatch{Batch: s.spare}), nil
+		s.queue = append(s.queue, queuedBatch{Batch: extension.NewBatch()})
 	}
 	last := &s.queue[len(s.queue)-1]
 	last.Batch, last.lastCall = last.Append(item), s.lastCall
@@ -202,8 +233,8 @@ func (s *combinedStream) sendFirst() {
 	s.queue, s.lastSent = slices.Delete(s.queue, 0, 1), first.lastCall
 	s.mu.Unlock()
 	_ = s.stream.SendMsg(first.Message()) // receiveAll gets the status of a failed stream
+	first.Free()                          // gRPC has copied it
 	s.mu.Lock()
-	s.spare = first.Batch[:0] // gRPC has copied it
 }
 
 func (s *combinedStream) sendAll(ctx context.Context) {
@@ -224,8 +255,9 @@ func (s *combinedStream) sendAll(ctx context.Context) {
 }
 
 func (s *combinedStream) receiveAll() error {
+	var batch extension.Batch
 	for {
-		batch, err := extension.ReceiveBatch(s.stream)
+		err := s.stream.RecvMsg(&batch)
 		if err == nil {
 			err = s.deliver(batch)
 		}
@@ -246,15 +278,11 @@ func (s *combinedStream) deliver(batch extension.Batch) error {
 		if c == nil {
 			return errors.New("the server has sent a result for an unknown call")
 		}
-		if c.data == nil && item.Kind != extension.KindPart {
-			c.data = item.Data
-		} else {
-			c.data = append(c.data, item.Data...)
-		}
+		c.data = append(c.data, item.Data...)
 		if item.Kind != extension.KindPart {
 			delete(s.calls, item.Call)
 			c.kind = item.Kind
-			c.done <- struct{}{}
+			c.done <- true
 		}
 	}
 	s.closeIfUnused()
@@ -287,7 +315,7 @@ func (s *combinedStream) end(cause error) {
 		if c.err = cause; id > s.lastSent {
 			c.err = errNotSent
 		}
-		c.done <- struct{}{}
+		c.done <- true
 	}
 	s.calls, s.queue, s.retired = nil, nil, true
 	s.spent.Store(true)

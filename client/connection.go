@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
@@ -48,33 +47,56 @@ type connection struct {
 	closed bool
 }
 
-// Invoke implements [grpc.ClientConnInterface]. For combined calls, it supports only the option [grpc.Peer].
+// Invoke implements [grpc.ClientConnInterface]. It combines deletions and transactions. Puts and reads have their own
+// encoding, so their senders call combine.
 func (c *connection) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
-	err := errNotSent
-	if kind, ok := extension.CombinedKinds[method]; ok && c.mayCombine(ctx, request) {
-		if s := c.currentStream(); s != nil {
-			err = s.call(ctx, kind, request.(proto.Message), response.(proto.Message), opts)
+	kind, message := extension.CombinedKinds[method], request.(proto.Message)
+	if (kind == extension.KindDeleteRange || kind == extension.KindTxn) && proto.Size(message) <= extension.MaxItemBytes {
+		encode := func(b []byte) []byte {
+			b, _ = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(b, message) // only text fields can fail, and it has none
+			return b
+		}
+		decode := func(b []byte) bool { return proto.Unmarshal(b, response.(proto.Message)) == nil }
+		if err := c.combine(ctx, kind, encode, decode, opts); !errors.Is(err, errNotSent) {
+			return err
 		}
 	}
-	if errors.Is(err, errNotSent) {
-		err = c.ClientConn.Invoke(ctx, method, request, response, opts...)
+	return c.ClientConn.Invoke(ctx, method, request, response, opts...)
+}
+
+// combine makes a combined call, or returns errNotSent if the request needs a unary call. encode appends the request
+// to a buffer. decode reports whether the response is well-formed, and must not retain it. The only supported option
+// is [grpc.Peer].
+func (c *connection) combine(
+	ctx context.Context, kind extension.ItemKind, encode func([]byte) []byte, decode func([]byte) bool, opts []grpc.CallOption,
+) error {
+	caller := withoutTimeout(ctx)
+	if _, ownHeaders := metadata.FromOutgoingContext(caller); ownHeaders || wire.HasStatedFields(kv.AuthorOf(caller)) || caller.Err() != nil {
+		return errNotSent
 	}
-	if r, ok := response.(*pb.RangeResponse); ok && len(r.Kvs) > 0 {
-		if large := len(r.Kvs[0].Value) > extension.MaxBatchBytes; large != c.largeRead.Load() {
-			c.largeRead.Store(large)
+	s := c.currentStream()
+	if s == nil {
+		return errNotSent
+	}
+	err := s.call(ctx, kind, encode, decode)
+	for _, o := range opts {
+		if o, ok := o.(grpc.PeerCallOption); ok && !errors.Is(err, errNotSent) {
+			*o.PeerAddr = *s.peer
 		}
 	}
 	return err
 }
 
-func (c *connection) mayCombine(ctx context.Context, request any) bool {
-	if r, ok := request.(*pb.RangeRequest); ok {
-		if many := len(r.RangeEnd) > 0 && (r.Limit <= 0 || r.Limit > maxCombinedKeys); many || c.largeRead.Load() {
-			return false
+func (c *connection) expectsSmallResult(r *kv.Range) bool {
+	return (len(r.End) == 0 || r.Limit > 0 && r.Limit <= maxCombinedKeys) && !c.largeRead.Load()
+}
+
+func (c *connection) observeRead(result []kv.KeyValue) {
+	if len(result) > 0 {
+		if large := len(result[0].Value) > extension.MaxBatchBytes; large != c.largeRead.Load() {
+			c.largeRead.Store(large)
 		}
 	}
-	_, ownHeaders := metadata.FromOutgoingContext(ctx)
-	return !ownHeaders && !wire.HasStatedFields(kv.AuthorOf(ctx)) && ctx.Err() == nil
 }
 
 // currentStream counts a call, and returns the stream for it or nil. If calls are frequent, it opens a stream in the

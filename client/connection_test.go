@@ -195,6 +195,46 @@ func TestCancelCallOnStream(t *testing.T) {
 	putUntilStreamed(t, c, s)
 }
 
+// The client's timeout also ends a combined call that the server does not answer.
+func TestTimeoutOnStream(t *testing.T) {
+	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
+	s.canceled = make(chan struct{}) // delays the result
+	addr, _ := serve(t, s, server.Config{})
+	c := open(t, client.Config{Endpoints: []string{addr}, Timeout: 200 * time.Millisecond, NoRequestIDs: true})
+	if !client.StartCombining(c) {
+		t.Fatal("the server does not accept combined calls")
+	}
+	_, err := c.Put(t.Context(), "block", "x")
+	wantErr(t, "put without a result", err, kv.ErrTimeout)
+	if !<-s.blocked {
+		t.Error("the put was not combined")
+	}
+	<-s.canceled
+}
+
+func TestLateResultsReachNoOtherCall(t *testing.T) {
+	s := newStreamStore(kvtest.NewModel(kv.Limits{}))
+	addr, _ := serve(t, s, server.Config{})
+	c := open(t, client.Config{Endpoints: []string{addr}, Timeout: time.Minute})
+	putUntilStreamed(t, c, s)
+	var callers sync.WaitGroup
+	for i := range 20 {
+		callers.Go(func() {
+			key := fmt.Sprint("key", i)
+			_, err := c.Put(t.Context(), key, key)
+			for round := range time.Duration(50) {
+				ctx, cancel := context.WithTimeout(t.Context(), round*10*time.Microsecond)
+				_, _ = c.Get(ctx, "a", kv.Strong)
+				cancel()
+				if got, getErr := c.Get(t.Context(), key, kv.Strong); string(got.Value) != key {
+					t.Errorf("%s is %q (errors %v, %v), want its name", key, got.Value, err, getErr)
+				}
+			}
+		})
+	}
+	callers.Wait()
+}
+
 // Without request IDs, the client can continue on another member only if it knows that a write was not executed.
 func TestStopServerWithStreams(t *testing.T) {
 	s := newStreamStore(kvtest.NewModel(kv.Limits{}))

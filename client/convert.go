@@ -21,6 +21,16 @@ func fromRange(r *kv.Range) *pb.RangeRequest {
 	}
 }
 
+// rangeRequest is like fromRange, and adds Concord's fields.
+func rangeRequest(r *kv.Range) *pb.RangeRequest {
+	req, ext := fromRange(r), &extension.ReadRequest{Wanted: true}
+	if r.Level == kv.Leader {
+		ext.Level = proto.Uint64(uint64(r.Level)) // etcd ignores the field and makes a strong read
+	}
+	extension.Set(req, ext)
+	return req
+}
+
 // fromPut converts a put operation to etcd's PutRequest. ext contains Concord's extension fields,
 // or is nil. If the operation has a TTL, fromPut adds it to the extension fields.
 func fromPut(op *kv.Op, ext *extension.WriteRequest) *pb.PutRequest {
@@ -105,11 +115,16 @@ func (c *Client) header(p *pb.ResponseHeader) kv.Header {
 			h.Time, kind = kv.Time(*x.TimeMs), concordServer
 		}
 	}
+	c.observeServer(kind, p.GetClusterId())
+	return h
+}
+
+// observeServer records the sender of a response.
+func (c *Client) observeServer(kind serverKind, cluster uint64) {
 	if c.server.Load() != int32(kind) {
 		c.server.Store(int32(kind))
 	}
-	c.members.observe(p.GetClusterId())
-	return h
+	c.members.observe(cluster)
 }
 
 func toKV(p *mvccpb.KeyValue) kv.KeyValue {

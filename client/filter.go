@@ -59,7 +59,7 @@ func (c *Client) Find(ctx context.Context, r kv.Range, where string) (FindResult
 func (c *Client) find(ctx context.Context, r *kv.Range, where string) (res FindResult, filtered bool, err error) {
 	req := fromRange(r)
 	extension.Set(req, &extension.ReadRequest{Wanted: true, Level: proto.Uint64(uint64(r.Level)), Where: where})
-	send := func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.RangeResponse, error) {
+	send := func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.RangeResponse, error) {
 		return pb.NewKVClient(conn).Range(ctx, req, opts...)
 	}
 	resp, err := call(ctx, c, readOnly, send)

@@ -2,12 +2,13 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
+	"google.golang.org/grpc"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -20,20 +21,43 @@ func (c *Client) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 	if err := c.cfg.Limits.CheckRange(&r); err != nil {
 		return kv.RangeResult{}, err
 	}
-	req := fromRange(&r)
-	ext := &extension.ReadRequest{Wanted: true}
-	if r.Level == kv.Leader {
-		ext.Level = proto.Uint64(uint64(r.Level)) // etcd ignores the field and makes a strong read
-	}
-	extension.Set(req, ext)
-	resp, err := call(ctx, c, readOnly, unary(pb.NewKVClient, pb.KVClient.Range, req))
+	resp, err := call(ctx, c, readOnly, func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (keysResponse, error) {
+		resp, err := c.sendRange(ctx, conn, &r, opts)
+		conn.observeRead(resp.KVs)
+		return resp, err
+	})
 	if err != nil {
 		return kv.RangeResult{}, err
 	}
-	if !pager.SameOrigin(ctx, r.Level, kv.ClusterID(resp.Header.GetClusterId()), kv.Revision(resp.Header.GetRevision())) {
+	if !pager.SameOrigin(ctx, r.Level, kv.ClusterID(resp.cluster), resp.Revision) {
 		return kv.RangeResult{}, kv.Errorf(kv.OutOfRange, "%w since the first page was read", keymirror.ErrReplaced)
 	}
-	return toRange(&r, resp, c.header(resp.Header)), nil
+	return resp.RangeResult, nil
+}
+
+func (c *Client) sendRange(ctx context.Context, conn *connection, r *kv.Range, opts []grpc.CallOption) (keysResponse, error) {
+	if conn.expectsSmallResult(r) && len(r.Key)+len(r.End) <= extension.MaxItemBytes {
+		resp, err := c.combineKeys(ctx, conn, extension.KindRange, func(b []byte) []byte { return appendRange(b, r) }, r.KeysOnly, opts)
+		if !errors.Is(err, errNotSent) {
+			return resp, err
+		}
+	}
+	resp, err := pb.NewKVClient(conn).Range(ctx, rangeRequest(r), opts...)
+	if err != nil {
+		return keysResponse{}, err
+	}
+	return keysResponse{toRange(r, resp, c.header(resp.Header)), resp.Header.GetClusterId()}, nil
+}
+
+// combineKeys is [connection.combine] for a put or a read.
+func (c *Client) combineKeys(
+	ctx context.Context, conn *connection, kind extension.ItemKind, encode func([]byte) []byte, keysOnly bool, opts []grpc.CallOption,
+) (resp keysResponse, err error) {
+	err = conn.combine(ctx, kind, encode, func(b []byte) bool { return resp.decode(b, keysOnly) }, opts)
+	if err == nil {
+		c.observeServer(concordServer, resp.cluster)
+	}
+	return resp, err
 }
 
 // Txn implements [kv.KV]. If t has no request ID, the client adds one, so that it can retry the
@@ -78,15 +102,23 @@ func (c *Client) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 
 // put executes a transaction with a single put as a Put request, which is cheaper.
 func (c *Client) put(ctx context.Context, op *kv.Op, id kv.RequestID, again retryPolicy) (kv.TxnResult, error) {
-	req := fromPut(op, writeFields(id))
-	resp, err := call(ctx, c, again, unary(pb.NewKVClient, pb.KVClient.Put, req))
-	if err != nil {
-		return kv.TxnResult{}, err
-	}
-	return kv.TxnResult{
-		Header: c.header(resp.Header), Succeeded: true,
-		Ops: []kv.OpResult{{Kind: kv.OpPut, Prev: prevOf(resp)}},
-	}, nil
+	return call(ctx, c, again, func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (kv.TxnResult, error) {
+		if len(op.Key)+len(op.Value) <= extension.MaxItemBytes {
+			resp, err := c.combineKeys(ctx, conn, extension.KindPut, func(b []byte) []byte { return appendPut(b, op, id) }, false, opts)
+			if !errors.Is(err, errNotSent) {
+				return putResult(resp.Header, resp.KVs), err
+			}
+		}
+		resp, err := pb.NewKVClient(conn).Put(ctx, fromPut(op, writeFields(id)), opts...)
+		if err != nil {
+			return kv.TxnResult{}, err
+		}
+		return putResult(c.header(resp.Header), prevOf(resp)), nil
+	})
+}
+
+func putResult(h kv.Header, prev []kv.KeyValue) kv.TxnResult {
+	return kv.TxnResult{Header: h, Succeeded: true, Ops: []kv.OpResult{{Kind: kv.OpPut, Prev: prev}}}
 }
 
 // delete executes a transaction with a single delete as a DeleteRange request, which is cheaper.

@@ -86,7 +86,7 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 	if deadline, ok := ctx.Deadline(); ok && len(c.endpoints()) > 1 {
 		limit = min(limit, time.Until(deadline)/4)
 	}
-	renew := func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
+	renew := func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		limit = 2 * c.cfg.Stall

@@ -128,7 +128,7 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 	e := c.current.Load()
 	var remote peer.Peer
 	list, _, err := callEndpoint(ctx, e,
-		func(ctx context.Context, conn grpc.ClientConnInterface, opts ...grpc.CallOption) (*pb.MemberListResponse, error) {
+		func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.MemberListResponse, error) {
 			return pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true}, append(opts, grpc.Peer(&remote))...)
 		})
 	if err == nil && cluster == 0 {

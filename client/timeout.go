@@ -1,0 +1,58 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// timeoutContext ends with the cause errTimeout at its deadline. It starts a timer only when Done or Err is called,
+// which a successful combined call avoids.
+type timeoutContext struct {
+	parent   context.Context
+	deadline time.Time
+
+	mu     sync.Mutex
+	timed  context.Context // nil until start is called
+	cancel context.CancelFunc
+}
+
+func (t *timeoutContext) Deadline() (time.Time, bool) { return t.deadline, true }
+func (t *timeoutContext) Done() <-chan struct{}       { return t.start().Done() }
+func (t *timeoutContext) Err() error                  { return t.start().Err() }
+
+func (t *timeoutContext) Value(key any) any {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.timed != nil {
+		return t.timed.Value(key)
+	}
+	return t.parent.Value(key)
+}
+
+func (t *timeoutContext) start() context.Context {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.timed == nil {
+		t.timed, t.cancel = context.WithDeadlineCause(t.parent, t.deadline, errTimeout)
+	}
+	return t.timed
+}
+
+// stop releases the timer, if there is one.
+func (t *timeoutContext) stop() {
+	t.mu.Lock()
+	cancel := t.cancel
+	t.mu.Unlock()
+	if cancel != nil {
+		cancel()
+	}
+}
+
+// withoutTimeout returns the parent of a timeoutContext, and any other context unchanged.
+func withoutTimeout(ctx context.Context) context.Context {
+	if t, ok := ctx.(*timeoutContext); ok {
+		return t.parent
+	}
+	return ctx
+}
