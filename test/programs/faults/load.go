@@ -22,6 +22,12 @@ import (
 // short and the linearizability check is fast.
 const keysPerRound = 200
 
+// One of interruptEvery calls gets a context that ends within maxInterruptDelay.
+const (
+	interruptEvery    = 20
+	maxInterruptDelay = 2 * time.Millisecond
+)
+
 // load is the client workload of one test round. Each round uses different keys.
 type load struct {
 	round   int
@@ -30,10 +36,12 @@ type load struct {
 	group   sync.WaitGroup
 	failed  atomic.Pointer[error]
 	clients []*client.Client
+	callers int // of all clients
 
-	mu      sync.Mutex
-	acks    []time.Time // of acknowledged writes
-	unknown int         // number of requests with unknown result
+	mu          sync.Mutex
+	acks        []time.Time // of acknowledged writes
+	unknown     int         // number of requests with unknown result, except interrupted calls
+	interrupted int         // number of calls that their own context has ended
 }
 
 func startLoad(ctx context.Context, c *testCluster, o options, round int) *load {
@@ -55,14 +63,34 @@ func startLoad(ctx context.Context, c *testCluster, o options, round int) *load 
 			return l
 		}
 		l.clients = append(l.clients, cl)
-		rng := rand.New(rand.NewPCG(o.seed, uint64(round*1000+i)))
-		l.group.Go(func() { l.runClient(ctx, cl, i, rng, time.Second/time.Duration(o.rate)) })
+		interval := time.Duration(o.callers) * time.Second / time.Duration(o.rate)
+		for range o.callers {
+			id := l.callers
+			l.callers++
+			l.group.Go(func() {
+				time.Sleep(interval * time.Duration(i) / time.Duration(o.clients)) // a pause of all clients would count as an outage
+				l.runCaller(ctx, cl, id, rand.New(rand.NewPCG(o.seed, uint64(round*1000+id))), interval)
+			})
+		}
 	}
 	return l
 }
 
-// runClient sends a random request in each interval until ctx ends.
-func (l *load) runClient(ctx context.Context, s kv.KV, id int, rng *rand.Rand, interval time.Duration) {
+// callContext returns the context of one call, which can end early by a deadline or a cancellation.
+func callContext(ctx context.Context, rng *rand.Rand) (context.Context, context.CancelFunc) {
+	dice, delay := rng.IntN(2*interruptEvery), time.Duration(rng.Int64N(int64(maxInterruptDelay)))
+	if dice == 0 {
+		return context.WithTimeout(ctx, delay)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	if dice == 1 {
+		time.AfterFunc(delay, cancel)
+	}
+	return ctx, cancel
+}
+
+// runCaller sends a random request in each interval until ctx ends.
+func (l *load) runCaller(ctx context.Context, s kv.KV, id int, rng *rand.Rand, interval time.Duration) {
 	r := l.history.Recorder(s, id, kv.Strong)
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
@@ -72,24 +100,26 @@ func (l *load) runClient(ctx context.Context, s kv.KV, id int, rng *rand.Rand, i
 		value := fmt.Sprintf("%d.%d", id, n)
 		var err error
 		write := true
+		call, cancel := callContext(ctx, rng)
 		switch dice := rng.IntN(10); {
 		case dice < 4:
 			var k kv.KeyValue
-			k, err = r.Get(ctx, key)
+			k, err = r.Get(call, key)
 			mod, write = k.ModRevision, false
 			if errors.Is(err, kv.ErrKeyNotFound) {
 				err = nil
 			}
 		case dice < 8:
-			_, err = r.Put(ctx, key, value)
+			_, err = r.Put(call, key, value)
 		case dice < 9:
-			_, err = r.Delete(ctx, key)
+			_, err = r.Delete(call, key)
 		default:
-			_, err = r.Swap(ctx, key, value, mod)
+			_, err = r.Swap(call, key, value, mod)
 		}
 		if err == nil || ctx.Err() == nil { // ignore requests that the end of the round cancelled
-			l.count(err, write)
+			l.count(err, write, call.Err() != nil)
 		}
+		cancel()
 		select {
 		case <-ctx.Done():
 			return
@@ -99,22 +129,24 @@ func (l *load) runClient(ctx context.Context, s kv.KV, id int, rng *rand.Rand, i
 }
 
 // count counts a request by its result.
-func (l *load) count(err error, write bool) {
+func (l *load) count(err error, write, interrupted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case err == nil && write:
 		l.acks = append(l.acks, time.Now())
+	case err != nil && interrupted:
+		l.interrupted++
 	case err != nil && lincheck.MayHaveHappened(err):
 		l.unknown++
 	}
 }
 
-// counts returns the number of acknowledged writes and of requests whose result is unknown.
-func (l *load) counts() (acked, unknown int) {
+// counts returns the number of acknowledged writes, of requests whose result is unknown, and of interrupted calls.
+func (l *load) counts() (acked, unknown, interrupted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.acks), l.unknown
+	return len(l.acks), l.unknown, l.interrupted
 }
 
 // waitForWrite waits for the acknowledgement of a write after a point in time.
@@ -160,7 +192,7 @@ func (l *load) stop() {
 // not show whether the last write to a key was lost.
 func (l *load) finish(ctx context.Context, c *testCluster) error {
 	l.stop()
-	r := l.history.Recorder(c.client, len(l.clients), kv.Strong)
+	r := l.history.Recorder(c.client, l.callers, kv.Strong)
 	for i := range keysPerRound {
 		_, err := r.Get(ctx, fmt.Sprintf("round%d/%d", l.round, i))
 		if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {

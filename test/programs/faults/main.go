@@ -11,6 +11,9 @@
 //	go -C test/programs run ./faults -faults 100 -kinds pause,cut -round 25 -seed 1
 //	go -C test/programs run ./faults -faults 50 -kinds roll -clients 20 -rate 50
 //
+// Several goroutines share each client and call it at the same moment, so that it combines their
+// calls. Some calls are canceled or reach their deadline while they are in progress.
+//
 // The fault cut disconnects the leader from the other members, but not from clients. The
 // connections stay open and transfer no data, so the leader must detect the cut.
 //
@@ -41,6 +44,7 @@ type options struct {
 	faults          int
 	kinds           []string
 	clients         int
+	callers         int
 	rate            int
 	round           int
 	electionTimeout time.Duration
@@ -62,6 +66,7 @@ power: cut the power of disks (needs root)
 move: transfer leadership to another member
 roll: restart all members one at a time`)
 	flag.IntVar(&o.clients, "clients", 9, "number of concurrent clients")
+	flag.IntVar(&o.callers, "callers", 4, "number of goroutines that share each client and its rate")
 	flag.IntVar(&o.rate, "rate", 60, "requests per second of each client")
 	flag.IntVar(&o.round, "round", 10, "number of faults between two checks of the history")
 	flag.DurationVar(&o.electionTimeout, "election-timeout", time.Second, "election timeout of the members; the heartbeat interval is a tenth of it")
@@ -88,8 +93,8 @@ func (o options) check() error {
 		}
 	}
 	switch {
-	case o.members < 1 || o.faults < 1 || o.clients < 1 || o.rate < 1 || o.round < 1:
-		return errors.New("-members, -faults, -clients, -rate and -round must be at least 1")
+	case o.members < 1 || o.faults < 1 || o.clients < 1 || o.callers < 1 || o.rate < 1 || o.round < 1:
+		return errors.New("-members, -faults, -clients, -callers, -rate and -round must be at least 1")
 	case o.members < 2 && slices.ContainsFunc(o.kinds, isPlanned):
 		return errors.New("-members must be at least 2 for the fault kinds 'move' and 'roll'")
 	case o.electionTimeout < 50*time.Millisecond:
@@ -162,8 +167,9 @@ func (o options) runRounds(ctx context.Context, c *testCluster, h *historyChecks
 		if err := l.finish(ctx, c); err != nil {
 			return fmt.Errorf("after fault %d: %w", done, err)
 		}
-		acked, unknown := l.counts()
-		h.printf("%4d faults  %7d acknowledged writes  %4d requests with unknown result  %s\n", done, acked, unknown, all.summary(o.electionTimeout))
+		acked, unknown, interrupted := l.counts()
+		h.printf("%4d faults  %7d acknowledged writes  %4d requests with unknown result  %4d interrupted calls  %s\n",
+			done, acked, unknown, interrupted, all.summary(o.electionTimeout))
 		h.start(l)
 	}
 	return nil
