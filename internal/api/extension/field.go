@@ -13,6 +13,9 @@ const (
 	otherField
 )
 
+// Number returns the field number, or 0 for Malformed.
+func (t Tag) Number() uint32 { return uint32(t) }
+
 // Field is a field of an encoded protobuf message. Its Tag determines whether Integer or Bytes is valid.
 type Field struct {
 	Tag     Tag

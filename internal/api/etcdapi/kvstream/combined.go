@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -268,6 +269,9 @@ func (s *combinedStream) executeAll() {
 func (s *combinedStream) execute(c *combinedCall) {
 	response, err := c.handle(s.srv, &c.ctx, func(v any) error {
 		defer func() { c.request = nil }() // a call that waits must not retain the whole message
+		if put, ok := v.(*pb.PutRequest); ok && decodePlainPut(c.request, put) {
+			return nil
+		}
 		return s.decode(append(c.requestList[:0], &c.request), v)
 	}, nil)
 	c.ctx.cancel(context.Canceled)

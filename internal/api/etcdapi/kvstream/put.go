@@ -1,0 +1,31 @@
+package kvstream
+
+import (
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/concord-kv/concord/internal/api/extension"
+)
+
+// firstConcordField is the lowest field number in api/concord.proto.
+const firstConcordField = 1000
+
+// decodePlainPut decodes a request that consists of a key, a value and Concord's fields, in a third of the time that
+// the protobuf library needs. It returns false for other requests. r does not share the memory of b.
+func decodePlainPut(b []byte, r *pb.PutRequest) bool {
+	var key, value, other extension.Field
+	rest := value.Consume(key.Consume(b))
+	if key.Tag != extension.BytesField+1 || value.Tag != extension.BytesField+2 {
+		return false
+	}
+	for b = rest; len(b) > 0; {
+		if b = other.Consume(b); other.Tag.Number() < firstConcordField {
+			return false
+		}
+	}
+	all, k, v := slices.Concat(key.Bytes, value.Bytes, rest), len(key.Bytes), len(key.Bytes)+len(value.Bytes)
+	r.Key, r.Value = all[:k:k], all[k:v:v]
+	r.ProtoReflect().SetUnknown(all[v:])
+	return true
+}
