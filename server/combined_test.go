@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
@@ -72,12 +73,18 @@ func sendItems(t *testing.T, stream grpc.ClientStream, items ...extension.Item) 
 	}
 }
 
+func receiveBatch(stream grpc.ClientStream) (extension.Batch, error) {
+	m := new(emptypb.Empty)
+	err := stream.RecvMsg(m)
+	return extension.Batch(m.ProtoReflect().GetUnknown()), err
+}
+
 // receiveResults returns the next n results in the order of their completion, with their parts joined.
 func receiveResults(t *testing.T, stream grpc.ClientStream, n int) (results []extension.Item) {
 	t.Helper()
 	parts := map[uint64][]byte{}
 	for len(results) < n {
-		batch, err := extension.ReceiveBatch(stream)
+		batch, err := receiveBatch(stream)
 		if err != nil || len(batch) > extension.MaxBatchBytes {
 			t.Fatalf("after %d of %d results: a message of %d bytes, error %v", len(results), n, len(batch), err)
 		}
@@ -194,7 +201,7 @@ func TestInvalidCombinedMessages(t *testing.T) {
 		stream, _, _ := openCallStream(t, extension.CombinedMethod)
 		err := stream.SendMsg(message.Message())
 		for err == nil {
-			_, err = extension.ReceiveBatch(stream)
+			_, err = receiveBatch(stream)
 		}
 		if status.Code(err) != codes.InvalidArgument {
 			t.Errorf("%s: the stream ended with %v, want the code InvalidArgument", name, err)

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -336,7 +337,9 @@ func callCombined(stream grpc.ClientStream, method string, request proto.Message
 		return err
 	}
 	_ = stream.SendMsg(extension.Batch(nil).Append(extension.Item{Kind: extension.CombinedKinds[method], Data: data}).Message())
-	batch, err := extension.ReceiveBatch(stream) // also returns the error of SendMsg
+	message := new(emptypb.Empty)
+	err = stream.RecvMsg(message) // also returns the error of SendMsg
+	batch := extension.Batch(message.ProtoReflect().GetUnknown())
 	for result := range batch.Items() {
 		if result.Kind == extension.KindStatus {
 			var failure spb.Status

@@ -94,13 +94,6 @@ func (b Batch) Message() proto.Message {
 	return m
 }
 
-// ReceiveBatch returns the next message of a stream.
-func ReceiveBatch(stream interface{ RecvMsg(any) error }) (Batch, error) {
-	m := new(emptypb.Empty)
-	err := stream.RecvMsg(m)
-	return Batch(m.ProtoReflect().GetUnknown()), err
-}
-
 var errMalformed = errors.New("a message with combined calls is malformed")
 
 // Items returns the items of b, and ends with an error if b is malformed. Their data shares the memory of b.
