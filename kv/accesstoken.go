@@ -146,6 +146,8 @@ type AccessToken struct {
 	// created the token. Origin is the machine whose root token has created it, directly or through other
 	// tokens. All three are empty for a token that was created below feature level 3.
 	Machine, Creator, Origin string
+	// Limits is set by [CallerAdmin.ChangeToken].
+	Limits TokenLimits
 }
 
 // NewAccessToken is a request to create an access token.

@@ -71,6 +71,13 @@ type Capabilities struct {
 	// of its access token. For the role [RootName], it returns no permissions. It reads only local memory.
 	CallerPermissions func(ctx context.Context) (roles []string, permissions []Permission, err error)
 
+	// Callers reports and limits the callers of the cluster.
+	Callers CallerAdmin
+	// TokenLimits returns the limits that apply to the access token with a [TokenID.Mark]. It reads only local memory.
+	TokenLimits func(mark uint64) (_ TokenLimits, exists bool)
+	// ReportCallers sets the function that returns the callers of this member's server.
+	ReportCallers func(source func() []CallerUsage)
+
 	// BackupScheduler reads and changes the stored backup schedule.
 	BackupScheduler BackupScheduler
 	// ReportSettings sets [MemberReport.Settings]. The caller must not modify the map afterwards.

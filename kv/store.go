@@ -122,6 +122,9 @@ type LeaseResult struct {
 	Left time.Duration
 	// Keys contains the keys attached to the lease, in key order, if they were requested.
 	Keys [][]byte
+	// Creator is the [Caller.User] that has granted the lease, if the cluster had feature level 3. Only
+	// TimeToLive of an embedded member sets it.
+	Creator string
 }
 
 // LeasesResult is the result of [Leaser.Leases].

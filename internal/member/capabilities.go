@@ -12,7 +12,9 @@ func (n *Node) Capabilities() kv.Capabilities {
 	return kv.Capabilities{
 		Owner: n, Auth: n, AccessTokens: n, CallbackWatcher: n, KeepAliveMany: n.keepAliveMany,
 		ClusterAdmin: n, Autopilot: n, ReadSettings: n, Alarms: n,
-		Health: n, Stats: n, ServerStats: n, Observe: n.Listen, ReportLimit: n.TellLimit,
+		Callers: callerAdmin{n}, ReportCallers: func(source func() []kv.CallerUsage) { n.serverCallers.Store(&source) },
+		TokenLimits: func(mark uint64) (kv.TokenLimits, bool) { return n.machine.AuthTables().TokenLimits(mark) },
+		Health:      n, Stats: n, ServerStats: n, Observe: n.Listen, ReportLimit: n.TellLimit,
 		Identity: n.Identity, PeerScheme: n.PeerScheme, Backup: n.Backup, Image: n.Image,
 		BackupScheduler: n.Backups, ReportSettings: func(s map[string]string) { n.equalSettings.Store(&s) },
 		CallerPermissions: n.callerPermissions,

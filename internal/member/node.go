@@ -67,13 +67,15 @@ type Node struct {
 		mu   sync.Mutex
 		file memberfile.File
 	}
-	conflicts      conflicts
-	unfit          unfitLearners
-	secretFile     atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
-	service        service
-	serverStats    atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
-	equalSettings  atomic.Pointer[map[string]string]     // see kv.MemberReport.Settings
-	renewingTokens sync.Map                              // IDs of login tokens that a call is renewing
+	conflicts   conflicts
+	unfit       unfitLearners
+	secretFile  atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
+	service     service
+	serverStats atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
+	// serverCallers is set by [kv.Capabilities.ReportCallers].
+	serverCallers  atomic.Pointer[func() []kv.CallerUsage]
+	equalSettings  atomic.Pointer[map[string]string] // see kv.MemberReport.Settings
+	renewingTokens sync.Map                          // IDs of login tokens that a call is renewing
 
 	closers       []closer           // run by Close in reverse order
 	stopLoops     context.CancelFunc // nil until the loops run

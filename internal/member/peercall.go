@@ -157,6 +157,9 @@ var peerMethods = []struct {
 		return n.journal.Serve(ctx, r)
 	})},
 	{"keys", handler(func(n *Node, ctx context.Context, r keyhost.Request) (any, error) { return n.Keys.Serve(ctx, r) })},
+	{"callers", handler(func(n *Node, _ context.Context, _ callersRequest) (*callersResponse, error) {
+		return localCallers(n), nil
+	})},
 	{"memory", handler((*Node).setPeerMemory)},
 	{"hashes", handler(func(n *Node, _ context.Context, r hashesRequest) (hashesResponse, error) {
 		return hashesResponse{n.stateHashes(r.Indexes)}, nil

@@ -43,9 +43,11 @@ func Temporary(err error) bool {
 	return false
 }
 
-// TemporaryOrFull is like [Temporary], but includes a full store. It is for loops that report each error: they can wait
-// until an operator or a compaction has freed space.
-func TemporaryOrFull(err error) bool { return Temporary(err) || errors.Is(err, kv.ErrNoSpace) }
+// TemporaryOrFull is like [Temporary], but includes a full store and the lease limit of a token. It is for loops that
+// report each error: they can wait until an operator or a compaction has freed space.
+func TemporaryOrFull(err error) bool {
+	return Temporary(err) || errors.Is(err, kv.ErrNoSpace) || errors.Is(err, kv.ErrTooManyLeases)
+}
 
 // Sleep waits for d. It returns false if ctx ends earlier.
 func Sleep(ctx context.Context, d time.Duration) bool {

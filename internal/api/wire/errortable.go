@@ -221,6 +221,8 @@ var errorTable = []errorRow{
 		err: kv.ErrTokenNotFound, reason: "TOKEN_NOT_FOUND",
 		advice: "check the name or ID in the list of access tokens",
 	},
+	{err: kv.ErrTokenSuspended, reason: "TOKEN_SUSPENDED", advice: "ask an administrator to resume the token"},
+	{err: kv.ErrTooManyLeases, reason: "TOO_MANY_LEASES", advice: "revoke unused leases, or ask an administrator to raise the limit"},
 	{err: kv.ErrTooManyTokens, reason: "TOO_MANY_TOKENS"},
 	{err: kv.ErrLastRoot, reason: "LAST_ROOT"},
 	{err: kv.ErrLevelTooLow, reason: "LEVEL_TOO_LOW", advice: "upgrade all members, and raise the level with PUT /v1/cluster/level"},

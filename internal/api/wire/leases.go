@@ -24,7 +24,7 @@ var (
 		Description: "The caller needs the permission to read the keys of all leases.",
 		Params: []Param{
 			{Name: "start-after", Description: "List only leases with a higher ID than this hexadecimal ID."},
-			{Name: "contains", Description: "Only leases with this text in their ID or in a key, in any letter case. A page can then be empty."},
+			{Name: "contains", Description: "Only leases with this text in their ID, creator or keys, in any letter case. A page can be empty."},
 		},
 	}
 	RevokeLease = Endpoint[None, Revision]{
@@ -79,6 +79,7 @@ type Lease struct {
 	KeyCount   int        `json:"key_count"`
 	Keys       []LeaseKey `json:"keys" doc:"The first ten keys."`
 	Internal   bool       `json:"internal,omitempty" doc:"All keys belong to queues or are below _concord/, as those of services."`
+	Creator    string     `json:"creator,omitempty" doc:"The user that has granted the lease, or token:NAME. Missing if it is unknown."`
 }
 
 // LeaseKey is a key that is attached to a lease.

@@ -62,6 +62,7 @@ type Token struct {
 	Machine     string       `json:"machine,omitempty" doc:"The machine whose root token this is. Missing if the token was created below feature level 3."`
 	Creator     string       `json:"creator,omitempty" doc:"The user that has created the token, or token:NAME. Missing below feature level 3."`
 	Origin      string       `json:"origin,omitempty" doc:"The machine whose root token has created the token, directly or through other tokens."`
+	Limits      *TokenLimits `json:"limits,omitempty"`
 }
 
 // FromToken returns the JSON form of a token at the cluster time now.
@@ -69,7 +70,7 @@ func FromToken(t *kv.AccessToken, now kv.Time) Token {
 	out := Token{
 		ID: t.ID.String(), SHA256: FromTokenID(t.ID), Name: t.Name, Roles: append([]string{}, t.Roles...),
 		Permissions: fromPermissions(t.Permissions), AgeMillis: max(0, now.Sub(t.Created).Milliseconds()),
-		Machine: t.Machine, Creator: t.Creator, Origin: t.Origin,
+		Machine: t.Machine, Creator: t.Creator, Origin: t.Origin, Limits: fromTokenLimits(t.Limits),
 	}
 	if t.Expires != 0 {
 		out.LeftMillis = new(max(0, t.Expires.Sub(now).Milliseconds()))
@@ -82,7 +83,7 @@ func FromToken(t *kv.AccessToken, now kv.Time) Token {
 
 // ToToken is the inverse of [FromToken].
 func ToToken(t *Token, now kv.Time) (out kv.AccessToken, err error) {
-	out = kv.AccessToken{Name: t.Name, Roles: t.Roles, Created: now - kv.Time(t.AgeMillis)}
+	out = kv.AccessToken{Name: t.Name, Roles: t.Roles, Created: now - kv.Time(t.AgeMillis), Limits: toTokenLimits(t.Limits)}
 	out.Machine, out.Creator, out.Origin = t.Machine, t.Creator, t.Origin
 	if out.ID, err = ToTokenID(t.SHA256); err != nil {
 		return out, incompatible("token ID")

@@ -20,6 +20,7 @@ type accessToken struct {
 	label       string  // the name given at creation, or empty
 	permissions []kv.Permission
 	provenance
+	limits kv.TokenLimits
 	// user holds the token's roles and key permissions, under the name from [kv.TokenUser].
 	*user
 	// lastUsedHour is the [Hour] of the token's last use on this member, or 0. It is not
@@ -193,12 +194,16 @@ func (t *Tables) RevokeAccessToken(id kv.TokenID) (*Tables, error) {
 }
 
 // hasPermanentRoot reports whether the user root has the role root, or an access token without
-// expiry has this role. It ignores the token in the argument excluded, which can be nil.
+// expiry or suspension has this role. It ignores the token in the argument excluded, which can be nil.
 func (t *Tables) hasPermanentRoot(excluded *accessToken) bool {
 	if u := t.findUser([]byte(kv.RootName)); u != nil && u.grants.root {
 		return true
 	}
-	return slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != excluded && a.grants.root && a.expires == 0 })
+	return slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != excluded && a.isPermanentRoot() })
+}
+
+func (a *accessToken) isPermanentRoot() bool {
+	return a.grants.root && a.expires == 0 && !a.limits.Suspended
 }
 
 // ExpireAccessTokens returns new tables without the access tokens that have expired at
@@ -224,6 +229,13 @@ func (t *Tables) withoutAccessTokens(remove func(*accessToken) bool) *Tables {
 	return &next
 }
 
+func (t *Tables) replaceAccessToken(old, changed *accessToken) *Tables {
+	next, list := *t, slices.Clone(t.accessTokens.list)
+	list[slices.Index(list, old)] = changed
+	next.accessTokens = newAccessTokens(list)
+	return &next
+}
+
 const rootTokenLabel = "root"
 
 // Bootstrap returns new tables in which authentication is enabled. They contain the role root and
@@ -245,11 +257,11 @@ func (t *Tables) Bootstrap(id kv.TokenID, now kv.Time) (*Tables, error) {
 }
 
 // EnsureRootToken returns tables in which the access token with this ID exists, has the
-// role root and does not expire. If this is already true for t, it returns t itself.
+// role root, does not expire and is not suspended. If this is already true for t, it returns t itself.
 func (t *Tables) EnsureRootToken(id kv.TokenID, now kv.Time) (*Tables, error) {
 	n := kv.AccessToken{ID: id, Name: rootTokenLabel, Roles: []string{kv.RootName}, Created: now}
 	if a := t.findAccessToken(id); a != nil {
-		if a.grants.root && a.expires == 0 {
+		if a.isPermanentRoot() {
 			return t, nil
 		}
 		n.Name = a.label
@@ -286,7 +298,7 @@ func (t *Tables) AccessTokenIsRoot(id kv.TokenID) bool {
 
 func (a *accessToken) export() kv.AccessToken {
 	out := kv.AccessToken{ID: a.id, Name: a.label, Roles: slices.Clone(a.roles), Created: a.created, Expires: a.expires}
-	out.Machine, out.Creator, out.Origin = a.machine, a.creator, a.origin
+	out.Machine, out.Creator, out.Origin, out.Limits = a.machine, a.creator, a.origin, a.limits
 	for _, p := range a.permissions {
 		out.Permissions = append(out.Permissions, clonePermission(p))
 	}

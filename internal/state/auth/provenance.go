@@ -65,9 +65,7 @@ func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
 	if old == nil || old.machine != "" || old.expires != 0 || !old.grants.root {
 		return t.CreateAccessToken(n)
 	}
-	changed, next, list := *old, *t, slices.Clone(t.accessTokens.list)
+	changed := *old
 	changed.machine = n.Machine
-	list[slices.Index(list, old)] = &changed
-	next.accessTokens = newAccessTokens(list)
-	return &next, nil
+	return t.replaceAccessToken(old, &changed), nil
 }

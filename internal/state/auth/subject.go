@@ -70,7 +70,7 @@ func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Sub
 
 // Restricted reports whether any operation is forbidden for s.
 func (s *Subject) Restricted() bool {
-	return s.tables != nil && (s.user == nil || !s.user.grants.root || s.invalidToken || s.outdated())
+	return s.tables != nil && (s.user == nil || !s.user.grants.root || s.invalidToken || s.outdated() || s.Limits().Suspended)
 }
 
 // outdated reports whether users, roles or permissions have changed since the caller
@@ -79,7 +79,7 @@ func (s *Subject) outdated() bool { return s.revision < s.tables.revision }
 
 // CheckKeys returns nil if the caller may read or write all keys in the range from
 // key to end. Otherwise it returns [kv.ErrInvalidAuthToken], [kv.ErrUserEmpty],
-// [kv.ErrAuthOldRevision] or [kv.ErrPermissionDenied].
+// [kv.ErrAuthOldRevision], [kv.ErrTokenSuspended] or [kv.ErrPermissionDenied].
 func (s *Subject) CheckKeys(a kv.Access, key, end []byte) error {
 	switch {
 	case s.tables == nil:
@@ -98,6 +98,9 @@ func (s *Subject) checkGrants(a kv.Access, key, end []byte) error {
 	if s.user == nil {
 		return kv.ErrPermissionDenied
 	}
+	if s.Limits().Suspended {
+		return kv.ErrTokenSuspended
+	}
 	g := s.user.grants
 	list := g.read
 	if a == kv.WriteAccess {
@@ -113,7 +116,7 @@ func (s *Subject) checkGrants(a kv.Access, key, end []byte) error {
 // The watch ends in these cases:
 //   - The caller lost the permission for the keys.
 //   - The user was deleted or created again, or its password changed.
-//   - The caller's access token expired or was revoked.
+//   - The caller's access token expired, or was revoked or suspended.
 //
 // It continues after other changes of users and roles, and after a login token
 // expired or was revoked.
@@ -149,6 +152,8 @@ func (s *Subject) CheckRight(r kv.Right) error {
 		return kv.ErrUserEmpty
 	case s.invalidToken || s.credentialsChanged():
 		return kv.ErrInvalidAuthToken
+	case s.Limits().Suspended:
+		return kv.ErrTokenSuspended
 	case s.user == nil && r != kv.AnyUser:
 		return kv.ErrUserNotFound
 	case s.user == nil && s.outdated(): // the user may have been deleted

@@ -27,6 +27,8 @@ type Lease struct {
 	Deadline kv.Time
 	// Generation counts the renewals.
 	Generation uint64
+	// Creator is empty until [Table.SetCreator] is called.
+	Creator string
 }
 
 // Duration returns the granted duration.
@@ -43,6 +45,7 @@ type record struct {
 	deadline        kv.Time
 	indexedDeadline kv.Time
 	generation      uint64
+	creator         string
 }
 
 // Table stores leases and key deadlines. [New] creates one; the zero Table is
@@ -56,18 +59,25 @@ type Table struct {
 	attached *set
 	// ttls has one element per key with a TTL: the expiry time (big endian), then the key.
 	ttls *set
+	// creators contains the callers that have leases, by name.
+	creators *btree.Map[string, creator]
 	// scratch is the memory for the strings that deadlineEntry and keyEntry return.
 	scratch []byte
 }
 
 // New returns an empty table.
 func New() *Table {
-	return &Table{leases: new(btree.Map[kv.LeaseID, record]), deadlines: newSet(), attached: newSet(), ttls: newSet()}
+	return &Table{
+		leases: new(btree.Map[kv.LeaseID, record]), deadlines: newSet(), attached: newSet(), ttls: newSet(),
+		creators: new(btree.Map[string, creator]),
+	}
 }
 
 // Copy returns a read-only copy in O(1) time. Later changes of t do not affect it.
 func (t *Table) Copy() *Table {
-	return &Table{leases: t.leases.Copy(), deadlines: t.deadlines.copy(), attached: t.attached.copy(), ttls: t.ttls.copy()}
+	return &Table{
+		leases: t.leases.Copy(), deadlines: t.deadlines.copy(), attached: t.attached.copy(), ttls: t.ttls.copy(), creators: t.creators.Copy(),
+	}
 }
 
 // Len returns the number of leases.
@@ -86,7 +96,7 @@ func (t *Table) Get(id kv.LeaseID) (Lease, bool) {
 }
 
 func (r record) lease(id kv.LeaseID) Lease {
-	return Lease{ID: id, TTL: r.ttl, Deadline: r.deadline, Generation: r.generation}
+	return Lease{ID: id, TTL: r.ttl, Deadline: r.deadline, Generation: r.generation, Creator: r.creator}
 }
 
 // All yields the leases in order of their IDs.
@@ -132,6 +142,7 @@ func (t *Table) Revoke(id kv.LeaseID) bool {
 		return false
 	}
 	t.deadlines.remove(t.deadlineEntry(r.indexedDeadline, id))
+	t.countLeases(r.creator, -1)
 	var keys []string
 	for key := range t.Keys(id) {
 		keys = append(keys, string(key))

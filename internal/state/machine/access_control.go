@@ -78,6 +78,9 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	if !caller.Restricted() {
 		return nil
 	}
+	if caller.Limits().Suspended { // before a transaction can store this temporary error for its request ID
+		return kv.ErrTokenSuspended
+	}
 	switch k {
 	case kindPut, kindTxn, kindUploadTxn:
 		return nil
@@ -85,7 +88,7 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 		return caller.CheckRight(kv.AnyUser)
 	case kindBackupSchedule:
 		return caller.CheckRight(kv.ScheduleBackups)
-	case kindAuth, kindLoginToken, kindAccessToken, kindMachineToken:
+	case kindAuth, kindLoginToken, kindAccessToken, kindMachineToken, kindTokenLimits:
 		return caller.CheckRight(kv.ManageAuth)
 	}
 	return caller.CheckRight(kv.ManageCluster)

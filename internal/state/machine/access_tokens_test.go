@@ -41,6 +41,7 @@ var accessTokenCases = map[string]struct {
 	"no event":             {func(*testMachine, *kv.Caller) {}, nil},
 	"unrelated user added": {func(m *testMachine, _ *kv.Caller) { m.mustChangeAuth(auth.Change{Op: auth.AddUser, Name: "x"}) }, nil},
 	"role deleted":         {func(m *testMachine, _ *kv.Caller) { m.mustChangeAuth(auth.Change{Op: auth.DeleteRole, Role: "r"}) }, kv.ErrPermissionDenied},
+	"token suspended":      {func(m *testMachine, _ *kv.Caller) { m.atLevel3().mustApply(encodeSuspension(1, true)) }, kv.ErrTokenSuspended},
 	"token revoked":        {func(m *testMachine, _ *kv.Caller) { m.mustApply(EncodeRevokeAccessToken(nil, accessTokenID(1))) }, kv.ErrInvalidAuthToken},
 	"token expired":        {func(m *testMachine, _ *kv.Caller) { m.time += appTokenTTL; m.mustApply(encodeOps(putOf("a"))) }, kv.ErrInvalidAuthToken},
 	"token expires soon":   {func(m *testMachine, _ *kv.Caller) { m.time += appTokenTTL - 10; m.mustApply(encodeOps(putOf("a"))) }, nil},
@@ -91,7 +92,7 @@ func checkAccessTokenRights(t *testing.T, m *testMachine, caller *kv.Caller, wan
 		return
 	}
 	wantOther := error(kv.ErrPermissionDenied)
-	if want == kv.ErrInvalidAuthToken {
+	if want == kv.ErrInvalidAuthToken || want == kv.ErrTokenSuspended {
 		wantOther = want
 	}
 	wantError(t, "put without permission", apply(encodeOps(putOf("a"))), wantOther)

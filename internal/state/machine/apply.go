@@ -87,6 +87,8 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 		return m.runLoginToken(d)
 	case kindAccessToken:
 		return m.runAccessToken(d)
+	case kindTokenLimits:
+		return m.runTokenLimits(d)
 	case kindMachineToken:
 		return m.runMachineToken(d)
 	case kindBackupSchedule:

@@ -63,6 +63,7 @@ const (
 	kindLoginToken
 	kindAccessToken
 	kindMachineToken
+	kindTokenLimits // see caller_limits.go
 )
 
 // flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go and trace.go.

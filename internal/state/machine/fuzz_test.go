@@ -21,6 +21,7 @@ func FuzzCommand(f *testing.F) {
 	f.Add(EncodeAlarm(nil, kv.Alarm{Member: 1, Type: kv.AlarmNoSpace}, true))
 	f.Add(EncodeBackupSchedule(nil, new(testSchedule())))
 	f.Add(EncodeDowngrade(nil, "3.6.0"))
+	f.Add(EncodeTokenChange(nil, accessTokenID(1), kv.TokenChange{Rate: new(int64(5)), Suspended: new(true)}))
 	for range 10 {
 		f.Add(g.withRandomCallerAndTrace(g.accessTokenCommand()))
 	}

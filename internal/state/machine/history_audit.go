@@ -140,6 +140,7 @@ func (m *Machine) auditSettings(old, now Settings) {
 		{"voters", old.Voters, now.Voters}, {"dead after", old.DeadAfter, now.DeadAfter}, {"cluster level", old.Level, now.Level},
 		{"remove after", cmp.Or(old.RemoveAfter, DefaultRemoveAfter), cmp.Or(now.RemoveAfter, DefaultRemoveAfter)},
 		{"leader zone", strconv.Quote(old.LeaderZone), strconv.Quote(now.LeaderZone)},
+		{"lease protection", old.ProtectLeases, now.ProtectLeases},
 	} {
 		if s.old != s.now {
 			details = append(details, fmt.Sprintf("%s from %v to %v", s.name, s.old, s.now))

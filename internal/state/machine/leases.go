@@ -46,10 +46,14 @@ func (m *Machine) runGrant(d *decoder) any {
 		return kv.ErrInvalidTTL
 	}
 	m.lock()
+	if err := m.checkLeaseLimit(id); err != nil {
+		return err
+	}
 	l, err := m.shared.leases.Grant(id, ttl, m.applied.time)
 	if err != nil {
 		return err
 	}
+	m.recordCreator(id)
 	m.hashLease(l)
 	return &kv.LeaseResult{Header: m.header(), ID: id, TTL: l.Duration(), Left: l.Duration()}
 }
@@ -100,7 +104,7 @@ func (m *Machine) runRevoke(d *decoder) any {
 	if !m.leaseExists(id) {
 		return kv.ErrLeaseNotFound
 	}
-	if err := m.authorizeLease(id); err != nil {
+	if err := m.authorizeRevoke(id); err != nil {
 		return err
 	}
 	m.revoke(id)

@@ -23,7 +23,7 @@ const Level3 = 3
 var kindLevels = [256]uint8{
 	kindPut: 1, kindTxn: 1, kindUploadTxn: 1, kindUploadPiece: 1, kindGrant: 1, kindKeepAlive: 1, kindRevoke: 1,
 	kindCompact: 1, kindExpire: 1, kindSettings: 1, kindMembers: 1,
-	kindAlarm: 1, kindDowngrade: 1, kindAuth: 1, kindLoginToken: 1, kindAccessToken: 1,
+	kindAlarm: 1, kindDowngrade: 1, kindAuth: 1, kindLoginToken: 1, kindAccessToken: 1, kindTokenLimits: Level3,
 	kindHistory: HistoryLevel, kindPurge: HistoryLevel,
 	kindMachineToken: Level3, kindBackupSchedule: Level3,
 }

@@ -74,6 +74,12 @@ func (s *sectionReader) byte() (b byte) {
 	return b
 }
 
+// startsWith reports whether the next byte is tag, without reading it.
+func (s *sectionReader) startsWith(tag byte) bool {
+	next, err := s.r.Peek(1)
+	return err == nil && next[0] == tag
+}
+
 func (s *sectionReader) uint() (n uint64) {
 	if s.err == nil {
 		n, s.err = binary.ReadUvarint(s.r)

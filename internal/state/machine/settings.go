@@ -34,6 +34,8 @@ type Settings struct {
 	RemoveAfter time.Duration
 	// LeaderZone is the zone in which the autopilot keeps the leader, or empty. It needs [Level3].
 	LeaderZone string
+	// ProtectLeases is [kv.LeaseRules.Protect]. It needs [Level3].
+	ProtectLeases bool
 }
 
 // DefaultRemoveAfter is longer than a weekend, so that an operator sees the absent member.
@@ -60,8 +62,9 @@ type SettingsChange struct {
 	// highest level that all members support.
 	Level *uint32
 	// These fields need [Level3].
-	RemoveAfter *time.Duration
-	LeaderZone  *string
+	RemoveAfter   *time.Duration
+	LeaderZone    *string
+	ProtectLeases *bool
 }
 
 // Bits in a command that changes settings. Each set bit means that the command contains this setting.
@@ -76,6 +79,7 @@ const (
 	settingLevel
 	settingRemoveAfter
 	settingLeaderZone
+	settingProtectLeases
 	settingNewer // the first unknown bit
 )
 
@@ -88,9 +92,10 @@ var errInvalidVoters = kv.Errorf(kv.InvalidArgument, "invalid number of voters: 
 func EncodeSettings(dst []byte, c SettingsChange) []byte {
 	bits := uint64(0)
 	for i, set := range [...]bool{c.LeaderReads != nil, c.Retention != nil, c.HistoryBytes != nil, false,
-		c.Autopilot != nil, c.Voters != nil, c.DeadAfter != nil, c.Level != nil, c.RemoveAfter != nil, c.LeaderZone != nil} {
+		c.Autopilot != nil, c.Voters != nil, c.DeadAfter != nil, c.Level != nil, c.RemoveAfter != nil, c.LeaderZone != nil,
+		c.ProtectLeases != nil} {
 		if set {
-			bits |= 1 << i // in the order of settingLeaderReads to settingLeaderZone
+			bits |= 1 << i // in the order of settingLeaderReads to settingProtectLeases
 		}
 	}
 	dst = binary.AppendUvarint(append(dst, byte(kindSettings), 0), bits)
@@ -121,6 +126,9 @@ func EncodeSettings(dst []byte, c SettingsChange) []byte {
 	if c.LeaderZone != nil {
 		dst = appendBytes(dst, *c.LeaderZone)
 	}
+	if c.ProtectLeases != nil {
+		dst = append(dst, boolByte(*c.ProtectLeases))
+	}
 	return dst
 }
 
@@ -130,7 +138,7 @@ func (d *decoder) settings(s *Settings) {
 	if bits&(settingHistoryBytes<<1) != 0 || bits >= settingNewer {
 		d.fail(errUnknown)
 	}
-	if bits&(settingRemoveAfter|settingLeaderZone) != 0 && s.Level < Level3 {
+	if bits&(settingRemoveAfter|settingLeaderZone|settingProtectLeases) != 0 && s.Level < Level3 {
 		d.reject(kv.ErrLevelTooLow)
 	}
 	if bits&settingLeaderReads != 0 {
@@ -164,6 +172,9 @@ func (d *decoder) settings(s *Settings) {
 		if s.LeaderZone = string(d.bytes()); len(s.LeaderZone) > kv.MaxZoneBytes {
 			d.reject(errRange)
 		}
+	}
+	if bits&settingProtectLeases != 0 {
+		s.ProtectLeases = d.byte() == 1
 	}
 }
 
@@ -199,6 +210,9 @@ func (s *Settings) hash(h *runningHash) {
 	}
 	if s.RemoveAfter != 0 || s.LeaderZone != "" {
 		h.mix(uint64(s.RemoveAfter), hashBytes([]byte(s.LeaderZone)))
+	}
+	if s.ProtectLeases {
+		h.mix(settingProtectLeases, uint64(kindSettings))
 	}
 }
 

@@ -33,6 +33,7 @@ import (
 //	auth     = a string in the format of package auth      since format version 3;
 //	           with access tokens since format version 5;
 //	           a second string with their provenances since format version 7
+//	callers  = token limits and creators of leases         optional since format version 7; see caller_limits.go
 //	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history.go
 //	backups  = the backup schedule                         since format version 7; see backup_schedule.go
 //
@@ -61,6 +62,7 @@ const (
 	tagAuth
 	tagJournal
 	tagBackups
+	tagCallers
 )
 
 // stateSnapshot contains the state after one log entry. Any goroutine can encode it while
@@ -132,6 +134,8 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	s.bytes(c.access.tokens.Append(c.access.tables.Append(nil)))
 	if s.version > level2Snapshot {
 		s.bytes(c.access.tables.AppendProvenances(nil))
+		s.byte(tagCallers)
+		c.writeCallers(&s)
 	}
 	if s.version > level1Snapshot {
 		s.byte(tagJournal)
@@ -221,12 +225,13 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 		{tagRequests, c.requests.read},
 		{tagUploads, c.readUploads},
 		{tagAuth, c.readAuth},
+		{tagCallers, c.readCallers},
 		{tagJournal, c.readJournal},
 		{tagBackups, c.config.readBackupSchedule},
 		{tagKeys, func(*sectionReader) {}},
 	} {
 		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot ||
-			section.tag == tagBackups && s.version <= level2Snapshot {
+			section.tag >= tagBackups && s.version <= level2Snapshot || section.tag > tagBackups && !s.startsWith(section.tag) {
 			continue
 		}
 		if tag := s.byte(); s.err == nil && tag != section.tag {

@@ -228,7 +228,7 @@ func (v View) TimeToLive(id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
 	if !ok {
 		return kv.LeaseResult{}, kv.ErrLeaseNotFound
 	}
-	res := kv.LeaseResult{Header: h, ID: id, TTL: l.Duration(), Left: l.Remaining(now)}
+	res := kv.LeaseResult{Header: h, ID: id, TTL: l.Duration(), Left: l.Remaining(now), Creator: l.Creator}
 	if keys {
 		if err := v.authorizeLeases(leases, id); err != nil {
 			return kv.LeaseResult{}, err

@@ -1,0 +1,51 @@
+package lease
+
+import (
+	"cmp"
+	"iter"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+type creator struct {
+	name   string // all leases of the creator share this string
+	leases int64
+}
+
+// SetCreator records the creator of a lease. It reports whether the lease exists and had no creator.
+func (t *Table) SetCreator(id kv.LeaseID, name string) bool {
+	r, ok := t.leases.Get(id)
+	if !ok || r.creator != "" {
+		return false
+	}
+	r.creator = t.countLeases(name, 1)
+	t.leases.Set(id, r)
+	return true
+}
+
+// countLeases adds n to the number of leases of a creator, and returns the shared copy of its name.
+func (t *Table) countLeases(name string, n int64) string {
+	if name == "" {
+		return ""
+	}
+	c, _ := t.creators.Get(name)
+	if c = (creator{cmp.Or(c.name, name), c.leases + n}); c.leases == 0 {
+		t.creators.Delete(name)
+	} else {
+		t.creators.Set(c.name, c)
+	}
+	return c.name
+}
+
+// CreatedBy returns the number of leases of a creator.
+func (t *Table) CreatedBy(name string) int64 {
+	c, _ := t.creators.Get(name)
+	return c.leases
+}
+
+// Creators yields the creators in the order of their names, with the number of their leases.
+func (t *Table) Creators() iter.Seq2[string, int64] {
+	return func(yield func(string, int64) bool) {
+		t.creators.Scan(func(name string, c creator) bool { return yield(name, c.leases) })
+	}
+}

@@ -1,0 +1,154 @@
+package machine
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"iter"
+	"math"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+var errTokenLimit = kv.Errorf(kv.InvalidArgument, "invalid limit of an access token: must be 0 to %d", kv.MaxTokenLimit)
+
+// EncodeTokenChange encodes a command that changes the limits of an access token.
+//
+//	limits = id (32 bytes) rate watches leases suspended     each is the byte 0, or the byte 1 and the new value
+func EncodeTokenChange(dst []byte, id kv.TokenID, c kv.TokenChange) []byte {
+	dst = append(append(dst, byte(kindTokenLimits), 0), id[:]...)
+	for _, n := range [...]*int64{c.Rate, c.Watches, c.Leases} {
+		if dst = append(dst, boolByte(n != nil)); n != nil {
+			dst = binary.AppendUvarint(dst, uint64(*n))
+		}
+	}
+	if c.Suspended == nil {
+		return append(dst, 0)
+	}
+	return append(dst, 1, boolByte(*c.Suspended))
+}
+
+// tokenChange decodes a change, and returns the changed limits.
+func (d *decoder) tokenChange(l kv.TokenLimits) kv.TokenLimits {
+	for _, n := range [...]*int64{&l.Rate, &l.Watches, &l.Leases} {
+		if d.byte() == 1 {
+			*n = d.atMost(kv.MaxTokenLimit, errTokenLimit)
+		}
+	}
+	if d.byte() == 1 {
+		l.Suspended = d.byte() == 1
+	}
+	return l
+}
+
+func (m *Machine) runTokenLimits(d *decoder) any {
+	id := m.tokenOfCommand(d).ID
+	old, _ := m.AuthTables().AccessToken(id) // LimitAccessToken reports a missing token
+	l := d.tokenChange(old.Limits)
+	if d.end() != nil {
+		return nil
+	}
+	if err := m.RequireLevel(Level3, "a limit of a token"); err != nil {
+		return err
+	}
+	next, err := m.AuthTables().LimitAccessToken(&m.access.caller, id, l)
+	if err != nil || l == old.Limits {
+		return m.headerOrError(err)
+	}
+	m.applied.hash.mix(hashBytes(id[:])^uint64(kindTokenLimits), uint64(l.Rate)<<1|uint64(boolByte(l.Suspended)))
+	m.applied.hash.mix(uint64(l.Watches), uint64(l.Leases))
+	m.access.set(next, m.access.tokens)
+	m.auditTokenLimits(cmp.Or(old.Name, id.String()), old.Limits, l)
+	return m.headerResult()
+}
+
+func (m *Machine) auditTokenLimits(token string, old, now kv.TokenLimits) {
+	switch {
+	case now.Suspended && !old.Suspended:
+		m.audit("token suspend", token, "")
+	case old.Suspended && !now.Suspended:
+		m.audit("token resume", token, "")
+	}
+	if old.Suspended, now.Suspended = false, false; old != now {
+		m.audit("token set", token, fmt.Sprintf("%s; before: %s", cmp.Or(now.String(), "no limits"), cmp.Or(old.String(), "no limits")))
+	}
+}
+
+// checkLeaseLimit returns an error if the caller may not create another lease. It accepts the ID of an existing
+// lease, because a client that repeats its request relies on [kv.ErrLeaseExists].
+func (m *Machine) checkLeaseLimit(id kv.LeaseID) error {
+	limit := m.access.caller.Limits().Leases
+	if limit == 0 || m.leaseExists(id) {
+		return nil
+	}
+	if n := m.shared.leases.CreatedBy(string(m.recorder.user)); n >= limit {
+		return kv.Errorf(kv.ResourceExhausted, "%w: %s has %d, and its limit is %d", kv.ErrTooManyLeases, m.recorder.user, n, limit)
+	}
+	return nil
+}
+
+func (m *Machine) recordCreator(id kv.LeaseID) {
+	if user := m.recorder.user; len(user) > 0 && m.ClusterLevel() >= Level3 {
+		m.shared.leases.SetCreator(id, string(user))
+		m.applied.hash.bytes(user)
+	}
+}
+
+var errProtectedLease = kv.Errorf(kv.PermissionDenied,
+	"%w: in this cluster, only its creator or an administrator can revoke a lease without keys", kv.ErrPermissionDenied)
+
+// authorizeRevoke returns nil if the caller may revoke an existing lease. m.mu must be locked.
+func (m *Machine) authorizeRevoke(id kv.LeaseID) error {
+	for range m.shared.leases.Keys(id) {
+		return m.authorizeLease(id)
+	}
+	l, _ := m.shared.leases.Get(id)
+	if m.Settings().ProtectLeases && l.Creator != string(m.recorder.user) && m.access.caller.CheckRight(kv.ManageCluster) != nil {
+		return errProtectedLease
+	}
+	return nil
+}
+
+// LeaseCreators yields the callers that have leases, with the number of their leases. Any goroutine may call it.
+func (m *Machine) LeaseCreators() iter.Seq2[string, int64] {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.shared.leases.Copy().Creators()
+}
+
+// writeCallers writes a section of a snapshot. Creators and their leases are sorted.
+//
+//	callers = protectLeases (1 byte) limits (a string in the format of package auth) n (creator n lease-id…)…
+func (c *stateSnapshot) writeCallers(s *sectionWriter) {
+	s.byte(boolByte(c.config.settings.ProtectLeases))
+	s.bytes(c.access.tables.AppendTokenLimits(nil))
+	created := map[string][]kv.LeaseID{}
+	for l := range c.leases.All() {
+		if l.Creator != "" {
+			created[l.Creator] = append(created[l.Creator], l.ID)
+		}
+	}
+	s.uint(uint64(len(created)))
+	for name, n := range c.leases.Creators() {
+		s.string(name)
+		s.uint(uint64(n))
+		for _, id := range created[name] {
+			s.uint(uint64(id))
+		}
+	}
+}
+
+func (c *stateSnapshot) readCallers(s *sectionReader) {
+	c.config.settings.ProtectLeases = s.byte() == 1
+	if data := s.bytes(math.MaxInt32); s.err == nil {
+		s.err = c.access.tables.DecodeTokenLimits(data)
+	}
+	s.repeat(uint64(c.leases.Len()), func() {
+		name := string(s.bytes(math.MaxUint16))
+		s.repeat(uint64(c.leases.Len()), func() {
+			if id := kv.LeaseID(s.int()); !c.leases.SetCreator(id, name) {
+				s.failf("lease %v does not exist or has two creators", id)
+			}
+		})
+	})
+}

@@ -1,0 +1,97 @@
+package kv
+
+import (
+	"context"
+	"fmt"
+	"strings"
+)
+
+const (
+	// MaxTokenLimit is the maximum of each number in [TokenLimits].
+	MaxTokenLimit = 1_000_000_000
+	// MaxCallers is the maximum length of [CallerReport.Callers].
+	MaxCallers = 1000
+)
+
+// TokenLimits contains the limits of one access token. They apply while authentication is enabled.
+type TokenLimits struct {
+	// Rate is the number of requests per second, and Watches the number of watches, that the server of each
+	// member accepts. They replace the server's limits per caller. 0 means that those limits apply.
+	Rate, Watches int64
+	// Leases is the maximum number of leases in the cluster that the token has created; 0 means no limit.
+	Leases int64
+	// Suspended makes all requests and watches fail with [ErrTokenSuspended].
+	Suspended bool
+}
+
+// String describes the limits, as in "suspended, rate 100/s, leases 5". It returns "" for the zero value.
+func (l TokenLimits) String() string {
+	var parts []string
+	if l.Suspended {
+		parts = append(parts, "suspended")
+	}
+	add := func(format string, n int64) {
+		if n != 0 {
+			parts = append(parts, fmt.Sprintf(format, n))
+		}
+	}
+	add("rate %d/s", l.Rate)
+	add("watches %d", l.Watches)
+	add("leases %d", l.Leases)
+	return strings.Join(parts, ", ")
+}
+
+// TokenChange contains new values for [TokenLimits]. A nil field means no change.
+type TokenChange struct {
+	Rate, Watches, Leases *int64
+	Suspended             *bool
+}
+
+// CallerUsage describes the load that one caller causes.
+type CallerUsage struct {
+	// Name is the [Caller.User]. For requests without valid credentials, it is "address:" and the IP address.
+	Name string
+	// Requests includes the messages on streams. Rejected counts the requests that have failed because of a limit or a
+	// suspension. A member resets both when it restarts, or when the caller has been inactive for an hour.
+	Requests, Rejected int64
+	// RequestRate and RejectedRate are per second, measured during about two seconds.
+	RequestRate, RejectedRate float64
+	Streams, Watches, Leases  int64
+	Limits                    TokenLimits
+}
+
+// CallerReport contains the sums of all members that have responded.
+type CallerReport struct {
+	// Callers starts with the busiest caller.
+	Callers []CallerUsage
+	// Truncated is true if there are more than [MaxCallers] callers.
+	Truncated bool
+	// Missing contains the names of the members that have not reported their callers.
+	Missing []string
+}
+
+// LeaseRules contains the settings of a cluster for leases.
+type LeaseRules struct {
+	// Protect lets only the creator of a lease, or a caller with the right [ManageCluster], revoke a lease without keys.
+	Protect bool
+}
+
+// CallerAdmin reports and limits the callers of a cluster. Changes need feature level 3.
+type CallerAdmin interface {
+	// Callers needs the right [ReadTelemetry], but no quorum.
+	Callers(ctx context.Context) (CallerReport, error)
+	// ChangeToken needs the right [ManageAuth], and the role root for a token with that role. A token cannot suspend
+	// itself. Other possible errors are [ErrTokenNotFound] and [ErrLastRoot].
+	ChangeToken(ctx context.Context, id TokenID, c TokenChange) (AccessToken, Header, error)
+	// LeaseRules is a linearizable read. It needs the right [AnyUser].
+	LeaseRules(ctx context.Context) (LeaseRules, error)
+	// SetLeaseRules needs the right [ManageCluster].
+	SetLeaseRules(ctx context.Context, r LeaseRules) error
+}
+
+// Errors about [TokenLimits].
+var (
+	// ErrTokenSuspended has the code Unavailable, so that long-running clients retry until the token is resumed.
+	ErrTokenSuspended = &Error{Code: Unavailable, Message: "an administrator has suspended this access token"}
+	ErrTooManyLeases  = &Error{Code: ResourceExhausted, Message: "too many leases of this access token"}
+)
