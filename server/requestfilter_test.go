@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"context"
 	"crypto/tls"
 	"io"
 	"net/http"
@@ -204,6 +205,10 @@ type authStore struct {
 }
 
 func (authStore) Auth() kv.AuthStatus { return kv.AuthStatus{Enabled: true, Revision: 1} }
+
+func (authStore) TokenCaller(context.Context, kv.TokenID) (kv.Caller, error) {
+	return kv.Caller{}, kv.ErrInvalidAuthToken
+}
 
 // TestCertificateAtGateway checks that the gateway rejects requests with a
 // client certificate and without a token. It does not accept certificates as a

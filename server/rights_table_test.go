@@ -228,6 +228,9 @@ var pageRows = map[string]page{
 	"GET /v1/cluster/backups":      {need: anyUser},
 	"PUT /v1/cluster/backups":      {need: root, body: invalidBody},
 	"DELETE /v1/cluster/backups":   {need: root},
+	"GET /v1/cluster/callers":      {need: profiles},
+	"GET /v1/cluster/leases":       {need: anyUser},
+	"PUT /v1/cluster/leases":       {need: cluster, body: invalidBody},
 	"GET /v1/cluster/samples":      {need: anyUser},
 
 	"POST /v1/login":           {need: nothing, body: invalidBody},
@@ -246,6 +249,7 @@ var pageRows = map[string]page{
 	// A token may list itself and check its own access.
 	"GET /v1/auth/tokens":           {need: ownToken},
 	"POST /v1/auth/tokens":          {need: auth, body: invalidBody},
+	"PATCH /v1/auth/tokens/{name}":  {need: auth, body: invalidBody},
 	"DELETE /v1/auth/tokens/{name}": {need: auth},
 	"POST /v1/auth/can":             {need: auth, body: `{"who":"user:nobody","access":"read","key":"k"}`},
 

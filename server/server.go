@@ -98,6 +98,7 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	}
 	s.limits = limits.New(limits.Options{
 		Clients: limits.Config(cfg.Clients), Connections: cfg.Connections, Logger: cfg.Logger, Stats: m.Caps.Stats, Cluster: cluster,
+		TokenLimits: m.Caps.TokenLimits,
 	})
 	s.split = conn.NewSplitter(conn.Config{
 		TLS: cfg.TLS, Handshake: cfg.Handshake, Limits: s.limits, Logger: cfg.Logger,
@@ -124,6 +125,9 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	s.http = s.newHTTPServer()
 	if m.Caps.ServerStats != nil {
 		m.Caps.ServerStats.TellServed(s.serverStats)
+	}
+	if m.Caps.ReportCallers != nil {
+		m.Caps.ReportCallers(s.limits.Callers)
 	}
 	return s, nil
 }

@@ -38,17 +38,12 @@ func (g *Gate) Authorize(ctx context.Context, c Credentials, need kv.Right) (con
 	return ctx, g.auth.Authorize(ctx, need)
 }
 
-// User returns the name of the authenticated user. It returns "" for anonymous callers, for invalid
-// credentials, and while authentication is off.
-func (g *Gate) User(ctx context.Context, c Credentials) string {
-	if g.auth == nil {
-		return ""
+// User returns the authenticated caller. The result is anonymous for invalid credentials.
+func (g *Gate) User(ctx context.Context, c Credentials) (caller kv.Caller) {
+	if g.auth != nil {
+		caller, _ = g.caller(ctx, c)
 	}
-	caller, err := g.caller(ctx, c)
-	if err != nil {
-		return ""
-	}
-	return caller.User
+	return caller
 }
 
 // caller returns the authenticated user of a request, or an anonymous caller.

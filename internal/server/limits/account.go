@@ -29,6 +29,8 @@ type Account struct {
 	opened  time.Time
 	forget  func() // ends the monitoring of pendingWrite
 
+	// owner is the caller of the last stream or HTTP request, or nil.
+	owner   atomic.Pointer[caller]
 	usage   connUsage
 	aborted atomic.Bool // closed because of a limit
 	// largeBytes is the number of bytes that the client has sent for large requests.
@@ -46,12 +48,11 @@ type Account struct {
 // Admit checks the connection limits for a new connection. It closes c and returns nil if a limit
 // is reached. Otherwise the caller must call [Account.Release] when the connection ends.
 func (l *Limits) Admit(c Conn) *Account {
-	key := l.callers.addressKey(addressOfPeer(c.RemoteAddr()))
-	n, most := l.connections.Add(1), int64(l.opts.Connections)
-	if most != 0 && n > most || !l.open.makeRoom(c) || !l.addresses.acquire(key) {
+	key := l.requestRate.addressKey(addressOfPeer(c.RemoteAddr()))
+	if cause, limit := l.acquireConnection(c, key); cause != "" {
 		l.connections.Add(-1)
 		_ = c.Close()
-		l.connectionRejected(c)
+		l.connectionRejected(c, cause, limit)
 		return nil
 	}
 	a := &Account{conn: c, limits: l, opened: time.Now(), address: key}
@@ -59,6 +60,33 @@ func (l *Limits) Admit(c Conn) *Account {
 	a.forget = l.slowReaders.add(&a.pendingWrite)
 	l.open.add(a)
 	return a
+}
+
+// The causes for which the server rejects or closes connections.
+const (
+	causeConnections = "too many connections"
+	causeAddress     = "too many connections of this address"
+	causeDescriptors = "too few file descriptors"
+	causeMemory      = "clients use too much memory"
+)
+
+// acquireConnection increments l.connections. If c exceeds a limit, it returns the cause and the value of this limit.
+func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit int64) {
+	n, most := l.connections.Add(1), int64(l.opts.Connections)
+	switch {
+	case !l.addresses.acquire(address):
+		return causeAddress, int64(l.cfg.Connections)
+	case most != 0 && n-l.open.closing.Load() > most && l.open.shedBusiest(causeConnections, int(most/2)) == 0:
+		cause, limit = causeConnections, most
+	case l.open.makeRoom(c):
+		return "", 0
+	case l.open.needsDescriptor(c):
+		cause, limit = causeDescriptors, int64(l.open.descriptors)
+	default:
+		cause, limit = causeMemory, l.open.budget.Load()
+	}
+	l.addresses.release(address)
+	return cause, limit
 }
 
 // WaitForClosing blocks while many connections that were closed because of a limit still use memory.

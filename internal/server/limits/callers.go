@@ -80,19 +80,30 @@ type rateLimiter struct {
 }
 
 // newRateLimiter returns a limiter that admits perSecond requests per second
-// from each caller on average, and burst requests at once.
+// from each caller on average, and burst requests at once. If perSecond is 0, take admits all requests.
 func newRateLimiter(perSecond float64, burst int) *rateLimiter {
-	interval := max(1, time.Duration(float64(time.Second)/perSecond))
+	var interval time.Duration
+	if perSecond > 0 {
+		interval = max(1, time.Duration(float64(time.Second)/perSecond))
+	}
 	return &rateLimiter{callerTable: newCallerTable(), epoch: time.Now(), interval: interval, burst: interval * time.Duration(burst)}
 }
 
 // take admits one request of the caller with this key and returns 0. If the caller has reached
 // the limit, take returns how long the caller must wait, and does not admit the request.
 func (r *rateLimiter) take(key uint64) (wait time.Duration) {
+	if r.interval == 0 {
+		return 0
+	}
+	return r.takeAt(key, r.interval, r.burst)
+}
+
+// takeAt is like take for a caller with its own rate.
+func (r *rateLimiter) takeAt(key uint64, interval, burst time.Duration) (wait time.Duration) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)
-	done := max(p.value, now) + int64(r.interval)
-	if wait = time.Duration(done-now) - r.burst; wait > 0 {
+	done := max(p.value, now) + int64(interval)
+	if wait = time.Duration(done-now) - burst; wait > 0 {
 		lock.Unlock()
 		return wait
 	}
@@ -101,7 +112,7 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	return 0
 }
 
-// keyedCounter limits the number of open streams, watches or connections of each client to max. If
+// keyedCounter limits the number of open connections of each address to max. If
 // max is 0, there is no limit.
 type keyedCounter struct {
 	max    int

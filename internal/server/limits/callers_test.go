@@ -229,17 +229,15 @@ func BenchmarkRate(b *testing.B) {
 	b.Run("address", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			l.requestRate.take(l.callerKey(ctx, client))
+			_, _ = l.admitRequest(l.identify(ctx, client))
 		}
 	})
 	b.Run("token", func(b *testing.B) {
 		b.ReportAllocs()
 		with := gate.Client{Credentials: gate.TokenCredentials(kv.NewSecretToken())}
-		p, lock := l.callers.lock(l.callers.key('t', with.Token))
-		p.extra = 7
-		lock.Unlock()
+		l.User = func(context.Context, gate.Credentials) kv.Caller { return kv.Caller{User: "token:a", Token: 7} }
 		for b.Loop() {
-			l.requestRate.take(l.callerKey(ctx, with))
+			_, _ = l.admitRequest(l.identify(ctx, with))
 		}
 	})
 	b.Run("send", func(b *testing.B) {

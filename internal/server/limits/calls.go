@@ -1,32 +1,38 @@
 package limits
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
-// waitForRate blocks until the rate limit admits the next message of a caller on a stream.
-func (l *Limits) waitForRate(ctx context.Context, key uint64) error {
-	for l.requestRate != nil {
-		wait := l.requestRate.take(key)
-		if wait <= 0 {
-			break
+// admitMessage counts a message on a stream, and blocks until the rate limit admits it.
+func (l *Limits) admitMessage(ctx context.Context, s sender) error {
+	s.requests.Add(1)
+	for {
+		own, _ := l.limitsOf(s)
+		if own.Suspended {
+			return etcdapi.StatusOf(l.reject(s, kv.ErrTokenSuspended))
 		}
-		timer := time.NewTimer(wait)
+		wait := l.takeRate(s, own)
+		if wait == 0 {
+			return nil
+		}
 		select {
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-ctx.Done():
-			timer.Stop()
 			return etcdapi.StatusOf(context.Cause(ctx))
 		}
 	}
-	return nil
 }
 
 // unlimitedServices have no rate limit: monitoring must work when the member is overloaded.
@@ -38,15 +44,20 @@ func (l *Limits) LimitCalls(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 }
 
 func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
-	if l.requestRate == nil || unlimitedServices[service] {
+	if unlimitedServices[service] {
 		return
 	}
 	handle := m.Handler
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
-		if _, err := l.TakeRate(ctx, etcdapi.ClientOf(ctx)); err != nil {
+		s := l.identify(ctx, etcdapi.ClientOf(ctx))
+		if _, err := l.admitRequest(s); err != nil {
 			return nil, etcdapi.StatusOf(err)
 		}
-		return handle(srv, ctx, decode, by)
+		response, err := handle(srv, ctx, decode, by)
+		if status.Code(err) == codes.ResourceExhausted {
+			_ = l.reject(s, cmp.Or(wire.FromStatus(status.Convert(err)), err))
+		}
+		return response, err
 	}
 }
 
@@ -59,33 +70,36 @@ func (l *Limits) limitStream(service string, m *grpc.StreamDesc) {
 
 func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream) error {
 	client := etcdapi.ClientOf(stream.Context())
-	key := l.callerKey(stream.Context(), client)
-	if l.requestRate != nil {
-		if wait := l.requestRate.take(key); wait > 0 {
-			return etcdapi.StatusOf(l.rateError(wait))
-		}
+	s := l.identify(stream.Context(), client)
+	if _, err := l.admitRequest(s); err != nil {
+		return etcdapi.StatusOf(err)
 	}
-	if !l.open.admit(l.open.get(client.Conn)) || !l.streams.acquire(key) {
-		l.limitReached("streams", int64(l.cfg.Streams))
-		return etcdapi.StatusOf(kv.ErrTooManyStreams)
+	err := l.checkMemory(l.open.assign(client.Conn, s.caller), kv.ErrTooManyStreams)
+	if err == nil {
+		err = l.addStream(s)
 	}
-	defer l.streams.release(key)
-	return l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), key)
+	if err != nil {
+		return etcdapi.StatusOf(l.reject(s, err))
+	}
+	defer s.streams.Add(-1)
+	return l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), s)
 }
 
 // ServeCalls serves a stream on which a client sends unary calls. Such a stream does not count
 // towards Config.Streams. The arguments of serve wrap the same stream. Only responses detects a slow
 // reader, and requests has no rate limit, because the handler of each call applies it.
 func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
-	if !l.open.admit(l.open.get(etcdapi.OriginOf(stream.Context()).Conn)) {
-		return etcdapi.StatusOf(kv.ErrTooManyStreams)
+	client := etcdapi.ClientOf(stream.Context())
+	s := l.identify(stream.Context(), client)
+	if err := l.checkMemory(l.open.assign(client.Conn, s.caller), kv.ErrTooManyStreams); err != nil {
+		return etcdapi.StatusOf(l.reject(s, err))
 	}
 	if err := stream.SendHeader(nil); err != nil {
 		return err
 	}
 	stream = l.LimitQueues(stream)
 	ctx := etcdapi.WithParsedHeaders(stream.Context())
-	return l.serveStream(ctx, name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, 0)
+	return l.serveStream(ctx, name, func(limited grpc.ServerStream) error { return serve(stream, limited) }, stream, s)
 }
 
 // endsWithContext lists the gRPC methods whose handler returns when the context of the stream ends.
@@ -103,11 +117,11 @@ var endsWithContext = map[string]bool{
 
 // serveStream runs the handler of a stream, and cancels it if the client stops reading responses.
 func (l *Limits) serveStream(
-	ctx context.Context, name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream, key uint64,
+	ctx context.Context, name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream, from sender,
 ) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	s := &limitedStream{ServerStream: stream, ctx: ctx, limits: l, key: key}
+	s := &limitedStream{ServerStream: stream, ctx: ctx, limits: l, from: from}
 	s.pendingWrite.abort = func() { cancel(kv.ErrSlowReader) }
 	defer l.slowReaders.add(&s.pendingWrite)()
 	var err error
@@ -127,7 +141,7 @@ func (l *Limits) serveStream(
 	if context.Cause(ctx) == error(kv.ErrSlowReader) {
 		l.limitReached("slow reader", int64(l.cfg.SlowReader))
 		l.log.Info("closed a response stream: the client does not read the responses",
-			"method", name, "remote", addressOfPeer(etcdapi.OriginOf(ctx).Addr))
+			"method", name, "caller", from.name, "remote", addressOfPeer(etcdapi.OriginOf(ctx).Addr))
 		return etcdapi.StatusOf(kv.ErrSlowReader)
 	}
 	return err
@@ -137,7 +151,7 @@ type limitedStream struct {
 	grpc.ServerStream
 	ctx           context.Context
 	limits        *Limits
-	key           uint64
+	from          sender
 	pendingWrite  pendingWrite
 	receivedFirst bool // the first message arrived, which belongs to the call itself
 }
@@ -162,5 +176,5 @@ func (s *limitedStream) RecvMsg(m any) error {
 		s.receivedFirst = true
 		return nil
 	}
-	return s.limits.waitForRate(s.ctx, s.key)
+	return s.limits.admitMessage(s.ctx, s.from)
 }

@@ -32,6 +32,7 @@ func (l *Limits) watchMemory(ctx context.Context) {
 	for {
 		limited = limited && l.limitClientMemory()
 		l.closeSlowTransfers()
+		l.callers.measure(time.Now())
 		interval := memoryCheckInterval
 		if l.connections.Load() == 0 {
 			interval = idleCheckInterval
@@ -80,7 +81,7 @@ func (l *Limits) closeSlowTransfers() {
 		if l.open.abort(c) {
 			l.limitReached("slow reader", minTransferRate)
 			l.log.Warn("closed a connection: the client transfers a large request or result too slowly while other calls wait for memory",
-				"remote", c.conn.RemoteAddr())
+				"caller", c.callerName(), "remote", c.conn.RemoteAddr())
 		}
 	}
 }

@@ -82,8 +82,7 @@ func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next 
 
 func (m clientMemory) Add(bytes int64) (remove func(), err error) {
 	if remove = m.limits.open.addMemory(m.conn, bytes); remove == nil {
-		m.limits.limitReached("memory", m.limits.open.budget.Load())
-		return nil, kv.ErrTooManyWatches
+		return nil, m.limits.memoryError(kv.ErrTooManyWatches, "is full")
 	}
 	return remove, nil
 }

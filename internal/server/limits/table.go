@@ -21,7 +21,7 @@ const (
 )
 
 // connTable contains the open client connections. While memory or file descriptors are scarce, it
-// closes connections without calls, or the connection that uses the most memory.
+// closes connections without calls, or connections of the caller that uses the most.
 type connTable struct {
 	clock atomic.Uint64 // number of connections so far, which orders the calls of idle connections
 	// changed is true if the memory use of a connection may have changed since the last call of
@@ -41,8 +41,10 @@ type connTable struct {
 	budget atomic.Int64
 	// used is the number of bytes that they use. limitMemory recomputes it.
 	used atomic.Int64
-	// largest is the highest memory use of one connection while memory is scarce, otherwise 0.
-	largest atomic.Int64
+	// scarce is nil unless memory was scarce at the last call of limitMemory.
+	scarce atomic.Pointer[scarcity]
+	// onShed is called after connections with calls were closed. It may be nil.
+	onShed func(s *callerShare, cause string, closed int)
 	// exceeded wakes up watchMemory when clients use more memory than the budget.
 	exceeded chan struct{}
 }
@@ -136,10 +138,10 @@ func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 // or no idle connection remains. It begins with the client address that has the most idle connections.
 // Of one address, it first closes the connection that has been idle for the longest time.
 //
-// A new connection is idle until its first call arrives. While there are fewer new connections than one address has
+// A new connection is idle until its first call arrives. While there are fewer new connections than one caller has
 // connections with calls, closeIdle does not close the new connections.
 func (t *connTable) closeIdle(size int64) (closed int) {
-	busy := len(t.busiestAddress())
+	busy := len(t.busiest().conns)
 	t.mu.Lock()
 	var idle []*Account
 	perAddress := map[uint64]int{}
@@ -166,29 +168,11 @@ const newConnTime = time.Second
 
 func (c *Account) isNew() bool { return time.Since(c.opened) < newConnTime }
 
-// busiestAddress finds the client address that has the most busy connections, and returns these
-// connections. A connection is busy if it has a call in progress. The result is nil if no address
-// has more than closeBatch busy connections.
-func (t *connTable) busiestAddress() (conns []*Account) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	perAddress := map[uint64][]*Account{}
-	for _, c := range t.open {
-		if c.usage.calls.Load() > 0 && !c.aborted.Load() {
-			all := append(perAddress[c.address], c)
-			if perAddress[c.address] = all; len(all) > max(len(conns), closeBatch) {
-				conns = all
-			}
-		}
-	}
-	return conns
-}
-
 // closeBusy closes connections from conns until it has freed the given number of bytes. It starts
 // with the newest connection, so that the older clients of a host remain connected. But it does not
 // close connections that have existed for less than newConnTime.
 func (t *connTable) closeBusy(conns []*Account, size int64) (closed int) {
-	conns = slices.DeleteFunc(conns, (*Account).isNew)
+	conns = slices.DeleteFunc(slices.Clone(conns), (*Account).isNew)
 	slices.SortFunc(conns, func(a, b *Account) int { return cmp.Compare(b.id, a.id) })
 	return t.closeFirst(conns, size)
 }
@@ -206,59 +190,29 @@ func (t *connTable) closeFirst(conns []*Account, size int64) (closed int) {
 	return closed
 }
 
-// sum adds up the memory use of the connections. total is for all connections, and
-// idle is for those without a call in progress. Among the other connections, largest is the
-// one that uses the most memory, or nil if there is none.
-func (t *connTable) sum() (largest *Account, total, idle int64) {
-	size := int64(0)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, c := range t.open {
-		if c.aborted.Load() {
-			continue
-		}
-		n := c.usage.bytes()
-		total += n
-		if c.usage.calls.Load() == 0 {
-			idle += n
-		} else if n > size {
-			largest, size = c, n
-		}
-	}
-	return largest, total, idle
-}
-
 // limitMemory sets budget as the number of bytes that all clients together may use. If they use
 // more, it closes connections.
 func (t *connTable) limitMemory(budget int64) (closed int) {
-	if !t.changed.Swap(false) && t.largest.Load() == 0 && !isScarce(t.used.Load(), budget) {
-		t.budget.Store(budget)
+	t.budget.Store(budget)
+	if t.changed.Swap(false) {
+		t.used.Store(t.total())
+	}
+	if !isScarce(t.used.Load(), budget) {
+		t.scarce.Store(nil)
 		return 0
 	}
-	largest, total, idle := t.sum()
-	size := int64(0)
-	if largest != nil {
-		size = largest.usage.bytes()
-	}
-	t.budget.Store(budget)
-	t.used.Store(total)
-	t.largest.Store(0)
-	if isScarce(total, budget) {
-		t.largest.Store(size)
-	}
+	shares, total, idle := t.sum()
+	heaviest := shares.heaviest()
+	t.scarce.Store(newScarcity(shares, heaviest))
 	if total <= budget {
 		return 0
 	}
-	if idle >= size {
-		if closed = t.closeIdle(min(total-budget, idle-size+1)); closed > 0 || largest == nil {
+	if size := heaviest.largestBytes; idle >= size {
+		if closed = t.closeIdle(min(total-budget, idle-size+1)); closed > 0 || heaviest.largest == nil {
 			return closed
 		}
 	}
-	if busy := t.busiestAddress(); int64(len(busy))*connMemory > size { // many small connections of one address
-		return t.closeBusy(busy, total-budget)
-	}
-	t.abort(largest)
-	return 1
+	return t.shed(heaviest, total-budget)
 }
 
 // abort closes c because of a limit, unless c is already closed. The server of c's protocol then
@@ -283,33 +237,28 @@ func (t *connTable) waitForClosing(ctx context.Context) {
 }
 
 // makeRoom reports whether the server can accept the new connection c. If memory or file
-// descriptors are scarce, it first closes idle connections. If no connection is idle, it finds the
-// client address that has the most busy connections, and closes some of them.
+// descriptors are scarce, it first closes idle connections. If no connection is idle, it closes
+// connections of the caller that uses the most.
 func (t *connTable) makeRoom(c Conn) bool {
 	defer t.markChanged()
 	if budget := t.budget.Load(); (budget == 0 || t.used.Add(connMemory) <= budget) && !t.needsDescriptor(c) {
 		return true
 	}
 	n := t.closeIdle(closeBatch * connMemory)
-	if n == 0 {
-		n = t.closeBusy(t.busiestAddress(), closeBatch*connMemory)
+	if n == 0 && t.needsDescriptor(c) {
+		n = t.shedBusiest(causeDescriptors, 0)
+	} else if n == 0 {
+		shares, total, _ := t.sum() // t.used still includes the connections that have ended since the last check
+		t.used.Store(total + connMemory)
+		if total+connMemory <= t.budget.Load() {
+			return true
+		}
+		if heaviest := shares.heaviest(); heaviest.bytes > closeBatch*connMemory {
+			n = t.shed(heaviest, closeBatch*connMemory)
+		}
 	}
 	t.used.Add(int64(-n) * connMemory)
 	return n > 0
-}
-
-// admit reports whether the client may open another stream or watch on c. While memory is scarce, it
-// returns false for the connections that use the most memory.
-func (t *connTable) admit(c *Account) bool {
-	if c == nil {
-		return true
-	}
-	if largest := t.largest.Load(); largest != 0 {
-		return c.usage.bytes() < largest/2
-	}
-	// A fast client can fill the budget before limitMemory has found the largest connection.
-	used := t.used.Load()
-	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
 }
 
 // isScarce reports whether clients use more than 7/8 of their budget. A budget of 0 means no limit.
@@ -331,7 +280,11 @@ func (t *connTable) addMemory(c *Account, bytes int64) (remove func()) {
 	if c == nil {
 		return func() {}
 	}
-	if budget := t.budget.Load(); t.used.Add(bytes) > budget && budget > 0 {
+	budget := t.budget.Load()
+	if s := t.scarce.Load(); s != nil && s.heavy[c.callerKey()] == 0 && c.usage.bytes()+bytes < s.threshold {
+		budget += budget / 16 // limitMemory takes it back from the caller that uses the most
+	}
+	if t.used.Add(bytes) > budget && budget > 0 {
 		t.used.Add(-bytes)
 		return nil
 	}

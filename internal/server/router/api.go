@@ -102,7 +102,7 @@ func (p *Router) handleREST(route *httpapi.Route) {
 	if route.Events {
 		p.eventPaths[route.Path] = true
 	}
-	route.Serve = p.denyUnknownCallers(route.Serve)
+	route.Serve = p.countRejections(p.denyUnknownCallers(route.Serve))
 	serve := p.countREST(route, pattern)
 	at := strings.LastIndexByte(route.Path, '{')
 	if !route.TakesRest() {
@@ -196,6 +196,17 @@ func (p *Router) denyUnknownCallers(serve httpapi.Handler) httpapi.Handler {
 		}
 		if _, denied := p.gate.Authorize(r.Context(), gate.Credentials{}, kv.ManageCluster); errors.Is(denied, kv.ErrUserNotFound) {
 			return errUnknownCaller
+		}
+		return err
+	}
+}
+
+// countRejections returns a handler that records the caller if serve fails because of a limit.
+func (p *Router) countRejections(serve httpapi.Handler) httpapi.Handler {
+	return func(w http.ResponseWriter, r *httpapi.Request) error {
+		err := serve(w, r)
+		if err != nil && kv.CodeOf(err) == kv.ResourceExhausted {
+			p.limits.Rejected(r.Context(), p.client(r.Request), err)
 		}
 		return err
 	}

@@ -60,10 +60,14 @@ func withAuthor(r *http.Request) context.Context {
 	return kv.WithAuthor(r.Context(), author)
 }
 
-// httpClient returns the client whose limits apply to r. It ignores cookies and certificates,
-// because a page of another site could otherwise use up the limits of the browser's user.
-func httpClient(r *http.Request) gate.Client {
-	return gate.Client{Credentials: headerCredentials(r), Origin: httpOrigin(r)}
+// client returns the client whose limits apply to r. A page of another site cannot use up the limits of the
+// browser's user, because its cookies and certificates do not count as credentials.
+func (p *Router) client(r *http.Request) gate.Client {
+	if r.URL.Path == wire.LogIn.Path { // the user of a suspended token can still replace its cookie
+		return gate.Client{Credentials: headerCredentials(r), Origin: httpOrigin(r)}
+	}
+	events := len(r.Header["Cookie"]) > 0 && p.IsEventPath(r.URL.Path)
+	return gate.Client{Credentials: p.routeCredentials(&httpapi.Route{Events: events}, r), Origin: httpOrigin(r)}
 }
 
 // IsFromOtherSite reports whether a browser sent r for a page of another site. It detects this by

@@ -41,7 +41,7 @@ func New(g *gate.Gate, l *limits.Limits, m *metrics.Metrics) *Router {
 		rest: map[string]restRoutes{}, eventPaths: map[string]bool{}, requirements: map[string]string{},
 	}
 	p.streams = &httpapi.Streams{
-		Admit:     func(r *httpapi.Request) (func(), error) { return l.OpenEvents(r.Context(), httpClient(r.Request)) },
+		Admit:     func(r *httpapi.Request) (func(), error) { return l.OpenEvents(r.Context(), p.client(r.Request)) },
 		AddMemory: func(ctx context.Context, bytes int64) (func(), error) { return p.streamMemory(ctx).Add(bytes) },
 	}
 	p.member = &httpapi.Member{
@@ -95,12 +95,9 @@ func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 	})
 }
 
-// LimitRate applies the rate limit to HTTP requests, except health checks and the files of the console.
+// LimitRate counts HTTP requests and applies the limits of their callers, except for health checks and the files of the console.
 // Requests to the JSON gateway are limited later, as gRPC calls.
 func (p *Router) LimitRate(next http.Handler) http.Handler {
-	if !p.limits.HasRate() {
-		return next
-	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		page, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		switch page {
@@ -108,9 +105,9 @@ func (p *Router) LimitRate(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		if wait, err := p.limits.TakeRate(r.Context(), httpClient(r)); err != nil {
+		if wait, err := p.limits.AdmitHTTP(r.Context(), p.client(r)); err != nil {
 			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
-			httpapi.WriteError(w, err)
+			httpapi.WriteStreamError(w, r, err)
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -32,6 +32,9 @@ func Routes(c kv.Cluster, caps kv.Capabilities) []httpapi.Route {
 		httpapi.Bind(&wire.ChangeAutopilot, a.setAutopilot),
 		httpapi.Bind(&wire.GetReads, a.reads),
 		httpapi.Bind(&wire.ChangeReads, a.setReads),
+		httpapi.Bind(&wire.ListCallers, a.callers),
+		httpapi.Bind(&wire.GetLeaseRules, a.leaseRules),
+		httpapi.Bind(&wire.ChangeLeaseRules, a.changeLeaseRules),
 		httpapi.Bind(&wire.GetLevel, a.level),
 		httpapi.Bind(&wire.RaiseLevel, a.raiseLevel),
 		httpapi.Bind(&wire.AddMember, a.add),
@@ -48,6 +51,7 @@ func Routes(c kv.Cluster, caps kv.Capabilities) []httpapi.Route {
 		httpapi.Bind(&wire.ListTokens, a.listTokens),
 		httpapi.Bind(&wire.CreateToken, a.createToken),
 		httpapi.BindRequest(&wire.RevokeToken, a.revokeToken),
+		httpapi.BindRequest(&wire.ChangeToken, a.changeToken),
 		httpapi.Bind(&wire.CheckAccess, a.can),
 	}
 }

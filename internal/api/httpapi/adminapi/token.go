@@ -86,6 +86,9 @@ func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (fou
 	if at < 0 && text != "" {
 		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return t.Name == text })
 	}
+	if at < 0 { // the form in lists of callers and in the history
+		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return kv.TokenUser(t.ID, t.Name) == text })
+	}
 	if at < 0 {
 		return found, fmt.Errorf("%w: %s", kv.ErrTokenNotFound, text)
 	}

@@ -60,7 +60,7 @@ func list(r *httpapi.Request, _ *wire.None) (out wire.Leases, err error) {
 	for _, id := range page {
 		switch l, err := r.Store.TimeToLive(r.Context(), id, true); {
 		case err == nil:
-			if matches([]byte(id.String())) || slices.ContainsFunc(l.Keys, matches) {
+			if matches([]byte(id.String())) || matches([]byte(l.Creator)) || slices.ContainsFunc(l.Keys, matches) {
 				out.Leases = append(out.Leases, describe(&l))
 			}
 		case !errors.Is(err, kv.ErrLeaseNotFound):
@@ -72,7 +72,7 @@ func list(r *httpapi.Request, _ *wire.None) (out wire.Leases, err error) {
 
 func describe(l *kv.LeaseResult) wire.Lease {
 	out := wire.Lease{
-		ID: l.ID.String(), TTLMillis: l.TTL.Milliseconds(), LeftMillis: l.Left.Milliseconds(),
+		ID: l.ID.String(), TTLMillis: l.TTL.Milliseconds(), LeftMillis: l.Left.Milliseconds(), Creator: l.Creator,
 		KeyCount: len(l.Keys), Keys: make([]wire.LeaseKey, min(len(l.Keys), wire.MaxLeaseKeys)),
 	}
 	isUserKey := func(key []byte) bool {

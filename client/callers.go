@@ -1,0 +1,75 @@
+package client
+
+import (
+	"context"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+)
+
+var _ kv.CallerAdmin = (*Client)(nil)
+
+func (c *Client) Callers(ctx context.Context) (kv.CallerReport, error) {
+	r, err := send(ctx, c, &wire.ListCallers, wire.None{})
+	return wire.ToCallers(r), err
+}
+
+func (c *Client) ChangeToken(ctx context.Context, id kv.TokenID, change kv.TokenChange) (kv.AccessToken, kv.Header, error) {
+	return c.ChangeTokenByName(ctx, wire.FromTokenID(id), change)
+}
+
+// ChangeTokenByName is like [Client.ChangeToken] for a name that [Client.RevokeTokenByName] accepts.
+func (c *Client) ChangeTokenByName(ctx context.Context, name string, change kv.TokenChange) (t kv.AccessToken, h kv.Header, err error) {
+	if name == "" {
+		return t, h, kv.Errorf(kv.InvalidArgument, "the name of the access token is empty")
+	}
+	r, err := sendTo(ctx, c, &wire.ChangeToken, name, nil, wire.TokenChange(change))
+	if err == nil {
+		t, err = wire.ToToken(&r.Token, r.Time)
+	}
+	return t, wire.ToHeader(r.Header), err
+}
+
+func (c *Client) LeaseRules(ctx context.Context) (kv.LeaseRules, error) {
+	r, err := send(ctx, c, &wire.GetLeaseRules, wire.None{})
+	return kv.LeaseRules(r), err
+}
+
+func (c *Client) SetLeaseRules(ctx context.Context, r kv.LeaseRules) error {
+	_, err := send(ctx, c, &wire.ChangeLeaseRules, wire.LeaseRulesChange{Protect: &r.Protect})
+	return err
+}
+
+// LeaseDetails describes a lease; see [kv.LeaseResult].
+type LeaseDetails struct {
+	ID        kv.LeaseID
+	TTL, Left time.Duration
+	KeyCount  int
+	Creator   string
+}
+
+// DescribeLeases is like [Client.Leases], but also returns the times and creators. It needs a Concord server. It reads
+// the leases in pages, so the result can lack leases that were granted during the call.
+func (c *Client) DescribeLeases(ctx context.Context) (all []LeaseDetails, _ error) {
+	for query := (url.Values{}); ; {
+		page, err := sendTo(ctx, c, &wire.ListLeases, "", query, wire.None{})
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range page.Leases {
+			id, err := strconv.ParseUint(l.ID, 16, 64)
+			if err != nil {
+				return nil, kv.Errorf(kv.Internal, "the response contains the invalid lease ID %q", l.ID)
+			}
+			ttl, left := time.Duration(l.TTLMillis)*time.Millisecond, time.Duration(l.LeftMillis)*time.Millisecond
+			all = append(all, LeaseDetails{kv.LeaseID(id), ttl, left, l.KeyCount, l.Creator})
+		}
+		if page.Next == "" {
+			return all, nil
+		}
+		query.Set("start-after", page.Next)
+	}
+}

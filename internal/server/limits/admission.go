@@ -1,0 +1,147 @@
+package limits
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/kv"
+)
+
+// logTime is the time of the last log line about one subject, in seconds since 1970.
+type logTime struct{ atomic.Int64 }
+
+// due returns true at most once per minute.
+func (t *logTime) due() bool {
+	last, now := t.Load(), time.Now().Unix()
+	return (now-last >= 60 || now < last) && t.CompareAndSwap(last, now)
+}
+
+// reject counts and logs a request that has failed because of a limit or a suspension. It returns err.
+func (l *Limits) reject(s sender, err error) error {
+	const logKey, logBurst = 1, 20 // all callers together cause one line per second on average
+	if n := s.rejected.Add(1); s.lastRejection.due() && l.requestRate.takeAt(logKey, time.Second, logBurst*time.Second) == 0 {
+		l.log.Warn("rejected a request", "caller", s.name, "cause", err, "rejected", n)
+	}
+	return err
+}
+
+// Rejected records an HTTP request that has passed [Limits.AdmitHTTP], and has then exceeded a limit.
+func (l *Limits) Rejected(ctx context.Context, c gate.Client, err error) {
+	_ = l.reject(l.identify(ctx, c), err)
+}
+
+// AdmitHTTP counts an HTTP request. It returns an error if the caller is suspended or has reached its rate
+// limit. wait is the time until this limit admits the next request.
+func (l *Limits) AdmitHTTP(ctx context.Context, c gate.Client) (wait time.Duration, err error) {
+	s := l.identify(ctx, c)
+	l.open.assign(c.Conn, s.caller)
+	return l.admitRequest(s)
+}
+
+func (l *Limits) admitRequest(s sender) (wait time.Duration, err error) {
+	s.requests.Add(1)
+	own, _ := l.limitsOf(s)
+	if own.Suspended {
+		return 0, l.reject(s, kv.ErrTokenSuspended)
+	}
+	if wait = l.takeRate(s, own); wait == 0 {
+		return 0, nil
+	}
+	err, setting := error(kv.ErrRateLimited), "--rate-limit"
+	if own.Rate > 0 {
+		err, setting = fmt.Errorf("the limit of %s is %d per second: %w", s.name, own.Rate, err), "the limit of the token"
+	}
+	l.limitReached("rate", cmp.Or(own.Rate, int64(l.cfg.Burst)))
+	return wait, l.reject(s, kv.WithNextStep(err, fmt.Sprintf("wait %v, or raise %s", wait.Round(time.Millisecond), setting)))
+}
+
+// takeRate is [rateLimiter.take]. A token with its own rate can send the requests of one second at once.
+func (l *Limits) takeRate(s sender, own kv.TokenLimits) (wait time.Duration) {
+	if own.Rate > 0 {
+		return l.requestRate.takeAt(s.mark, time.Second/time.Duration(own.Rate), time.Second)
+	}
+	return l.requestRate.take(s.key)
+}
+
+// acquire increments count, unless it would exceed limit. A limit of 0 means no limit.
+func acquire(count *atomic.Int64, limit int64) bool {
+	if count.Add(1) > limit && limit > 0 {
+		count.Add(-1)
+		return false
+	}
+	return true
+}
+
+// checkMemory returns an error that matches kind if the connection c may not use more of the memory that all clients share.
+func (l *Limits) checkMemory(c *Account, kind *kv.Error) error {
+	if l.open.admit(c) {
+		return nil
+	}
+	return l.memoryError(kind, "is nearly full, and "+c.callerName()+" is among the callers that use the most")
+}
+
+func (l *Limits) memoryError(kind *kv.Error, problem string) error {
+	budget := l.open.budget.Load()
+	l.limitReached("memory", budget)
+	message := fmt.Sprintf("the member's memory for all clients (%d MiB) %s", budget>>20, problem)
+	return kv.WithNextStep(&kv.Error{Code: kind.Code, Message: message, Err: kind}, "close watches and streams, or raise --memory-limit")
+}
+
+// addStream increments s.streams, or returns an error.
+func (l *Limits) addStream(s sender) error {
+	if !acquire(&s.streams, int64(l.cfg.Streams)) {
+		l.limitReached("streams", int64(l.cfg.Streams))
+		return kv.ErrTooManyStreams
+	}
+	return nil
+}
+
+// OpenEvents applies the limits for streams and watches to an event stream. The caller must call
+// release when the stream has ended, or pass the error to [Limits.Rejected].
+func (l *Limits) OpenEvents(ctx context.Context, client gate.Client) (release func(), err error) {
+	s := l.identify(ctx, client)
+	if err := l.addStream(s); err != nil {
+		return nil, err
+	}
+	remove, err := l.addWatch(s, client.Conn)
+	if err != nil {
+		s.streams.Add(-1)
+		return nil, err
+	}
+	return func() {
+		remove()
+		s.streams.Add(-1)
+	}, nil
+}
+
+func (l *Limits) AddWatch(ctx context.Context, client gate.Client) (remove func(), err error) {
+	s := l.identify(ctx, client)
+	if remove, err = l.addWatch(s, client.Conn); err != nil {
+		return nil, l.reject(s, err)
+	}
+	return remove, nil
+}
+
+func (l *Limits) addWatch(s sender, conn gate.ConnID) (remove func(), err error) {
+	c, count := l.open.assign(conn, s.caller), &s.watches
+	if err := l.checkMemory(c, kv.ErrTooManyWatches); err != nil {
+		return nil, err
+	}
+	own, _ := l.limitsOf(s)
+	if limit := cmp.Or(own.Watches, int64(l.cfg.Watches)); !acquire(count, limit) {
+		l.limitReached("watches", limit)
+		if own.Watches > 0 {
+			return nil, fmt.Errorf("the limit of %s is %d: %w", s.name, limit, kv.ErrTooManyWatches)
+		}
+		return nil, kv.ErrTooManyWatches
+	}
+	l.open.addWatches(c, 1)
+	return func() {
+		count.Add(-1)
+		l.open.addWatches(c, -1)
+	}, nil
+}

@@ -1,0 +1,206 @@
+package limits
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// maxCallers and maxTokens limit a callerRegistry to about 8 MiB. Callers with streams can exceed maxCallers; the
+	// memory limit bounds them by their connections.
+	maxCallers, maxTokens = 1 << 14, 1 << 15
+	// evictionSample is the number of callers that a full registry examines to make room.
+	evictionSample = 16
+	// rateInterval is the time during which a rate is measured.
+	rateInterval = 2 * time.Second
+	// forgetAfter is the time after which an inactive caller is removed.
+	forgetAfter = time.Hour
+	// lookupTimeout limits the search for an unknown token, which needs a quorum. Some requests need none.
+	lookupTimeout = time.Second
+	addressPrefix = "address:"
+)
+
+// caller contains the counters of a user, an access token, or the anonymous clients at one address.
+type caller struct {
+	key  uint64
+	name string
+
+	requests, rejected, streams, watches atomic.Int64
+	lastRejection, lastShed              logTime
+
+	// Guarded by callerRegistry.mu.
+	measured kv.CallerUsage // the totals and rates at the last measurement
+	inactive time.Duration
+}
+
+func (c *caller) hasStreams() bool { return c.streams.Load()+c.watches.Load() > 0 }
+
+// sender is the caller of a request. mark is the [kv.TokenID.Mark] of its access token, or 0.
+type sender struct {
+	*caller
+	mark uint64
+}
+
+// verifiedToken contains the key of the caller that a token identifies, and the value for sender.mark.
+type verifiedToken struct{ key, mark uint64 }
+
+// callerRegistry contains the recent callers of a server.
+type callerRegistry struct {
+	mu       sync.RWMutex
+	byKey    map[uint64]*caller
+	tokens   map[uint64]verifiedToken // by the hash of a login token or access token
+	measured time.Time
+}
+
+func newCallerRegistry() *callerRegistry {
+	return &callerRegistry{byKey: map[uint64]*caller{}, tokens: map[uint64]verifiedToken{}, measured: time.Now()}
+}
+
+// get returns the caller with this key. It calls name only if it must add the caller.
+func (r *callerRegistry) get(key uint64, name func() string) *caller {
+	r.mu.RLock()
+	c := r.byKey[key]
+	r.mu.RUnlock()
+	if c != nil {
+		return c
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c = r.byKey[key]; c == nil {
+		for len(r.byKey) >= maxCallers && r.evict() {
+		}
+		c = &caller{key: key, name: name()}
+		r.byKey[key] = c
+	}
+	return c
+}
+
+// evict removes the caller with the fewest requests in a random sample, except callers with streams.
+func (r *callerRegistry) evict() bool {
+	var least *caller
+	examined := 0
+	for _, c := range r.byKey {
+		if !c.hasStreams() && (least == nil || c.requests.Load() < least.requests.Load()) {
+			least = c
+		}
+		examined++
+		if examined == evictionSample {
+			break
+		}
+	}
+	if least != nil {
+		delete(r.byKey, least.key)
+	}
+	return least != nil
+}
+
+// ofToken returns the sender that addToken has stored. Its caller is nil if there is none.
+func (r *callerRegistry) ofToken(hash uint64) sender {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	t := r.tokens[hash]
+	return sender{r.byKey[t.key], t.mark}
+}
+
+func (r *callerRegistry) addToken(hash uint64, s sender) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for random := range r.tokens {
+		if len(r.tokens) < maxTokens {
+			break
+		}
+		delete(r.tokens, random)
+	}
+	r.tokens[hash] = verifiedToken{s.key, s.mark}
+}
+
+// measure computes the rates and removes inactive callers, if rateInterval has passed since it last did so.
+func (r *callerRegistry) measure(now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	passed := now.Sub(r.measured)
+	if passed < rateInterval {
+		return
+	}
+	r.measured = now
+	for key, c := range r.byKey {
+		requests, rejected := c.requests.Load(), c.rejected.Load()
+		c.measured = kv.CallerUsage{
+			Requests: requests, RequestRate: float64(requests-c.measured.Requests) / passed.Seconds(),
+			Rejected: rejected, RejectedRate: float64(rejected-c.measured.Rejected) / passed.Seconds(),
+		}
+		if c.inactive += passed; c.measured.RequestRate > 0 || c.hasStreams() {
+			c.inactive = 0
+		} else if c.inactive >= forgetAfter {
+			delete(r.byKey, key)
+		}
+	}
+}
+
+// Callers returns the requests, streams and watches of the recent callers, in any order.
+func (l *Limits) Callers() []kv.CallerUsage {
+	l.callers.mu.RLock()
+	defer l.callers.mu.RUnlock()
+	all := make([]kv.CallerUsage, 0, len(l.callers.byKey))
+	for _, c := range l.callers.byKey {
+		u := c.measured
+		u.Name, u.Requests, u.Rejected, u.Streams, u.Watches = c.name, c.requests.Load(), c.rejected.Load(), c.streams.Load(), c.watches.Load()
+		all = append(all, u)
+	}
+	return all
+}
+
+// identify returns the sender whose limits apply to a request. Without valid credentials, this is the client's address.
+func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
+	if c.Token == "" && c.Certificate != "" {
+		return l.named(c.Certificate)
+	}
+	if c.Token == "" {
+		return l.anonymous(c.Origin)
+	}
+	hash := l.requestRate.key('t', c.Token)
+	if s := l.callers.ofToken(hash); s.caller != nil {
+		if _, exists := l.limitsOf(s); !exists { // a new token can have the name of this revoked one
+			return l.anonymous(c.Origin)
+		}
+		return s
+	}
+	if l.requestRate.take(l.requestRate.addressKey(addressOfPeer(c.Addr))) > 0 {
+		return l.anonymous(c.Origin)
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	user := l.User(ctx, c.Credentials)
+	if user.User == "" {
+		return l.anonymous(c.Origin)
+	}
+	s := l.named(user.User)
+	if strings.HasPrefix(c.Token, kv.TokenPrefix) {
+		s.mark = user.Token
+	}
+	l.callers.addToken(hash, s)
+	return s
+}
+
+func (l *Limits) named(user string) sender {
+	return sender{caller: l.callers.get(l.requestRate.key('u', user), func() string { return user })}
+}
+
+func (l *Limits) anonymous(from gate.Origin) sender {
+	a := addressOfPeer(from.Addr)
+	return sender{caller: l.callers.get(l.requestRate.addressKey(a), func() string { return addressPrefix + a.String() })}
+}
+
+// limitsOf returns the current limits of the sender's access token. exists is false if the token is no longer valid.
+func (l *Limits) limitsOf(s sender) (_ kv.TokenLimits, exists bool) {
+	if s.mark == 0 || l.opts.TokenLimits == nil {
+		return kv.TokenLimits{}, true
+	}
+	return l.opts.TokenLimits(s.mark)
+}

@@ -1,0 +1,162 @@
+package limits
+
+import "github.com/concord-kv/concord/internal/api/gate"
+
+// assign records the caller of a connection, and returns the connection. It returns nil if the connection is not open.
+func (t *connTable) assign(id gate.ConnID, owner *caller) *Account {
+	c := t.get(id)
+	if c != nil {
+		c.owner.Store(owner)
+	}
+	return c
+}
+
+func (c *Account) callerKey() uint64 {
+	if owner := c.owner.Load(); owner != nil {
+		return owner.key
+	}
+	return c.address
+}
+
+func (c *Account) callerName() string {
+	if owner := c.owner.Load(); owner != nil {
+		return owner.name
+	}
+	return addressPrefix + addressOfPeer(c.conn.RemoteAddr()).String()
+}
+
+// callerShare describes the connections of one caller that have calls in progress.
+type callerShare struct {
+	conns               []*Account
+	largest             *Account // the connection that uses the most memory
+	bytes, largestBytes int64
+}
+
+// callerShares is indexed by [Account.callerKey].
+type callerShares map[uint64]*callerShare
+
+// sum adds up the memory use of the connections. total is for all connections, and idle is for those without calls.
+func (t *connTable) sum() (shares callerShares, total, idle int64) {
+	shares = callerShares{}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.open {
+		if c.aborted.Load() {
+			continue
+		}
+		n, key := c.usage.bytes(), c.callerKey()
+		if total += n; c.usage.calls.Load() == 0 {
+			idle += n
+			continue
+		}
+		s := shares[key]
+		if s == nil {
+			s = new(callerShare)
+			shares[key] = s
+		}
+		if s.conns, s.bytes = append(s.conns, c), s.bytes+n; n > s.largestBytes {
+			s.largest, s.largestBytes = c, n
+		}
+	}
+	return shares, total, idle
+}
+
+// total is the second result of sum. It allocates no memory.
+func (t *connTable) total() (bytes int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.open {
+		if !c.aborted.Load() {
+			bytes += c.usage.bytes()
+		}
+	}
+	return bytes
+}
+
+// heaviest returns the share with the most memory, or an empty share.
+func (all callerShares) heaviest() *callerShare {
+	most := new(callerShare)
+	for _, s := range all {
+		if s.bytes > most.bytes {
+			most = s
+		}
+	}
+	return most
+}
+
+// busiest returns the share with the most connections. It is empty unless a caller has more than closeBatch.
+func (t *connTable) busiest() *callerShare {
+	shares, _, _ := t.sum()
+	most := new(callerShare)
+	for _, s := range shares {
+		if len(s.conns) > max(len(most.conns), closeBatch) {
+			most = s
+		}
+	}
+	return most
+}
+
+// shedBusiest closes some connections of the caller that has the most, if it has more than tolerated.
+func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
+	s := t.busiest()
+	if len(s.conns) <= tolerated {
+		return 0
+	}
+	return t.reportShed(s, cause, t.closeBusy(s.conns, closeBatch*connMemory))
+}
+
+// shed closes connections of a caller to free size bytes: the newest of many small ones, or else the largest.
+func (t *connTable) shed(s *callerShare, size int64) (closed int) {
+	if len(s.conns) > closeBatch && int64(len(s.conns))*connMemory > s.largestBytes {
+		closed = t.closeBusy(s.conns, size)
+	} else if t.abort(s.largest) {
+		closed = 1
+	}
+	return t.reportShed(s, causeMemory, closed)
+}
+
+func (t *connTable) reportShed(s *callerShare, cause string, closed int) int {
+	if closed > 0 && t.onShed != nil {
+		t.onShed(s, cause, closed)
+	}
+	return closed
+}
+
+// scarcity describes the callers that may not use more memory. It is immutable.
+type scarcity struct {
+	// threshold is half of the memory of the caller that uses the most.
+	threshold int64
+	// heavy maps each caller above threshold to the memory of its largest connection.
+	heavy map[uint64]int64
+}
+
+// newScarcity returns nil if all connections are idle.
+func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
+	if len(shares) == 0 {
+		return nil
+	}
+	s := &scarcity{threshold: heaviest.bytes / 2, heavy: map[uint64]int64{}}
+	for key, share := range shares {
+		if share.bytes >= s.threshold {
+			s.heavy[key] = share.largestBytes
+		}
+	}
+	return s
+}
+
+// admit reports whether the client may open another stream or watch on c. While memory is scarce, it returns false for
+// the callers that use the most. Their small connections are exempt, because many programs can share a caller.
+func (t *connTable) admit(c *Account) bool {
+	if c == nil {
+		return true
+	}
+	if s := t.scarce.Load(); s != nil {
+		if largest, heavy := s.heavy[c.callerKey()]; heavy {
+			return c.usage.bytes() < largest/2
+		}
+		return c.usage.bytes() < s.threshold
+	}
+	// A fast client can fill the budget before limitMemory has compared the callers.
+	used := t.used.Load()
+	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
+}

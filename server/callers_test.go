@@ -1,0 +1,173 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/poll"
+)
+
+// teamCluster has an administrator, and the access token "team" for the prefix in/.
+type teamCluster struct {
+	*rightsCluster
+	admin  *client.Client
+	secret string
+}
+
+func newTeamCluster(t *testing.T) *teamCluster {
+	f := &teamCluster{rightsCluster: newRightsCluster(t)}
+	f.admin = f.clientWith(0, f.accessToken(kv.NewAccessToken{Name: "admin", Roles: []string{kv.RootName}}))
+	f.must(nil, f.admin.RaiseLevel(t.Context(), 3))
+	f.secret = f.accessToken(kv.NewAccessToken{Name: "team", Roles: []string{"inside"}})
+	return f
+}
+
+func (f *teamCluster) clientWith(member int, token string) *client.Client {
+	c, err := client.New(client.Config{Endpoints: []string{f.members[member].base}, Token: token})
+	f.must(c, err)
+	f.t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// change changes the token of the team, and waits for all members.
+func (f *teamCluster) change(c kv.TokenChange) {
+	_, _, err := f.admin.ChangeTokenByName(f.t.Context(), "team", c)
+	f.must(nil, err)
+	for i := range rightsMembers {
+		f.must(f.cluster.Node(i).AuthStatus(f.t.Context()))
+	}
+}
+
+func (f *teamCluster) usage() kv.CallerUsage {
+	r, err := f.admin.Callers(f.t.Context())
+	f.must(r, err)
+	return r.Callers[slices.IndexFunc(r.Callers, func(c kv.CallerUsage) bool { return c.Name == "token:team" })]
+}
+
+// withCookie sends a request of the team's console to the second member.
+func (f *teamCluster) withCookie(method, path string) *http.Response {
+	ctx, cancel := context.WithTimeout(f.t.Context(), callTimeout)
+	f.t.Cleanup(cancel)
+	req, _ := http.NewRequestWithContext(ctx, method, f.members[1].base+path, nil)
+	req.Header.Set(wire.CookieHeader, "1")
+	req.AddCookie(&http.Cookie{Name: "concord-" + f.cluster.Node(1).Status().Cluster.String(), Value: f.secret})
+	resp, err := f.members[1].web.Do(req)
+	f.must(resp, err)
+	f.t.Cleanup(func() { _ = resp.Body.Close() })
+	return resp
+}
+
+func TestLimitsOfOneToken(t *testing.T) {
+	t.Parallel()
+	f, ctx := newTeamCluster(t), t.Context()
+	team := f.clientWith(1, f.secret)
+	f.openWatch(f.members[1], f.secret)
+	f.openWatch(f.members[2], f.secret)
+	f.must(team.Grant(ctx, kv.Grant{TTL: time.Hour}))
+	f.change(kv.TokenChange{Watches: new(int64(1)), Leases: new(int64(1))})
+	if _, err := team.Grant(ctx, kv.Grant{TTL: time.Hour}); !errors.Is(err, kv.ErrTooManyLeases) {
+		t.Errorf("second lease: %v", err)
+	}
+	for _, err := range team.Watch(ctx, kv.WatchRequest{Key: []byte("in/key")}) {
+		if !errors.Is(err, kv.ErrTooManyWatches) {
+			t.Fatalf("second watch: %v", err)
+		}
+	}
+	for path, method := range map[string]string{"/v1/watch?prefix=in/": "GET", "/v1/leases?ttl=1h": "POST", "/v1/locks/in/l?ttl=1h": "POST"} {
+		if got := f.withCookie(method, path).StatusCode; got != http.StatusTooManyRequests {
+			t.Errorf("%s: status %d, want 429", path, got)
+		}
+	}
+	poll.Until(t, "the stream of the rejected watch ends", func() bool { return f.usage().Streams == 2 })
+	if u := f.usage(); u.Watches != 2 || u.Leases != 1 || u.Rejected != 5 || u.Requests < 8 || u.Limits.Leases != 1 {
+		t.Errorf("usage %+v, want 2 watches, 1 lease and 5 rejections", u)
+	}
+
+	f.change(kv.TokenChange{Rate: new(int64(1))})
+	for name, limited := range map[string]func() bool{
+		"gRPC": func() bool {
+			_, err := kv.Put(ctx, team, "in/key", "x")
+			return errors.Is(err, kv.ErrRateLimited)
+		},
+		"gateway": func() bool {
+			_, code := f.request(f.members[1], httpRequest{"POST", "/v3/kv/range", `{"key":"aW4v"}`, f.secret})
+			return code == http.StatusTooManyRequests
+		},
+		"console": func() bool { return f.withCookie("GET", "/v1/keys/in/key").StatusCode == http.StatusTooManyRequests },
+	} {
+		for i := 0; !limited(); i++ {
+			if i == 20 {
+				t.Fatalf("%s ignores the rate of the token", name)
+			}
+		}
+		f.must(kv.Put(ctx, f.admin, "out/key", "x"))
+	}
+	f.change(kv.TokenChange{Rate: new(int64(0))})
+	f.must(kv.Put(ctx, team, "in/key", "x"))
+}
+
+func TestSuspendAndResume(t *testing.T) {
+	t.Parallel()
+	f := newTeamCluster(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	team := f.clientWith(1, f.secret)
+	f.must(kv.Put(ctx, team, "in/key", "before"))
+	next, stop := iter.Pull2(team.Watch(ctx, kv.WatchRequest{Key: []byte("in/key")}))
+	defer stop()
+	next()
+	ended, events := f.openWatch(f.members[2], f.secret), f.withCookie("GET", "/v1/watch?prefix=in/")
+
+	f.change(kv.TokenChange{Suspended: new(true)})
+	f.must(kv.Put(ctx, f.admin, "in/key", "meanwhile"))
+	if got := ended(); !strings.Contains(got, "Unavailable") || !strings.Contains(got, "suspended") {
+		t.Errorf("the gRPC stream ends with %q, want a temporary error that names the suspension", got)
+	}
+	if got, _ := io.ReadAll(events.Body); !strings.Contains(string(got), "TOKEN_SUSPENDED") || strings.Contains(string(got), "meanwhile") {
+		t.Errorf("the event stream contains %q, want only the suspension", got)
+	}
+	id, _ := kv.ParseSecretToken(f.secret)
+	for name, store := range map[string]kv.Store{"client": team, "embedded": f.cluster.Node(2)} {
+		ctx := kv.WithTokenID(ctx, id)
+		_, write := kv.Put(ctx, store, "in/key", "rejected")
+		_, read := store.Range(ctx, kv.Range{Key: []byte("in/key")})
+		_, renewal := store.KeepAlive(ctx, keyLease)
+		for _, err := range []error{write, read, renewal} {
+			if !errors.Is(err, kv.ErrTokenSuspended) || errors.Is(err, kv.ErrUnavailable) {
+				t.Errorf("%s: %v, want the suspension with a known outcome", name, err)
+			}
+		}
+	}
+	if got := f.withCookie("DELETE", "/v1/login").StatusCode; got != http.StatusOK {
+		t.Errorf("logout: status %d", got)
+	}
+
+	f.change(kv.TokenChange{Suspended: new(false), Rate: new(int64(1))})
+	poll.Until(t, "a write succeeds, and uses up the rate before the watch reconnects", func() bool {
+		_, err := kv.Put(ctx, team, "in/other", "x")
+		return err == nil
+	})
+	if b, err, _ := next(); len(b.Events) != 1 || string(b.Events[0].KV.Value) != "meanwhile" {
+		t.Errorf("the watch continues with %+v, %v; want the change during the suspension", b, err)
+	}
+}
+
+func TestCallersWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	f := newTeamCluster(t)
+	f.cluster.Kill(1)
+	f.cluster.Kill(2)
+	if r, err := f.admin.Callers(t.Context()); err != nil || len(r.Missing) != 2 || len(r.Callers) == 0 {
+		t.Errorf("report %+v, %v; want callers and two missing members", r, err)
+	}
+}
