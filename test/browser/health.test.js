@@ -17,7 +17,7 @@ test('the login page, each view and each dialog name the cluster', async (t) => 
   const token = await cluster.shell(`${command} --profile "$HOME/n1"`);
   await page.getByLabel('Token', { exact: true }).fill(token);
   await click(page, 'Log in');
-  for (const view of ['Overview', 'Keys', 'History', 'Services', 'Queues', 'Locks', 'Leases', 'Permissions']) {
+  for (const view of ['Overview', 'Keys', 'History', 'Services', 'Queues', 'Locks', 'Leases', 'Callers', 'Permissions']) {
     await visit(page, `#/${view.toLowerCase()}`);
     await eventually(async () => assert.equal(await page.title(), `prod · ${view} · Concord`));
     await onScreen(page.locator('.sidebar').getByText('prod'));

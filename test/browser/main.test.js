@@ -146,3 +146,28 @@ test('a restricted token shows its own keys, and a new login keeps unsaved text'
   await click(page, 'Log in');
   await row(page, 'other/').waitFor();
 });
+
+test('an administrator finds a caller, limits it and suspends it', async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.enableAuth();
+  const newToken = async (name) => (await cluster.api('POST', 'auth/tokens', { name, roles: ['root'] })).secret;
+  const headers = { Authorization: `Bearer ${await newToken('web/<b>')}` };
+  const grant = async () => (await fetch(`${cluster.url}/v1/leases?ttl=1h`, { method: 'POST', headers })).status;
+  assert.equal(await grant(), 200);
+  const page = await openPage(t, `${cluster.url}/ui/#/leases`);
+  await logInWithToken(page, await newToken('admin'));
+  await see(page, 'token:web/<b>');
+  await click(page, 'Callers', 'link');
+  await click(page, 'Limit token:web/<b>');
+  await dialog(page).getByLabel('Leases').fill('1');
+  await confirm(page, 'Save limits');
+  await see(page.getByRole('table'), 'leases 1');
+  assert.equal(await grant(), 429);
+  await click(page, 'Suspend token:web/<b>');
+  await confirm(page, 'Suspend token');
+  await see(page.getByRole('table'), 'Suspended');
+  assert.equal(await grant(), 503);
+  await click(page, 'Resume token:web/<b>');
+  await confirm(page, 'Resume token');
+  await eventually(async () => assert.equal(await grant(), 429));
+});

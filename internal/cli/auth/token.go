@@ -23,12 +23,13 @@ import (
 
 // NewTokenCommand returns the command 'concord token'.
 func NewTokenCommand(std cmdutil.Streams) *cobra.Command {
-	return cmdutil.NewGroup("token", "Create, list and revoke access tokens for programs",
+	return cmdutil.NewGroup("token", "Create, list, limit and revoke access tokens for programs",
 		"An access token is a secret ("+kv.TokenPrefix+"…) with its own roles and permissions. Programs\n"+
 			"use it instead of a user and password. It is valid on all members and for all APIs,\n"+
 			"until it is revoked or expires. The secret is printed once, when the token is created:\n"+
 			"the cluster stores only a hash.",
-		newTokenCreateCommand(std), newTokenListCommand(std), newTokenRevokeCommand(std))
+		newTokenCreateCommand(std), newTokenListCommand(std), newTokenRevokeCommand(std),
+		newTokenSetCommand(std), newTokenSuspendCommand(std), newTokenResumeCommand(std))
 }
 
 type tokenOptions struct {
@@ -211,7 +212,7 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 			for i := range all {
 				rows = append(rows, tokenRow(&all[i], h.Time))
 			}
-			header := []string{"ID", "NAME", "PERMISSIONS", "AGE", "EXPIRES IN", "LAST USED", "MACHINE", "CREATED BY"}
+			header := []string{"ID", "NAME", "PERMISSIONS", "AGE", "EXPIRES IN", "LAST USED", "MACHINE", "CREATED BY", "LIMITS"}
 			return output.PrintTable(env.Out, header, rows)
 		})
 	})
@@ -229,7 +230,7 @@ func tokenRow(t *kv.AccessToken, now kv.Time) []string {
 	text := func(s string) string { return output.OrDash(output.Printable([]byte(s))) }
 	return []string{
 		t.ID.String(), text(t.Name), rightsText(t.Roles, t.Permissions), seconds(now.Sub(t.Created)), expires, used,
-		text(t.MachineName()), text(t.Creator),
+		text(t.MachineName()), text(t.Creator), text(t.Limits.String()),
 	}
 }
 

@@ -49,6 +49,8 @@ var hints = []hint{
 	{is: kv.ErrCompacted, text: "Use a later revision. 'concord cluster retention' prints how long old revisions are retained."},
 	{is: kv.ErrFutureRevision, text: "The output of 'concord get KEY -o json' contains the latest revision."},
 	{is: kv.ErrLeaseNotFound, text: "The lease has expired or was revoked. 'concord lease ls' lists the existing leases."},
+	{is: kv.ErrTooManyLeases, text: "Revoke unused leases. An administrator can raise the limit with 'concord token set NAME --leases N'."},
+	{is: kv.ErrTokenSuspended, text: "An administrator can end the suspension with 'concord token resume NAME'."},
 	{is: kv.ErrLeaseExists, text: "Omit --id, or use another ID."},
 	{is: kv.ErrMemberNotFound, text: "'concord cluster members' lists the members."},
 	{is: kv.ErrMemberExists, text: "'concord cluster members' lists the addresses of all members."},

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
@@ -23,6 +24,7 @@ import (
 type topOptions struct {
 	interval time.Duration
 	once     bool
+	callers  bool
 	sort     string
 }
 
@@ -41,28 +43,48 @@ the last interval.
   FREE            free disk space
   LEADERS         leader changes since the member was started
 
+With --callers, the table shows the load of each access token and user on all members. This
+needs the role root or concord:telemetry. Rates are those of about two seconds.
+
+  REQ/S REJ/S        requests per second, and those that a limit or suspension has rejected
+  REQUESTS REJECTED  their totals
+  LIMITS             the limits of 'concord token set'
+
 Keys: q quits, s sorts by the next column, r by the previous column, p pauses. A narrow
 terminal shows fewer columns. NO_COLOR=1 disables colours.
 
 If the output is not a terminal, the table is printed once per interval. With --once it is
-printed once, and the exit code is 5 if there is no quorum. The format json prints all
-values, in one line per interval.`
+printed once, and the exit code is 5 if there is no quorum, except with --callers. The format
+json prints all values, in one line per interval.`
 
 // NewTopCommand returns the command 'concord top'.
 func NewTopCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var opts topOptions
 	cmd := &cobra.Command{
-		Use: "top", Short: "Show the load of the members continuously", Args: cobra.NoArgs, Long: topHelp,
+		Use: "top", Short: "Show the load of the members or callers continuously", Args: cobra.NoArgs, Long: topHelp,
 		Annotations: cmdutil.Properties(cmdutil.LongRunning),
 	}
 	cmd.Flags().Var(duration.Flag(&opts.interval, 2*time.Second), "interval", "time between two updates")
 	cmd.Flags().BoolVar(&opts.once, "once", false, "print one table after one interval and exit")
-	cmd.Flags().StringVar(&opts.sort, "sort", "name", "sort by "+output.OneOf(orderNames()))
-	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error { return runTop(ctx, env, opts) })
+	cmd.Flags().StringVar(&opts.sort, "sort", "name", "sort by "+output.OneOf(orderNames(false))+
+		"; with --callers by "+output.OneOf(orderNames(true))+", and by load without this flag")
+	cmd.Flags().BoolVar(&opts.callers, "callers", false, "show the load of each access token and user instead of each member")
+	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error {
+		if opts.callers && !cmd.Flags().Changed("sort") {
+			opts.sort = callerOrders[0].name
+		}
+		return runTop(ctx, env, opts)
+	})
 }
 
-func orderNames() (names []string) {
+func orderNames(callers bool) (names []string) {
+	if callers {
+		for _, o := range callerOrders {
+			names = append(names, o.name)
+		}
+		return names
+	}
 	for _, o := range topOrders {
 		names = append(names, o.name)
 	}
@@ -74,7 +96,8 @@ type top struct {
 	printer  *cmdutil.Printer
 	client   *statusClient
 	interval time.Duration
-	order    int // index in topOrders
+	callers  bool
+	order    int // index in topOrders, or in callerOrders if callers is true
 
 	previous, current statusSample
 	view              topView
@@ -86,15 +109,15 @@ type top struct {
 const maxRates = 30
 
 func runTop(ctx context.Context, env *cmdutil.Env, opts topOptions) error {
-	t := &top{printer: &env.Printer, interval: opts.interval, order: slices.Index(orderNames(), opts.sort)}
+	t := &top{printer: &env.Printer, interval: opts.interval, callers: opts.callers, order: slices.Index(orderNames(opts.callers), opts.sort)}
 	if t.order < 0 {
-		return clierr.Usagef("invalid value %q for --sort: must be %s", opts.sort, output.OneOf(orderNames()))
+		return clierr.Usagef("invalid value %q for --sort: must be %s", opts.sort, output.OneOf(orderNames(opts.callers)))
 	}
 	if opts.interval < 100*time.Millisecond {
 		return clierr.Usagef("invalid value %v for --interval: must be at least 100ms", opts.interval)
 	}
 	var err error
-	if t.client, err = newStatusClient(env); err != nil {
+	if t.client, err = newStatusClient(env, opts.callers); err != nil {
 		return err
 	}
 	defer t.client.close()
@@ -111,6 +134,9 @@ func runTop(ctx context.Context, env *cmdutil.Env, opts topOptions) error {
 
 func (t *top) addSample(next statusSample) {
 	t.previous, t.current, t.lastError = t.current, next, ""
+	if t.callers {
+		return
+	}
 	t.view = compareSamples(&t.previous, &t.current)
 	if t.view.IntervalMillis == 0 {
 		return
@@ -137,7 +163,7 @@ func (t *top) print(ctx context.Context, once bool) error {
 		if err := t.write(first); err != nil {
 			return err
 		}
-		if once && !t.view.Health.Serving {
+		if once && !t.callers && !t.view.Health.Serving {
 			return clierr.Exit(clierr.ExitUnavailable)
 		}
 		if once {
@@ -146,13 +172,23 @@ func (t *top) print(ctx context.Context, once bool) error {
 	}
 }
 
+func (t *top) lines(s topScreen) []string {
+	if t.callers {
+		return s.callerLines(callerOrders[t.order].sorted(t.current.callers))
+	}
+	s.order = topOrders[t.order]
+	return s.lines(&t.view)
+}
+
 func (t *top) write(first bool) error {
+	if t.printer.Format == "json" && t.callers {
+		return output.PrintJSONLine(t.printer.Out, wire.FromCallers(callerOrders[t.order].sorted(t.current.callers)))
+	}
 	if t.printer.Format == "json" {
 		topOrders[t.order].sort(t.view.Members)
 		return output.PrintJSONLine(t.printer.Out, &t.view)
 	}
-	s := topScreen{order: topOrders[t.order]}
-	text := strings.Join(s.lines(&t.view), "\n") + "\n"
+	text := strings.Join(t.lines(topScreen{}), "\n") + "\n"
 	if !first {
 		text = "\n" + text
 	}
@@ -258,13 +294,14 @@ func (t *top) updateLoop(ctx context.Context, out *os.File, keys <-chan byte) er
 
 // handleKey processes a pressed key. quit is true if the key ends the program.
 func (t *top) handleKey(key byte, paused *bool) (quit bool) {
+	orders := len(orderNames(t.callers))
 	switch key {
 	case 'q', 'Q', 3, 4: // Ctrl-C and Ctrl-D: in raw mode they are keys
 		return true
 	case 's', 'S':
-		t.order = (t.order + 1) % len(topOrders)
+		t.order = (t.order + 1) % orders
 	case 'r', 'R':
-		t.order = (t.order + len(topOrders) - 1) % len(topOrders)
+		t.order = (t.order + orders - 1) % orders
 	case 'p', 'P', ' ':
 		*paused = !*paused
 	}
@@ -282,15 +319,15 @@ func terminalSize(out *os.File) [2]int {
 func (t *top) draw(out io.Writer, size [2]int, paused bool) {
 	s := topScreen{
 		width: size[0], height: size[1], colour: useColour(), utf8: useUTF8(),
-		order: topOrders[t.order], rates: t.rates, lastError: t.lastError,
-		footer: fmt.Sprintf("q quit  s sort: %s  p pause  every %v", topOrders[t.order].name, t.interval),
+		rates: t.rates, lastError: t.lastError,
+		footer: fmt.Sprintf("q quit  s sort: %s  p pause  every %v", orderNames(t.callers)[t.order], t.interval),
 	}
 	if paused {
 		s.footer = "PAUSED  " + s.footer
 	}
 	var b strings.Builder
 	b.WriteString(homeCursor)
-	for i, line := range s.lines(&t.view) {
+	for i, line := range t.lines(s) {
 		if i > 0 {
 			b.WriteString("\r\n")
 		}

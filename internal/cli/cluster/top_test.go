@@ -40,7 +40,7 @@ func testSample(seconds int) statusSample {
 		},
 	}
 	s.Members[1].Wrong = []client.MemberProblem{{Name: "memory", Reason: "full", Minor: true}}
-	return statusSample{s, time.Date(2026, 1, 2, 3, 4, seconds, 0, time.UTC)}
+	return statusSample{status: s, at: time.Date(2026, 1, 2, 3, 4, seconds, 0, time.UTC)}
 }
 
 func TestCompareSamples(t *testing.T) {

@@ -13,11 +13,12 @@ import (
 type statusClient struct {
 	client  *client.Client
 	timeout time.Duration // per endpoint; 0 means no timeout
+	callers bool          // request the callers instead of the status
 }
 
-func newStatusClient(env *cmdutil.Env) (*statusClient, error) {
+func newStatusClient(env *cmdutil.Env, callers bool) (*statusClient, error) {
 	c, err := env.Connect()
-	return &statusClient{c, env.Timeout}, err
+	return &statusClient{c, env.Timeout, callers}, err
 }
 
 func (c *statusClient) close() { _ = c.client.Close() }
@@ -39,6 +40,10 @@ func (c *statusClient) request(ctx context.Context, s *statusSample) (err error)
 		ctx, cancel = context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 	}
-	s.status, err = c.client.ClusterStatus(ctx)
+	if c.callers {
+		s.callers, err = c.client.Callers(ctx)
+	} else {
+		s.status, err = c.client.ClusterStatus(ctx)
+	}
 	return err
 }

@@ -72,8 +72,9 @@ func timesOf(d *kv.DurationHistogram) topTimes {
 }
 
 type statusSample struct {
-	status client.ClusterStatus
-	at     time.Time
+	callers kv.CallerReport // only with --callers, which leaves status empty
+	status  client.ClusterStatus
+	at      time.Time
 }
 
 // compareSamples computes the rates between two samples. They are 0 if before is the zero value.

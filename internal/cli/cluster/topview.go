@@ -145,7 +145,11 @@ func (s *topScreen) lines(v *topView) []string {
 	out = append(out, "")
 	members := append([]topMember(nil), v.Members...)
 	s.order.sort(members)
-	out = append(out, s.table(members)...)
+	return s.withFooter(append(out, s.table(members)...))
+}
+
+// withFooter cuts the lines to the height of the screen, and adds the footer.
+func (s *topScreen) withFooter(out []string) []string {
 	if s.footer == "" {
 		return out
 	}

@@ -24,7 +24,7 @@ const (
 )
 
 // CheckQuorum returns [kv.ErrNoLeader] if no endpoint can serve a linearizable read, or the error of the read if a
-// member has another cluster ID than the profile. The caller must be permitted to read key.
+// member has another cluster ID than the profile or the token is suspended. The caller must be permitted to read key.
 func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
@@ -38,7 +38,7 @@ func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	switch err := <-results; {
 	case kv.CodeOf(err) != kv.Unavailable:
 		return nil
-	case errors.Is(err, client.ErrOtherCluster):
+	case errors.Is(err, client.ErrOtherCluster), errors.Is(err, kv.ErrTokenSuspended):
 		return err
 	}
 	return kv.ErrNoLeader
@@ -61,6 +61,9 @@ func ReportOutages(ctx context.Context, w io.Writer, s kv.KV, key []byte) (stop 
 				reportedOther = true
 				fmt.Fprintf(w, "waiting: changes can be missing: %v\n  If the cluster was restored from a backup, "+
 					"run 'concord login --refresh', and then restart this command.\n", err)
+			case !reportedOutage && errors.Is(err, kv.ErrTokenSuspended):
+				reportedOutage = true
+				fmt.Fprintf(w, "waiting: %v; the command continues when the token is resumed\n", err)
 			case !reportedOutage:
 				reportedOutage = true
 				fmt.Fprintf(w, "waiting: no response from the cluster for %v, so changes can be missing; "+

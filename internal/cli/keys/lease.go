@@ -168,7 +168,11 @@ func newLeaseTTLCommand(std cmdutil.Streams) *cobra.Command {
 func newLeaseListCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{Use: "ls", Short: "List the leases", Args: cobra.NoArgs, Aliases: []string{"list"}}
+	long := cmd.Flags().Bool("long", false, "also print the TTL, the remaining time, the number of keys and the creator")
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error {
+		if *long {
+			return printLeaseDetails(ctx, env)
+		}
 		return env.PrintNames(ctx, "leases", func(ctx context.Context, c *client.Client) ([]string, kv.Header, error) {
 			res, err := c.Leases(ctx)
 			ids := make([]string, len(res.IDs))
@@ -178,4 +182,25 @@ func newLeaseListCommand(std cmdutil.Streams) *cobra.Command {
 			return ids, res.Header, err
 		})
 	})
+}
+
+func printLeaseDetails(ctx context.Context, env *cmdutil.Env) error {
+	all, err := cmdutil.Call(ctx, env, (*client.Client).DescribeLeases)
+	if err != nil {
+		return err
+	}
+	if env.Format == "json" {
+		leases := make([]map[string]any, len(all))
+		for i, l := range all {
+			leases[i] = map[string]any{
+				"id": l.ID.String(), "ttl_ms": l.TTL.Milliseconds(), "left_ms": l.Left.Milliseconds(), "key_count": l.KeyCount, "creator": l.Creator,
+			}
+		}
+		return output.PrintJSON(env.Out, map[string]any{"leases": leases})
+	}
+	rows := make([][]string, len(all))
+	for i, l := range all {
+		rows[i] = []string{l.ID.String(), kv.FormatDuration(l.TTL), kv.FormatDuration(l.Left), fmt.Sprint(l.KeyCount), output.OrDash(l.Creator)}
+	}
+	return output.PrintTable(env.Out, []string{"ID", "TTL", "REMAINING", "KEYS", "CREATED BY"}, rows)
 }

@@ -19,7 +19,7 @@ interface Self { auth_enabled: boolean; name: string; roles: string[]; permissio
 interface User { name: string; roles: string[]; no_password: boolean }
 interface Role { name: string; permissions: Permission[] }
 interface Token { id: string; name: string; roles: string[]; permissions: Permission[]; age_ms: number; left_ms: number | null;
-  last_used: string }
+  limits?: TokenLimits; last_used: string }
 interface Reader { kind: string; name: string; access: Permission['access']; roles: string[] }
 
 interface Status {
@@ -72,7 +72,10 @@ interface Job {
   id: string; entry: string; state: JobState; attempts: number; delay_ms?: number; reason?: string;
   data?: string; data_base64?: string; size: number;
 }
-interface Lease { id: string; ttl_ms: number; left_ms: number; key_count: number; keys: Item[]; internal?: boolean }
+interface Lease { id: string; ttl_ms: number; left_ms: number; key_count: number; keys: Item[]; internal?: boolean; creator?: string }
+interface TokenLimits { rate: number; watches: number; leases: number; suspended: boolean }
+interface Caller { name: string; requests_total: number; rejected_total: number; requests_per_s: number; rejected_per_s: number;
+  streams: number; watches: number; leases: number; limits?: TokenLimits }
 
 /** A key as the console has read it. The value is missing if it is too large to show. */
 interface Entry { item: Item; value?: Bytes; size: number; readAt: number; cluster: string }

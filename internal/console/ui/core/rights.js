@@ -7,6 +7,7 @@ import { self } from './session.js';
 const hasRole = (role) => self.value?.roles.some((own) => own === role || own === 'root') ?? false;
 export const isRoot = () => hasRole('root');
 export const managesCluster = () => hasRole('concord:cluster');
+export const readsTelemetry = () => hasRole('concord:telemetry');
 export const managesAuth = () => hasRole('concord:auth');
 
 /** Returns the keys of a permission: from key to end, exclusive. The end '\0' means no limit. @param {Permission} permission */

@@ -1,4 +1,4 @@
-import { readableScopes, readsEverything, readsServices } from '../core/rights.js';
+import { readableScopes, readsEverything, readsServices, readsTelemetry } from '../core/rights.js';
 
 /**
  * @typedef {object} ViewEntry
@@ -18,5 +18,6 @@ export const views = {
   queues: { title: 'Queues', load: () => import('../views/queues/view.js'), listed: readsSomething },
   locks: { title: 'Locks', load: () => import('../views/locks.js'), listed: readsSomething },
   leases: { title: 'Leases', load: () => import('../views/leases.js'), listed: readsEverything },
+  callers: { title: 'Callers', load: () => import('../views/callers.js'), listed: readsTelemetry },
   permissions: { title: 'Permissions', load: () => import('../views/permissions/view.js') },
 };

@@ -1,6 +1,6 @@
 import { html } from '../lib/preact.js';
 import { call, get } from '../core/api.js';
-import { field, show } from '../core/bytes.js';
+import { field, show, showText } from '../core/bytes.js';
 import { concord, curl } from '../core/commands.js';
 import { count, duration, number } from '../core/format.js';
 import { useQuery } from '../core/query.js';
@@ -90,6 +90,7 @@ export function View({ params: { after, filter, internal } }) {
       cell: ({ left_ms: left, ttl_ms: ttl }) => html`
         <span><progress aria-hidden="true" max=${ttl} value=${left} /> ${duration(left)}</span>`,
     },
+    { name: 'Created by', cell: (lease) => showText(lease.creator ?? '–') },
     { name: 'Keys', cell: (lease) => html`<${Keys} lease=${lease} limit=${keysPerRow} />` },
     {
       name: '',
