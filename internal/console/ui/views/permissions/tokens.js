@@ -105,7 +105,10 @@ export function Tokens() {
     <button class="primary" onClick=${() => open(CreateToken, { done: created })}><${Icon} name="plus" />New token</button>`;
   /** @type {import('../../parts/layout.js').Column<Token>[]} */
   const columns = [
-    { name: 'Token', cell: (t) => html`<strong title="ID ${t.id}">${showText(labelOf(t))}${t.limits?.suspended && ' (suspended)'}</strong>` },
+    {
+      name: 'Token',
+      cell: (t) => html`<strong title="ID ${t.id}">${showText(labelOf(t))}${t.limits?.suspended && ' (suspended)'}</strong>`,
+    },
     { name: 'Permits', cell: (t) => html`<div><${Roles} roles=${t.roles} /><${Permissions} permissions=${t.permissions} /></div>` },
     { name: 'Created', cell: (t) => ago(t.age_ms) },
     { name: 'Expires', cell: (t) => (t.left_ms === null ? 'Never' : `in ${duration(t.left_ms)}`) },
