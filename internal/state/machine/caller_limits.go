@@ -146,7 +146,7 @@ func (c *stateSnapshot) readCallers(s *sectionReader) {
 	s.repeat(uint64(c.leases.Len()), func() {
 		name := string(s.bytes(math.MaxUint16))
 		s.repeat(uint64(c.leases.Len()), func() {
-			if id := kv.LeaseID(s.uint()); !c.leases.SetCreator(id, name) {
+			if id := kv.LeaseID(s.int()); !c.leases.SetCreator(id, name) {
 				s.failf("lease %v does not exist or has two creators", id)
 			}
 		})
