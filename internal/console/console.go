@@ -1,4 +1,4 @@
-// Package console serves the web console: the static files in the directory ui, which use only the
+// Package console serves the web console: the bundles of the directory ui, which use only the
 // public HTTP API. docs/contributing/console.md describes how to change them.
 package console
 
@@ -11,7 +11,6 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
-	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -22,7 +21,7 @@ import (
 // Path is the path of the console on a member.
 const Path = "/ui/"
 
-//go:embed ui
+//go:embed ui/index.html ui/icon.svg ui/lib/main.* ui/lib/codemirror.js ui/lib/uplot.js ui/lib/yaml.js ui/lib/licenses.txt
 var embedded embed.FS
 
 // contentTypes lists the served kinds of files. Package mime would use the tables of the operating
@@ -46,21 +45,8 @@ type file struct {
 	hash              string
 }
 
-// commentLines matches the line comments and JSDoc blocks that have their lines for themselves.
-var commentLines = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^ *(//.*|/\*\*([^*]|\*[^/])*\*/)$`) })
-
-// withoutComments makes a script smaller, and keeps its line numbers.
-func withoutComments(script []byte) []byte {
-	return commentLines().ReplaceAllFunc(script, func(comment []byte) []byte {
-		return bytes.Repeat([]byte("\n"), bytes.Count(comment, []byte("\n")))
-	})
-}
-
 func load(name string) *file {
 	plain, _ := embedded.ReadFile(name) // the name is from the same file system
-	if path.Ext(name) == ".js" && path.Dir(name) != "ui/lib" {
-		plain = withoutComments(plain)
-	}
 	var compressed bytes.Buffer
 	w, _ := gzip.NewWriterLevel(&compressed, gzip.BestCompression) // the level is valid
 	_, _ = w.Write(plain)                                          // a bytes.Buffer returns no error

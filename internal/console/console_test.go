@@ -1,68 +1,46 @@
 package console
 
 import (
-	"bytes"
 	"io/fs"
-	"path"
 	"regexp"
-	"strings"
 	"testing"
 )
 
-// references matches the files that a page or a module loads at once, but not those of import().
-var references = regexp.MustCompile(`(?m)(?:^import .* from '|(?:href|src)=")([\w./]+\.(?:js|css|svg))['"]`)
+func TestFirstViewNeedsFewSmallFiles(t *testing.T) {
+	page := load("ui/index.html")
+	size, links := len(page.compressed), regexp.MustCompile(`(?:href|src)="(.*?)"`).FindAllSubmatch(page.plain, -1)
+	for _, link := range links {
+		f := load("ui/" + string(link[1]))
+		if size += len(f.compressed); len(f.plain) == 0 {
+			t.Errorf("%s is not embedded", link[1])
+		}
+	}
+	if len(links) != 3 || size > 80<<10 {
+		t.Errorf("got %d files with %d KiB, want an icon, a script and a style sheet with at most 80 KiB", len(links), size>>10)
+	}
+}
 
-func addWithReferences(t *testing.T, sizes map[string]int, name string) {
-	if _, known := sizes[name]; known {
-		return
+func TestLibrariesLoadOnDemand(t *testing.T) {
+	imports := regexp.MustCompile(`import\("\./(.*?)"\)`).FindAllSubmatch(load("ui/lib/main.js").plain, -1)
+	if len(imports) == 0 {
+		t.Error("the script loads no library on demand")
 	}
-	f := load(name)
-	if sizes[name] = len(f.compressed); len(f.plain) == 0 {
-		t.Errorf("%s is missing", name)
-	}
-	for _, match := range references.FindAllSubmatch(f.plain, -1) {
-		if target := string(match[1]); path.Ext(target) == ".js" || path.Ext(name) == ".html" {
-			addWithReferences(t, sizes, path.Join(path.Dir(name), target))
+	for _, match := range imports {
+		if _, err := fs.Stat(embedded, "ui/lib/"+string(match[1])); err != nil {
+			t.Errorf("a library is not embedded: %v", err)
 		}
 	}
 }
 
 func TestCompressedSize(t *testing.T) {
-	sizes := map[string]int{}
-	check := func(what string, limit int) {
-		total := 0
-		for _, size := range sizes {
-			total += size
-		}
-		t.Logf("%s: %d files, %d KiB", what, len(sizes), total>>10)
-		if total > limit {
-			t.Errorf("%s: got %d bytes, want at most %d", what, total, limit)
-		}
-	}
-	addWithReferences(t, sizes, "ui/index.html")
-	addWithReferences(t, sizes, "ui/views/overview/view.js")
-	check("first view", 80<<10)
-	page := load("ui/index.html").plain
-	for name := range sizes {
-		if path.Ext(name) == ".js" && !bytes.Contains(page, []byte(`"`+strings.TrimPrefix(name, "ui/")+`"`)) {
-			t.Errorf("index.html does not preload %s, which the first view needs", name)
-		}
-	}
-	err := fs.WalkDir(embedded, "ui", func(name string, _ fs.DirEntry, err error) error {
-		if contentTypes[path.Ext(name)] != "" {
-			addWithReferences(t, sizes, name)
+	size := 0
+	err := fs.WalkDir(embedded, "ui", func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			size += len(load(name).compressed)
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	check("all files", 300<<10)
-}
-
-func TestWithoutComments(t *testing.T) {
-	const code = "/** @type {A} */ (a).b('//c'); /** d */\nf();\n"
-	if got := string(withoutComments([]byte("// a\n  /**\n   * b\n   */\n" + code + "/** e */"))); got != "\n\n\n\n"+code {
-		t.Errorf("got %q, want four empty lines and %q", got, code)
+	if err != nil || size > 300<<10 {
+		t.Errorf("got %d KiB (%v), want at most 300", size>>10, err)
 	}
 }

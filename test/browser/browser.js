@@ -51,6 +51,13 @@ export async function openPage(t, url, options = {}) {
   return page;
 }
 
+/** Lets a test import single modules of the console. A member serves only their bundle, which has its own copy of their state. */
+export async function withModules(page) {
+  const pathOf = (route) => join(import.meta.dirname, '../../internal/console', new URL(route.request().url()).pathname);
+  await page.route('**/ui/**/*.js', (route) => route.fulfill({ path: pathOf(route) }));
+  return page;
+}
+
 export const click = (scope, name, role = 'button') => scope.getByRole(role, { name, exact: true }).click();
 export const see = (scope, text) => scope.getByText(text).first().waitFor();
 export const dialog = (page) => page.getByRole('dialog').last();

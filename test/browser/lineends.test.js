@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { click, confirm, openPage, see, startCluster, typeInLine, visit } from './browser.js';
+import { click, confirm, openPage, see, startCluster, typeInLine, visit, withModules } from './browser.js';
 
 const seed = Number(process.env.SEED ?? 1);
 
@@ -126,6 +126,6 @@ async function inPage(state) {
 
 test(`random edits change no other bytes (seed ${seed})`, async (t) => {
   const cluster = await startCluster(t);
-  const failures = await (await openPage(t, cluster.url)).evaluate(inPage, seed);
+  const failures = await (await withModules(await openPage(t, cluster.url))).evaluate(inPage, seed);
   assert.deepEqual(failures.slice(0, 3), []);
 });

@@ -35,26 +35,39 @@ async function timed(action) {
   return `${Math.round(performance.now() - began)} ms`;
 }
 
-test('measure', async (t) => {
+/** Opens an address, and returns the time until an element exists, and the console's files until then. */
+async function load(page, url, selector) {
+  await page.goto(url, { waitUntil: 'commit' });
+  return page.evaluate(async (wanted) => {
+    do await new Promise(requestAnimationFrame); while (!document.querySelector(wanted));
+    const files = performance.getEntries().filter(({ name }) => name.includes('/ui/'));
+    return { ms: performance.now(), files: files.length, bytes: files.reduce((sum, f) => sum + f.encodedBodySize, 0) };
+  }, selector);
+}
+
+test('first view', async (t) => {
+  const cluster = await startCluster(t);
+  const [empty, first] = [[], []];
+  for (let round = 0; round < 5; round++) {
+    const page = await openPage(t, `${cluster.url}/livez`); // with an empty cache
+    await sleep(round === 0 ? 5000 : 1000); // Chromium is still busy with its start
+    empty.push(await load(page, `${cluster.url}/livez`, 'body'));
+    first.push(await load(page, `${cluster.url}/ui/`, '.verdict'));
+    await page.close();
+  }
+  const times = (rounds) => `${rounds.map(({ ms }) => Math.round(ms)).join(', ')} ms`;
+  t.diagnostic(`empty page: ${times(empty)}`);
+  t.diagnostic(`first view: ${times(first)}; ${first[0].files} files, ${Math.round(first[0].bytes / 1024)} KiB`);
+});
+
+test('many keys', async (t) => {
   const cluster = await startCluster(t);
   await cluster.run(['load', '-'], Array.from({ length: keys }, (_, i) => `{"key":"k/${nameOf(i)}","value":"${i}"}\n`).join(''));
   await sleep(5000); // the member writes a snapshot
   const alone = await loadOf(cluster);
 
-  const page = await openPage(t, `${cluster.url}/livez`);
-  await sleep(5000); // Chromium is still busy with its start
-  await page.goto(`${cluster.url}/livez`, { waitUntil: 'commit' });
-  const empty = await page.evaluate(() => new Promise(requestAnimationFrame).then(() => performance.now()));
-  t.diagnostic(`empty page: ${Math.round(empty)} ms`);
-  await page.goto(`${cluster.url}/ui/`, { waitUntil: 'commit' });
-  const first = await page.evaluate(async () => {
-    while (!document.querySelector('.verdict')) await new Promise(requestAnimationFrame);
-    const files = [...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')];
-    return { ms: performance.now(),
-      bytes: files.filter(({ name }) => name.includes('/ui/')).reduce((sum, f) => sum + f.encodedBodySize, 0) };
-  });
-  t.diagnostic(`first view: ${Math.round(first.ms)} ms, ${Math.round(first.bytes / 1024)} KiB`);
-
+  const page = await openPage(t, `${cluster.url}/ui/`);
+  await page.locator('.verdict').waitFor();
   const open = (address, name) => timed(() => visit(page, address).then(() => row(page, name).waitFor()));
   t.diagnostic(`open a folder with ${keys} keys: ${await open('#/keys?prefix=k/', nameOf(5))}`);
   await see(page, 'Live');

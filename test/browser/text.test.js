@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { openPage, startCluster } from './browser.js';
+import { openPage, startCluster, withModules } from './browser.js';
 
 const seed = Number(process.env.SEED ?? 1);
 
@@ -45,7 +45,7 @@ async function inPage(state) {
 
 test(`merges, imports and quotes keep the text (seed ${seed})`, async (t) => {
   const cluster = await startCluster(t);
-  const { failures, quoted } = await (await openPage(t, cluster.url)).evaluate(inPage, seed);
+  const { failures, quoted } = await (await withModules(await openPage(t, cluster.url))).evaluate(inPage, seed);
   assert.deepEqual(failures.slice(0, 3), []);
   const received = await cluster.shell(`printf '%s\\0' ${quoted.map(([word]) => word).join(' ')} | base64`);
   assert.deepEqual(Buffer.from(received, 'base64').toString('latin1').split('\0').slice(0, -1), quoted.map(([, bytes]) => atob(bytes)));

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { click, confirm, dialog, logInWithToken, openPage, see, startCluster, typeInLine, visit } from './browser.js';
+import { click, confirm, dialog, logInWithToken, openPage, see, startCluster, typeInLine, visit, withModules } from './browser.js';
 import { eventually } from './cluster.js';
 
 const choose = (page, text) => page.locator('[type=file]').setInputFiles({ name: 'f', mimeType: 'text/plain', buffer: Buffer.from(text) });
@@ -190,10 +190,12 @@ test('commands name the default address, and break only the chosen holder', asyn
   await cluster.shell(await dialog(page).locator('.command code').first().textContent());
   assert.equal((await cluster.api('GET', 'locks/pool')).locks.length, 1);
 
+  await withModules(page);
   assert.equal(await page.evaluate(async (base) => {
-    const [{ concord }, { ownMember }] = await Promise.all(['commands', 'session'].map((name) => import(`${base}/ui/core/${name}.js`)));
+    const [{ concord }, session] = await Promise.all(['commands', 'session'].map((name) => import(`${base}/ui/core/${name}.js`)));
+    await session.refreshCluster();
     history.replaceState(null, '', '/proxy/ui/');
-    ownMember().client_addrs = ['127.0.0.1:2379'];
+    session.ownMember().client_addrs = ['127.0.0.1:2379'];
     const line = concord('del', ['a']);
     history.replaceState(null, '', '/ui/');
     return line;
