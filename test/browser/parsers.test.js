@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { show, showText, toBytes } from '../../internal/console/ui/core/bytes.js';
+import { number } from '../../internal/console/ui/core/format.js';
 import { looksSecret } from '../../internal/console/ui/core/secrets.js';
 import { durationProblem, parsePastTime } from '../../internal/console/ui/core/times.js';
 
@@ -46,5 +47,11 @@ test('the usual secrets are recognized', () => {
   for (const value of values) assert.ok(looksSecret('a', value), value);
   for (const text of ['tokenizer', 'bypass', 'keyboard', 'key', 'max_tokens', 'http://db:80/a@b', 'a'.repeat(1 << 21)]) {
     assert.ok(!looksSecret(`app/${text}`, `${text}=1`), text.slice(0, 20));
+  }
+});
+
+test('numbers have the English format', () => {
+  for (const n of [0, 0.05, 999, 1000, -123, -123456, 1234.5678, 999.9999, Number.MAX_SAFE_INTEGER]) {
+    assert.equal(number(n), n.toLocaleString('en-US'));
   }
 });

@@ -1,6 +1,6 @@
 // The frame around all views.
 
-import { html, useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from '../lib/preact.js';
+import { html, useErrorBoundary, useLayoutEffect, useRef, useState } from '../lib/preact.js';
 import { clusterID, isStarting, loginNeeded } from '../core/api.js';
 import { route } from '../core/route.js';
 import { outage, self, useClusterName } from '../core/session.js';
@@ -21,7 +21,7 @@ function CurrentView({ name }) {
   const [crash] = useErrorBoundary((error) => console.error(error));
   const { params } = useStore(route);
   useStore(self);
-  useEffect(() => void (view && imported(view.load()).then(setLoaded)), []);
+  useLayoutEffect(() => void (view && imported(view.load()).then(setLoaded)), []);
   if (!view) return html`<${Empty} icon="search" title="This page does not exist"><p><a href="#/">Open the overview</a></p><//>`;
   if (view.listed?.() === false) {
     return html`
