@@ -12,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
+	"github.com/concord-kv/concord/internal/stack"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -55,6 +56,7 @@ type renewal struct {
 
 // serve receives all requests of the stream.
 func (k *keepAliveStream) serve() {
+	stack.Grow()
 	// Many streams have only one request, so the first request needs no queue and no further goroutine.
 	r, err := k.receive()
 	if err == nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/router"
+	"github.com/concord-kv/concord/internal/stack"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
 )
@@ -31,7 +32,7 @@ type counter struct{ metrics *metrics.Metrics }
 func (s counter) countUnary(service string, m *grpc.MethodDesc) {
 	handle, c := m.Handler, s.metrics.AddMethod(service, m.MethodName, "unary")
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
-		growStack()
+		stack.Grow()
 		began := c.Begin()
 		resp, err := handle(srv, ctx, decode, by)
 		c.End(began, codeOf(err))

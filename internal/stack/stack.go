@@ -1,0 +1,23 @@
+// Package stack enlarges the stack of a new goroutine in one step; see design decision 9 in docs/contributing/adr.
+package stack
+
+// Grow makes sure that the calling goroutine has 4 KiB of free stack. Go enlarges a stack by copying it.
+// With an early call of Grow, this happens only once, while the stack is still almost empty.
+func Grow() { useFrame(false) }
+
+//go:noinline
+func useFrame(use bool) byte {
+	if use {
+		var frame [4608]byte
+		return touch(frame[:])
+	}
+	return 0
+}
+
+// touch uses frame, so that the compiler does not remove it.
+func touch(frame []byte) byte {
+	for i := range frame {
+		frame[i] = byte(i) ^ frame[i/2]
+	}
+	return frame[len(frame)-1]
+}
