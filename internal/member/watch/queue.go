@@ -11,7 +11,8 @@ type queue struct {
 	mu      sync.Mutex
 	waiting []*Watch // from first on
 	first   int
-	taken   int64 // number of watches that workers have taken
+	taken   int64    // number of watches that workers have taken
+	paused  []*Watch // see [queue.pause]
 	// deferred contains the calls of [Watch.Defer], oldest first.
 	deferred []deferredCall
 	// standby is true while a newly started worker goroutine has not taken its first watch. If the
@@ -36,6 +37,11 @@ const maxIdleQueue = 1024
 func (q *queue) add(w *Watch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.push(w)
+}
+
+// push appends w to the queue. q.mu must be held.
+func (q *queue) push(w *Watch) {
 	if n := len(q.waiting); n == cap(q.waiting) && q.first > n/2 { // reuse the memory of watches that were taken
 		left := copy(q.waiting, q.waiting[q.first:])
 		clear(q.waiting[left:])

@@ -3,6 +3,7 @@ package watch
 import (
 	"math"
 	"sync"
+	"time"
 
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -25,6 +26,13 @@ const (
 type revisions struct {
 	from, to kv.Revision   // the first and the last one
 	list     []kv.Revision // all of them in ascending order; nil means each revision from the first to the last one
+}
+
+func (r revisions) count() int {
+	if r.list != nil {
+		return len(r.list)
+	}
+	return int(r.to - r.from + 1)
 }
 
 // after returns the revisions above last.
@@ -51,6 +59,7 @@ func (r revisions) each(read func(from, to kv.Revision) (more bool, err error)) 
 }
 
 func (w *Watch) readChanged() (more bool, err error) {
+	w.pace.busy = false
 	var buf [16]kv.Revision // usually sufficient
 	revs, complete := w.watcher.TakeRevisions(buf[:0])
 	if len(revs) == 0 {
@@ -76,6 +85,7 @@ func (w *Watch) read(r revisions) (more bool, err error) {
 			return false, err
 		}
 		if events > 0 {
+			w.pace.delivered(min(events, r.count()), time.Since(w.set.created))
 			w.report(observe.WatchDispatched, events, r.to-last)
 		}
 		r = r.after(last)

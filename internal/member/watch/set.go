@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -26,10 +27,11 @@ type Member interface {
 
 // Set contains the watches of a member.
 type Set struct {
-	member Member
-	state  *machine.Machine
-	events *observe.Hub
-	woken  queue
+	member  Member
+	state   *machine.Machine
+	events  *observe.Hub
+	woken   queue
+	created time.Time
 
 	mu   sync.Mutex
 	open []*Watch
@@ -47,7 +49,7 @@ type unreadEvents struct {
 
 // NewSet returns an empty Set.
 func NewSet(m Member, state *machine.Machine, events *observe.Hub) *Set {
-	return &Set{member: m, state: state, events: events}
+	return &Set{member: m, state: state, events: events, created: time.Now()}
 }
 
 func (s *Set) add(w *Watch) {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/stack"
 	"github.com/concord-kv/concord/internal/state/mvcc"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -41,6 +42,7 @@ type Watch struct {
 	caller  *kv.Caller // nil if the caller may read all keys
 	watcher mvcc.Watcher
 	signals signals
+	pace    pace
 	next    kv.Revision // the first revision that was not delivered
 	// reported is the last revision whose events were all delivered. It does not exceed the current
 	// revision, even if the watch starts at a future revision.
@@ -118,6 +120,7 @@ func (w *Watch) AskProgress() (first bool) {
 func (w *Watch) Defer(f func()) bool { return w.set.woken.addDeferred(f) }
 
 func (w *Watch) run() {
+	stack.Grow()
 	if err := w.deliver(); err != nil && err != errParked {
 		w.handler.Take(kv.WatchBatch{}, err)
 	}
@@ -256,7 +259,8 @@ func isClosed(c <-chan struct{}) bool {
 // goroutine can end. The result progress is true if the client requested a progress notification.
 func (w *Watch) wait() (progress bool, err error) {
 	if w.wake == nil {
-		if w.state.CompareAndSwap(running, parked) {
+		// A paused watch does not have the state parked, so that Wake does not add it to the queue.
+		if w.pace.busy && w.set.woken.pause(w) || w.state.CompareAndSwap(running, parked) {
 			return false, errParked
 		}
 		return false, nil
