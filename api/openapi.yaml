@@ -110,6 +110,47 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: putClusterReads
+  /v1/cluster/callers:
+    get:
+      summary: List the load that each token and user causes on all members.
+      description: Requires the role root or concord:telemetry.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Callers'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterCallers
+  /v1/cluster/leases:
+    get:
+      summary: Get the settings for leases (linearizable read).
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/LeaseRules'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterLeases
+    put:
+      summary: Change the settings for leases.
+      description: |-
+        Missing fields keep their values. The cluster needs feature level 3.
+
+        Requires the role root or concord:cluster.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/LeaseRulesChange'}, example: {"protect": true}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/LeaseRules'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putClusterLeases
   /v1/cluster/level:
     get:
       summary: Get the feature level of the cluster (linearizable read).
@@ -139,6 +180,104 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: putClusterLevel
+  /v1/cluster/quotas:
+    get:
+      summary: List the quotas with their use.
+      description: A caller that cannot manage the cluster sees only the prefixes in which it has a permission.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Quotas'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterQuotas
+    put:
+      summary: Create or change the quota of a prefix. Missing limits keep their value.
+      description: Requires the role root or concord:cluster.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/QuotaChange'}, example: {"prefix": "team-a/", "max_bytes": 67108864, "max_keys": 100000}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Quota'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putClusterQuotas
+    delete:
+      summary: Remove the quota of a prefix.
+      description: Requires the role root or concord:cluster.
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, example: app/, description: The exact prefix.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/RemovedRule'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteClusterQuotas
+  /v1/cluster/schemas:
+    get:
+      summary: List the schemas.
+      description: A caller that cannot manage the cluster sees only the prefixes in which it has a permission.
+      parameters:
+        - {name: prefix, in: query, schema: {type: string}, example: app/, description: 'Return only the schema of exactly this prefix, with its document.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/KeySchemas'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterSchemas
+    put:
+      summary: Create or replace the schema of a prefix. Existing keys are not checked.
+      description: Requires the role root or concord:cluster.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/KeySchema'}, example: {"prefix": "app/", "document": "{\"required\": [\"port\"]}"}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/KeySchema'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putClusterSchemas
+    delete:
+      summary: Remove the schema of a prefix.
+      description: Requires the role root or concord:cluster.
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, example: app/, description: The exact prefix.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/RemovedRule'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteClusterSchemas
+  /v1/cluster/schemas/check:
+    post:
+      summary: Check writes against the schemas, without executing them.
+      description: The caller needs the write permission for the keys.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/PlannedWrites'}, example: {"writes": [{"key": "app/port", "value": "80"}, {"key": "app/host"}]}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Violations'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postClusterSchemasCheck
   /v1/cluster/add:
     post:
       summary: Add a member as a learner, before it is started.
@@ -366,6 +505,26 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: deleteAuthTokensByName
+    patch:
+      summary: Change the limits of an access token, or suspend or resume it.
+      description: |-
+        Missing fields keep their values. The cluster needs feature level 3.
+
+        Requires the role root or concord:auth.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: 'The ID or name of the token, or the SHA-256 of its secret. The secret itself is rejected.'}
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/TokenChange'}, example: {"rate": 100}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ChangedToken'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: patchAuthTokensByName
   /v1/auth/can:
     post:
       summary: Check whether a user or token may read or write keys.
@@ -1175,7 +1334,7 @@ paths:
       description: The caller needs the permission to read the keys of all leases.
       parameters:
         - {name: start-after, in: query, schema: {type: string}, description: List only leases with a higher ID than this hexadecimal ID.}
-        - {name: contains, in: query, schema: {type: string}, description: 'Only leases with this text in their ID or in a key, in any letter case. A page can then be empty.'}
+        - {name: contains, in: query, schema: {type: string}, description: 'Only leases with this text in their ID, creator or keys, in any letter case. A page can be empty.'}
       responses:
         "200":
           description: Done.
@@ -1862,6 +2021,43 @@ components:
         leader_reads: {type: boolean}
         history_ms: {type: integer, format: int64}
         history_bytes: {type: integer, format: int64}
+    Callers:
+      type: object
+      required: [callers, truncated, missing_members]
+      properties:
+        callers: {type: array, items: {$ref: '#/components/schemas/CallerUsage'}, description: 'Up to 1,000 callers, starting with the busiest one.'}
+        truncated: {type: boolean, description: There are more callers.}
+        missing_members: {type: array, items: {type: string}, description: 'The members whose requests, streams and watches are not included.'}
+    CallerUsage:
+      type: object
+      required: [name, requests_total, rejected_total, requests_per_s, rejected_per_s, streams, watches, leases]
+      properties:
+        name: {type: string, description: 'A user, token:NAME, or address:IP for requests without valid credentials.'}
+        requests_total: {type: integer, format: int64, description: 'A member resets its totals when it restarts, or when the caller has been inactive for an hour.'}
+        rejected_total: {type: integer, format: int64, description: Requests that have failed because of a limit or a suspension.}
+        requests_per_s: {type: number}
+        rejected_per_s: {type: number}
+        streams: {type: integer, format: int64}
+        watches: {type: integer, format: int64}
+        leases: {type: integer, format: int64}
+        limits: {$ref: '#/components/schemas/TokenLimits'}
+    TokenLimits:
+      type: object
+      required: [rate, watches, leases, suspended]
+      properties:
+        rate: {type: integer, format: int64, description: Requests per second on each member; 0 means the limit of the member.}
+        watches: {type: integer, format: int64, description: Watches on each member; 0 means the limit of the member.}
+        leases: {type: integer, format: int64, description: Leases in the cluster; 0 means no limit.}
+        suspended: {type: boolean}
+    LeaseRules:
+      type: object
+      required: [protect]
+      properties:
+        protect: {type: boolean, description: Only its creator or an administrator can revoke a lease without keys.}
+    LeaseRulesChange:
+      type: object
+      properties:
+        protect: {type: boolean}
     Level:
       type: object
       required: [level, supported]
@@ -1873,6 +2069,70 @@ components:
       required: [level]
       properties:
         level: {type: integer}
+    Quotas:
+      type: object
+      required: [quotas]
+      properties:
+        quotas: {type: array, items: {$ref: '#/components/schemas/Quota'}}
+    Quota:
+      type: object
+      required: [prefix, max_bytes, max_keys, bytes, keys]
+      properties:
+        prefix: {type: string}
+        max_bytes: {type: integer, format: int64, description: 0 means no limit.}
+        max_keys: {type: integer, format: int64, description: 0 means no limit.}
+        bytes: {type: integer, format: int64, description: The total length of the current keys and values.}
+        keys: {type: integer, format: int64}
+    QuotaChange:
+      type: object
+      required: [prefix]
+      properties:
+        prefix: {type: string}
+        max_bytes: {type: integer, format: int64, description: 0 means no limit.}
+        max_keys: {type: integer, format: int64, description: 0 means no limit.}
+    RemovedRule:
+      type: object
+      required: [prefix]
+      properties:
+        prefix: {type: string}
+    KeySchemas:
+      type: object
+      required: [schemas]
+      properties:
+        schemas: {type: array, items: {$ref: '#/components/schemas/KeySchema'}}
+    KeySchema:
+      type: object
+      required: [prefix]
+      properties:
+        prefix: {type: string, description: It ends with a slash.}
+        document: {type: string, description: The text of a JSON Schema. A request needs it.}
+        warn: {type: boolean, description: 'Whether violations are accepted, and only counted and logged.'}
+    PlannedWrites:
+      type: object
+      required: [writes]
+      properties:
+        writes: {type: array, items: {$ref: '#/components/schemas/PlannedWrite'}}
+    PlannedWrite:
+      type: object
+      description: A put, or without a value the deletion of the key.
+      properties:
+        key: {type: string}
+        key_base64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8.}
+        value: {type: string}
+        value_base64: {type: string, contentEncoding: base64, description: Replaces value if the value is not valid UTF-8.}
+    Violations:
+      type: object
+      required: [violations]
+      properties:
+        violations: {type: array, items: {$ref: '#/components/schemas/Violation'}}
+    Violation:
+      type: object
+      required: [key, rule, expected, warn]
+      properties:
+        key: {type: string}
+        rule: {type: string, description: A keyword of JSON Schema.}
+        expected: {type: string}
+        warn: {type: boolean, description: Whether the write would succeed nevertheless.}
     NewMember:
       type: object
       required: [peer_addrs]
@@ -1966,6 +2226,7 @@ components:
         machine: {type: string, description: The machine whose root token this is. Missing if the token was created below feature level 3.}
         creator: {type: string, description: 'The user that has created the token, or token:NAME. Missing below feature level 3.'}
         origin: {type: string, description: 'The machine whose root token has created the token, directly or through other tokens.'}
+        limits: {$ref: '#/components/schemas/TokenLimits'}
     Permission:
       type: object
       description: Access to one key, to the keys from key to end (exclusive), or, only in requests, to all keys with a prefix. An end that is one zero byte means all keys from key on. Keys that are not valid UTF-8 use the fields with _base64.
@@ -2001,6 +2262,20 @@ components:
       properties:
         id: {type: string}
         name: {type: string}
+        revision: {type: integer, format: int64, description: The revision of the store in this response.}
+        time_ms: {type: integer, format: int64, description: The cluster time of this revision.}
+    TokenChange:
+      type: object
+      properties:
+        rate: {type: integer, format: int64, description: Requests per second on each member; 0 removes the limit of the token.}
+        watches: {type: integer, format: int64, description: Watches on each member; 0 removes the limit of the token.}
+        leases: {type: integer, format: int64, description: Leases in the cluster; 0 removes the limit.}
+        suspended: {type: boolean, description: 'true suspends the token, and false resumes it.'}
+    ChangedToken:
+      type: object
+      required: [token, revision, time_ms]
+      properties:
+        token: {$ref: '#/components/schemas/Token'}
         revision: {type: integer, format: int64, description: The revision of the store in this response.}
         time_ms: {type: integer, format: int64, description: The cluster time of this revision.}
     AccessQuestion:
@@ -2133,6 +2408,7 @@ components:
             - TOO_MANY_UPLOADS
             - OVERLOADED
             - NO_MEMORY
+            - QUOTA_EXCEEDED
             - NO_SPACE
             - RATE_LIMITED
             - TOO_MANY_STREAMS
@@ -2187,8 +2463,13 @@ components:
             - AUTH_SET_UP
             - TOKEN_EXISTS
             - TOKEN_NOT_FOUND
+            - TOKEN_SUSPENDED
+            - TOO_MANY_LEASES
             - TOO_MANY_TOKENS
             - LAST_ROOT
+            - QUOTA_NOT_FOUND
+            - SCHEMA_NOT_FOUND
+            - SCHEMA_VIOLATION
             - LEVEL_TOO_LOW
             - HISTORY_DISABLED
             - HISTORY_GAP
@@ -2747,6 +3028,7 @@ components:
         key_count: {type: integer}
         keys: {type: array, items: {$ref: '#/components/schemas/LeaseKey'}, description: The first ten keys.}
         internal: {type: boolean, description: 'All keys belong to queues or are below _concord/, as those of services.'}
+        creator: {type: string, description: 'The user that has granted the lease, or token:NAME. Missing if it is unknown.'}
     LeaseKey:
       type: object
       properties:

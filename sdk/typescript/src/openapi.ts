@@ -84,6 +84,49 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/callers": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the load that each token and user causes on all members.
+         * @description Requires the role root or concord:telemetry.
+         */
+        get: operations["getClusterCallers"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/leases": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the settings for leases (linearizable read). */
+        get: operations["getClusterLeases"];
+        /**
+         * Change the settings for leases.
+         * @description Missing fields keep their values. The cluster needs feature level 3.
+         *
+         *     Requires the role root or concord:cluster.
+         */
+        put: operations["putClusterLeases"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/level": {
         parameters: {
             query?: never;
@@ -101,6 +144,82 @@ export interface paths {
          */
         put: operations["putClusterLevel"];
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/quotas": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the quotas with their use.
+         * @description A caller that cannot manage the cluster sees only the prefixes in which it has a permission.
+         */
+        get: operations["getClusterQuotas"];
+        /**
+         * Create or change the quota of a prefix. Missing limits keep their value.
+         * @description Requires the role root or concord:cluster.
+         */
+        put: operations["putClusterQuotas"];
+        post?: never;
+        /**
+         * Remove the quota of a prefix.
+         * @description Requires the role root or concord:cluster.
+         */
+        delete: operations["deleteClusterQuotas"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/schemas": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the schemas.
+         * @description A caller that cannot manage the cluster sees only the prefixes in which it has a permission.
+         */
+        get: operations["getClusterSchemas"];
+        /**
+         * Create or replace the schema of a prefix. Existing keys are not checked.
+         * @description Requires the role root or concord:cluster.
+         */
+        put: operations["putClusterSchemas"];
+        post?: never;
+        /**
+         * Remove the schema of a prefix.
+         * @description Requires the role root or concord:cluster.
+         */
+        delete: operations["deleteClusterSchemas"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/schemas/check": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Check writes against the schemas, without executing them.
+         * @description The caller needs the write permission for the keys.
+         */
+        post: operations["postClusterSchemasCheck"];
         delete?: never;
         options?: never;
         head?: never;
@@ -353,7 +472,13 @@ export interface paths {
         delete: operations["deleteAuthTokensByName"];
         options?: never;
         head?: never;
-        patch?: never;
+        /**
+         * Change the limits of an access token, or suspend or resume it.
+         * @description Missing fields keep their values. The cluster needs feature level 3.
+         *
+         *     Requires the role root or concord:auth.
+         */
+        patch: operations["patchAuthTokensByName"];
         trace?: never;
     };
     "/v1/auth/can": {
@@ -1593,6 +1718,62 @@ export interface components {
             /** Format: int64 */
             history_bytes?: number;
         };
+        Callers: {
+            /** @description Up to 1,000 callers, starting with the busiest one. */
+            callers: components["schemas"]["CallerUsage"][];
+            /** @description There are more callers. */
+            truncated: boolean;
+            /** @description The members whose requests, streams and watches are not included. */
+            missing_members: string[];
+        };
+        CallerUsage: {
+            /** @description A user, token:NAME, or address:IP for requests without valid credentials. */
+            name: string;
+            /**
+             * Format: int64
+             * @description A member resets its totals when it restarts, or when the caller has been inactive for an hour.
+             */
+            requests_total: number;
+            /**
+             * Format: int64
+             * @description Requests that have failed because of a limit or a suspension.
+             */
+            rejected_total: number;
+            requests_per_s: number;
+            rejected_per_s: number;
+            /** Format: int64 */
+            streams: number;
+            /** Format: int64 */
+            watches: number;
+            /** Format: int64 */
+            leases: number;
+            limits?: components["schemas"]["TokenLimits"];
+        };
+        TokenLimits: {
+            /**
+             * Format: int64
+             * @description Requests per second on each member; 0 means the limit of the member.
+             */
+            rate: number;
+            /**
+             * Format: int64
+             * @description Watches on each member; 0 means the limit of the member.
+             */
+            watches: number;
+            /**
+             * Format: int64
+             * @description Leases in the cluster; 0 means no limit.
+             */
+            leases: number;
+            suspended: boolean;
+        };
+        LeaseRules: {
+            /** @description Only its creator or an administrator can revoke a lease without keys. */
+            protect: boolean;
+        };
+        LeaseRulesChange: {
+            protect?: boolean;
+        };
         Level: {
             /** @description The feature level that the cluster uses. */
             level: number;
@@ -1601,6 +1782,79 @@ export interface components {
         };
         LevelChange: {
             level: number;
+        };
+        Quotas: {
+            quotas: components["schemas"]["Quota"][];
+        };
+        Quota: {
+            prefix: string;
+            /**
+             * Format: int64
+             * @description 0 means no limit.
+             */
+            max_bytes: number;
+            /**
+             * Format: int64
+             * @description 0 means no limit.
+             */
+            max_keys: number;
+            /**
+             * Format: int64
+             * @description The total length of the current keys and values.
+             */
+            bytes: number;
+            /** Format: int64 */
+            keys: number;
+        };
+        QuotaChange: {
+            prefix: string;
+            /**
+             * Format: int64
+             * @description 0 means no limit.
+             */
+            max_bytes?: number;
+            /**
+             * Format: int64
+             * @description 0 means no limit.
+             */
+            max_keys?: number;
+        };
+        RemovedRule: {
+            prefix: string;
+        };
+        KeySchemas: {
+            schemas: components["schemas"]["KeySchema"][];
+        };
+        KeySchema: {
+            /** @description It ends with a slash. */
+            prefix: string;
+            /** @description The text of a JSON Schema. A request needs it. */
+            document?: string;
+            /** @description Whether violations are accepted, and only counted and logged. */
+            warn?: boolean;
+        };
+        PlannedWrites: {
+            writes: components["schemas"]["PlannedWrite"][];
+        };
+        /** @description A put, or without a value the deletion of the key. */
+        PlannedWrite: {
+            key?: string;
+            /** @description Replaces key if the key is not valid UTF-8. */
+            key_base64?: string;
+            value?: string;
+            /** @description Replaces value if the value is not valid UTF-8. */
+            value_base64?: string;
+        };
+        Violations: {
+            violations: components["schemas"]["Violation"][];
+        };
+        Violation: {
+            key: string;
+            /** @description A keyword of JSON Schema. */
+            rule: string;
+            expected: string;
+            /** @description Whether the write would succeed nevertheless. */
+            warn: boolean;
         };
         NewMember: {
             name?: string;
@@ -1734,6 +1988,7 @@ export interface components {
             creator?: string;
             /** @description The machine whose root token has created the token, directly or through other tokens. */
             origin?: string;
+            limits?: components["schemas"]["TokenLimits"];
         };
         /** @description Access to one key, to the keys from key to end (exclusive), or, only in requests, to all keys with a prefix. An end that is one zero byte means all keys from key on. Keys that are not valid UTF-8 use the fields with _base64. */
         Permission: {
@@ -1782,6 +2037,38 @@ export interface components {
         RevokedToken: {
             id: string;
             name: string;
+            /**
+             * Format: int64
+             * @description The revision of the store in this response.
+             */
+            revision: number;
+            /**
+             * Format: int64
+             * @description The cluster time of this revision.
+             */
+            time_ms: number;
+        };
+        TokenChange: {
+            /**
+             * Format: int64
+             * @description Requests per second on each member; 0 removes the limit of the token.
+             */
+            rate?: number;
+            /**
+             * Format: int64
+             * @description Watches on each member; 0 removes the limit of the token.
+             */
+            watches?: number;
+            /**
+             * Format: int64
+             * @description Leases in the cluster; 0 removes the limit.
+             */
+            leases?: number;
+            /** @description true suspends the token, and false resumes it. */
+            suspended?: boolean;
+        };
+        ChangedToken: {
+            token: components["schemas"]["Token"];
             /**
              * Format: int64
              * @description The revision of the store in this response.
@@ -1957,6 +2244,7 @@ export interface components {
              * @example TOO_MANY_UPLOADS
              * @example OVERLOADED
              * @example NO_MEMORY
+             * @example QUOTA_EXCEEDED
              * @example NO_SPACE
              * @example RATE_LIMITED
              * @example TOO_MANY_STREAMS
@@ -2011,8 +2299,13 @@ export interface components {
              * @example AUTH_SET_UP
              * @example TOKEN_EXISTS
              * @example TOKEN_NOT_FOUND
+             * @example TOKEN_SUSPENDED
+             * @example TOO_MANY_LEASES
              * @example TOO_MANY_TOKENS
              * @example LAST_ROOT
+             * @example QUOTA_NOT_FOUND
+             * @example SCHEMA_NOT_FOUND
+             * @example SCHEMA_VIOLATION
              * @example LEVEL_TOO_LOW
              * @example HISTORY_DISABLED
              * @example HISTORY_GAP
@@ -2774,6 +3067,8 @@ export interface components {
             keys: components["schemas"]["LeaseKey"][];
             /** @description All keys belong to queues or are below _concord/, as those of services. */
             internal?: boolean;
+            /** @description The user that has granted the lease, or token:NAME. Missing if it is unknown. */
+            creator?: string;
         };
         LeaseKey: {
             key?: string;
@@ -3203,6 +3498,81 @@ export interface operations {
             "4XX": components["responses"]["Error"];
         };
     };
+    getClusterCallers: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Callers"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getClusterLeases: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LeaseRules"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    putClusterLeases: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "protect": true
+                 *     }
+                 */
+                "application/json": components["schemas"]["LeaseRulesChange"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LeaseRules"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
     getClusterLevel: {
         parameters: {
             query?: never;
@@ -3245,6 +3615,216 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Level"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getClusterQuotas: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Quotas"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    putClusterQuotas: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "prefix": "team-a/",
+                 *       "max_bytes": 67108864,
+                 *       "max_keys": 100000
+                 *     }
+                 */
+                "application/json": components["schemas"]["QuotaChange"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Quota"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    deleteClusterQuotas: {
+        parameters: {
+            query: {
+                /**
+                 * @description The exact prefix.
+                 * @example app/
+                 */
+                prefix: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RemovedRule"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getClusterSchemas: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Return only the schema of exactly this prefix, with its document.
+                 * @example app/
+                 */
+                prefix?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["KeySchemas"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    putClusterSchemas: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "prefix": "app/",
+                 *       "document": "{\"required\": [\"port\"]}"
+                 *     }
+                 */
+                "application/json": components["schemas"]["KeySchema"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["KeySchema"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    deleteClusterSchemas: {
+        parameters: {
+            query: {
+                /**
+                 * @description The exact prefix.
+                 * @example app/
+                 */
+                prefix: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RemovedRule"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    postClusterSchemasCheck: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "writes": [
+                 *         {
+                 *           "key": "app/port",
+                 *           "value": "80"
+                 *         },
+                 *         {
+                 *           "key": "app/host"
+                 *         }
+                 *       ]
+                 *     }
+                 */
+                "application/json": components["schemas"]["PlannedWrites"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Violations"];
                 };
             };
             default: components["responses"]["Error"];
@@ -3610,6 +4190,40 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["RevokedToken"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    patchAuthTokensByName: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description The ID or name of the token, or the SHA-256 of its secret. The secret itself is rejected. */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "rate": 100
+                 *     }
+                 */
+                "application/json": components["schemas"]["TokenChange"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ChangedToken"];
                 };
             };
             default: components["responses"]["Error"];
@@ -5164,7 +5778,7 @@ export interface operations {
             query?: {
                 /** @description List only leases with a higher ID than this hexadecimal ID. */
                 "start-after"?: string;
-                /** @description Only leases with this text in their ID or in a key, in any letter case. A page can then be empty. */
+                /** @description Only leases with this text in their ID, creator or keys, in any letter case. A page can be empty. */
                 contains?: string;
             };
             header?: never;
