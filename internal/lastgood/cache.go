@@ -5,8 +5,11 @@ package lastgood
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -76,20 +79,35 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 		return
 	}
 	next.Cluster = cmp.Or(next.Cluster, c.options.Cluster)
-	if old, err := readFile(c.options.Path); err == nil {
+	old, err := readFile(c.options.Path)
+	if err == nil {
 		if err := c.mismatch(old, next.Cluster); err != nil {
 			c.report("the cache %s is replaced: %v", err)
 		}
 	}
-	if err := writeFile(c.options.Path, next); err != nil {
-		c.report("the cache %s cannot be updated: %v", err)
-	} else {
+	if err := writeFile(c.options.Path, next); err == nil {
 		c.reported = ""
+	} else if old != nil && !sameReads(old.Reads, next.Reads) && os.Truncate(c.options.Path, 0) == nil {
+		c.report("the cache %s cannot be updated, so its outdated values were erased: %v", err)
+	} else {
+		c.report("the cache %s cannot be updated: %v", err)
 	}
 	if c.inUse {
 		c.inUse = false
 		c.report("switched from the cache %s to the values of the cluster at revision %d", next.Revision)
 	}
+}
+
+func sameReads(a, b []keymirror.Read) bool {
+	set := func(reads []keymirror.Read) map[string]bool {
+		texts := map[string]bool{}
+		for _, read := range reads {
+			text, _ := json.Marshal(read) // cannot fail for this type
+			texts[string(text)] = true
+		}
+		return texts
+	}
+	return maps.Equal(set(a), set(b))
 }
 
 func isDenial(err error) bool {
@@ -120,7 +138,7 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 	if c == nil || cause == nil || isDenial(cause) || ctx.Err() != nil {
 		return cause
 	}
-	saved, err := c.load(ctx, !retry.Temporary(cause))
+	saved, err := c.load(ctx, cause)
 	if isDenial(err) {
 		return err
 	} else if err == nil {
@@ -140,7 +158,11 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 
 // load returns the content if it may be used. If the cluster is available, it must still permit all reads: the failed
 // start can have ended before some of them.
-func (c *Cache) load(ctx context.Context, available bool) (*content, error) {
+func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
+	available := !retry.Temporary(cause)
+	if errors.Is(cause, retry.ErrOtherCluster) {
+		return nil, retry.ErrOtherCluster
+	}
 	c.mu.Lock()
 	saved, err := readFile(c.options.Path)
 	if err == nil && !c.denied.IsZero() { // the file could not be erased
@@ -154,7 +176,7 @@ func (c *Cache) load(ctx context.Context, available bool) (*content, error) {
 	if available && saved.Subject == c.options.Subject {
 		limited, cancel := context.WithTimeout(ctx, cmp.Or(c.options.Wait, DefaultWait))
 		defer cancel()
-		if cluster, err = saved.Repeat(limited, c.store); err != nil && !retry.Temporary(err) {
+		if cluster, err = saved.Repeat(limited, c.store); err != nil && !retry.Outage(err) {
 			c.EraseIfDenied(err)
 			return nil, err
 		}

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
@@ -74,20 +75,24 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func TestFallback(t *testing.T) {
-	down := kv.ErrNoLeader
+	down, foreign := kv.ErrNoLeader, kv.Errorf(kv.Unavailable, "no endpoint: %w", client.ErrOtherCluster)
 	for name, c := range map[string]struct {
 		prepare     func(*fixture)
 		cause, want error
 		log         string
 	}{
-		"outage":            {func(*fixture) { time.Sleep(time.Hour) }, down, nil, "revision 7, saved 1h0m0s ago"},
-		"invalid values":    {func(*fixture) {}, errInvalid, nil, "invalid value"},
-		"other subject":     {func(f *fixture) { f.open(Options{Subject: "b"}) }, down, down, "saved for"},
-		"other profile":     {func(f *fixture) { f.open(Options{Cluster: 2}) }, down, down, "cluster 1, not 2"},
-		"other cluster":     {func(f *fixture) { f.cluster = 2 }, errInvalid, errInvalid, "cluster 1, not 2"},
-		"unread key denied": {func(f *fixture) { f.err = kv.ErrPermissionDenied }, errInvalid, kv.ErrPermissionDenied, "was erased"},
-		"damaged":           {func(f *fixture) { f.must(os.Truncate(f.path, 150)) }, down, down, "damaged"},
-		"repaired":          {func(f *fixture) { f.must(os.Truncate(f.path, 9)); f.save() }, down, nil, "using"},
+		"outage":               {func(*fixture) { time.Sleep(time.Hour) }, down, nil, "revision 7, saved 1h0m0s ago"},
+		"invalid values":       {func(*fixture) {}, errInvalid, nil, "invalid value"},
+		"other subject":        {func(f *fixture) { f.open(Options{Subject: "b"}) }, down, down, "saved for"},
+		"other profile":        {func(f *fixture) { f.open(Options{Cluster: 2}) }, down, down, "cluster 1, not 2"},
+		"other cluster":        {func(f *fixture) { f.cluster = 2 }, errInvalid, errInvalid, "cluster 1, not 2"},
+		"unread key denied":    {func(f *fixture) { f.err = kv.ErrPermissionDenied }, errInvalid, kv.ErrPermissionDenied, "was erased"},
+		"damaged":              {func(f *fixture) { f.must(os.Truncate(f.path, 150)) }, down, down, "damaged"},
+		"repaired":             {func(f *fixture) { f.must(os.Truncate(f.path, 9)); f.save() }, down, nil, "using"},
+		"foreign member":       {func(*fixture) {}, foreign, foreign, "not used"},
+		"foreign member later": {func(f *fixture) { f.err = foreign }, errInvalid, errInvalid, "not used"},
+		"only zeros":           {func(f *fixture) { f.must(os.WriteFile(f.path, make([]byte, 99), 0o600)); f.save() }, down, nil, "using"},
+		"disk image":           {func(f *fixture) { f.must(os.WriteFile(f.path, []byte{99: 1}, 0o600)); f.save() }, down, down, "not a cache"},
 		"replaced by another file": {func(f *fixture) {
 			f.must(os.WriteFile(f.path, []byte("notes"), 0o600))
 			f.save()

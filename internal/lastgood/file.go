@@ -29,7 +29,7 @@ type content struct {
 
 var (
 	errOtherFile = errors.New("the file exists and is not a cache of Concord")
-	errEmpty     = errors.New("no values were saved yet")
+	errEmpty     = errors.New("it contains no values")
 	errDamaged   = errors.New("the file is damaged")
 	errErased    = errors.New("its values were erased, because the cluster has denied access")
 )
@@ -54,7 +54,7 @@ func decode(data []byte) (*content, error) {
 	return c, nil
 }
 
-// locate is like [atomicfile.Output.Target], but fails unless the file is missing, empty, or starts like a cache.
+// locate is like [atomicfile.Output.Target], but fails unless the file is missing, has only zeros, or starts like a cache.
 func locate(path string) (string, fs.FileInfo, error) {
 	target, info, err := atomicfile.Output{Path: path}.Target()
 	if err != nil || info == nil {
@@ -67,7 +67,11 @@ func locate(path string) (string, fs.FileInfo, error) {
 	defer f.Close()
 	start, err := io.ReadAll(io.LimitReader(f, int64(len(magic))))
 	if err == nil && !strings.HasPrefix(magic, string(start)) {
-		err = errOtherFile
+		// A power failure can leave only zeros. A disk image also starts with zeros.
+		rest, _ := io.ReadAll(io.LimitReader(f, 16<<20))
+		if int64(bytes.Count(append(start, rest...), []byte{0})) != info.Size() {
+			err = errOtherFile
+		}
 	}
 	return target, info, err
 }
@@ -83,7 +87,12 @@ func readFile(path string) (*content, error) {
 	if user, _, ok := vfs.Owner(info); ok && (user != os.Geteuid() && user != 0 || info.Mode()&0o002 != 0) {
 		return nil, errors.New("the file belongs to another user, or all users can write it")
 	}
-	data, err := os.ReadFile(target)
+	f, err := os.OpenFile(target, os.O_RDWR, 0)
+	if err != nil {
+		return nil, fmt.Errorf("the file must be writable, so that outdated or denied values can be erased: %w", err)
+	}
+	defer f.Close()
+	data, err := io.ReadAll(f)
 	if err != nil {
 		return nil, err
 	}

@@ -137,6 +137,9 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		fmt.Fprintln(env.Err,
 			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
 	}
+	if o.files == "" && strings.Contains(o.checkCommand, "{}") { // not an error, because it can be JSON
+		fmt.Fprintln(env.Err, "note: {} stands for a directory only with --files; the command of --check receives it unchanged")
+	}
 	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
 		r := runner{
 			std: env.Streams, runOptions: o, keys: keymirror.NewTracker(s), program: program, reload: reload, signals: make(chan os.Signal, 1),
@@ -182,6 +185,8 @@ type runner struct {
 
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
+	// working is the configuration of the last start.
+	working []configfile.Entry
 	// unsaved is the source of entries until the program has started with them. It is nil for old values.
 	unsaved *keymirror.Snapshot
 	// revision and cluster are those of the last read.
@@ -215,19 +220,17 @@ var errRestart = errors.New("the configuration has changed")
 
 // run runs the user's program until it exits, and restarts it when the configuration changes.
 func (r *runner) run(ctx context.Context) error {
-	var working []configfile.Entry // the configuration of the last start
 	for {
 		entries := r.entries
 		env, err := r.environment(entries)
 		if err == nil {
 			err = r.writeFiles()
 		}
-		if err != nil && working != nil {
-			fmt.Fprintf(r.std.Err, "concord run: restart with the old configuration: %v\n", err)
-			r.entries, r.unsaved, working = working, nil, nil
+		if err != nil {
+			if err := r.loadOld(ctx, err); err != nil {
+				return err
+			}
 			continue
-		} else if err != nil {
-			return err
 		}
 		running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 		watching, endWatch := context.WithCancel(ctx)
@@ -244,13 +247,10 @@ func (r *runner) run(ctx context.Context) error {
 		restart := errors.Is(context.Cause(running), errRestart)
 		stop(nil)
 		if errors.Is(err, syscall.E2BIG) {
-			err = errors.New("the values are too large for environment variables; use --files")
-			if working != nil {
-				fmt.Fprintf(r.std.Err, "concord run: restart with the old configuration: %v\n", err)
-				r.entries, r.unsaved, working, restart = working, nil, nil, true
-			}
+			err = r.loadOld(ctx, errors.New("the values are too large for environment variables; use --files"))
+			restart = err == nil
 		} else if err == nil {
-			working = entries
+			r.working = entries
 		}
 		if restart && ctx.Err() == nil {
 			continue

@@ -25,12 +25,35 @@ func (r *runner) loadFirst(ctx context.Context) error {
 	}
 	if err == nil {
 		r.revision, r.unsaved = snapshot.Revision(), snapshot
+		return nil
 	}
-	return r.cache.Fallback(ctx, err, func(saved *keymirror.Snapshot) (err error) {
+	return r.loadCached(ctx, err)
+}
+
+// loadOld replaces a configuration with which the program cannot start by the working one, or at the first start by that of the
+// cache. It returns an error if there is none.
+func (r *runner) loadOld(ctx context.Context, cause error) error {
+	working, unsaved := r.working, r.unsaved
+	r.working, r.unsaved = nil, nil
+	switch {
+	case working != nil:
+		fmt.Fprintf(r.std.Err, "concord run: restart with the old configuration: %v\n", cause)
+		r.entries = working
+		return nil
+	case unsaved != nil:
+		return r.loadCached(ctx, cause)
+	}
+	return cause
+}
+
+func (r *runner) loadCached(ctx context.Context, cause error) error {
+	return r.cache.Fallback(ctx, cause, func(saved *keymirror.Snapshot) (err error) {
 		if r.entries, err = r.entriesOf(ctx, saved); err != nil {
 			return err
 		}
-		r.revision = saved.Revision()
+		if r.revision = saved.Revision(); r.dir.HadNewer(r.entries, r.revision) {
+			return fmt.Errorf("%s has newer values; to use the cache, delete that directory", r.files)
+		}
 		return r.runCheck(ctx, r.entries)
 	})
 }

@@ -112,9 +112,11 @@ type renderer struct {
 	text     []byte // of the template
 	source   string // describes all inputs of the file
 	reserved keyfiles.FileClaim
-	file     atomicfile.Output // without a path for --dry-run without FILE
-	cache    *lastgood.Cache   // nil without --cache
-	started  bool              // the file has had an output of this process
+	file     atomicfile.Output   // without a path for --dry-run without FILE
+	cache    *lastgood.Cache     // nil without --cache
+	started  bool                // the file has had an output of this process
+	accepted []byte              // the last output that has passed the check
+	unsaved  *keymirror.Snapshot // the source of accepted, until the reload has succeeded
 	rendered bool
 	replaced bool     // by this process, since the last successful reload
 	warned   []string // the warnings of the last output
@@ -218,7 +220,7 @@ func (r *renderer) run(ctx context.Context, s kv.Store) error {
 	if err != nil {
 		return err
 	}
-	return r.reloadIfPending(ctx)
+	return r.reloadAndSave(ctx)
 }
 
 // update renders the snapshot that read provides, and installs the output. Until that has succeeded once, it tries the cache
@@ -243,12 +245,15 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 		rejected = err != nil
 	}
 	if err == nil {
-		r.cache.Save(snapshot)
+		r.unsaved = snapshot
 	}
 	err = fallback.Fallback(ctx, err, func(saved *keymirror.Snapshot) error {
 		output, err := r.render(ctx, saved)
 		if err != nil {
 			return err
+		}
+		if r.hasOther(output) {
+			return fmt.Errorf("%s has other content, which can be newer; to use the cache, delete that file", r.file.Path)
 		}
 		if err := r.install(ctx, output, saved.Revision()); err != nil {
 			return errors.New(withoutTemporaryName(err))
@@ -256,6 +261,9 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 		return nil
 	})
 	r.started = r.started || err == nil
+	if rejected && err != nil {
+		err = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
+	}
 	return rejected, err
 }
 
@@ -301,7 +309,7 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 			err = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 		}
 		// Also after an error: the program may not have loaded the last good file yet.
-		if failure := r.reloadIfPending(ctx); failure != nil {
+		if failure := r.reloadAndSave(ctx); failure != nil {
 			err, repeat = errors.Join(err, failure), true
 		}
 		if repeat {

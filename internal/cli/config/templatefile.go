@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -76,16 +77,44 @@ func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revis
 		marked = true
 		return f.Close()
 	})
+	if err == nil && !changed && r.cache != nil && (!r.started || !bytes.Equal(output, r.accepted)) {
+		var target string // another command can have written it without the check
+		if target, _, err = r.file.Target(); err == nil {
+			err = r.runCheck(ctx, target)
+		}
+	}
 	if err != nil {
 		if marked {
 			_ = os.Remove(marker) // a remaining marker causes only one more reload
 		}
-		return fmt.Errorf("%s is not changed: %w", r.file.Path, err)
+		return err
 	}
+	r.accepted = output
 	if changed {
 		r.replaced = true
 		fmt.Fprintf(r.env.Err, "wrote %s at revision %d\n", r.file.Path, revision)
 	}
+	return nil
+}
+
+// hasOther reports whether the file has content, and that is not known to be output.
+func (r *renderer) hasOther(output []byte) bool {
+	content, err := os.ReadFile(r.file.Path)
+	if err != nil {
+		return !errors.Is(err, os.ErrNotExist)
+	}
+	return len(content) > 0 && !bytes.Equal(content, output)
+}
+
+// reloadAndSave saves the values after the reload, unless another command has replaced the file in the meantime.
+func (r *renderer) reloadAndSave(ctx context.Context) error {
+	if err := r.reloadIfPending(ctx); err != nil {
+		return err
+	}
+	if r.cache != nil && r.unsaved != nil && !r.hasOther(r.accepted) {
+		r.cache.Save(r.unsaved)
+	}
+	r.unsaved = nil
 	return nil
 }
 
