@@ -145,9 +145,11 @@ func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string, mor
 	key := j.queue.name + deadKeys + newEntry(time.Now(), j.ID, attempts)
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
-	err := j.replace(ctx, append([]kv.Op{
-		{Kind: kv.OpPut, Key: []byte(key), Value: j.Data}, {Kind: kv.OpPut, Key: []byte(key + reasonSuffix), Value: shortReason(reason)},
-	}, more...))
+	letter := kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: j.Data}
+	err := j.replace(ctx, append([]kv.Op{letter, {Kind: kv.OpPut, Key: []byte(key + reasonSuffix), Value: shortReason(reason)}}, more...))
+	if errors.Is(err, kv.ErrQuotaExceeded) { // without the reason, the move needs no space
+		err = j.replace(ctx, append([]kv.Op{letter}, more...))
+	}
 	err = j.endMove(ctx, err, 0, reason)
 	if err == nil {
 		j.queue.opts.log.ErrorContext(ctx, "the last attempt of a job has failed; the job is now a dead letter",

@@ -1,6 +1,8 @@
 package history
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,14 +58,20 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 	writeCtx, cancel := retry.WithGrace(ctx, 5*time.Second)
 	defer cancel()
 	var batch []Change
+	changes, reordered := slices.Clone(p.Changes), false
 	for marked := p.mark(writeCtx, 0); res.Keys < len(p.Changes); {
 		if err = ctx.Err(); err != nil {
 			break
 		}
-		rest := p.Changes[res.Keys:]
+		rest := changes[res.Keys:]
 		batch = rest[:p.batch(rest)]
+		slices.SortFunc(batch, func(a, b Change) int { return bytes.Compare(a.Key, b.Key) })
 		var rev kv.Revision
-		if rev, err = p.write(marked, batch); err != nil {
+		if rev, err = p.write(marked, batch); errors.Is(err, kv.ErrQuotaExceeded) && len(batch) < len(rest) && !reordered {
+			reordered = true
+			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
+			continue
+		} else if err != nil {
 			break
 		}
 		res.Revisions, res.Keys = append(res.Revisions, rev), res.Keys+len(batch)
@@ -85,6 +93,17 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 		return res, fmt.Errorf("%w; nothing was written", err)
 	}
 	return res, err
+}
+
+// growth returns the bytes that c adds to a quota.
+func (c *Change) growth() (n int) {
+	if c.New != nil {
+		n += len(c.Key) + len(c.New.Value)
+	}
+	if c.Old != nil {
+		n -= len(c.Key) + len(c.Old.Value)
+	}
+	return n
 }
 
 // mark returns a context whose author states what the undo reverts. first is the revision of its first

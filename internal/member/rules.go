@@ -48,5 +48,16 @@ func checkRules(ctx context.Context, n *Node, t *kv.Txn, size int64) (rules.Chec
 			size += int64(len(old.Value))
 		}
 	})
-	return check, n.memory.Pace(ctx, prefix, size)
+	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
+}
+
+// shrinks reports whether t writes fewer bytes than its keys have now.
+func shrinks(m *machine.Machine, t *kv.Txn) bool {
+	growth := 0
+	machine.EachWrite(t, func(op *kv.Op) {
+		if old, _ := m.Get(op.Key); !op.IgnoreValue {
+			growth += len(op.Value) - len(old.Value)
+		}
+	})
+	return growth < 0
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 
 	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
@@ -89,14 +90,29 @@ func (c *Copier) Run(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := c.merge(ctx); err != nil {
+		deleteFirst := c.plan.Delete && c.hasQuota(ctx) // the old and the new keys may not fit together
+		err := c.merge(ctx, true, !deleteFirst)
+		if err == nil && deleteFirst {
+			err = c.merge(ctx, false, true)
+		}
+		if err != nil {
 			return err
 		}
 		return c.flush(ctx)
 	})
 }
 
-func (c *Copier) merge(ctx context.Context) error {
+func (c *Copier) hasQuota(ctx context.Context) bool {
+	admin, ok := c.plan.To.(kv.QuotaAdmin)
+	if !ok {
+		return false
+	}
+	all, _ := admin.Quotas(ctx) // etcd and older members return an error
+	return slices.ContainsFunc(all, func(q kv.Quota) bool { return kv.OverlapsPrefix(c.key, c.end, q.Prefix) })
+}
+
+// merge handles the keys that exist only in the target if extra is true, and those of the source if source is true.
+func (c *Copier) merge(ctx context.Context, extra, source bool) error {
 	from := newCursor(pager.ReaderFunc(c.plan.From.Page), c.key, c.end)
 	to := newCursor(pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 		r.Revision = 0 // the copy writes to the target, which can compact the revision of the first page
@@ -122,9 +138,9 @@ func (c *Copier) merge(ctx context.Context) error {
 		default:
 			order = bytes.Compare(s.Key, t.Key)
 		}
-		if order > 0 {
+		if order > 0 && extra {
 			err = c.handleExtra(ctx, t)
-		} else {
+		} else if order <= 0 && source {
 			err = c.copyKey(ctx, s, t, order == 0)
 		}
 		if err != nil {

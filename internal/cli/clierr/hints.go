@@ -16,6 +16,9 @@ import (
 // HintFor returns the next step after an error, or "" if none is known.
 func HintFor(err error) string {
 	if hinted, ok := errors.AsType[*hintedError](err); ok {
+		if errors.Is(err, kv.ErrQuotaExceeded) { // a repetition alone cannot succeed
+			return findHint(err).text + " " + hinted.hint
+		}
 		return hinted.hint
 	}
 	if usage, ok := errors.AsType[*usageError](err); ok {

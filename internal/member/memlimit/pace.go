@@ -2,6 +2,7 @@ package memlimit
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -24,8 +25,8 @@ type paces struct {
 }
 
 // Pace delays a write of size bytes to a prefix with a quota. A quota counts only current values, so a fast writer could
-// otherwise fill the memory with old ones.
-func (m *Monitor) Pace(ctx context.Context, prefix string, size int64) error {
+// otherwise fill the memory with old ones. A write for which shrinks returns true is never rejected.
+func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks func() bool) error {
 	free := m.free.Load()
 	if m.limit == 0 || free < 0 {
 		return nil
@@ -33,11 +34,12 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64) error {
 	wait := m.paces.reserve(prefix, time.Duration(float64(paceTime)*float64(size)/float64(max(free, m.limit/fullHistory, size))))
 	if wait <= 0 {
 		return nil
-	} else if wait > maxPaceWait {
-		return kv.Errorf(kv.ResourceExhausted, "the writes to %q are too fast for the free memory: %w", prefix, kv.ErrOverloaded)
+	} else if wait > maxPaceWait && !shrinks() {
+		message := fmt.Sprintf("the writes to %q are too fast for the free memory; nothing was done, try again later", prefix)
+		return &kv.Error{Code: kv.ResourceExhausted, Message: message, Err: kv.ErrOverloaded}
 	}
 	select {
-	case <-time.After(wait):
+	case <-time.After(min(wait, maxPaceWait)):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

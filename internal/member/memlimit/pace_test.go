@@ -20,9 +20,10 @@ func TestPaceDelaysOnlyFastPrefix(t *testing.T) {
 			err    error
 		}{
 			{"a/", 10 << 20, 0, nil}, {"a/", 50 << 20, 750 * time.Millisecond, nil}, {"a/", 1, 0, kv.ErrOverloaded}, {"b/", 1, 0, nil},
+			{"a/", 0, maxPaceWait, nil},
 		} {
 			began := time.Now()
-			if err := m.Pace(t.Context(), c.prefix, c.size); !errors.Is(err, c.err) || time.Since(began) != c.wait {
+			if err := m.Pace(t.Context(), c.prefix, c.size, func() bool { return c.size == 0 }); !errors.Is(err, c.err) || time.Since(began) != c.wait {
 				t.Errorf("write %d: got %v after %v, want %v after %v", i, err, time.Since(began), c.err, c.wait)
 			}
 		}

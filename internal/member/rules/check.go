@@ -100,6 +100,8 @@ func (h *Host) CheckWrites(ctx context.Context, ops []kv.Op) (all []kv.Violation
 	for i := range ops {
 		if ops[i].Kind != kv.OpPut && ops[i].Kind != kv.OpDelete {
 			return nil, kv.Errorf(kv.InvalidArgument, "only puts and deletions can be checked")
+		} else if len(ops[i].Key) == 0 {
+			return nil, kv.ErrEmptyKey
 		}
 	}
 	if err := cmp.Or(h.Barrier(ctx, kv.Strong), h.authorize(ctx, &kv.Txn{Success: ops})); err != nil {

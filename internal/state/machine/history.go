@@ -141,7 +141,9 @@ func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	id := m.applied.hash
 	id.mix(uint64(m.Cluster()), uint64(m.applied.index))
 	id.mix(uint64(m.store.Revision()), m.History().ID)
-	return &History{HistorySettings: s, ID: uint64(id) | 1, Start: m.store.Revision(), Started: m.recorder.wall, Quotas: m.currentQuotaPeriods()}
+	return &History{
+		HistorySettings: s, ID: uint64(id) | 1, Start: m.store.Revision(), Started: m.recorder.wall, Quotas: m.currentQuotaPeriods(),
+	}
 }
 
 // firstMarks returns the marks before the first records.

@@ -59,7 +59,7 @@ func (q *quota) admit(g growth, a Allowance) error {
 		twice := 2 * max(x.limit, x.initial) // overflows only for a limit that is never reached
 		allowed := [...]int64{WithinQuota: x.limit, MovesJob: twice, ClaimsJob: twice + x.claims, AnySize: math.MaxInt64}[a]
 		if x.limit > 0 && x.added > 0 && x.used+x.added > max(x.limit, allowed) {
-			return kv.Errorf(kv.ResourceExhausted, "%w: the prefix %q uses %d of %d %s, and this write needs %d more; nothing was written",
+			return kv.Errorf(kv.ResourceExhausted, "%w: the prefix %q uses %d of %d %s, and this write needs %d more",
 				kv.ErrQuotaExceeded, q.prefix, x.used, x.limit, x.unit, x.added)
 		}
 	}
