@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -83,7 +84,7 @@ func must[T any](v T, err error) func(testing.TB) T {
 func TestEveryMetricChanges(t *testing.T) {
 	l := &metricsWatcher{T: t, nonZero: map[string]bool{}}
 	// One after the other, because each server has its own metrics.
-	for _, step := range []func(*metricsWatcher){replication, requests, users, disks, memory, searching, certificates, invalidMessages, brokenDirectories} {
+	for _, step := range []func(*metricsWatcher){replication, requests, teams, users, disks, memory, searching, certificates, invalidMessages, brokenDirectories} {
 		step(l)
 		l.scrapeAll()
 		l.bases = nil
@@ -176,6 +177,16 @@ func requests(l *metricsWatcher) {
 		must(n.Txn(ctx, t))(l.T)
 		l.scrapeAll()
 	}
+}
+
+// teams uses a part of a quota and violates a schema.
+func teams(l *metricsWatcher) {
+	n, ctx := concordtest.Start(l.T, 1, concord.Schemas(schema.Compile)).Node(0), l.Context()
+	l.serve(n, server.Config{})
+	must(n.SetQuota(ctx, kv.QuotaChange{Prefix: "a/", MaxKeys: new(int64(2))}))(l.T)
+	must(struct{}{}, n.SetSchema(ctx, kv.Schema{Prefix: "a/", Document: `{"additionalProperties": false}`, Warn: true}))(l.T)
+	must(n.Put(ctx, "a/b", "1"))(l.T)
+	l.waitFor("concord_quota_used_ratio", "concord_schema_violations_total")
 }
 
 // failingWriter is a writer that always fails.

@@ -113,6 +113,20 @@ var longClients = []longClient{
 		fmt.Fprintln(out, b.Get())
 		return printAll(out, b.Changes(ctx))
 	}},
+	{name: "config.BindCached config.BindJSONCached", run: func(ctx context.Context, c *client.Client, _ string, out io.Writer) error {
+		dir, err := os.MkdirTemp("", "concord-cache-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir)
+		b, err := config.BindCached(ctx, c, "app/", appConfig{}, config.Cache{File: filepath.Join(dir, "cache")})
+		if err != nil {
+			return err
+		}
+		defer b.Close()
+		fmt.Fprintln(out, b.Get())
+		return printAll(out, b.Changes(ctx))
+	}},
 	{name: "service.Watch", run: func(ctx context.Context, c *client.Client, _ string, out io.Writer) error {
 		return printAll(out, service.Watch(ctx, c, "web"))
 	}},

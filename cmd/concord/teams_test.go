@@ -44,8 +44,11 @@ func startTeams(t *testing.T) *teams {
 		t.Cleanup(func() { _ = c.Close() })
 		return c
 	}
-	token, err := os.ReadFile(filepath.Join(dir, "root.token"))
-	f.must(err)
+	var token []byte
+	poll.Until(t, "the member has written its token", func() bool {
+		token, err = os.ReadFile(filepath.Join(dir, "root.token"))
+		return err == nil
+	})
 	f.root = connect(string(token))
 	team := func(name string) *client.Client {
 		secret := kv.NewSecretToken()

@@ -251,7 +251,9 @@ func TestRights(t *testing.T) {
 			continue // see TestTokenRights
 		}
 		want := kv.ManageCluster
-		if r.Method == http.MethodGet {
+		if r.Path == "/v1/cluster/callers" {
+			want = kv.ReadTelemetry
+		} else if r.Method == http.MethodGet || r.Path == "/v1/cluster/schemas/check" {
 			want = kv.AnyUser
 		} else if r.Path == "/v1/cluster/backups" { // a schedule sends all data to its destination
 			want = kv.ScheduleBackups

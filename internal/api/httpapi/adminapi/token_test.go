@@ -181,7 +181,7 @@ func TestRevokeToken(t *testing.T) {
 			t.Errorf("the secret comes back: %s", w.Body)
 		}
 	}
-	if w := request(t, &fakeTokenStore{}, "PUT /v1/auth/tokens/web", ""); w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") != "DELETE" {
+	if w := request(t, &fakeTokenStore{}, "PUT /v1/auth/tokens/web", ""); w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") != "DELETE, PATCH" {
 		t.Errorf("%d %v", w.Code, w.Header())
 	}
 }
@@ -235,6 +235,7 @@ func TestStoreWithoutTokens(t *testing.T) {
 func TestTokenRights(t *testing.T) {
 	want := map[string]kv.Right{
 		"GET /v1/auth/tokens": kv.AnyUser, "POST /v1/auth/tokens": kv.ManageAuth, "DELETE /v1/auth/tokens/{name}": kv.ManageAuth, "POST /v1/auth/can": kv.AnyUser,
+		"PATCH /v1/auth/tokens/{name}": kv.ManageAuth,
 	}
 	for _, r := range Routes(nil, kv.Capabilities{}) {
 		if !strings.HasPrefix(r.Path, "/v1/auth/") {
