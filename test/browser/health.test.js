@@ -104,11 +104,12 @@ test('failed writes are no throughput, and only a running member is worth a relo
     await assert.rejects(cluster.put('a', '1', '&lease=1'));
     assert.match(await page.locator('.legend').first().textContent(), /Writes 0\/s\s*Errors (?!0\/s)\d/);
   });
-  await cluster.members[0].kill();
-  await visit(page, '#/locks');
+  await cluster.put('a', 'the stored value');
+  await page.route('**/codemirror.js', (route) => cluster.members[0].kill().then(() => route.fallback()), { times: 1 });
+  await visit(page, '#/keys?key=a');
   await see(page, 'Keep this page open');
   assert.doesNotMatch(await page.locator('main').innerText(), /reload/i);
   cluster.members[0].start();
   await click(page, 'Reload');
-  await see(page, 'No client holds a lock');
+  await see(page.locator('.cm-line'), 'the stored value');
 });

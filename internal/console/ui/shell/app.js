@@ -5,23 +5,20 @@ import { clusterID, isStarting, loginNeeded } from '../core/api.js';
 import { route } from '../core/route.js';
 import { outage, self, useClusterName } from '../core/session.js';
 import { useStore } from '../core/store.js';
-import { imported, NotLoaded } from '../parts/lazy.js';
 import { Empty, Loading, Problem, Toast } from '../parts/notices.js';
 import { Banner, PageProblem } from './banner.js';
 import { LoginDialog, LoginPage } from './login.js';
 import { Sidebar } from './sidebar.js';
 import { views } from './views.js';
 
-views[route.value.view]?.load?.().catch(() => {}); // loads while the first requests run; CurrentView shows an error
-
 /** @param {{name: string}} props */
 function CurrentView({ name }) {
   const view = Object.hasOwn(views, name) ? views[name] : undefined;
-  const [loaded, setLoaded] = useState(/** @type {{View?: import('preact').FunctionComponent<any>} | null} */ ({}));
+  const [loaded, setLoaded] = useState(/** @type {{View?: import('preact').FunctionComponent<any>}} */ ({}));
   const [crash] = useErrorBoundary((error) => console.error(error));
   const { params } = useStore(route);
   useStore(self);
-  useLayoutEffect(() => void (view && imported(view.load()).then(setLoaded)), []);
+  useLayoutEffect(() => void view?.load().then(setLoaded), []);
   if (!view) return html`<${Empty} icon="search" title="This page does not exist"><p><a href="#/">Open the overview</a></p><//>`;
   if (view.listed?.() === false) {
     return html`
@@ -31,7 +28,6 @@ function CurrentView({ name }) {
       <//>`;
   }
   if (crash) return html`<div class="page-body"><${Problem} error=${crash} /></div>`;
-  if (!loaded) return html`<div class="page-body"><${NotLoaded} what="This view" /></div>`;
   return loaded.View ? html`<${loaded.View} params=${params} />` : html`<${Loading} />`;
 }
 
