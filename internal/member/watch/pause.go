@@ -6,7 +6,7 @@ import "time"
 // watches are busy, they therefore pause after each delivery, and then deliver several revisions at once.
 const (
 	// A watch is busy if it has delivered several revisions at once, and more than one per busyInterval.
-	busyInterval = 4 * time.Millisecond
+	busyInterval = 6 * time.Millisecond
 	// A pause lasts pausePerWatch for each watch in the queue, but at most maxPause.
 	pausePerWatch = 25 * time.Microsecond
 	maxPause      = 25 * time.Millisecond
