@@ -113,6 +113,11 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 		s.limits.Report = m.Caps.ReportLimit // the member passes it on to the metrics; see Run
 	}
 	s.grpc = s.newGRPC()
+	defer func() {
+		if err != nil {
+			s.grpc.Stop() // ends the stream workers
+		}
+	}()
 	if open := etcdapi.MethodsWithoutRight(s.grpc.GetServiceInfo()); len(open) > 0 {
 		return nil, kv.Errorf(kv.Internal, "server: no access right is defined for the gRPC methods %v", open)
 	}
@@ -195,6 +200,10 @@ func (s *Server) receiveBytes() int64 {
 	return min(s.cfg.Limits.RequestBytes+messageSlack, math.MaxInt32)
 }
 
+// streamWorkers is the number of goroutines that gRPC reuses for calls. If all are in use, a call gets a
+// new goroutine. See design decision 9 in docs/contributing/adr.
+const streamWorkers = 256
+
 func (s *Server) newGRPC() *grpc.Server {
 	api := etcdapi.New(s.gate, etcdapi.Options{
 		MinLeaseTTL: s.cfg.Etcd.MinLeaseTTL, Progress: s.cfg.Etcd.WatchProgress, ClientScheme: s.scheme(), PeerScheme: s.peerScheme(),
@@ -207,6 +216,7 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.StaticStreamWindowSize(grpcwire.StreamWindow),
 		grpc.StaticConnWindowSize(grpcwire.ConnWindow),
 		grpc.WaitForHandlers(true),
+		grpc.NumStreamWorkers(streamWorkers),
 		grpc.MaxRecvMsgSize(int(s.receiveBytes())),
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.MaxConcurrentStreams(s.cfg.Streams),
